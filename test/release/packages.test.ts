@@ -61,8 +61,10 @@ test("[long] packages: npm, with Node and Bun", async () => {
   const cwd = await project("node.sh", "orders.test.mjs");
   expect(await output(["npx", "--no", "--", "pyralog", "--version"], { cwd })).toContain("pyralog");
   await Promise.all(Array.from({ length: 20 }, () => output(["node", "--test"], { cwd, env })));
+  const start = `require("pyralog").start()`;
+  const withoutTimers = `globalThis.setInterval = () => {}; ${start}.then(() => console.log("up"))`;
+  expect(await output(["node", "-e", withoutTimers], { cwd, env })).toContain("up");
   for (const runtime of ["node", process.execPath]) {
-    const start = `require("pyralog").start()`;
     await output([runtime, "-e", `${start}.then((cluster) => cluster.createTopic("t"))`], {
       cwd,
       env,

@@ -6,6 +6,7 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.UncheckedIOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -17,6 +18,8 @@ import java.util.Map;
  * {@link IllegalStateException} with the cluster's message if the cluster rejects it.
  */
 public final class Pyralog implements AutoCloseable {
+  private static final Path SETSID = Path.of("/usr/bin/setsid");
+
   private final Process process;
   private final BufferedReader responses;
   private List<String> addresses;
@@ -64,6 +67,8 @@ public final class Pyralog implements AutoCloseable {
       try {
         List<String> command = new ArrayList<>(List.of(Executable.path().toString(), "test-cluster"));
         command.addAll(args);
+        // In its own session, the cluster outlives a SIGKILL of our process group and can clean up.
+        if (Files.isExecutable(SETSID)) command.add(0, SETSID.toString());
         ProcessBuilder builder = new ProcessBuilder(command);
         cluster = new Pyralog(builder.redirectError(ProcessBuilder.Redirect.INHERIT).start());
       } catch (IOException error) {
@@ -96,7 +101,11 @@ public final class Pyralog implements AutoCloseable {
 
   /** The schema registry of node 1. */
   public String registryUrl() {
-    return addresses.get(2).split(",")[0];
+    return registryUrls().get(0);
+  }
+
+  public List<String> registryUrls() {
+    return List.of(addresses.get(2).split(","));
   }
 
   /** Holds the nodes' data and logs until the cluster stops. */

@@ -19,6 +19,7 @@ export interface Cluster extends AsyncDisposable {
   readonly httpUrls: string[];
   /** The schema registry of node 1. */
   readonly registryUrl: string;
+  readonly registryUrls: string[];
   /** Holds the nodes' data and logs until the cluster stops. */
   readonly directory: string;
   createTopic(

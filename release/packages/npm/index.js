@@ -21,7 +21,10 @@ function executable() {
   );
 }
 
-async function start({ nodes = 1, topics = {}, settings = {} } = {}) {
+async function start({ nodes = 1, topics = {}, settings = {}, ...others } = {}) {
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined)
+    throw new Error(`pyralog: unknown option "${unknown}"; use nodes, topics or settings`);
   const args = Object.entries(settings).flatMap(([name, value]) => ["--set", `${name}=${value}`]);
   // In its own process group, the cluster outlives a SIGKILL of ours and can clean up.
   const child = spawn(executable(), ["test-cluster", "--nodes", String(nodes), ...args], {
@@ -34,11 +37,17 @@ async function start({ nodes = 1, topics = {}, settings = {} } = {}) {
   child.stdin.on("error", () => {});
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
 
-  // A cluster that a test forgets to stop must not keep the process alive.
-  for (const handle of [child, child.stdin, child.stdout]) handle.unref?.();
+  // A cluster that a test forgets to stop keeps the process alive only during a call. That uses no
+  // timer, because tests can replace timers.
+  child.stdin.unref?.();
+  let waitCount = 0;
   const wait = (promise) => {
-    const keepAlive = setInterval(() => {}, 60_000);
-    return promise.finally(() => clearInterval(keepAlive));
+    waitCount += 1;
+    if (waitCount === 1) for (const handle of [child, child.stdout]) handle.ref?.();
+    return promise.finally(() => {
+      waitCount -= 1;
+      if (waitCount === 0) for (const handle of [child, child.stdout]) handle.unref?.();
+    });
   };
   const receive = async () => {
     const { value = `error\t${failure}` } = await wait(lines.next());
@@ -68,6 +77,7 @@ async function start({ nodes = 1, topics = {}, settings = {} } = {}) {
       httpUrl: httpUrls.split(",")[0],
       httpUrls: httpUrls.split(","),
       registryUrl: registryUrls.split(",")[0],
+      registryUrls: registryUrls.split(","),
       directory,
       createTopic,
       kill: (node) => send("kill", node),

@@ -42,11 +42,13 @@ class Cluster:
     http_urls: list[str]
     #: The schema registry of node 1.
     registry_url: str
+    registry_urls: list[str]
     #: Holds the nodes' data and logs until the cluster stops.
     directory: Path
 
     def __init__(self, args: list[str]) -> None:
         self._lock = threading.Lock()
+        self._unread_count = 1
         # In its own session, the cluster outlives a SIGKILL of our process group and can clean up.
         self._process = subprocess.Popen(
             [executable(), "test-cluster", *args],
@@ -55,6 +57,8 @@ class Cluster:
             bufsize=0,
             start_new_session=True,
         )
+        # The cluster ends when the pipe closes, so a forked child must not keep it open.
+        os.register_at_fork(after_in_child=self._process.stdin.close)
         try:
             self.bootstrap_servers, http, registry, directory = self._receive()
         except BaseException:
@@ -62,11 +66,15 @@ class Cluster:
             raise
         self.http_urls = http.split(",")
         self.http_url = self.http_urls[0]
-        self.registry_url = registry.split(",")[0]
+        self.registry_urls = registry.split(",")
+        self.registry_url = self.registry_urls[0]
         self.directory = Path(directory)
 
     def _receive(self) -> list[str]:
-        line = self._process.stdout.readline().decode() or "error\tthe cluster has stopped"
+        # A call that was interrupted, as by a test's timeout, has left its response in the pipe.
+        while self._unread_count > 0:
+            line = self._process.stdout.readline().decode() or "error\tthe cluster has stopped"
+            self._unread_count -= 1
         status, *fields = line.rstrip("\n").split("\t")
         if status != "ok":
             raise PyralogError(" ".join(fields))
@@ -76,9 +84,10 @@ class Cluster:
         if any(character in str(word) for word in words for character in "\t\r\n"):
             raise PyralogError("a name or value contains a tab or a line break")
         with self._lock:
-            if self._process.poll() is not None:
-                raise PyralogError("the cluster has stopped")
+            if self._process.stdin.closed or self._process.poll() is not None:
+                raise PyralogError("the cluster has stopped, or belongs to the parent process")
             self._process.stdin.write(("\t".join(map(str, words)) + "\n").encode())
+            self._unread_count += 1
             self._receive()
 
     def create_topic(
@@ -106,7 +115,6 @@ class Cluster:
     def stop(self) -> None:
         """Ends the nodes and deletes their data. That also happens when this process ends."""
         self._process.stdin.close()
-        # A forked child of this process may still hold the pipe open.
         self._process.terminate()
         self._process.wait()
         self._process.stdout.close()
