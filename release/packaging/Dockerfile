@@ -3,7 +3,9 @@
 #   docker run --read-only -p 127.0.0.1:9092:9092 -p 127.0.0.1:8080:8080 \
 #     -e PYRALOG_SECURITY_INSECURE_LISTENERS=kafka,http \
 #     -e PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 -v pyralog:/var/lib/pyralog pyralog:{{version}}
-ARG TARGETARCH=amd64
+
+# The builder sets this. A default would override it.
+ARG TARGETARCH
 ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS unpacked-amd64

@@ -128,6 +128,16 @@ test(
 );
 
 test(
+  "release: the chart rejects values with which no pod could start",
+  () => {
+    expect(runHelm("template", "pyralog-production", chart, "-n", "default").text).toContain("64");
+    expect(runHelm("template", "pyralog-production", chart, "-n", "stream").code).toBe(0);
+    expect(() => render("--set-string", "configuration=[server]")).toThrow("section [server]");
+  },
+  testMsMax,
+);
+
+test(
   "release: external.host gives each pod a node port and advertises it",
   () => {
     const text = JSON.stringify(render("--set", "external.host=localhost"));

@@ -35,12 +35,11 @@ async function shell(line: string): Promise<string> {
 }
 
 try {
-  const architecture = process.arch === "x64" ? "amd64" : process.arch;
   await shell(`
     for path in /run /var/lib /var/cache /var/tmp; do mount -t tmpfs none $path; done
     buildah from --name base scratch; buildah add base ${base} /; buildah commit --rm base base
     buildah build --format docker --pull-never --tag pyralog --build-arg BASE=localhost/base \\
-      --build-arg TARGETARCH=${architecture} ${join(root, "dist/release")}
+      ${join(root, "dist/release")}
     buildah from --pull-never --name node pyralog`);
   const { Entrypoint, Healthcheck } = JSON.parse(
     await shell("buildah inspect --type image pyralog"),

@@ -7,6 +7,13 @@
   {{- if not (has . $.Values.insecureListeners) }}
     {{- fail (printf "listener %s needs TLS and authentication; to run without them, set insecureListeners={%s}" . (join "," $exposed)) }}
   {{- end }}
+{{- end }}
+{{- $host := printf "%s-%d.%s.%s.svc.cluster.local" .Release.Name (sub .Values.replicas 1) .Release.Name .Release.Namespace }}
+{{- if gt (len $host) 64 }}
+  {{- fail (printf "the host name %s has more than 64 characters; use a shorter release name or namespace" $host) }}
+{{- end }}
+{{- with regexFind `(?m)^\s*\[(server|cluster|security)\]` .Values.configuration }}
+  {{- fail (printf "the chart writes the section %s; give its settings as PYRALOG_ variables in env" (trim .)) }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap

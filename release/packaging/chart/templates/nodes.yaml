@@ -18,7 +18,7 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: {{ .Release.Name }}
-        {{- with .Values.podLabels }}
+        {{- with omit .Values.podLabels "app.kubernetes.io/name" }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
@@ -36,7 +36,7 @@ spec:
       {{- end }}
       {{- end }}
       # A node advertises its host name until it finds itself among the bootstrap servers. The name
-      # is limited to 64 characters, which leaves 28 for the namespace.
+      # is limited to 64 characters.
       setHostnameAsFQDN: true
       # Service links would add PYRALOG_ variables that are not settings.
       enableServiceLinks: false
