@@ -5,7 +5,7 @@
 // the cluster's own status. A copyset that the cluster could have placed better is a violation.
 
 import { type NodeId, type Slot, slot as slotOf } from "../../src/base/ids.ts";
-import { proposalWaitMs } from "../../src/base/limits.ts";
+import { diskRecoveryMsMin, diskSlowFactor, proposalWaitMs } from "../../src/base/limits.ts";
 import { copysetCount, memberAt, type Placement } from "../../src/contracts/log/copyset.ts";
 import { unsealedEpoch } from "../../src/contracts/log/epochs.ts";
 import { isImpaired } from "../../src/core/metadata/metadata.ts";
@@ -22,6 +22,8 @@ import { fail } from "./violation.ts";
 const placementTimeoutMs = 20_000;
 const failoverTimeoutMs = 5000;
 const progressTimeoutMs = 12_000;
+
+const slowDiskDelayMs = 1500;
 
 /** Injects one of `choices` again and again. */
 function repeated(...choices: readonly Fault[]): Fault {
@@ -55,7 +57,7 @@ const disablingFaults: Readonly<Record<string, Fault>> = {
     inject("crash", node, scenario),
   stalled: faults.stalledDisk,
   slow(node) {
-    node.diskDelayMs = 1500;
+    node.diskDelayMs = slowDiskDelayMs;
     return () => {
       node.diskDelayMs = 0;
     };
@@ -132,7 +134,7 @@ export function runOutage(scenario: Scenario): void {
     if (name in disablingFaults) disabled.add(node.id);
     return outageFaults[name]?.(node, scenario);
   });
-  scenario.runUntil(failoverTimeoutMs, () =>
+  scenario.runUntil(failoverTimeoutMs + slowDiskMaskedMs(scenario), () =>
     findDisabledLeader(scenario, disabled, (slot) => isEverythingPromised || promised.has(slot)),
   );
   clock.runTo(clock.now + parameters.outageMs);
@@ -281,6 +283,18 @@ class Outage {
 function findImpairedNode({ cluster }: Scenario): string | null {
   const impaired = [...cluster.image.nodes()].find(isImpaired);
   return impaired === undefined ? null : `node ${impaired.node} is impaired`;
+}
+
+/**
+ * A slow disk is impaired only if it waits several times longer than the others recently did (ADR 66).
+ * So a wait from an earlier fault can mask it, until the healthy node stops reporting that wait.
+ */
+function slowDiskMaskedMs({ cluster, faultyNodes }: Scenario): number {
+  const masks = (node: SimNode): boolean =>
+    !faultyNodes.has(node) &&
+    diskSlowFactor * (node.process?.control.core.reportedDiskWaitMs ?? 0) > slowDiskDelayMs;
+  const isMasked = [...faultyNodes.values()].includes("slow") && cluster.nodes.some(masks);
+  return isMasked ? diskRecoveryMsMin : 0;
 }
 
 function slotsOf({ cluster }: Scenario): Slot[] {

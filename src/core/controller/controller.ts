@@ -153,6 +153,11 @@ export class ControlNode {
     return this.#raft?.configuration ?? emptyConfiguration;
   }
 
+  /** The longest recent wait for the disk, as this node's heartbeats report it. */
+  get reportedDiskWaitMs(): number {
+    return this.#membership.report.diskWaitMs;
+  }
+
   get address(): { readonly host: string; readonly port: number } {
     return this.#options.address();
   }
