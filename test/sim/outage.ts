@@ -167,10 +167,16 @@ function awaitTasks(scenario: Scenario, isPromised: (task: string) => boolean): 
       .filter(({ name, status }) => isPromised(name) && !status.includes(duringOutage))
       .map(({ name, status }) => name + status);
     if (stuck.length === 0) return null;
-    for (const [{ process }, fault] of scenario.faultyNodes)
-      for (const connection of fault === "oneWay" ? (process?.data.connections ?? []) : [])
+    for (const [{ process }, fault] of scenario.faultyNodes) {
+      if (!process) continue;
+      // Between its pauses, a node may not be connected for long enough to receive the metadata log.
+      const isBehind = process.data.image.index < scenario.cluster.image.index;
+      const isCutOff = fault === "oneWay" || (fault === "pausing" && isBehind);
+      const remainingMs = fault === "oneWay" ? failoverTimeoutMs : progressTimeoutMs;
+      for (const connection of isCutOff ? process.data.connections : [])
         if (connection instanceof Connection && connection.isWaiting)
-          deadline = Math.max(deadline, clock.now + failoverTimeoutMs);
+          deadline = Math.max(deadline, clock.now + remainingMs);
+    }
     const problem = `no progress during the outage: ${stuck.join(", ")}`;
     const isCompacting =
       stuck.every((task) => task.startsWith("compaction")) &&
