@@ -8,6 +8,8 @@ import { Client } from "../client.ts";
 import type { Scenario, Task } from "../scenario.ts";
 
 const topicResource = 2;
+/** Above the timeout of a proposal, and below the 20 s that the admin has before an outage. */
+const idleWaitMs = 18_000;
 
 export function admin(scenario: Scenario): void {
   scenario.spawn("admin", run(scenario));
@@ -99,8 +101,9 @@ function* run(scenario: Scenario): Task {
   }
 
   // A delayed drain can commit until its node has finished its proposals, and then the controller.
-  yield* awaitProposals(scenario);
-  yield* awaitProposals(scenario);
+  const probeAt = cluster.clock.now + idleWaitMs;
+  yield* awaitProposals(scenario, probeAt);
+  yield* awaitProposals(scenario, probeAt);
   yield* scenario.waitFor(() => {
     const draining = [...cluster.image.nodes()].find(({ state }) => isLeaving(state));
     if (draining === undefined) return null;
@@ -109,12 +112,21 @@ function* run(scenario: Scenario): Task {
   });
 }
 
-/** Waits until each healthy node has been idle. Under load, they may never be idle all at once. */
-function awaitProposals(scenario: Scenario): Task {
-  const busy = new Set(scenario.cluster.nodes);
+/**
+ * Waits until each healthy node has been idle. Under load, they may never be idle all at once, and one
+ * may never be idle at all. From `probeAt`, it proposes an empty command, which completes after all
+ * earlier ones.
+ */
+function awaitProposals(scenario: Scenario, probeAt: number): Task {
+  const { clock, nodes } = scenario.cluster;
+  const busy = new Set(nodes);
   return scenario.waitFor(() => {
     for (const node of busy)
       if (scenario.faultyNodes.has(node) || node.process?.control.core.isIdle) busy.delete(node);
+      else if (clock.now >= probeAt && node.isReady)
+        node.process?.control.propose({ kind: "transfer", partitions: [] }, ({ kind }) => {
+          if (kind !== "rejected") busy.delete(node);
+        });
     return busy.size === 0 ? null : "pending proposals";
   });
 }
