@@ -4,7 +4,7 @@
 #     -e PYRALOG_SECURITY_INSECURE_LISTENERS=kafka,http \
 #     -e PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 -v pyralog:/var/lib/pyralog pyralog:{{version}}
 
-# The builder sets this. A default would override it.
+# BuildKit sets this, and a default would override it. Buildah 1.28 needs --build-arg TARGETARCH=amd64.
 ARG TARGETARCH
 ARG BASE=debian:bookworm-slim
 

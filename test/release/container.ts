@@ -24,6 +24,9 @@ const volume = join(folder, "volume");
 mkdirSync(volume);
 chownSync(volume, user, user);
 cpSync(join(root, "release/smoke.sh"), join(volume, "smoke.sh"));
+// Buildah creates this on first use, which it cannot do in the sandbox.
+const networks = "/etc/containers/networks";
+mkdirSync(networks, { recursive: true });
 const sandbox = await Sandbox.open(folder);
 
 async function shell(line: string): Promise<string> {
@@ -35,11 +38,12 @@ async function shell(line: string): Promise<string> {
 }
 
 try {
+  const architecture = process.arch === "x64" ? "amd64" : process.arch;
   await shell(`
-    for path in /run /var/lib /var/cache /var/tmp; do mount -t tmpfs none $path; done
+    for path in /run /var/lib /var/cache /var/tmp ${networks}; do mount -t tmpfs none $path; done
     buildah from --name base scratch; buildah add base ${base} /; buildah commit --rm base base
     buildah build --format docker --pull-never --tag pyralog --build-arg BASE=localhost/base \\
-      ${join(root, "dist/release")}
+      --build-arg TARGETARCH=${architecture} ${join(root, "dist/release")}
     buildah from --pull-never --name node pyralog`);
   const { Entrypoint, Healthcheck } = JSON.parse(
     await shell("buildah inspect --type image pyralog"),
