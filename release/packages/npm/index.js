@@ -38,8 +38,8 @@ async function start({ nodes = 1, topics = {}, settings = {}, ...others } = {}) 
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
 
   // A cluster that a test forgets to stop keeps the process alive only during a call. That uses no
-  // timer, because tests can replace timers.
-  child.stdin.unref?.();
+  // timer, because tests can replace timers. Bun counts the calls of ref and unref.
+  for (const handle of [child, child.stdin, child.stdout]) handle.unref?.();
   let waitCount = 0;
   const wait = (promise) => {
     waitCount += 1;
