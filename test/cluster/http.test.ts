@@ -125,11 +125,10 @@ test("cluster: a request to a frozen leader is retried on the new leader", async
 });
 
 test("cluster: without a quorum, a read gets 503 and an appended write gets 504", async () => {
-  const leaders = await Promise.all(Array.from({ length: partitions }, (_, i) => leaderOf(i)));
-  const [alone = 0] = leaders;
+  // Not partition 1: its leadership may still be returning to the node that was just frozen.
+  const [alone, remote] = [await leaderOf(0), await leaderOf(2)];
+  expect(remote).not.toBe(alone);
   const others = ids.filter((id) => id !== alone);
-  const partition = leaders.findIndex((leader) => leader !== alone);
-  expect(partition).toBeGreaterThanOrEqual(0);
   const [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(alone).log()) ?? [];
   const pids = others.map((id) => cluster.server(id).pid);
   for (const pid of pids) process.kill(pid, "SIGSTOP");
@@ -137,10 +136,11 @@ test("cluster: without a quorum, a read gets 503 and an appended write gets 504"
     // The batch may still commit after the timeout, so a retry could duplicate it.
     const body = JSON.stringify({ partition: 0, value: "in doubt" });
     const headers = { "content-type": "application/json" };
-    const write = fetch(`${base}/v1/topics/t/records`, { method: "POST", headers, body });
-    const response = await fetch(`${base}/v1/topics/t/records?partition=${partition}`);
+    const [writeResponse, response] = await Promise.all([
+      fetch(`${base}/v1/topics/t/records`, { method: "POST", headers, body }),
+      fetch(`${base}/v1/topics/t/records?partition=2`),
+    ]);
     expect([response.status, response.headers.get("retry-after")]).toEqual([503, "1"]);
-    const writeResponse = await write;
     const { type } = (await writeResponse.json()) as { readonly type: string };
     expect([writeResponse.status, type]).toEqual([504, "https://pyralog.dev/problems/timed-out"]);
   } finally {
