@@ -29,6 +29,20 @@ export function elementAt<T>(array: ArrayLike<T>, index: number): T {
   return value;
 }
 
+/**
+ * Binary search: `isLeading` must hold for a prefix of the indexes below `length`. Returns the length
+ * of that prefix. Searches that run per batch use their own loop, which allocates no closure.
+ */
+export function countLeading(length: number, isLeading: (index: number) => boolean): number {
+  let low = 0;
+  for (let high = length; low < high; ) {
+    const middle = (low + high) >>> 1;
+    if (isLeading(middle)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
 /** Returns `array` if it has `length` elements, or else a zero-padded copy at least twice as long. */
 export function ensureCapacity<T extends Float64Array | Int32Array | Uint8Array>(
   array: T,

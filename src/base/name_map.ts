@@ -3,6 +3,7 @@
 // Both iterate in insertion order. Do not pass them to structuredClone, postMessage, msgpackr or
 // Bun.deepEquals, which read the underlying collection.
 
+import { countLeading } from "./arrays.ts";
 import { partitionsMax } from "./limits.ts";
 
 /** Names that are hashed. Further ones are found by binary search. */
@@ -237,15 +238,4 @@ function nameOf<K>(stored: K): K {
 
 function isBefore(a: Name, b: Name): boolean {
   return typeof a === typeof b ? a < b : typeof a < typeof b;
-}
-
-/** `isLeading` must hold for a prefix of the indexes below `length`. Returns the prefix's length. */
-function countLeading(length: number, isLeading: (index: number) => boolean): number {
-  let low = 0;
-  for (let high = length; low < high; ) {
-    const middle = (low + high) >>> 1;
-    if (isLeading(middle)) low = middle + 1;
-    else high = middle;
-  }
-  return low;
 }

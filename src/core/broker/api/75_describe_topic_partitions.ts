@@ -9,6 +9,7 @@ import type {
   DescribeTopicPartitionsRequest,
   DescribeTopicPartitionsResponse,
 } from "../../../../proto/kafka/75_describe_topic_partitions.ts";
+import { countLeading, elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
 import { NameSet } from "../../../base/name_map.ts";
@@ -84,14 +85,7 @@ function isValidCursor(
 
 /** Index of the first name that is not below `name`. */
 function firstAtOrAfter(names: readonly string[], name: string): number {
-  let low = 0;
-  let high = names.length;
-  while (low < high) {
-    const middle = Math.floor((low + high) / 2);
-    if ((names[middle] ?? "") < name) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return countLeading(names.length, (at) => elementAt(names, at) < name);
 }
 
 function unknownCode(name: string): number {

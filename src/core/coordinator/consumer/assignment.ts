@@ -3,7 +3,7 @@
 // It has the sorted form that records use, and shares its arrays with them and with the sets that it
 // was derived from. So a heartbeat neither hashes nor sorts the partitions of a large assignment.
 
-import { elementAt } from "../../../base/arrays.ts";
+import { countLeading, elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import { NameMap } from "../../../base/name_map.ts";
 
@@ -54,10 +54,10 @@ export class Assignment {
 
   epochOf(topicId: TopicId, partition: number): number | undefined {
     const topics = this.#topics;
-    const topic = topics[search(topics.length, (at) => elementAt(topics, at).topicId < topicId)];
+    const topic = topics[countLeading(topics.length, (at) => elementAt(topics, at).topicId < topicId)];
     if (topic?.topicId !== topicId) return undefined;
     const { partitions, assignmentEpochs } = topic;
-    const index = search(partitions.length, (at) => elementAt(partitions, at) < partition);
+    const index = countLeading(partitions.length, (at) => elementAt(partitions, at) < partition);
     return partitions[index] === partition ? assignmentEpochs[index] : undefined;
   }
 
@@ -144,17 +144,6 @@ export class Assignment {
   list(): TopicPartitions {
     return this.#topics.map(({ topicId, partitions }) => ({ topicId, partitions }));
   }
-}
-
-/** Returns the first index that is not below the searched element. */
-function search(count: number, isBelow: (index: number) => boolean): number {
-  let low = 0;
-  for (let high = count; low < high; ) {
-    const middle = (low + high) >>> 1;
-    if (isBelow(middle)) low = middle + 1;
-    else high = middle;
-  }
-  return low;
 }
 
 /** Calls `isKept` once for each partition, in order. */

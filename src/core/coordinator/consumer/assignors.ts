@@ -1,7 +1,7 @@
 // The server-side assignors. Each gives every partition to exactly one subscriber of its topic.
 
 import { NameMap, NameSet } from "../../../base/name_map.ts";
-import { elementAt } from "../../../base/arrays.ts";
+import { countLeading, elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import type { Job } from "../runtime/background_work.ts";
@@ -122,13 +122,7 @@ class Shares {
   }
 
   #countBelow(size: number): number {
-    let low = 0;
-    for (let high = this.ranked.length; low < high; ) {
-      const middle = (low + high) >>> 1;
-      if (elementAt(this.ranked, middle).size < size) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return countLeading(this.ranked.length, (at) => elementAt(this.ranked, at).size < size);
   }
 
   #swap(share: Share, rank: number): void {

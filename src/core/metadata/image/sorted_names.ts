@@ -1,7 +1,7 @@
 // The keys of a map in order. After a change, only the changed keys are sorted and merged in.
 
 import { NameMap } from "../../../base/name_map.ts";
-import { elementAt } from "../../../base/arrays.ts";
+import { countLeading, elementAt } from "../../../base/arrays.ts";
 
 export class SortedNames {
   readonly #map: ReadonlyMap<string, unknown>;
@@ -50,11 +50,5 @@ export class SortedNames {
 }
 
 function countBelow(sorted: readonly string[], name: string): number {
-  let low = 0;
-  for (let high = sorted.length; low < high; ) {
-    const middle = (low + high) >>> 1;
-    if (elementAt(sorted, middle) < name) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return countLeading(sorted.length, (at) => elementAt(sorted, at) < name);
 }
