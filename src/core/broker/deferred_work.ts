@@ -2,6 +2,7 @@
 // requests arrive, but one event can resume thousands of them. Beyond an allowance per tick, the large
 // ones wait again, and their owners take turns.
 
+import { FairQueue } from "../../base/fair_queue.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 
@@ -11,15 +12,13 @@ export const deferredPartitionsPerTick = 50_000;
 const smallPartitionsMax = 16;
 
 interface Entry {
-  readonly owner: string;
   readonly connection: number;
   readonly partitions: number;
   readonly work: () => void;
 }
 
 export class DeferredWork {
-  /** By owner, in the order of their turns. No queue is empty. */
-  readonly #queues = new Map<string, Set<Entry>>();
+  readonly #queue = new FairQueue<string, Entry>();
   readonly #byConnection = new Map<number, Set<Entry>>();
   #allowance = deferredPartitionsPerTick;
 
@@ -30,38 +29,29 @@ export class DeferredWork {
       this.#allowance -= partitions;
       return work();
     }
-    const entry = { owner: ownerOf(call), connection: call.connection, partitions, work };
-    add(this.#queues, entry.owner, entry);
-    add(this.#byConnection, entry.connection, entry);
+    const { connection } = call;
+    const entry = { connection, partitions, work };
+    this.#queue.add(ownerOf(call), entry);
+    this.#byConnection.set(
+      connection,
+      (this.#byConnection.get(connection) ?? new Set()).add(entry),
+    );
   }
 
   tick(): void {
     this.#allowance = deferredPartitionsPerTick;
-    for (const [owner, queue] of this.#queues) {
-      const [entry] = queue;
-      if (entry === undefined || this.#allowance <= 0) return;
-      this.#remove(entry);
-      if (this.#queues.delete(owner)) this.#queues.set(owner, queue);
+    for (const [, entry] of this.#queue.heads()) {
+      if (this.#allowance <= 0) return;
+      this.#queue.take(entry);
+      const own = this.#byConnection.get(entry.connection);
+      if (own?.delete(entry) && own.size === 0) this.#byConnection.delete(entry.connection);
       this.#allowance -= entry.partitions;
       entry.work();
     }
   }
 
   onConnectionClosed(connection: number): void {
-    for (const entry of this.#byConnection.get(connection) ?? []) this.#remove(entry);
+    for (const entry of this.#byConnection.get(connection) ?? []) this.#queue.cancel(entry);
+    this.#byConnection.delete(connection);
   }
-
-  #remove(entry: Entry): void {
-    remove(this.#queues, entry.owner, entry);
-    remove(this.#byConnection, entry.connection, entry);
-  }
-}
-
-function add<K>(sets: Map<K, Set<Entry>>, key: K, entry: Entry): void {
-  sets.set(key, (sets.get(key) ?? new Set<Entry>()).add(entry));
-}
-
-function remove<K>(sets: Map<K, Set<Entry>>, key: K, entry: Entry): void {
-  const set = sets.get(key);
-  if (set?.delete(entry) === true && set.size === 0) sets.delete(key);
 }

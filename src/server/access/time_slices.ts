@@ -3,6 +3,8 @@
 // therefore waits for about one slice, however many connections the others have. No time is left
 // idle, and a node with a single owner does not read the clock.
 
+import { FairQueue } from "../../base/fair_queue.ts";
+
 const sliceMs = 2;
 /** An owner counts as active for this long after a request. */
 const activeMs = 1000;
@@ -25,9 +27,7 @@ export class TimeSlices {
   /** The owners that have started a request in this turn. */
   readonly #started = new Set<string>();
   #turnStart = 0;
-  /** By owner, in the order in which the owners go next. No queue is empty. */
-  readonly #waiting = new Map<string, Set<() => void>>();
-  #waitingCount = 0;
+  readonly #waiting = new FairQueue<string, { readonly resume: () => void }>();
   #resuming: string | null = null;
 
   /** `clock` returns monotonic ms. */
@@ -44,12 +44,12 @@ export class TimeSlices {
     if (isExpensive || (owner !== this.#lastOwner && this.#lastOwner !== null))
       this.#sharedUntil = this.#host.now() + activeMs;
     this.#lastOwner = owner;
-    if (this.#waitingCount === 0 && this.#host.now() >= this.#sharedUntil) return true;
+    if (this.#waiting.size === 0 && this.#host.now() >= this.#sharedUntil) return true;
     if (owner === this.#resuming) {
       this.#resuming = null;
       return true;
     }
-    return !this.#waiting.has(owner) && this.#take(owner);
+    return this.#waiting.sizeOf(owner) === 0 && this.#take(owner);
   }
 
   /**
@@ -57,15 +57,10 @@ export class TimeSlices {
    * the function that cancels the wait, because a long queue must not keep evicted requests alive.
    */
   wait(owner: string, resume: () => void): () => void {
-    const queue = this.#waiting.get(owner) ?? new Set();
-    this.#waiting.set(owner, queue.add(resume));
-    this.#waitingCount += 1;
+    const waiter = { resume };
+    this.#waiting.add(owner, waiter);
     this.waits += 1;
-    return () => {
-      if (!queue.delete(resume)) return;
-      this.#waitingCount -= 1;
-      if (queue.size === 0) this.#waiting.delete(owner);
-    };
+    return () => this.#waiting.cancel(waiter);
   }
 
   #take(owner: string): boolean {
@@ -81,20 +76,16 @@ export class TimeSlices {
   /** Each request resumes in a callback of its own, so that the time of its promises is counted. */
   readonly #endTurn = (): void => {
     this.#started.clear();
-    const count = Math.min(this.#waitingCount, startsPerTurn);
+    const count = Math.min(this.#waiting.size, startsPerTurn);
     for (let i = 0; i < count; i += 1) this.#host.defer(this.#resumeNext, 0);
   };
 
   readonly #resumeNext = (): void => {
-    for (const [owner, queue] of this.#waiting) {
+    for (const [owner, waiter] of this.#waiting.heads()) {
       if (!this.#take(owner)) continue;
-      const [resume] = queue;
-      if (resume !== undefined) queue.delete(resume);
-      this.#waitingCount -= 1;
-      this.#waiting.delete(owner);
-      if (queue.size > 0) this.#waiting.set(owner, queue);
+      this.#waiting.take(waiter);
       this.#resuming = owner;
-      resume?.();
+      waiter.resume();
       this.#resuming = null;
       return;
     }

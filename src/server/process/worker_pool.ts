@@ -2,6 +2,7 @@
 // least worker time goes first. A worker starts on first use, and the next task replaces one that has
 // crashed. `serveTasks` is the worker's side.
 
+import { FairQueue } from "../../base/fair_queue.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { acceptGate } from "./accept_gate.ts";
 import { residentBytes } from "./memory_watch.ts";
@@ -48,6 +49,8 @@ interface Job<Result> extends PromiseWithResolvers<Result> {
   startedAt: number;
 }
 
+type Queued<Task, Result> = readonly [Task, Job<Result>];
+
 interface Member<Result> {
   readonly worker: Worker;
   readonly running: Map<number, Job<Result>>;
@@ -71,8 +74,7 @@ export class WorkerPool<Task extends object, Result> {
   readonly #name: WorkerName;
   readonly #options: PoolOptions<Task>;
   readonly #members = new Set<Member<Result>>();
-  /** By owner. No queue is empty. */
-  readonly #queues = new Map<string, [Task, Job<Result>][]>();
+  readonly #queue = new FairQueue<string, Queued<Task, Result>>();
   readonly #usedMs = new Map<string, number>();
   #decayedAt = 0;
   #lastId = setupId;
@@ -85,23 +87,21 @@ export class WorkerPool<Task extends object, Result> {
 
   /** Queued and running tasks. The caller must bound this. */
   get taskCount(): number {
-    const queued = this.#queues.values().reduce((sum, { length }) => sum + length, 0);
+    const queued = this.#queue.size;
     return this.#members.values().reduce((sum, { running }) => sum + running.size, queued);
   }
 
   /** Rejects with a `WorkerError`. */
   run(task: Task, owner = ""): Promise<Result> {
     const job = { ...Promise.withResolvers<Result>(), owner, startedAt: 0 };
-    const queue = this.#queues.get(owner) ?? [];
-    this.#queues.set(owner, queue);
-    queue.push([task, job]);
+    this.#queue.add(owner, [task, job]);
     this.#dispatch();
     return job.promise;
   }
 
   /** Terminates the workers. Their tasks and the queued ones never settle. */
   stop(): void {
-    this.#queues.clear();
+    this.#queue.clear();
     for (const member of this.#members) this.#remove(member);
   }
 
@@ -110,8 +110,10 @@ export class WorkerPool<Task extends object, Result> {
     for (;;) {
       const member = this.#members.values().find((each) => isPipelined || !each.running.size);
       if (member === undefined) break;
-      const [queued, job] = this.#takeNext() ?? [];
-      if (queued === undefined || job === undefined) return;
+      const next = this.#next();
+      if (next === undefined) return;
+      this.#queue.take(next);
+      const [queued, job] = next;
       const task = prepare?.(queued) ?? queued;
       job.startedAt = performance.now();
       member.running.set(++this.#lastId, job);
@@ -122,35 +124,28 @@ export class WorkerPool<Task extends object, Result> {
   }
 
   #grow(): void {
-    if (this.#isWaitingToStart || this.#nextOwner() === undefined) return;
+    if (this.#isWaitingToStart || this.#next() === undefined) return;
     this.#isWaitingToStart = true;
     acceptGate.reserveForThread((resumeListeners) => {
       this.#isWaitingToStart = false;
       // Another worker may have taken the task, or the pool may have been stopped.
-      if (this.#nextOwner() === undefined) return resumeListeners();
+      if (this.#next() === undefined) return resumeListeners();
       this.#start(resumeListeners);
       this.#dispatch();
     });
   }
 
-  #nextOwner(): string | undefined {
+  #next(): Queued<Task, Result> | undefined {
     const { workersPerOwnerMax } = this.#options;
-    const usedMs = (owner: string): number => this.#usedMs.get(owner) ?? 0;
-    let next: string | undefined;
-    for (const owner of this.#queues.keys()) {
-      if (next !== undefined && usedMs(owner) >= usedMs(next)) continue;
+    let next: Queued<Task, Result> | undefined;
+    let leastMs = Infinity;
+    for (const [owner, queued] of this.#queue.heads()) {
+      const usedMs = this.#usedMs.get(owner) ?? 0;
+      if (usedMs >= leastMs) continue;
       if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
-        next = owner;
+        [next, leastMs] = [queued, usedMs];
     }
     return next;
-  }
-
-  #takeNext(): [Task, Job<Result>] | undefined {
-    const next = this.#nextOwner();
-    if (next === undefined) return undefined;
-    const queue = this.#queues.get(next);
-    if (queue?.length === 1) this.#queues.delete(next);
-    return queue?.shift();
   }
 
   #workersOf(owner: string): number {

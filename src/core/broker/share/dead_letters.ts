@@ -4,10 +4,10 @@
 
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { viewOf } from "../../../base/arrays.ts";
-import { assert } from "../../../base/assert.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { FairQueue } from "../../../base/fair_queue.ts";
 import type { OutcomeOf } from "../../../contracts/host/commands.ts";
 import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
 import { deadLettersPerBatchMax } from "../../../base/limits.ts";
@@ -55,8 +55,7 @@ export class DeadLetters {
   readonly #host: ShareHost;
   /** The partitions with an attempt in progress or queued, or a retry pending. */
   readonly #active = new Set<LoadedPartition>();
-  /** By owner, in the order of their next turn. */
-  readonly #queues = new Map<string, Set<LoadedPartition>>();
+  readonly #queue = new FairQueue<string, LoadedPartition>();
   readonly #writing = new Set<LoadedPartition>();
   /** By owner. */
   readonly #largeWrites = new Map<string, LoadedPartition>();
@@ -70,21 +69,16 @@ export class DeadLetters {
     if (loaded.state === null) this.failures.delete(loaded);
     if (!loaded.state?.archivingCount || this.#active.has(loaded)) return;
     this.#active.add(loaded);
-    const queue = this.#queues.get(loaded.owner) ?? new Set();
-    this.#queues.set(loaded.owner, queue.add(loaded));
+    this.#queue.add(loaded.owner, loaded);
     this.#startWrites();
   }
 
   #startWrites(): void {
-    for (const [owner, queue] of this.#queues) {
+    for (const [owner, loaded] of this.#queue.heads()) {
       if (this.#writing.size >= writesMax) return;
       const own = [...this.#writing].filter((each) => each.owner === owner);
       if (own.length >= writesPerOwnerMax) continue;
-      const [loaded] = queue;
-      assert(loaded !== undefined, "an empty queue is removed");
-      queue.delete(loaded);
-      this.#queues.delete(owner);
-      if (queue.size > 0) this.#queues.set(owner, queue);
+      this.#queue.take(loaded);
       if (loaded.state === null) this.#active.delete(loaded);
       else this.#startWrite(loaded, loaded.state);
     }

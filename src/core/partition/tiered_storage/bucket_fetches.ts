@@ -8,6 +8,7 @@
 // Results that are larger than expected exceed it by at most `overshootMax` and one result.
 
 import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
+import { FairQueue } from "../../../base/fair_queue.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../base/limits.ts";
 import { run, type Steps } from "../../../base/steps.ts";
@@ -66,8 +67,8 @@ export class BucketFetches {
   readonly #fetches = new Set<BucketFetch>();
   /** The number of those by owner. */
   readonly #fetchCounts = new Map<string, number>();
-  /** The fetches without a read, by owner in the order of their turns. No queue is empty. */
-  readonly #waiting = new Map<string, Set<BucketFetch>>();
+  /** The fetches without a read. */
+  readonly #waiting = new FairQueue<string, BucketFetch>();
   /** The reads that a fetch can join. */
   readonly #reads = new Map<Slot, BucketRead[]>();
   /** The reads that no fetch has received or waits for, oldest first. */
@@ -97,8 +98,7 @@ export class BucketFetches {
     const job = { ...request, deadline, reads: new Map<number, BucketRead>() };
     this.#fetches.add(job);
     this.#count(job.owner, 1);
-    if (!this.#admit(job, this.#waiting.size === 0))
-      this.#waiting.set(job.owner, (this.#waiting.get(job.owner) ?? new Set()).add(job));
+    if (!this.#admit(job, this.#waiting.size === 0)) this.#waiting.add(job.owner, job);
     this.#admitWaiting();
   }
 
@@ -138,17 +138,9 @@ export class BucketFetches {
 
   #admitWaiting(): void {
     for (;;) {
-      const job = this.#waiting.values().next().value?.values().next().value;
+      const job = this.#waiting.first;
       if (job === undefined || !this.#admit(job, true)) return;
     }
-  }
-
-  /** Moves the fetch's owner to the end of the turns. */
-  #stopWaiting(job: BucketFetch): void {
-    const queue = this.#waiting.get(job.owner);
-    if (queue?.delete(job) !== true) return;
-    this.#waiting.delete(job.owner);
-    if (queue.size > 0) this.#waiting.set(job.owner, queue);
   }
 
   #count(owner: string, change: number): void {
@@ -182,7 +174,7 @@ export class BucketFetches {
       join(index, this.#add(job, part, bytes, started));
     }
     if (reads.size === 0) return false;
-    this.#stopWaiting(job);
+    this.#waiting.take(job);
     const skipped = unread.slice(started.length).map(([, part]) => part);
     this.#addNext(job, skipped, started);
     for (const read of started)
@@ -300,7 +292,7 @@ export class BucketFetches {
     outcomes = job.parts.map((_, index) => job.reads.get(index)?.outcome ?? undefined),
   ): void {
     if (this.#fetches.delete(job)) this.#count(job.owner, -1);
-    this.#stopWaiting(job);
+    this.#waiting.take(job);
     this.#lastResponse = { connection: job.connection, at: this.#env.now };
     job.done(outcomes);
     for (const read of job.reads.values()) {
