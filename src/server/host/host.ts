@@ -39,7 +39,7 @@ import { SocketTable } from "../access/socket_table.ts";
 import { TimeSlices } from "../access/time_slices.ts";
 import { AuditLog } from "../access/audit_log.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
-import type { Disk } from "./disk/disk.ts";
+import type { Disk, Reader } from "./disk/disk.ts";
 import { exitOnBug } from "../process/exit.ts";
 import { createRequestDuration, latencyOf } from "../observability/request_duration.ts";
 import { History } from "../observability/history.ts";
@@ -104,6 +104,7 @@ interface QueuedRead {
   readonly request: number;
   readonly parts: readonly ReadPart[];
   readonly bytesMax: number;
+  readonly reader: Reader | undefined;
 }
 
 /** Counters that are read when metrics are scraped. */
@@ -272,7 +273,7 @@ export class Host implements Effects {
    */
   #readNext(): void {
     const next = this.#reads.shift();
-    if (next !== undefined) this.disk.read(next.request, next.parts, next.bytesMax);
+    if (next !== undefined) this.disk.read(next.request, next.parts, next.bytesMax, next.reader);
   }
 
   /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
@@ -392,8 +393,17 @@ export class Host implements Effects {
   }
 
   read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void {
-    const limit = this.#readBytesMax(this.#connections.get(connection));
-    this.#reads.push({ request, parts, bytesMax: Math.min(bytesMax, limit) });
+    const client = this.#connections.get(connection);
+    const limit = Math.min(bytesMax, this.#readBytesMax(client));
+    const reader =
+      connection === 0
+        ? undefined
+        : {
+            owner: client?.owner ?? nodeOwner,
+            responses: this.budgets.responses,
+            isConnected: () => this.#connections.has(connection),
+          };
+    this.#reads.push({ request, parts, bytesMax: limit, reader });
   }
 
   /**

@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
+import { Budget } from "../../../base/budget.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import {
   leaderEpoch,
@@ -13,12 +14,12 @@ import {
   type Slot,
   type TopicId,
 } from "../../../base/ids.ts";
-import { queuedLookupsPerOwnerMax } from "../../../base/limits.ts";
-import type { Input } from "../../../contracts/host/node_contract.ts";
+import { diskRequestsQueuedMax, queuedLookupsPerOwnerMax } from "../../../base/limits.ts";
+import type { Input, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { Directory, resolveLibrary } from "../../../storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../../wire/batch.ts";
 import { buildBatch, readBatch } from "../../../wire/records.ts";
-import { Disk } from "./disk.ts";
+import { Disk, type Reader } from "./disk.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "pyralog-disk-"));
 let directory: Directory;
@@ -155,11 +156,14 @@ test("server: a read fails for a just-deleted partition and succeeds for the oth
   expect(done.parts.map((each) => each.status)).toEqual(["failed", "ok"]);
 });
 
-test("server: cold reads with more parts than read slots complete, with oversized batches too", async () => {
-  const slot = openPartition(4);
-  // The batches after the first 100 push those out of the staging ring.
-  const batches = Array.from({ length: 140 }, (_, at) => {
-    const value = new Uint8Array(at === 0 || at >= 100 ? 1_200_000 : 100).fill(at);
+const coldCount = 100;
+const reads = () => inputs.filter((input) => input.kind === "read-done");
+
+/** The batches after the first `coldCount` push those out of the staging ring. */
+async function writeColdPartition(index: number) {
+  const slot = openPartition(index);
+  const batches = Array.from({ length: coldCount + 40 }, (_, at) => {
+    const value = new Uint8Array(at === 0 || at >= coldCount ? 1_200_000 : 100).fill(at);
     return buildBatch([{ key: null, value, timestamp: at }]);
   });
   for (const [at, batch] of batches.entries())
@@ -167,11 +171,26 @@ test("server: cold reads with more parts than read slots complete, with oversize
       disk.replicas.append(slot, leaderEpoch(0), offset(at), 1, offset(0), false, batch) === null
     )
       await Bun.sleep(1);
-  const parts = batches
-    .slice(0, 100)
-    .map((_, at) => ({ slot, offset: offset(at), limit: offset(at + 1), bytesMax: 1000 }));
-  const expected = batches.slice(0, 100).map((batch) => Bun.hash(batch.subarray(batchHeaderBytes)));
-  const reads = () => inputs.filter((input) => input.kind === "read-done");
+  const partAt = (at: number, bytesMax = 1000): ReadPart => ({
+    slot,
+    offset: offset(at),
+    limit: offset(at + 1),
+    bytesMax,
+  });
+  inputs = [];
+  return { slot, batches, partAt };
+}
+
+function readerOf(owner: string, responses = new Budget(1e9), isConnected = () => true): Reader {
+  return { owner, responses, isConnected };
+}
+
+test("server: cold reads with more parts than read slots complete, with oversized batches too", async () => {
+  const { batches, partAt } = await writeColdPartition(4);
+  const parts = Array.from({ length: coldCount }, (_, at) => partAt(at));
+  const expected = batches
+    .slice(0, coldCount)
+    .map((batch) => Bun.hash(batch.subarray(batchHeaderBytes)));
   for (isStepping of [false, true]) {
     inputs = [];
     for (const request of [1, 2, 3]) disk.read(request, parts, 10_000_000);
@@ -182,4 +201,44 @@ test("server: cold reads with more parts than read slots complete, with oversize
         expected,
       );
   }
+}, 60_000);
+
+test("server: a flood of cold reads delays neither another owner nor a replica, and ends with its connection", async () => {
+  const { slot, partAt } = await writeColdPartition(5);
+  let isConnected = true;
+  const flood = readerOf("flood", undefined, () => isConnected);
+  for (let request = 1; request <= diskRequestsQueuedMax; request += 1)
+    disk.read(request, [partAt(1)], 1000, flood);
+  const rejectedCount = reads().length;
+  expect(rejectedCount).toBeWithin(0.4 * diskRequestsQueuedMax, 0.5 * diskRequestsQueuedMax);
+  inputs = [];
+  disk.read(0, [partAt(2)], 1000, readerOf("other"));
+  disk.replicas.readBatch(1, slot, leaderEpoch(0), offset(3));
+  const isOther = (input: Input) => input.kind === "read-done" && input.request === 0;
+  const isReplica = ({ kind }: Input) => kind === "batch-read";
+  onProgress = () => (isConnected &&= !inputs.some(isOther) || !inputs.some(isReplica));
+  while (reads().length <= diskRequestsQueuedMax - rejectedCount) await Bun.sleep(1);
+  onProgress = () => {};
+  const served = reads().filter(({ parts }) => parts[0]?.records.byteLength !== 0);
+  expect(served.some(isOther)).toBe(true);
+  expect(served.length).toBeLessThan(diskRequestsQueuedMax / 10);
+}, 60_000);
+
+test("server: records that wait for a cold part are charged, or left out without room", async () => {
+  const { batches, partAt } = await writeColdPartition(6);
+  const hot = batches.length - 1;
+  const responses = new Budget(2_000_000);
+  for (const request of [1, 2])
+    disk.read(request, [partAt(hot), partAt(1)], 10_000_000, readerOf("reader", responses));
+  const [hotBytes, coldBytes] = [batches[hot]?.byteLength, batches[1]?.byteLength];
+  expect<unknown>(responses.used).toBe(hotBytes);
+  while (reads().length < 2) await Bun.sleep(1);
+  const sizes = reads()
+    .toSorted((a, b) => a.request - b.request)
+    .map(({ parts }) => parts.map(({ records }) => records.byteLength));
+  expect<unknown>(sizes).toEqual([
+    [hotBytes, coldBytes],
+    [0, coldBytes],
+  ]);
+  expect(responses.used).toBe(0);
 }, 60_000);

@@ -3,6 +3,8 @@
 // the reader threads and complete in a later `poll`.
 
 import { assert } from "../../../base/assert.ts";
+import type { Budget } from "../../../base/budget.ts";
+import { FairQueue } from "../../../base/fair_queue.ts";
 import {
   offset,
   type Offset,
@@ -42,16 +44,33 @@ const readBufferBytes = 2 * 1024 * 1024;
 /** The other slots are released at once, so that a read with many parts always makes progress. */
 const heldSlotsFraction = 13 / 16;
 
+/** The client that a read is for. */
+export interface Reader {
+  readonly owner: string;
+  /** Charged for the records that wait for the other parts of the read. */
+  readonly responses: Budget;
+  isConnected(): boolean;
+}
+
 /** Collects the parts of one `read` effect. */
 class ReadJob {
   readonly request: number;
   readonly outcomes: (ReadOutcome | null)[];
   /** The read slots that `outcomes` point into. */
   readonly heldSlots: number[] = [];
+  /** Undefined for the node's own reads. */
+  readonly reader: Reader | undefined;
   pendingParts = 0;
-  constructor(request: number, count: number) {
+  chargedBytes = 0;
+  constructor(request: number, count: number, reader: Reader | undefined) {
     this.request = request;
     this.outcomes = new Array<ReadOutcome | null>(count).fill(null);
+    this.reader = reader;
+  }
+
+  charge(bytes: number): void {
+    this.chargedBytes += bytes;
+    this.reader?.responses.charge(this.reader.owner, bytes);
   }
 }
 
@@ -65,6 +84,9 @@ interface QueuedRequest {
   readonly pending: PendingRequest;
   readonly submit: (request: number) => number;
 }
+
+/** The owner is undefined for the node itself. */
+type RequestQueue = FairQueue<string | undefined, QueuedRequest>;
 
 type PendingLookup = Omit<LookupTask, "batch"> & {
   readonly request: number;
@@ -95,10 +117,12 @@ export class Disk {
   /** The replication interface to the same store. */
   readonly replicas: ReplicaStore;
   readonly #pending = new Map<number, PendingRequest>();
-  #queued: QueuedRequest[] = [];
+  readonly #queuedReads: RequestQueue = new FairQueue();
   readonly #reportedLocations = new Set<string>();
-  /** Lookups have their own queues, so that they cannot delay reads. By owner, in the order of their turns. */
-  readonly #queuedLookups = new Map<string | undefined, QueuedRequest[]>();
+  /** Lookups have their own queue, because those that wait for their limit must not delay reads. */
+  readonly #queuedLookups: RequestQueue = new FairQueue();
+  /** Which of the two queues, or that of the replicas, gets the next free reader slot. */
+  #turn = 0;
   #lookupsInFlight = 0;
   #heldSlotCount = 0;
   /** Trims that the store had no space to log. They are retried here, because they free space. */
@@ -145,8 +169,8 @@ export class Disk {
       });
       for (const completion of progress.completions) this.#complete(completion, sink);
     }
+    this.replicas.retryTruncations();
     this.#retryQueued();
-    this.replicas.retry();
     this.#retryTrims();
     sink.onProgress();
   }
@@ -192,8 +216,8 @@ export class Disk {
     );
   }
 
-  read(request: number, parts: readonly ReadPart[], bytesMax: number): void {
-    const job = new ReadJob(request, parts.length);
+  read(request: number, parts: readonly ReadPart[], bytesMax: number, reader?: Reader): void {
+    const job = new ReadJob(request, parts.length, reader);
     let left = bytesMax;
     let filled = 0;
     job.pendingParts = 1;
@@ -219,7 +243,7 @@ export class Disk {
       filled += result.bytes;
       left -= result.bytes;
     }
-    if (job.pendingParts > 1) this.#copyParts(job);
+    if (job.pendingParts > 1) this.#keepRingParts(job, parts, filled);
     this.#completePart(job);
   }
 
@@ -355,6 +379,18 @@ export class Disk {
     );
   }
 
+  /** If the owner has no room for these records, it gets only those from the disk. */
+  #keepRingParts(job: ReadJob, parts: readonly ReadPart[], bytes: number): void {
+    const { reader, outcomes } = job;
+    if (reader === undefined || reader.responses.canCharge(reader.owner, bytes)) {
+      job.charge(bytes);
+      return this.#copyParts(job);
+    }
+    for (const [at, part] of parts.entries())
+      if (outcomes[at]?.status === "ok")
+        outcomes[at] = { status: "ok", records: noBytes, nextOffset: part.offset };
+  }
+
   /** Lets the outcomes outlive the ring buffer or the read slots that they point into. */
   #copyParts(job: ReadJob): void {
     for (const [at, outcome] of job.outcomes.entries()) {
@@ -372,27 +408,24 @@ export class Disk {
       assert(outcome !== null, "every part of a read has an outcome");
       return outcome;
     });
+    job.charge(-job.chargedBytes);
     this.#input({ kind: "read-done", request: job.request, parts });
     for (const slot of job.heldSlots) this.#store.takeSlot(slot, 0);
     this.#heldSlotCount -= job.heldSlots.length;
   }
 
   #submit(pending: PendingRequest, submit: (request: number) => number): void {
-    if (pending.kind === "lookup") return this.#submitLookup(pending, submit);
-    if (this.#queued.length === 0 && this.#trySubmit(pending, submit)) return;
+    const queue = pending.kind === "lookup" ? this.#queuedLookups : this.#queuedReads;
+    if (queue.size === 0 && this.#trySubmit(pending, submit)) return;
     // Producer state loads are already limited in number, so they are always queued.
-    if (pending.kind === "read" && this.#queued.length >= diskRequestsQueuedMax)
-      return this.#finish(pending, "failed", noBytes, null);
-    this.#queued.push({ pending, submit });
-  }
-
-  #submitLookup(pending: PendingLookup, submit: (request: number) => number): void {
-    if (this.#queuedLookups.size === 0 && this.#trySubmit(pending, submit)) return;
-    const queue = this.#queuedLookups.get(pending.owner) ?? [];
-    if (queue.length >= queuedLookupsPerOwnerMax)
-      return this.#finish(pending, "failed", noBytes, null);
-    this.#queuedLookups.set(pending.owner, queue);
-    queue.push({ pending, submit });
+    if (pending.kind !== "read" && pending.kind !== "lookup")
+      return queue.add(undefined, { pending, submit });
+    const [owner, ownMax] =
+      pending.kind === "lookup"
+        ? [pending.owner, queuedLookupsPerOwnerMax]
+        : [pending.job.reader?.owner, diskRequestsQueuedMax - queue.size];
+    if (queue.sizeOf(owner) >= ownMax) this.#finish(pending, "failed", noBytes, null);
+    else queue.add(owner, { pending, submit });
   }
 
   /** Returns false if all reader slots are busy or the lookup limit is reached. */
@@ -412,24 +445,26 @@ export class Disk {
   }
 
   #retryQueued(): void {
-    this.#queued = this.#resubmit(this.#queued);
-    for (const [owner, queue] of this.#queuedLookups) {
-      const [next] = queue;
-      if (next !== undefined && !this.#trySubmit(next.pending, next.submit)) return;
-      queue.shift();
-      this.#queuedLookups.delete(owner);
-      if (queue.length > 0) this.#queuedLookups.set(owner, queue);
+    for (let idleTurns = 0; idleTurns < 3; this.#turn = (this.#turn + 1) % 3) {
+      const isSubmitted =
+        this.#turn === 2
+          ? this.replicas.submitQueued()
+          : this.#submitFirst(this.#turn === 0 ? this.#queuedReads : this.#queuedLookups);
+      idleTurns = isSubmitted ? 0 : idleTurns + 1;
     }
   }
 
-  /** Submits as many requests as possible, in order, and returns the rest. */
-  #resubmit(queued: QueuedRequest[]): QueuedRequest[] {
-    let done = 0;
-    for (const next of queued) {
-      if (!this.#trySubmit(next.pending, next.submit)) break;
-      done += 1;
-    }
-    return done === 0 ? queued : queued.slice(done);
+  /** Returns false if the queue is empty or its first request still has to wait. */
+  #submitFirst(queue: RequestQueue): boolean {
+    const next = queue.first;
+    if (next === undefined) return false;
+    const { pending, submit } = next;
+    // An empty result, because the partition would retry a failure on its other replicas.
+    if (pending.kind === "read" && pending.job.reader?.isConnected() === false)
+      this.#finish(pending, "ok", noBytes, null);
+    else if (!this.#trySubmit(pending, submit)) return false;
+    queue.take(next);
+    return true;
   }
 
   #complete(completion: Completion, sink: DiskSink): void {
@@ -484,6 +519,7 @@ export class Disk {
     }
     const data = this.#store.takeSlot(completion.slot, completion.bytes);
     const bytes = status === "ok" ? data : noBytes;
+    if (pending.kind === "read") pending.job.charge(bytes.byteLength);
     if (pending.kind === "lookup") {
       if (bytes.byteLength > 0) return void this.#searchBatch(pending, bytes);
       this.#lookupsInFlight -= 1;

@@ -152,8 +152,7 @@ export class ReplicaStore {
     else this.#enqueue(query);
   }
 
-  /** Retries queued truncations and queries. */
-  retry(): void {
+  retryTruncations(): void {
     while (this.#truncations.length > 0) {
       const [truncation] = this.#truncations;
       const stream = truncation === undefined ? null : this.#streams.find(truncation.slot);
@@ -161,12 +160,14 @@ export class ReplicaStore {
         if (!this.#store.truncate(stream, truncation.epoch, truncation.from)) break;
       this.#truncations.shift();
     }
-    let count = 0;
-    for (const query of this.#queued) {
-      if (!this.#trySubmit(query)) break;
-      count += 1;
-    }
-    if (count > 0) this.#queued.splice(0, count);
+  }
+
+  /** Returns false if no query is queued or no reader slot is free. */
+  submitQueued(): boolean {
+    const [query] = this.#queued;
+    if (query === undefined || !this.#trySubmit(query)) return false;
+    this.#queued.shift();
+    return true;
   }
 
   complete(completion: Completion): void {
