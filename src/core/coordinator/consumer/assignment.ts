@@ -54,7 +54,8 @@ export class Assignment {
 
   epochOf(topicId: TopicId, partition: number): number | undefined {
     const topics = this.#topics;
-    const topic = topics[countLeading(topics.length, (at) => elementAt(topics, at).topicId < topicId)];
+    const topic =
+      topics[countLeading(topics.length, (at) => elementAt(topics, at).topicId < topicId)];
     if (topic?.topicId !== topicId) return undefined;
     const { partitions, assignmentEpochs } = topic;
     const index = countLeading(partitions.length, (at) => elementAt(partitions, at) < partition);
