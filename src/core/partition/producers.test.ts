@@ -1,4 +1,4 @@
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import fc from "fast-check";
 import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
@@ -212,4 +212,17 @@ describe("partition: idempotent producers", () => {
     expect(state.byteLength).toBeLessThan(batchBytesMax);
     expect(ProducerTable.fromSnapshot(state, 100_000)?.count).toBe(manyProducers);
   });
+});
+
+test("producers: loading idempotency keys shifts no entry of the index, and keeps their order", () => {
+  const table = new ProducerTable();
+  for (let n = 0; n < 100; n += 1)
+    table.recordBatch(keyedProducerIdMin + ((n * 37) % 100), 0, 0, 1, n, 0, n);
+  const snapshot = table.snapshot();
+  const copies = spyOn(Int32Array.prototype, "copyWithin");
+  const restored = ProducerTable.fromSnapshot(snapshot, 100);
+  const shifted = copies.mock.calls.map(([, start, end = start]) => end - start);
+  copies.mockRestore();
+  expect(shifted).toEqual(new Array(100).fill(0));
+  expect(restored?.snapshot()).toEqual(snapshot);
 });

@@ -472,12 +472,21 @@ export class ProducerTable {
     if (state.byteLength < snapshotHeaderBytes) return null;
     const version = view.getUint16(0, true);
     const count = view.getUint32(4, true);
-    const table = new ProducerTable();
+    const starts: number[] = [];
     let at = snapshotHeaderBytes;
-    for (let i = 0; i < count; i += 1) {
-      at = table.#readProducer(view, at, end);
-      if (at < 0) return null;
+    while (starts.length < count && at + producerBytes <= state.byteLength) {
+      starts.push(at);
+      at += producerBytes + view.getUint16(at + 18, true) * batchBytes;
     }
+    if (starts.length < count || at > state.byteLength) return null;
+    const table = new ProducerTable();
+    const idAt = (start: number): number => view.getFloat64(start, true);
+    // Keyed producers are stored by age, and inserting them in that order would take quadratic time.
+    for (const start of starts.toSorted((a, b) => idAt(a) - idAt(b))) {
+      if (!table.#readProducer(view, start, end)) return null;
+      table.#keyed.delete(idAt(start));
+    }
+    for (const id of starts.map(idAt)) if (id >= keyedProducerIdMin) table.#keyed.add(id);
     if (version === SnapshotVersion.idempotent) return at === state.byteLength ? table : null;
     if (version === SnapshotVersion.transactional)
       table.#transactions = TransactionIndex.decode(
@@ -490,16 +499,14 @@ export class ProducerTable {
     return table.#transactions === null ? null : table;
   }
 
-  /** Returns the position after the producer, or -1 if it is malformed. */
-  #readProducer(view: DataView, start: number, end: number): number {
+  /** Returns false if the producer is malformed. */
+  #readProducer(view: DataView, start: number, end: number): boolean {
     let at = start + producerBytes;
-    if (at > view.byteLength) return -1;
     const id = view.getFloat64(start, true);
     const lastSeen = view.getFloat64(start + 8, true);
     const batchCount = view.getUint16(start + 18, true);
-    if (!Number.isSafeInteger(id) || id < 0 || !Number.isSafeInteger(lastSeen)) return -1;
-    if (batchCount > batchesPerProducerMax || this.has(id)) return -1;
-    if (at + batchCount * batchBytes > view.byteLength) return -1;
+    if (!Number.isSafeInteger(id) || id < 0 || !Number.isSafeInteger(lastSeen)) return false;
+    if (batchCount > batchesPerProducerMax || this.has(id)) return false;
     const epoch = view.getInt16(start + 16, true);
     this.#touch(id, epoch, lastSeen);
     for (let i = 0; i < batchCount; i += 1, at += batchBytes) {
@@ -507,12 +514,12 @@ export class ProducerTable {
       const timestamp = view.getFloat64(at + 8, true);
       const firstSequence = view.getInt32(at + 16, true);
       const count = view.getUint32(at + 20, true);
-      if (!Number.isSafeInteger(base) || base < 0 || !Number.isSafeInteger(timestamp)) return -1;
-      if (firstSequence < 0 || count === 0 || base + count > end) return -1;
+      if (!Number.isSafeInteger(base) || base < 0 || !Number.isSafeInteger(timestamp)) return false;
+      if (firstSequence < 0 || count === 0 || base + count > end) return false;
 
       this.recordBatch(id, epoch, firstSequence, count, base, timestamp, lastSeen);
     }
-    return at;
+    return true;
   }
 }
 
