@@ -1,8 +1,12 @@
 import { expect, test } from "bun:test";
+import { gzipSync } from "node:zlib";
 import embedded from "#native" with { type: "file" };
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { library } from "../../storage/storage.ts";
-import { compressRecords } from "./compression.ts";
+import { replaceRecords } from "../../wire/batch.ts";
+import { buildBatch } from "../../wire/records.ts";
+import { compressRecords, decompressRecords } from "./compression.ts";
+import { tryInline } from "./task_scheduler.ts";
 
 library(embedded);
 
@@ -16,4 +20,29 @@ test.each([
   const sizeAt = (level: number) => compressRecords(records, Codec[name], level).length;
   expect(sizeAt(highest)).toBe(sizeAt(levelMax));
   expect(sizeAt(levelMax)).toBeLessThan(sizeAt(1));
+});
+
+const batchOf = (records: Uint8Array, codec: number): Uint8Array =>
+  replaceRecords(buildBatch([{ key: null, value: null, timestamp: 0 }]), records, codec, {});
+
+/** Each block has three full-size FSE tables and yields three bytes. */
+function zstdOfTinyBlocks(count: number): Uint8Array {
+  const block = Buffer.from("6c00000001a8f43ff31ff43f00000004", "hex");
+  const [head, last] = [Buffer.from("28b52ffd0038400000", "hex"), Uint8Array.of(1, 0, 0)];
+  const frame = [head, Buffer.alloc(8), Buffer.alloc(count * block.length, block), last];
+  return batchOf(Buffer.concat(frame), Codec.zstd);
+}
+
+test("compression: a zstd block counts toward the size limit even if it yields little", () => {
+  expect(decompressRecords(zstdOfTinyBlocks(1000), 1024 * 1000)).toHaveLength(8 + 3 * 1000);
+  expect(decompressRecords(zstdOfTinyBlocks(1001), 1024 * 1000)).toBe("too-large");
+});
+
+test("compression: input that can be slow to decompress stays off the data thread", () => {
+  const gzipOf = (bytes: number) =>
+    batchOf(gzipSync(new Uint8Array(bytes), { level: 0 }), Codec.gzip);
+  const isInline = (batch: Uint8Array): boolean =>
+    tryInline({ kind: "page", batch, from: 0, countMax: 1, bytesMax: 1 }) !== null;
+  expect([zstdOfTinyBlocks(2000), gzipOf(200_000)].map(isInline)).toEqual([false, false]);
+  expect([zstdOfTinyBlocks(200), gzipOf(20_000)].map(isInline)).toEqual([true, true]);
 });

@@ -33,7 +33,7 @@ export function compressRecords(records: Uint8Array, codec: number, level: numbe
 
 /**
  * Returns the uncompressed records section of one whole batch. Stops with "too-large" as soon as the
- * output exceeds `bytesMax`. The result is valid until this thread's next call.
+ * output, or the work for its zstd blocks, exceeds `bytesMax`. The result is valid until this thread's next call.
  */
 export function decompressRecords(
   batch: Uint8Array,
@@ -46,11 +46,28 @@ export function decompressRecords(
       return source.length > bytesMax ? "too-large" : source;
     case Codec.gzip:
       return inflate(gunzipSync, source, bytesMax);
-    case Codec.zstd:
-      return isCompleteZstd(source) ? inflate(zstdDecompressSync, source, bytesMax) : "malformed";
+    case Codec.zstd: {
+      const blockCount = countZstdBlocks(source);
+      if (blockCount === null) return "malformed";
+      if (blockCount * zstdBlockWorkBytes > bytesMax) return "too-large";
+      return inflate(zstdDecompressSync, source, bytesMax);
+    }
     default:
       return decompressNatively(codec, source, bytesMax);
   }
+}
+
+/** A block of 16 bytes can make the decoder build tables for as long as this much output takes. */
+const zstdBlockWorkBytes = 1024;
+/** The same for each byte of gzip, whose blocks cannot be counted without inflating them. */
+const gzipWorkPerByte = 8;
+
+/** Bounds the work of decompressing a batch that has little output, in bytes of output. */
+export function inputWorkBytes(batch: Uint8Array): number {
+  const codec = batchCodec(batch);
+  if (codec === Codec.gzip) return gzipWorkPerByte * batch.length;
+  const blockCount = codec === Codec.zstd ? countZstdBlocks(batch.subarray(batchHeaderBytes)) : 0;
+  return Math.max(batch.length, (blockCount ?? 0) * zstdBlockWorkBytes);
 }
 
 /** First guess of the output size, as a multiple of the input size. */
@@ -91,33 +108,36 @@ const zstdMagic = 0xfd2fb528;
 const zstdSkippableMagic = 0x184d2a50;
 
 /**
- * Whether `source` consists of whole frames (RFC 8878, section 3.1). node:zlib silently accepts a
- * truncated frame and trailing garbage, on both of which consumers fail.
+ * Counts the compressed blocks. Returns null unless `source` consists of whole frames (RFC 8878,
+ * section 3.1). node:zlib silently accepts a truncated frame and trailing garbage, on both of which
+ * consumers fail.
  */
-function isCompleteZstd(source: Uint8Array): boolean {
+function countZstdBlocks(source: Uint8Array): number | null {
   const bytes = Buffer.from(source.buffer, source.byteOffset, source.length);
   let at = 0;
+  let count = 0;
   while (at + 8 <= bytes.length) {
     const magic = bytes.readUInt32LE(at);
     if ((magic & ~0xf) === zstdSkippableMagic) {
       at += 8 + bytes.readUInt32LE(at + 4);
       continue;
     }
-    if (magic !== zstdMagic) return false;
+    if (magic !== zstdMagic) return null;
     const descriptor = bytes.readUInt8(at + 4);
     const windowBytes = (descriptor & 0x20) === 0 ? 1 : 0;
     const dictionaryIdBytes = (1 << (descriptor & 3)) >> 1;
     const contentSizeBytes = descriptor < 0x40 ? 1 - windowBytes : 1 << (descriptor >> 6);
     at += 5 + windowBytes + dictionaryIdBytes + contentSizeBytes;
     for (let isLast = false; !isLast; ) {
-      if (at + 3 > bytes.length) return false;
+      if (at + 3 > bytes.length) return null;
       const block = bytes.readUIntLE(at, 3);
       const isRunLength = (block & 6) === 2;
+      if ((block & 6) === 4) count += 1;
       isLast = (block & 1) === 1;
       at += 3 + (isRunLength ? 1 : block >> 3);
     }
     const hasChecksum = (descriptor & 4) !== 0;
     if (hasChecksum) at += 4;
   }
-  return at === bytes.length;
+  return at === bytes.length ? count : null;
 }

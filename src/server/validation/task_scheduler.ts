@@ -14,6 +14,7 @@ import {
 import { batchCodec } from "../../wire/batch.ts";
 import { ExitCode } from "../process/exit.ts";
 import { type BatchTask, executeTask, type TaskResult } from "./batch_tasks.ts";
+import { inputWorkBytes } from "./compression.ts";
 import { WorkerPool } from "../process/worker_pool.ts";
 
 /** Setting up a decompressor costs about as much as this many bytes of output. */
@@ -26,13 +27,14 @@ export function tryInline<T extends BatchTask>(task: T): TaskResult<T> | null {
   // Compression at a high level is slow at any size.
   if (task.kind === "validate" && task.codec !== codec) return null;
   if (task.batch.length > inlineBatchBytesMax || inlineBytes >= inlineBytesPerTurnMax) return null;
+  const workBytes = inputWorkBytes(task.batch);
+  if (workBytes > inlineBatchBytesMax) return null;
   const result = executeTask(task, inlineBatchBytesMax);
   // The cost of an uncompressed stored batch is bounded by the read that returned it.
   if (codec !== Codec.none || task.kind === "validate") {
     if (inlineBytes === 0) setImmediate(() => (inlineBytes = 0));
     const output = typeof result === "string" ? inlineBatchBytesMax : result.decompressedBytes;
-    inlineBytes +=
-      (codec === Codec.none ? 0 : taskOverheadBytes) + Math.max(output, task.batch.length);
+    inlineBytes += (codec === Codec.none ? 0 : taskOverheadBytes) + Math.max(output, workBytes);
   }
   return result === "too-large" ? null : result;
 }
