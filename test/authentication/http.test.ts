@@ -227,7 +227,9 @@ test("authentication: gRPC and Connect take both schemes", async () => {
         code: Code.Unauthenticated,
       });
     for (const headers of [basic(admin), bearer(await node.issuer.token())])
-      expect((await client.getMetadata({}, { headers })).topics).toHaveLength(1);
+      expect((await client.getMetadata({}, { headers })).topics.map(({ name }) => name)).toContain(
+        "orders",
+      );
   }
 });
 
