@@ -1,5 +1,10 @@
 import { expect, test } from "bun:test";
-import { collidingNamesMax, impossiblePartitionsMax, partitionsMax } from "../../base/limits.ts";
+import {
+  collidingNamesMax,
+  impossiblePartitionsMax,
+  partitionsMax,
+  topicNameMax,
+} from "../../base/limits.ts";
 import { engineHashOf } from "./colliding_names.ts";
 import { hasCollidingKeys } from "./colliding_keys.ts";
 
@@ -24,4 +29,14 @@ test("colliding keys: only partition numbers that no topic has are counted", () 
   expect(check({ partitionIndexes: large.slice(1) })).toBe(false);
   const fetched = large.map((fetchOffset, partition) => ({ partition, fetchOffset }));
   expect(check({ partitions: fetched })).toBe(false);
+});
+
+test("colliding keys: partitions of a name that no topic can have are counted, with repeats", () => {
+  const check = (nameLength: number, count: number) => {
+    const topic = { name: "a".repeat(nameLength), partitions: range(count).fill(0) };
+    return hasCollidingKeys({ topics: [topic, topic] }, 2000);
+  };
+  expect(check(topicNameMax + 1, impossiblePartitionsMax / 2 + 1)).toBe(true);
+  expect(check(topicNameMax + 1, impossiblePartitionsMax / 2)).toBe(false);
+  expect(check(topicNameMax, 50_000)).toBe(false);
 });
