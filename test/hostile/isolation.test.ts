@@ -1,10 +1,12 @@
 // Each attack runs alone against a node with 512 MB, until it has filled its pool.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { connect } from "node:net";
+import { Connection } from "../harness/kafka/connection.ts";
 import { cli } from "../harness/process/cli.ts";
 import { nodeCommand } from "../harness/servers/pyralog.ts";
 import { peakRssBytes, treeCpuSeconds } from "../harness/process/proc.ts";
-import { basic } from "../harness/servers/secured.ts";
+import { basic, login } from "../harness/servers/secured.ts";
 import { jsonType } from "../http/http.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
@@ -193,6 +195,32 @@ test("isolation: health names the user that holds a pool", async () => {
   const { out } = await cli(["health", "--memory", "-b", server.address], { env });
   expect(out).toMatch(/1 +connections .* MiB +\d+ .*User:admin/);
 });
+
+test("[system] isolation: open connections of a deleted user do not keep its share", async () => {
+  const user = userOf("stolen");
+  await call(target.http, "admin", "PUT /v1/users/stolen", { password: user.password });
+  const heldBytes = async (): Promise<number> => {
+    const pool = (await poolsOf(target)).find(({ name }) => name === "connections");
+    return pool?.holders.find(({ owner }) => owner === "User:stolen")?.held ?? 0;
+  };
+  const kafka = await Connection.open(server.address);
+  await login(kafka, user);
+  const kafkaBytes = await heldBytes();
+  const http = connect(target.http, "127.0.0.1").on("error", () => {});
+  const get = (path: string, headers = "") =>
+    http.resume().write(`GET ${path} HTTP/1.1\r\nhost: localhost\r\n${headers}\r\n`);
+  get("/v1/whoami", `authorization: ${basic(user).authorization}\r\n`);
+  const keepAlive = setInterval(() => http.writable && get("/healthz"), 1000);
+  try {
+    await until("both connections are charged", async () => (await heldBytes()) > kafkaBytes);
+    await call(target.http, "admin", "DELETE /v1/users/stolen");
+    await until("neither is charged", async () => (await heldBytes()) === 0, 90_000);
+  } finally {
+    clearInterval(keepAlive);
+    http.destroy();
+    kafka.close();
+  }
+}, 180_000);
 
 test("[system] isolation: idle connections leave descriptors for the log and for users", async () => {
   const limited = await Server.create({ node: settingsFor("512MB") });

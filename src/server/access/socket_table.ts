@@ -10,6 +10,7 @@ import { NameMap } from "../../base/name_map.ts";
 import { TcpSockets } from "../../storage/storage.ts";
 import { acceptGate } from "../process/accept_gate.ts";
 import { hasFreeDescriptors } from "../process/fd_limit.ts";
+import type { Identity } from "./auth/identity.ts";
 import type { ConnectionSlots } from "./connection_slots.ts";
 
 const scanIntervalMs = 1000;
@@ -39,9 +40,14 @@ interface SocketHost {
   countRejection(reason: string, peer: string): void;
 }
 
+interface Login {
+  readonly owner: string;
+  readonly identity: Identity;
+}
+
 export interface ClientSocket {
   readonly address: string;
-  /** Null until a request has logged in. */
+  /** Null until a request has logged in, and after that login has ended. */
   readonly owner: string | null;
   /** Requests that Bun had already read still arrive after `close`. */
   readonly isClosed: boolean;
@@ -61,6 +67,8 @@ interface Entry extends ClientSocket {
   readonly key: string;
   readonly port: Port;
   owner: string | null;
+  /** Of the last request that logged in. */
+  identity: Identity | null;
   /** -1 until a scan has found the connection. */
   descriptor: number;
   /** When it was found or last sent a request, in monotonic ms. */
@@ -109,19 +117,21 @@ export class SocketTable {
     if (this.#system !== null) acceptGate.watch(this.#system, [...this.#ports.keys()]);
   }
 
-  /** Records a request. `owner` is null if it has not logged in. */
+  /** Records a request. `login` is null if it has not logged in. */
   identify(
     localPort: number,
     peer: { readonly address: string; readonly port: number } | null,
-    owner: string | null,
+    login: Login | null,
   ): ClientSocket | null {
     const port = this.#ports.get(localPort);
     if (peer === null || port === undefined || this.#system === null) return null;
     const address = unmapAddress(peer.address);
     const entry = this.#entryOf(`${localPort} ${address} ${peer.port}`, address, port);
     entry.lastActive = this.#host.now();
-    if (owner === null || owner === entry.owner) return entry;
-    entry.owner = owner;
+    if (login === null) return entry;
+    entry.identity = login.identity;
+    if (login.owner === entry.owner) return entry;
+    entry.owner = login.owner;
     if (entry.descriptor >= 0 && !entry.isClosed) this.#admit(entry);
     return entry;
   }
@@ -200,6 +210,11 @@ export class SocketTable {
       entry.descriptor = descriptor;
       if (!entry.isClosed) this.#admit(entry);
     }
+    if (!entry.isClosed && entry.identity?.isValid() === false) {
+      // It must not keep the share of a user that has been created again.
+      [entry.owner, entry.identity, entry.lastActive] = [null, null, now];
+      this.#admit(entry);
+    }
     if (entry.isClosed) system.reset(descriptor);
     else if (entry.owner === null && now - entry.lastActive > receiveTimeoutMs)
       entry.close("login timed out");
@@ -214,6 +229,7 @@ export class SocketTable {
       address,
       port,
       owner: port.requiresLogin ? null : address,
+      identity: null,
       descriptor: -1,
       lastActive: this.#host.now(),
       scan: this.#scan,

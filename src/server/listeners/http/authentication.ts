@@ -76,7 +76,7 @@ export function sessionOf(
   const peer = server?.requestIP(request) ?? null;
   const caller = { principal: identity.principal, clientAddress: peer?.address ?? "" };
   const session = new Session(gateway, caller, identity).continueTrace(request);
-  session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session.owner);
+  session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session);
   sessions.set(request, session);
   if (isCharged) session.reserve(headBytesOf(request));
   return session;

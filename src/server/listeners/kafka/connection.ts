@@ -97,6 +97,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** What the connection holds is charged to its principal, or to its address. */
   owner = "";
   #isAdmitted = false;
+  #revokedAt = Infinity;
   readonly #connectionBytes: number;
   #releaseSlot: (() => void) | null = null;
   #requestMemory = noClaim;
@@ -186,6 +187,13 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** Whether the client has completed the TLS and SASL handshakes that its listener requires. */
   get isEstablished(): boolean {
     return !this.isHandshaking && this.#sasl?.identity !== null;
+  }
+
+  /** How long ago the user was deleted or the token expired, or 0. Must be called periodically. */
+  revokedMs(now: number): number {
+    const isRevoked = this.#sasl?.identity?.isValid() === false;
+    this.#revokedAt = isRevoked ? Math.min(this.#revokedAt, now) : Infinity;
+    return Math.max(0, now - this.#revokedAt);
   }
 
   /** Charges the connection to its current login. Closes it if that owner has too many. */

@@ -216,6 +216,8 @@ export class KafkaListener {
       )
         connection.close("request memory exhausted");
       else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
+      // The delay lets accepted writes complete, and a client re-authenticate (KIP-368).
+      else if (connection.revokedMs(now) > receiveTimeoutMs) connection.close("session expired");
       // Slow consumers are tolerated as long as there is memory for their responses.
       else if (
         connection.stalledMs(now) > outputStallMs &&

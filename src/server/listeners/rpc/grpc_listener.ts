@@ -144,7 +144,7 @@ export class GrpcListener {
         { principal: identity.principal, clientAddress: address },
         identity,
       );
-      session.socket = this.#gateway.sockets.identify(localPort, { address, port }, session.owner);
+      session.socket = this.#gateway.sockets.identify(localPort, { address, port }, session);
       if (response.stream.destroyed) return;
       const isRejected =
         session.socket?.isClosed ||
