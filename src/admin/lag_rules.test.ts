@@ -224,3 +224,11 @@ test("lag: throttled clients and unsubscribed topics are not scanned for each pa
   );
   expect(reads).toBeLessThan(10 * names.length);
 });
+
+test("lag rules: a remedy does not repeat a long group ID", () => {
+  const remedyFor = (group: string) =>
+    explain({ start: 1100 }, { group: { ...stable, group, members: [member] } }).warnings[0]
+      ?.remedy;
+  expect(remedyFor("g".repeat(255))).toContain(`group reset ${"g".repeat(255)} --topic`);
+  expect(remedyFor("'".repeat(256))).toContain("group reset GROUP --topic");
+});

@@ -68,6 +68,7 @@ const retentionWarningMs = 86_400_000;
 const trendWindowsMs = [30_000, 120_000];
 /** A change below this share of the produce rate is noise. */
 const trendShareMin = 0.05;
+const shellWordCharsMax = 255;
 
 /** The problems that block consumers although the leader responds. */
 const readProblems: ReadonlySet<string | undefined> = new Set([
@@ -223,7 +224,7 @@ const causeRules: readonly Rule[] = [
       topic,
     explain: ([{ topic }], { group }) => [
       `no member subscribes to ${topic}, but its old offsets still count as lag`,
-      `if the group is done with the topic: pyralog group delete-offsets ${shellWord(group.group)} --topic ${topic}`,
+      `if the group is done with the topic: pyralog group delete-offsets ${shellWord(group.group, "GROUP")} --topic ${topic}`,
     ],
   },
   {
@@ -253,7 +254,7 @@ const causeRules: readonly Rule[] = [
         `${name} has been open for ${age}, and read_committed consumers cannot read past it in ${namesOf(selected)}`,
         id === undefined
           ? `check whether it hangs: pyralog txn list --hanging ${topic}`
-          : `let its producer finish, or abort it: pyralog txn abort ${shellWord(id)}`,
+          : `let its producer finish, or abort it: pyralog txn abort ${shellWord(id, "TRANSACTIONAL_ID")}`,
       ];
     },
   },
@@ -263,7 +264,7 @@ const causeRules: readonly Rule[] = [
       group.members.length === 0 && (isStandalone ? isStalled(each) : hasUnread(each)),
     explain: (selected, { group }) => [
       `the group has no members, and no consumer is committing offsets for ${namesOf(selected)}`,
-      `start its consumers, or delete the group if it is unused: pyralog group delete ${shellWord(group.group)}`,
+      `start its consumers, or delete the group if it is unused: pyralog group delete ${shellWord(group.group, "GROUP")}`,
     ],
   },
   {
@@ -385,7 +386,7 @@ function warningRules(stuck: ReadonlySet<string>): readonly Rule[] {
       select: (each) => deletedCount(each) > 0 && each.topic,
       explain: (selected, { group }) => [
         `${count(sum(selected, deletedCount))} offsets of ${namesOf(selected)} were deleted before the group read them`,
-        `its consumers apply auto.offset.reset, which may skip more; to prevent that: pyralog group reset ${shellWord(group.group)} --topic TOPIC/PARTITION --to earliest`,
+        `its consumers apply auto.offset.reset, which may skip more; to prevent that: pyralog group reset ${shellWord(group.group, "GROUP")} --topic TOPIC/PARTITION --to earliest`,
       ],
     },
     {
@@ -453,7 +454,11 @@ export function diagnose(
   return { ...trend, causes, warnings };
 }
 
-/** Quotes a name that a client chose, so that a remedy is safe to paste into a shell. */
-function shellWord(name: string): string {
+/**
+ * Quotes a name that a client chose, so that a remedy is safe to paste into a shell. A long name becomes
+ * `fallback`, because a report can have a remedy for each topic.
+ */
+function shellWord(name: string, fallback: string): string {
+  if (name.length > shellWordCharsMax) return fallback;
   return /^[\w.:@/+=-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
 }
