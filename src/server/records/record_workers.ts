@@ -15,7 +15,7 @@ import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { WorkerError, WorkerPool } from "../process/worker_pool.ts";
 import { resolveSchemas, type Schemas } from "../registry/serde.ts";
-import { type Page, recordsOf } from "../gateway/page.ts";
+import { formatPositions, type Page, recordsOf } from "../gateway/page.ts";
 import type { Formats } from "./record_json.ts";
 import { type Layout, type Rendered, render } from "./render.ts";
 import type { ScanResult, ScanTask } from "./scan.ts";
@@ -64,7 +64,9 @@ async function run<Result>(
   recordStats.tasks[task.kind] += 1;
   // A page waits here after its poll has stopped, and rendering multiplies it.
   const pageBytes = (task.kind === "render" ? 3 : 1) * task.batches.length;
-  const bytes = pageBytes + gatewayElementBytes * (task.schemas?.length ?? 0);
+  // A stream charges the repeated positions once they are rendered, when an eviction can free them.
+  const positionCount = task.kind === "render" ? (positionsOf(task.layout)?.size ?? 0) : 0;
+  const bytes = pageBytes + gatewayElementBytes * (positionCount + (task.schemas?.length ?? 0));
   budgets.responses.charge(owner, bytes);
   try {
     return (await pool.run(task, owner)) as Result; // proof: the worker ran that task
@@ -93,8 +95,16 @@ export async function runScan(session: Session, task: ScanTask): Promise<ScanRes
 /** What the data thread has rendered in this turn of the event loop. */
 let rendered: { count: number; size: number } | null = null;
 
-function admitInline({ count, headerCount, size }: Page): boolean {
+/** A stream repeats the positions of all partitions with each record. */
+function positionsOf(layout: Layout): ReadonlyMap<number, number> | null {
+  return "positions" in layout ? layout.positions : null;
+}
+
+function admitInline(page: Page, layout: Layout): boolean {
+  const { count, headerCount } = page;
   if (count === 0) return true;
+  const positions = positionsOf(layout);
+  const size = page.size + (positions === null ? 0 : count * formatPositions(positions).length);
   if (count + headerCount > inlineRecordsMax || size > inlineRenderBytesMax) return false;
   if (rendered === null) setImmediate(() => (rendered = null));
   rendered ??= { count: 0, size: 0 };
@@ -118,7 +128,7 @@ export async function renderPage(
     const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
     return run<RenderResult>(session, task, "Request fewer records, or another format.");
   };
-  let result: RenderResult = await (!needsSchemas && admitInline(page)
+  let result: RenderResult = await (!needsSchemas && admitInline(page, layout)
     ? render(recordsOf(page), layout, formats)
     : onWorker(null));
   while ("missing" in result)
