@@ -98,11 +98,9 @@ function http2Requests(
   isComplete = true,
 ): Buffer {
   const block = new BodyWriter();
-  for (const [name, value] of Object.entries({
-    ":scheme": "http",
-    ":authority": "localhost",
-    ...headers,
-  }))
+  const entries = Object.entries({ ":scheme": "http", ":authority": "localhost", ...headers });
+  // An object lists its integer keys first, but pseudo-headers must precede them.
+  for (const [name, value] of entries.sort(([a], [b]) => +(b[0] === ":") - +(a[0] === ":")))
     block
       .int8(0)
       .int8(name.length)
@@ -222,6 +220,11 @@ function overWebSocket(
 const readPath = "/v1/topics/t-reads/records?from=earliest";
 const subscription = JSON.stringify({ op: "consume", id: 1, topic: "t-reads", from: "earliest" });
 const encodeBody = JSON.stringify({ subject: "t-slow-value", values: ['"a"'] });
+/** As the keys of an object, these take 1 MB. */
+const integers = [
+  999, 1003, 1506, 2260, 3391, 5088, 7633, 11451, 17178, 25768, 38653, 57981, 86973,
+];
+const integerHeaders = Object.fromEntries(integers.map((name) => [name, "1"]));
 
 export const attacks = {
   "idle Kafka connections": idle("kafka"),
@@ -427,6 +430,18 @@ export const attacks = {
     const message = Buffer.concat([messageHeader(1), Buffer.from("x")]);
     socket.write(Buffer.alloc(100_000 * message.length, message));
   }),
+  "integer names in gRPC headers": send(
+    "grpc",
+    null,
+    15,
+    http2Requests(100, { ...rpc("guest", "GetMetadata"), ...integerHeaders }, envelope("")),
+  ),
+  "integer names in queries": send(
+    "http",
+    null,
+    600,
+    post("tenant", `/v1/topics?${integers.join("&")}`, 10),
+  ),
   "invalid frame lengths": send("kafka", null, 20, new BodyWriter().int32(-1).done()),
 } satisfies Record<string, Attack>;
 

@@ -3,6 +3,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdirSync, readFileSync } from "node:fs";
+import { connect } from "node:http2";
 import { join } from "node:path";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-node";
@@ -11,6 +12,7 @@ import { cached, needTool, root, run } from "../harness/tools/tools.ts";
 import { ProblemSchema, PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
 import { createCertificate } from "../harness/tools/certificates.ts";
 import { rejectionOf } from "../harness/rejection.ts";
+import { until } from "../harness/until.ts";
 import { curl, type HttpServer, jsonType, send, startHttp } from "./http.ts";
 
 const folder = scratchDir("rpc");
@@ -154,4 +156,20 @@ test("[system] http: curl calls a method with JSON, and plain gRPC is pointed to
   const [text = "", status] = await call("Produce", "", "application/grpc");
   expect([status, text.includes("server.grpc_addr")]).toEqual(["415", true]);
   expect((await call("Delete", "{}"))[1]).toBe("404");
+});
+
+test("grpc: an integer name in headers or trailers closes the connection", async () => {
+  const call = {
+    ":method": "POST",
+    ":path": "/pyralog.v1.PyralogService/GetMetadata",
+    "content-type": "application/grpc",
+  };
+  for (const headers of [{ 999: "1" }, { 999: "1", expect: "other" }, {}]) {
+    const session = connect(`http://${grpcAddress(node)}`).on("error", () => {});
+    const stream = session.request({ ...call, ...headers }, { waitForTrailers: true });
+    stream.on("wantTrailers", () => stream.sendTrailers(999 in headers ? {} : { 999: "1" }));
+    stream.on("error", () => {}).resume();
+    stream.end(new Uint8Array(5));
+    await until("the connection is closed", () => session.destroyed);
+  }
 });

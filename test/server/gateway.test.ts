@@ -243,6 +243,45 @@ test("gateway: one turn renders a limited amount, and huge JSON goes to a worker
   expect(recordStats.tasks.render - before).toBe(10);
 });
 
+test("gateway: the positions in a stream's page count toward its size", async () => {
+  const page = new Page();
+  const batch = buildBatch(new Array(200).fill({ key: null, value: null, timestamp: 1 }));
+  page.add(0, { batch, count: 200, headerCount: 0 });
+  for (const kind of ["events", "messages"] as const)
+    for (const partitionCount of [1, 500]) {
+      const positions = new Map(Array.from({ length: partitionCount }, (_, i) => [i, 0]));
+      await new Promise(setImmediate);
+      const [tasks, used] = [recordStats.tasks.render, responses.used];
+      const rendering = renderPage(writer, page, { kind, id: 1, positions });
+      const charged = responses.used - used;
+      await rendering;
+      expect(recordStats.tasks.render - tasks).toBe(partitionCount === 1 ? 0 : 1);
+      if (partitionCount > 1) expect(charged).toBeGreaterThan(100 * partitionCount);
+    }
+});
+
+test("http: an integer header or query name is rejected before routing", async () => {
+  const isRejected = async (path: string, headers = {}) => {
+    const response = await fetch(`http://127.0.0.1:${app.server?.port}${path}`, { headers });
+    return (await response.text()).includes("a number as its name");
+  };
+  for (const path of ["/v1/topics", "/v1/stream", "/registry/subjects", "/topics", "/missing"]) {
+    for (const query of ["999=1", "a=1&999", "999&a", "9%399=1"])
+      expect(await isRejected(`${path}?${query}`)).toBe(true);
+    expect(await isRejected(path, { 999: "1" })).toBe(true);
+  }
+  expect(await isRejected("/missing&1?a=999&a1=1&1a=1", { "x-999": "999" })).toBe(false);
+});
+
+test("http: the cookies of a WebSocket upgrade are not parsed", async () => {
+  using parse = spyOn(JSON, "parse");
+  const headers = { cookie: 'a={"999":0}' };
+  const socket = new WebSocket(`ws://127.0.0.1:${app.server?.port}/v1/stream`, Object({ headers }));
+  await new Promise((resolve) => socket.addEventListener("open", resolve));
+  socket.close();
+  expect(parse.mock.calls.join()).not.toContain('"999"');
+});
+
 test("gateway: neither fetched records nor a shared batch outlast a permission", async () => {
   const topic = writer.topic("wide");
   const poll = new Poll(writer, topic, new Map([[partitionIndex(0), 0]]), 1e6, false);

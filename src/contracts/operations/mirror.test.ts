@@ -20,6 +20,7 @@ test("mirror reports: only flat JSON with few fields is parsed", () => {
   const padding = Array.from({ length: 1000 }, () => ({}));
   for (const each of [
     { padding, ...report },
+    { 999: 0, ...report },
     { ...report, padding },
     { ...report, error: padding },
     { ...Object.fromEntries(padding.map((_, i) => [`f${i}`, 0])), ...report },

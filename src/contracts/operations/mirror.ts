@@ -45,8 +45,8 @@ export interface MirrorStatus {
   readonly error: string | null;
 }
 
-/** Up to 32 fields without strings or nesting, and then `error`, which is the last one. */
-const reportStart = /^\{(?:"\w{1,32}":[\w.+-]{1,32},){1,32}"error":(?=["n])/;
+/** Up to 32 fields without strings, nesting or integer names, and then `error`, the last one. */
+const reportStart = /^\{(?:"[a-z]\w{0,31}":[\w.+-]{1,32},){1,32}"error":(?=["n])/;
 
 /**
  * Returns null unless the text is a report. Any client that may use the group can commit to it, and a

@@ -7,7 +7,9 @@ import type { Claim } from "../../../base/budget.ts";
 import { gatewayRequestBytes } from "../../../base/limits.ts";
 import type { ClientSocket } from "../../access/socket_table.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
+import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
+import { hasIntegerName, hasIntegerParameter } from "../../requests/integer_names.ts";
 import { findSession } from "./authentication.ts";
 
 /** Larger responses are streamed in chunks of this size. */
@@ -127,6 +129,12 @@ function hasLargeBody({ method, headers }: Request): boolean {
   return !(Number(headers.get("content-length") ?? Number.NaN) <= gatewayRequestBytes);
 }
 
+function rejectIntegerNames({ headers, url }: Request): Response | null {
+  if (!hasIntegerName(headers.keys()) && !hasIntegerParameter(url)) return null;
+  const detail = "a header or query parameter has a number as its name. Remove it.";
+  return new Problem("validation", detail).response(URL.parse(url)?.pathname ?? "");
+}
+
 type Handler = (request: Request) => Response | undefined | Promise<Response | undefined>;
 
 /** Makes every request of `app` wait for its time slice, and release its memory at the end. */
@@ -181,8 +189,10 @@ export function trackRequests(
     }
     // Bun starts every request that it has read, which can be thousands on a closed connection.
     if (socket?.isClosed === true) return new Response(null, { status: 503 });
+    // No route reads cookies, but Elysia would parse their names and JSON values for a WebSocket.
+    request.headers.delete("cookie");
     try {
-      return finish(request, socket, await handle(request));
+      return finish(request, socket, rejectIntegerNames(request) ?? (await handle(request)));
     } finally {
       findSession(request)?.release();
     }

@@ -8,6 +8,7 @@ import {
   type Http2Server,
   type Http2ServerRequest,
   type Http2ServerResponse,
+  type IncomingHttpHeaders,
   type ServerHttp2Session,
 } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -22,6 +23,7 @@ import type { ClientSocket } from "../../access/socket_table.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
+import { hasIntegerName } from "../../requests/integer_names.ts";
 import { Rpc } from "./rpc.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { anonymousIdentity } from "../../access/auth/identity.ts";
@@ -63,8 +65,9 @@ export class GrpcListener {
     this.#gateway = gateway;
     this.#rpc = new Rpc(true);
     const settings = { maxConcurrentStreams: grpcCallsMax };
-    const handler = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
-      void this.#handle(request, response);
+    const handler = (request: Http2ServerRequest, response: Http2ServerResponse): void => {
+      if (!hasIntegerName(Object.keys(request.headers))) void this.#handle(request, response);
+    };
     this.#server =
       tls === null
         ? createServer({ settings }, handler)
@@ -73,6 +76,18 @@ export class GrpcListener {
       this.#sessions.add(session);
       session.setTimeout(idleMsMax, () => session.destroy());
       session.on("close", () => this.#sessions.delete(session));
+      const checkNames = (headers: IncomingHttpHeaders): void => {
+        if (!hasIntegerName(Object.keys(headers))) return;
+        gateway.countRejection("gRPC header with a number as its name", "");
+        session.destroy();
+        gateway.checkMemory();
+      };
+      // Follows `handler`, and includes the requests that node:http2 responds to itself.
+      session.on("stream", (stream, headers) => {
+        // The default listener would keep a copy of the trailers, which no call reads.
+        stream.removeAllListeners("trailers").on("trailers", checkNames);
+        checkNames(headers);
+      });
     });
     this.#server.on("sessionError", (error: Error) =>
       gateway.countRejection(`gRPC connection error: ${error.name}`, ""),
