@@ -4,6 +4,7 @@ import { NameMap } from "../../../base/name_map.ts";
 import type { Source } from "../../contract.ts";
 import { checkFieldCount, checkFieldName } from "../format.ts";
 import { isArray, isObject, type JsonObject, parseJson } from "../json.ts";
+import { checkPatternSyntax } from "./patterns.ts";
 
 export interface Documents {
   readonly root: unknown;
@@ -80,9 +81,8 @@ export function linkDocuments({ text, dependencies }: Source): Documents {
     names.forEach(checkFieldName);
     fieldCount += names.length;
     checkFieldCount(fieldCount);
-    // Only checks the syntax, after any Java-style flags. Matching uses RE2.
     for (const each of [pattern, ...Object.keys(objectAt(schema, "patternProperties"))])
-      if (typeof each === "string") RegExp(each.replace(/^\(\?[a-z]{1,6}\)/, ""));
+      if (typeof each === "string") checkPatternSyntax(each);
     mapSubschemas(schema, (subschema) => index(subschema, base));
   }
 

@@ -207,27 +207,47 @@ function additionalOf(schema: JsonObject): unknown {
   return schema["additionalProperties"] ?? true;
 }
 
-function propertyOf(schema: JsonObject, name: string): Member {
+/** `unsupported` is a pattern that may or may not match the name. */
+type Property = Member & { readonly unsupported?: string };
+
+/** What may apply to a name. There are several if RE2 cannot compile a pattern. */
+function propertiesOf(schema: JsonObject, name: string): Property[] {
   const properties = objectAt(schema, "properties");
-  if (Object.hasOwn(properties, name)) return { declared: properties[name], fallback: true };
-  const patterns = Object.entries(objectAt(schema, "patternProperties"));
-  const match = patterns.find(([pattern]) => matchesName(pattern, name));
-  return { declared: undefined, fallback: match?.[1] ?? additionalOf(schema) };
+  if (Object.hasOwn(properties, name)) return [{ declared: properties[name], fallback: true }];
+  const possible: Property[] = [];
+  for (const [pattern, fallback] of Object.entries(objectAt(schema, "patternProperties"))) {
+    const isMatch = matchesName(pattern, name);
+    if (isMatch === true) return [...possible, { declared: undefined, fallback }];
+    if (isMatch === null) possible.push({ declared: undefined, fallback, unsupported: pattern });
+  }
+  return [...possible, { declared: undefined, fallback: additionalOf(schema) }];
+}
+
+/** Explains the incompatibilities that depend on whether the `unsupported` pattern matches. */
+function* withUnsupported(found: Result, unsupported: string | undefined, path: string): Rules {
+  if (found.length > 0 && unsupported !== undefined)
+    yield {
+      rule: "PATTERN_NOT_SUPPORTED",
+      path,
+      detail: `RE2 cannot compile the pattern "${unsupported.slice(0, 100)}", so the change must be compatible whether or not it matches; avoid lookaround and backreferences`,
+    };
+  yield* found;
 }
 
 function* compareObjects(pair: Pair): Rules {
-  const { reader, writer, path } = pair;
+  const { reader, writer } = pair;
   for (const name of Object.keys({
     ...objectAt(writer, "properties"),
     ...objectAt(reader, "properties"),
-  }))
-    yield* compareMember(
-      pair,
-      "PROPERTY",
-      propertyOf(reader, name),
-      propertyOf(writer, name),
-      `${path}/properties/${name}`,
+  })) {
+    const path = `${pair.path}/properties/${name}`;
+    // One side declares the name, so only the other can have several.
+    const [accepted, written] = [propertiesOf(reader, name), propertiesOf(writer, name)];
+    const found = accepted.flatMap((a) =>
+      written.flatMap((b) => [...compareMember(pair, "PROPERTY", a, b, path)]),
     );
+    yield* withUnsupported(found, accepted[0]?.unsupported ?? written[0]?.unsupported, path);
+  }
   yield* comparePatternProperties(pair);
   yield* compareAdditional(
     pair,
@@ -257,17 +277,21 @@ function* comparePatternProperties(pair: Pair): Rules {
     );
     if (written.has(pattern)) continue;
     // A pattern also applies to the declared properties that it matches.
-    for (const [name, schema] of Object.entries(objectAt(writer, "properties")))
-      if (matchesName(pattern, name)) yield* compare(accepted.get(pattern), schema, path);
+    for (const [name, schema] of Object.entries(objectAt(writer, "properties"))) {
+      const isMatch = matchesName(pattern, name);
+      if (isMatch === false) continue;
+      const found = compare(accepted.get(pattern), schema, path);
+      yield* withUnsupported(found, isMatch === null ? pattern : undefined, path);
+    }
   }
 }
 
 function* compareRequired({ reader, writer, path }: Pair): Rules {
   const required = (schema: JsonObject) => new NameSet(listOf(schema["required"]).map(String));
   for (const name of required(reader).difference(required(writer))) {
-    const { declared } = propertyOf(reader, name);
+    const declared = propertiesOf(reader, name)[0]?.declared;
     if (isObject(declared) && "default" in declared) continue;
-    const isUnopen = propertyOf(writer, name).fallback !== true;
+    const isUnopen = propertiesOf(writer, name).some(({ fallback }) => fallback !== true);
     const rule = isUnopen
       ? "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL"
       : "REQUIRED_ATTRIBUTE_ADDED";
