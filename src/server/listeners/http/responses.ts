@@ -13,7 +13,7 @@ import { hasIntegerName, hasIntegerParameter } from "../../requests/integer_name
 import { findSession } from "./authentication.ts";
 
 /** Larger responses are streamed in chunks of this size. */
-const chunkBytes = 32 * 1024;
+export const chunkBytes = 32 * 1024;
 /**
  * Bun accepts a smaller chunk without backpressure and writes it later. Its last byte is therefore
  * sent in the next turn, when Bun knows whether the client reads.
@@ -26,10 +26,15 @@ type Source = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
 /** The size of the body that `respond` built for a session, or Infinity if it is charged already. */
 const bodySizes = new WeakMap<Session, number>();
 const sharedBodies = new WeakMap<Response, Uint8Array<ArrayBuffer>>();
+/** For each response that is sending a body, oldest first: the function that updates its charge. */
+const sendersByBody = new WeakMap<Uint8Array, Set<() => void>>();
 /** A response's headers take at least this much. */
 const headerBytes = 100;
 
-/** Use this for a response whose size depends on the client or the data. */
+/**
+ * Use this for a response whose size depends on the client or the data. If several responses send the
+ * same array, only the oldest is charged for it.
+ */
 export function respond(
   session: Session,
   body: string | Uint8Array<ArrayBuffer>,
@@ -42,7 +47,7 @@ export function respond(
   return new Response(chargedStream(bytes, null, hold), init);
 }
 
-/** For a body that all requests share, and that is therefore not charged. */
+/** For a body that all requests share. It is not charged, so it must be small or never be freed. */
 export function respondShared(body: Uint8Array<ArrayBuffer>, init: ResponseInit): Response {
   const response = new Response(body.length <= chunkBytes ? body : null, init);
   sharedBodies.set(response, body);
@@ -79,9 +84,23 @@ function chargedStream(
   let chunk = first;
   let sent = 0;
   let isEnded = false;
+  let overheadBytes = 0;
+  const senders = (first && sendersByBody.get(first)) ?? new Set<() => void>(); // plain: functions
+  if (first !== null && !isShared) sendersByBody.set(first, senders);
+  const charge = (): void => {
+    if (chunk === null) return;
+    const [oldest] = senders.add(charge);
+    claim.resize(overheadBytes + (oldest === charge && !isShared ? chunk.length : 0));
+  };
+  const release = (): void => {
+    claim.resize(0);
+    // Deferred, because the next sender's charge can evict it in turn.
+    if (senders.delete(charge) && senders.size > 0)
+      queueMicrotask(() => senders.values().next().value?.());
+  };
   const end = (): void => {
     [chunk, isEnded] = [null, true];
-    claim.resize(0);
+    release();
     // Canceling fails only if the source has failed.
     source?.cancel().catch(() => {});
   };
@@ -89,8 +108,8 @@ function chargedStream(
   let isStarted = false;
   if (first !== null && !isShared) {
     // Many handlers can finish before the first pull, and Bun drops a stream that it has not started.
-    claim.resize(first.length);
-    setImmediate(() => isStarted || claim.resize(0));
+    charge();
+    setImmediate(() => isStarted || release());
   }
   const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
     isStarted = true;
@@ -108,10 +127,8 @@ function chargedStream(
       [chunk, sent] = [next.value, 0];
     }
     if (sent > 0 && sent < coalescedBytesMax) await new Promise((resolve) => setImmediate(resolve));
-    if (chunk !== null)
-      claim.resize(
-        gatewayRequestBytes + (isShared ? 0 : chunk.length) + Math.min(chunk.length, chunkBytes),
-      );
+    overheadBytes = gatewayRequestBytes + Math.min(chunk?.length ?? 0, chunkBytes);
+    charge();
     // After an eviction the connection is closing, and the response must not look complete.
     if (chunk === null) return;
     // A live stream's next chunk finds out whether the client reads.
