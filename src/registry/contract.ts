@@ -2,6 +2,7 @@
 // only part of the module that a node loads before the registry is used.
 
 import { abbreviate } from "../text/abbreviate.ts";
+import { type JsonText, stringifyJson } from "../text/json_text.ts";
 
 export const schemaTypes = ["AVRO", "JSON", "PROTOBUF"] as const;
 export type SchemaType = (typeof schemaTypes)[number];
@@ -55,8 +56,8 @@ export interface Schema {
   readonly schema: string;
   readonly references: readonly Reference[];
   /** Data contracts. They are stored for clients, and rules are not run. */
-  readonly metadata?: unknown;
-  readonly ruleSet?: unknown;
+  readonly metadata?: JsonText | undefined;
+  readonly ruleSet?: JsonText | undefined;
 }
 
 export interface SchemaVersion extends Schema {
@@ -146,7 +147,7 @@ export const latestVersion = -1;
 
 /** Everything but the text that distinguishes one schema from another. Changing it changes GUIDs. */
 export function attributesOf({ schemaType, references, metadata, ruleSet }: Schema): string {
-  return JSON.stringify([schemaType, sortedTextsOf(references), metadata, ruleSet]);
+  return stringifyJson([schemaType, sortedTextsOf(references), metadata, ruleSet]);
 }
 
 function sortedTextsOf(references: Schema["references"]): string[] {
@@ -160,8 +161,7 @@ export function hasSameAttributes(a: Schema, b: Schema): boolean {
   return (
     a.schemaType === b.schemaType &&
     a.references.length === b.references.length &&
-    (a.references.length === 0 ||
-      digestOf(a.references, sortedTextsOf) === digestOf(b.references, sortedTextsOf)) &&
+    (a.references.length === 0 || digestOf(a.references) === digestOf(b.references)) &&
     digestOf(a.metadata) === digestOf(b.metadata) &&
     digestOf(a.ruleSet) === digestOf(b.ruleSet)
   );
@@ -169,9 +169,11 @@ export function hasSameAttributes(a: Schema, b: Schema): boolean {
 
 const digests = new WeakMap<object, string>();
 
-function digestOf<T>(value: T, toJson: (value: T) => unknown = (same) => same): string {
-  if (typeof value !== "object" || value === null) return JSON.stringify(value ?? null);
-  const digest = digests.get(value) ?? Bun.SHA256.hash(JSON.stringify(toJson(value)), "base64");
+function digestOf(value: Schema["references"] | JsonText | undefined): string {
+  if (value === undefined) return "";
+  const digest =
+    digests.get(value) ??
+    Bun.SHA256.hash("text" in value ? value.text : JSON.stringify(sortedTextsOf(value)), "base64");
   digests.set(value, digest);
   return digest;
 }

@@ -4,13 +4,15 @@
 import { NameMap, NameSet } from "../base/name_map.ts";
 import type { Budget } from "../base/budget.ts";
 import { canAddState, nodeOwner } from "../contracts/host/memory_plan.ts";
+import { stringifyJson } from "../text/json_text.ts";
 import { attributesOf, RegistryCode, RegistryError } from "./contract.ts";
 import type { Change } from "./records.ts";
+import { propertiesOf } from "./state.ts";
 
 /** Estimated memory of a setting, and of a version with its index entries. */
 const settingBytes = 256;
-const versionBytes = 1536;
-/** A parsed object or array, or the index entry of a reference. */
+const versionBytes = 1920;
+/** A reference or a metadata property, with its index entry. */
 const objectBytes = 128;
 
 /** The entry that a change sets and its new size, or null if it adds and frees nothing. */
@@ -19,12 +21,15 @@ function entryOf(change: Change): { readonly key: string; readonly bytes: number
   const key = `${change.kind === "schema" ? change.version : change.kind}/${change.subject ?? ""}`;
   if (change.value === null) return { key, bytes: 0 };
   const keyBytes = 3 * Buffer.byteLength(key);
-  if (change.kind !== "schema") return { key, bytes: settingBytes + keyBytes };
+  if (change.kind !== "schema")
+    return { key, bytes: settingBytes + keyBytes + 2 * stringifyJson(change.value).length };
+  const { schema, references, metadata } = change.value;
   const attributes = attributesOf(change.value);
-  const objectCount = attributes.split(/[[{]/).length;
-  // The response to a lookup by ID is cached.
-  const { schema } = change.value;
-  const textBytes = [schema, JSON.stringify(schema), attributes, attributes].reduce(
+  const properties = propertiesOf(metadata);
+  const objectCount = references.length + properties.size;
+  // The response to a lookup by ID is cached, and the properties repeat part of the metadata.
+  const texts = [schema, JSON.stringify(schema), attributes, attributes];
+  const textBytes = [...texts, ...properties.keys(), ...properties.values()].reduce(
     (sum, text) => sum + Buffer.byteLength(text),
     0,
   );

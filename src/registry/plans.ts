@@ -72,6 +72,19 @@ function clearSettings({ configs, modes }: RegistryState, subject: string): Chan
   ];
 }
 
+/** Removes every record of a subject from the log. `versions` are all that it has. */
+function purge(
+  state: RegistryState,
+  subject: string,
+  versions: readonly SchemaVersion[],
+): Change[] {
+  return [
+    ...versions.map(tombstoneOf),
+    { kind: "delete-subject", subject, version: null },
+    ...clearSettings(state, subject),
+  ];
+}
+
 const usePermanent = "was soft deleted. Set permanent=true to delete it permanently.";
 const useSoftFirst = "must be soft deleted before it is deleted permanently.";
 
@@ -90,7 +103,14 @@ export function planDeleteVersion(
   if (!deleted && isPermanent)
     throw new RegistryError(RegistryCode.versionNotSoftDeleted, `${name} ${useSoftFirst}`);
   checkUnreferenced(state, [target], isPermanent);
-  if (isPermanent) return { changes: [tombstoneOf(target)], result: version };
+  if (isPermanent) {
+    // The other versions may be soft-deleted only by the subject's DELETE_SUBJECT record.
+    const isLast = state.versionsOf(subject, true).length === 1;
+    return {
+      changes: isLast ? purge(state, subject, [target]) : [tombstoneOf(target)],
+      result: version,
+    };
+  }
   const settings = state.versionsOf(subject).length === 1 ? clearSettings(state, subject) : [];
   return {
     changes: [
@@ -125,12 +145,9 @@ export function planDeleteSubject(
   // This record replaces any earlier one in compaction, so it covers the deleted versions too.
   const version = all.reduce((max, each) => Math.max(max, each.version), 0);
   const changes: Change[] = isPermanent
-    ? all.map(tombstoneOf)
-    : [{ kind: "delete-subject", subject, version }];
-  return {
-    changes: [...changes, ...clearSettings(state, subject)],
-    result: targets.map((each) => each.version),
-  };
+    ? purge(state, subject, all)
+    : [{ kind: "delete-subject", subject, version }, ...clearSettings(state, subject)];
+  return { changes, result: targets.map((each) => each.version) };
 }
 
 /** Merges `update` into the configuration, or removes it if null. The result is the previous one. */

@@ -3,8 +3,8 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { TypeCompiler } from "@sinclair/typebox/compiler";
-import { jsonValuesMax } from "../base/limits.ts";
-import { isInflatingJson } from "../text/json_scanner.ts";
+import { isJson, JsonScanner } from "../text/json_scanner.ts";
+import { normalizeJson, readScalar, stringifyJson } from "../text/json_text.ts";
 import {
   levels,
   type Mode,
@@ -45,8 +45,8 @@ export type Change =
       readonly value: SubjectConfig | null;
     }
   | { readonly kind: "mode"; readonly subject: string | null; readonly value: Mode | null }
-  /** Soft-deletes all versions up to `version`. */
-  | { readonly kind: "delete-subject"; readonly subject: string; readonly version: number }
+  /** Soft-deletes all versions up to `version`. Null is the tombstone, which changes no version. */
+  | { readonly kind: "delete-subject"; readonly subject: string; readonly version: number | null }
   | { readonly kind: "id-mark"; readonly value: IdMark }
   | { readonly kind: "noop" };
 
@@ -55,7 +55,7 @@ const idMarkSubject = "__pyralog_ids";
 
 function toRecord(keytype: string, key: object, value: object | null): LogRecord {
   const magic = keytype === "SCHEMA" ? 1 : 0;
-  return { key: JSON.stringify({ keytype, ...key, magic }), value: value && JSON.stringify(value) };
+  return { key: JSON.stringify({ keytype, ...key, magic }), value: value && stringifyJson(value) };
 }
 
 export function encodeChange(change: Change): LogRecord {
@@ -82,8 +82,14 @@ export function encodeChange(change: Change): LogRecord {
       return toRecord("CONFIG", { subject }, change.value);
     case "mode":
       return toRecord("MODE", { subject }, change.value && { mode: change.value });
-    case "delete-subject":
-      return toRecord("DELETE_SUBJECT", { subject }, { subject, version: change.version });
+    case "delete-subject": {
+      const { version } = change;
+      return toRecord(
+        "DELETE_SUBJECT",
+        { subject },
+        version === null ? null : { subject, version },
+      );
+    }
   }
 }
 
@@ -122,33 +128,60 @@ const shapes = {
   ),
 };
 
-/** A schema's metadata may have a few integer keys. */
-const integerKeyValuesMax = 1000;
+type Read = (json: Uint8Array) => unknown;
 
-/** Whether a new version must be rejected. Stored ones may be costlier, as 0.2.0 accepted them. */
-export function hasCostlyMetadata(change: Change): boolean {
-  if (change.kind !== "schema" || change.value === null || change.value.deleted) return false;
-  return isInflatingJson(Buffer.from(encodeChange(change).value ?? ""), integerKeyValuesMax);
+/**
+ * Returns a function that reads these fields of a valid JSON text, or returns undefined if it is not an
+ * object. Null fields and all others are dropped. A record never goes through JSON.parse: its names are
+ * chosen by clients and are kept (see json_text.ts).
+ */
+function objectReader(scalars: readonly string[], others: Record<string, Read> = {}): Read {
+  const names = [...scalars, ...Object.keys(others)];
+  const scanner = new JsonScanner(names);
+  return (json) => {
+    const fields = scanner.reset(json).readFields();
+    if (fields === null) return undefined;
+    const object: Record<string, unknown> = {};
+    for (const [i, name] of names.entries()) {
+      const field = fields[i];
+      if (field !== undefined && field[0] !== nullStart)
+        object[name] = (others[name] ?? readScalar)(field);
+    }
+    return object;
+  };
 }
 
-/** Drops null fields. Returns undefined for malformed JSON, or beyond `allowance` extra values. */
-function parseObject(json: string, allowance = 0): unknown {
-  if (isInflatingJson(Buffer.from(json), allowance)) return undefined;
-  try {
-    const value = JSON.parse(json) as Record<string, unknown>; // proof: the loop is safe for any JSON
-    for (const field in value) if (value[field] === null) delete value[field];
-    return value ?? undefined;
-  } catch {
-    return undefined;
-  }
+const nullStart = "n".charCodeAt(0);
+const arrayStart = "[".charCodeAt(0);
+const readKey = objectReader(Object.keys(keySchema.properties));
+const readReference = objectReader(["name", "subject", "version"]);
+const readSchema = objectReader(["id", "guid", "schema", "schemaType", "deleted"], {
+  references: (json) =>
+    json[0] === arrayStart ? new JsonScanner().reset(json).readElements().map(readReference) : null,
+  metadata: normalizeJson,
+  ruleSet: normalizeJson,
+});
+/** Only a copied log has the settings after the first two. They are kept for clients. */
+const readConfig = objectReader([
+  ...["compatibilityLevel", "normalize"],
+  ...["alias", "compatibilityGroup", "compatibilityPolicy", "validateFields", "validateRules"],
+  ...["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"],
+]);
+const readOther = objectReader(["mode", "version", "idMax", "clusterId", "restoreCount"]);
+
+function parseObject(json: string, read: Read): unknown {
+  const bytes = Buffer.from(json);
+  return isJson(bytes) ? read(bytes) : undefined;
 }
 
 /** Returns null for a record that is malformed or that needs an unsupported feature. */
 export function decodeChange(record: LogRecord): Change | null {
-  const key = parseObject(record.key);
+  const key = parseObject(record.key, readKey);
   // Each context has its own IDs, which would collide with ours.
   if (!shapes.key.Check(key) || key.subject?.startsWith(":.")) return null;
-  return decodeValue(key, record.value === null ? null : parseObject(record.value, jsonValuesMax));
+  const { keytype } = key;
+  const read = keytype === "SCHEMA" ? readSchema : keytype === "CONFIG" ? readConfig : readOther;
+  return decodeValue(key, record.value === null ? null : parseObject(record.value, read));
 }
 
 function decodeValue(

@@ -5,6 +5,7 @@
 // versions that precede it in the log. Both follow from the conditional append in store.ts.
 
 import { NameMap, NameSet } from "../base/name_map.ts";
+import { stringifyJson } from "../text/json_text.ts";
 import {
   deriveGuid,
   guidOf,
@@ -77,7 +78,7 @@ async function unlessInvalid<T>(parse: () => Promise<T>): Promise<T | null> {
 
 function checkSize(schema: Schema): void {
   const { schemaBytesMax } = registryLimits;
-  if (Buffer.byteLength(JSON.stringify(schema)) <= schemaBytesMax) return;
+  if (Buffer.byteLength(stringifyJson(schema)) <= schemaBytesMax) return;
   throw new RegistryError(
     RegistryCode.schemaTooLarge,
     `The schema exceeds ${schemaBytesMax} bytes. Split it with references.`,

@@ -2,6 +2,7 @@
 
 import { NameMap, NameSet } from "../base/name_map.ts";
 import { type SchemaId } from "../contracts/log/schema_frame.ts";
+import { JsonText, readMembers, readScalar } from "../text/json_text.ts";
 import {
   deriveGuid,
   guidOf,
@@ -66,7 +67,7 @@ export class RegistryState {
         return setOrDelete(this.modes, change.subject, change.value);
       case "delete-subject":
         for (const each of this.versionsOf(change.subject))
-          if (each.version <= change.version)
+          if (change.version !== null && each.version <= change.version)
             this.#replace(keyOf(each), { ...each, deleted: true });
         return;
       case "id-mark":
@@ -172,15 +173,8 @@ export class RegistryState {
     // As in Confluent, the last value of a key counts.
     const distinct = [...new NameMap(entries)];
     const found = this.requireSubject(subject, includeDeleted).findLast(({ metadata }) => {
-      const properties = fieldOf(metadata, "properties");
-      return distinct.every(([key, value]) => {
-        const stored = fieldOf(properties, key);
-        // Java reads a JSON number or boolean as its text.
-        return (
-          stored !== undefined &&
-          value === (typeof stored === "string" ? stored : JSON.stringify(stored))
-        );
-      });
+      const properties = propertiesOf(metadata);
+      return distinct.every(([key, value]) => value !== undefined && properties.get(key) === value);
     });
     if (found !== undefined) return found;
     throw new RegistryError(
@@ -280,9 +274,23 @@ function keyOf({ subject, version }: Pick<Reference, "subject" | "version">): st
   return `${version}/${subject}`;
 }
 
-function fieldOf(json: unknown, key: string): unknown {
-  const isPresent = typeof json === "object" && json !== null && Object.hasOwn(json, key);
-  return isPresent ? Reflect.get(json, key) : undefined;
+const noProperties: ReadonlyMap<string, string> = new NameMap();
+const propertiesByMetadata = new WeakMap<JsonText, ReadonlyMap<string, string>>();
+
+/** `metadata.properties`. It is kept with the metadata, so that a search scans no text. */
+export function propertiesOf(metadata: JsonText | undefined): ReadonlyMap<string, string> {
+  if (metadata === undefined) return noProperties;
+  const known = propertiesByMetadata.get(metadata);
+  if (known !== undefined) return known;
+  const json = readMembers(Buffer.from(metadata.text)).get("properties");
+  const properties = new NameMap<string, string>();
+  for (const [key, value] of json === undefined ? [] : readMembers(json)) {
+    const scalar = readScalar(value);
+    // Java reads a JSON number or boolean as its text.
+    properties.set(key, scalar instanceof JsonText ? scalar.text : String(scalar));
+  }
+  propertiesByMetadata.set(metadata, properties);
+  return properties;
 }
 
 function setOrDelete<K, V>(map: Map<K, V>, key: K, value: V | null): void {

@@ -15,7 +15,6 @@ import {
   type Change,
   decodeChange,
   encodeChange,
-  hasCostlyMetadata,
   type Lineage,
   type LogRecord,
 } from "./records.ts";
@@ -211,12 +210,6 @@ function recordsOf(
   state: RegistryState,
   lineage: Lineage,
 ): LogRecord[] {
-  if (changes.some(hasCostlyMetadata)) {
-    throw new RegistryError(
-      RegistryCode.invalidSchema,
-      'Invalid schema: its metadata has too many integer keys. Give them a prefix, as in "k1000".',
-    );
-  }
   const idMax = changes.reduce(
     (max, each) => Math.max(max, (each.kind === "schema" && each.value?.id) || 0),
     state.idMax(lineage),

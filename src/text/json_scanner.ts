@@ -228,6 +228,18 @@ export class JsonScanner {
     return this.#consume(closeBrace) ? fields : null;
   }
 
+  /** Returns views of the quoted name and of the value of each field of an object. */
+  readEntries(): readonly (readonly [name: Uint8Array, value: Uint8Array])[] {
+    const entries: [Uint8Array, Uint8Array][] = [];
+    if (!this.#consume(openBrace) || this.#consume(closeBrace)) return entries;
+    do {
+      const name = this.#bytes.subarray(this.#skipValue(1), this.#position);
+      this.#consume(colon);
+      entries.push([name, this.#bytes.subarray(this.#skipValue(1), this.#position)]);
+    } while (this.#consume(comma));
+    return entries;
+  }
+
   /** Returns a view of each element of an array, up to `countMax` + 1. */
   readElements(countMax = Infinity): readonly Uint8Array[] {
     const elements: Uint8Array[] = [];

@@ -7,15 +7,15 @@ import { guidOf } from "../../src/registry/contract.ts";
 import { decodeChange } from "../../src/registry/records.ts";
 import type { RunTask } from "../../src/registry/formats/tasks.ts";
 import { RegistryStore, type SchemaLog, SchemaRegistry } from "../../src/registry/registry.ts";
+import { JsonText } from "../../src/text/json_text.ts";
 import { MemoryLog, requestOf, run } from "./memory.ts";
 import { checkRace, contender } from "./race.ts";
 import { record, source } from "./sources.ts";
 
 /** Registers through a node that has just started. */
-function register(log: SchemaLog, i: number, metadata?: object) {
+function register(log: SchemaLog, i: number) {
   return new SchemaRegistry(log, run).register({
     ...contender(i),
-    metadata,
     schemaType: "AVRO",
     references: [],
     normalize: false,
@@ -42,16 +42,72 @@ test("registry: racing nodes keep the invariants, and break all of them without 
   expect((await race(false)).violations).toHaveLength(3);
 });
 
-test("registry: metadata with many integer keys is rejected, but read if it is stored", async () => {
-  const keys = [1000, 1500, 2000, 3000, 4000, 6000, 8000, 10_000];
-  const metadata = { properties: Object.fromEntries(keys.map((key) => [key, "x"])) };
-  expect(await register(new MemoryLog(), 0, metadata).catch(String)).toContain("integer keys");
-  const stored = decodeChange({
-    key: '{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}',
-    value: JSON.stringify({ id: 1, schema: '"string"', metadata }),
+const textOf = (value: object) => new JsonText(JSON.stringify(value));
+const keyOf = (keytype: string) => JSON.stringify({ keytype, subject: "s", version: 1 });
+
+test("registry: no name in a record reaches JSON.parse, which would intern it", () => {
+  const names = { properties: { chosen: "chosen", 999: 0 } };
+  const reference = { name: "chosen", subject: "s", version: 1 };
+  const schema = { id: 1, schema: "chosen", metadata: names, ruleSet: names };
+  const references = [{ ...reference, names }];
+  using parse = spyOn(JSON, "parse");
+  const [version, config] = [
+    { key: keyOf("SCHEMA"), value: JSON.stringify({ ...schema, references, names }) },
+    { key: keyOf("CONFIG"), value: JSON.stringify({ defaultMetadata: names, names }) },
+  ].map(decodeChange);
+  expect(parse.mock.calls.join()).not.toContain("chosen");
+  const text = textOf(names);
+  expect(version).toMatchObject({
+    value: { metadata: text, ruleSet: text, references: [reference] },
   });
-  expect(stored).toMatchObject({ value: { metadata } });
+  expect(config).toEqual({
+    kind: "config",
+    subject: "s",
+    value: { defaultMetadata: text },
+  } as never);
 });
+
+test("registry: metadata in a copied log equals the same value in a request", async () => {
+  const log = new MemoryLog();
+  const json = '{ "properties": {"b": "\\u00e9", "10": 1.0, "9": true} }';
+  log.records.push({
+    key: keyOf("SCHEMA"),
+    value: `{"id":7,"schema":"\\"int\\"","metadata":${json}}`,
+  });
+  const registry = new SchemaRegistry(log, run);
+  const metadata = textOf(JSON.parse(json));
+  const found = await registry.register(requestOf("s", source("AVRO", '"int"'), { metadata }));
+  const hash = Bun.SHA256.hash(`["AVRO",[],${metadata.text},null]"int"`, "hex");
+  expect([found.id, guidOf(found).replaceAll("-", "")]).toEqual([7, hash.slice(0, 32)]);
+  const entries = Object.entries({ b: "é", 10: "1", 9: "true" });
+  expect(registry.store.state.requireLatestWith("s", entries, false)).toBe(found);
+});
+
+test.each(["subject", "versions"])(
+  "registry: a permanent deletion leaves no record of the subject (%s)",
+  async (route) => {
+    const log = new MemoryLog();
+    const registry = new SchemaRegistry(log, run);
+    const add = (type: string) => registry.register(requestOf("gone", source("AVRO", type)));
+    const replay = async () => {
+      const copy = Object.assign(new MemoryLog(), { records: log.records });
+      copy.compact();
+      const state = await new SchemaRegistry(copy, run).current();
+      return { records: copy.records, versions: state.versionsOf("gone", true) };
+    };
+    for (const type of ['"int"', '"long"']) await add(type);
+    await registry.deleteSubject("gone", false);
+    await registry.setConfig("gone", { normalize: true });
+    await registry.setMode("gone", "READWRITE");
+    await registry.deleteVersion("gone", 2, true);
+    expect((await replay()).versions).toMatchObject([{ version: 1, deleted: true }]);
+    if (route === "subject") await registry.deleteSubject("gone", true);
+    else await registry.deleteVersion("gone", 1, true);
+    expect((await replay()).records.filter(({ key }) => key.includes("gone"))).toEqual([]);
+    await add('"string"');
+    expect((await replay()).versions).toEqual(registry.store.state.versionsOf("gone"));
+  },
+);
 
 test("registry: compaction neither frees an ID nor revives a deleted version", async () => {
   const log = new MemoryLog();
@@ -209,14 +265,14 @@ test("registry: a lookup serializes its metadata and resolves a reference once, 
   const registry = new SchemaRegistry(new MemoryLog(), run);
   const schema = { schemaType: "AVRO", text: '"int"', dependencies: [] } as const;
   for (let i = 0; i < 30; i += 1)
-    await registry.register(requestOf("s", schema, { metadata: { i } }));
+    await registry.register(requestOf("s", schema, { metadata: textOf({ i }) }));
   let count = 0;
-  const metadata = {
-    toJSON() {
+  const metadata = Object.defineProperty(textOf({}), "text", {
+    get() {
       count += 1;
-      return { i: 0 };
+      return '{"i":0}';
     },
-  };
+  });
   expect(await registry.lookUp(requestOf("s", schema, { metadata }), false)).toMatchObject({
     version: 1,
   });

@@ -184,6 +184,27 @@ test("http: a serialized schema is charged in full", async () => {
   await reader?.cancel();
 });
 
+test("http: a large schema is charged once while any response holds it", async () => {
+  const size = 900_000;
+  const metadata = { properties: { p: "x".repeat(size) } };
+  const registered = await post("/registry/subjects/large/versions", { schema: '"int"', metadata });
+  const { id } = (await registered.json()) as { id: number };
+  const readers = [];
+  for (let i = 0; i < 5; i += 1) {
+    const reader = (await handle(`/registry/schemas/ids/${id}`)).body?.getReader();
+    await reader?.read();
+    readers.push(reader);
+  }
+  expect(await (await handle(`/registry/schemas/ids/${id}`)).json()).toMatchObject({ metadata });
+  for (const query of ["", "?permanent=true"])
+    expect((await handle(`/registry/subjects/large${query}`, { method: "DELETE" })).ok).toBe(true);
+  for (const reader of readers) {
+    expect(responses.used).toBeWithin(size, 1.5 * size);
+    await reader?.cancel();
+  }
+  expect(responses.used).toBe(0);
+});
+
 test("http: the member of a group poll is charged for its partitions", async () => {
   const response = await post("/v1/groups/g/poll", { topic: "wide", waitMs: 20_000 });
   expect(await response.text()).toContain('"offset":0');

@@ -13,12 +13,13 @@ import {
   type SchemaVersion,
 } from "../../../../../registry/contract.ts";
 import type { RegistryState } from "../../../../../registry/registry.ts";
+import { stringifyJson } from "../../../../../text/json_text.ts";
 import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import { canRead, findReadable } from "../../../../registry/access.ts";
 import { loadedRegistry } from "../../../../registry/loader.ts";
 import { identityOf, sessionOf } from "../../authentication.ts";
-import { respond, respondShared } from "../../responses.ts";
+import { chunkBytes, respond, respondShared } from "../../responses.ts";
 import { checkRoute } from "../../route_rules.ts";
 import { registryGroup, responseTypeOf, tags } from "./group.ts";
 import {
@@ -72,7 +73,7 @@ async function readSchema(
 
 /**
  * Every consumer requests this route. It serializes each schema only once, and creates no session for
- * a loaded schema unless ACLs or quotas apply.
+ * a small, loaded schema unless ACLs or quotas apply.
  */
 export function lookupRoute(gateway: Gateway) {
   const path = "/schemas/ids/:id";
@@ -94,14 +95,16 @@ export function lookupRoute(gateway: Gateway) {
         version = await readSchema(session, Number(params.id), query);
         // Another format is built for each request.
         if (query.format !== undefined)
-          return respond(session, JSON.stringify(bodyOf(version)), init);
+          return respond(session, stringifyJson(bodyOf(version)), init);
       }
       let body = bodies.get(version);
       if (body === undefined) {
-        body = Buffer.from(JSON.stringify(bodyOf(version)));
+        body = Buffer.from(stringifyJson(bodyOf(version)));
         bodies.set(version, body);
       }
-      return respondShared(body, init);
+      if (body.length <= chunkBytes) return respondShared(body, init);
+      // An unread response keeps the body after a deletion has released it from the `schemas` pool.
+      return respond(sessionOf(gateway, request, server), body, init);
     },
     { ...documented("Get a schema by ID", schemaView), query: formatQuery },
   );
