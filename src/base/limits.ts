@@ -127,6 +127,8 @@ export const groupPartitionsMax = 100_000;
 export const embeddedElementsMax = 300_000;
 /** Protocols, such as assignors, in one JoinGroup request. */
 export const joinProtocolsMax = 32;
+/** Characters in a protocol type or name, which a group keeps after its members have left. */
+export const protocolNameMax = 255;
 /** Committed offsets that the expiration scan visits per tick. */
 export const retentionOffsetsPerTick = 10_000;
 /** Partitions that one command may add (Kafka: 10,000 per CreateTopics or CreatePartitions). */

@@ -21,7 +21,9 @@ import {
   joinProtocolsMax,
   namedElementWeight,
   parkedBatchesMax,
+  protocolNameMax,
 } from "../../src/base/limits.ts";
+import { planShareHeartbeat } from "../../src/core/coordinator/coordinator.ts";
 import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
 import { subscribedTopics } from "../../src/core/coordinator/group_records.ts";
 import type { Topic } from "../../src/core/metadata/metadata.ts";
@@ -61,7 +63,7 @@ function assignmentTo(topic: string, count: number): Uint8Array {
 
 /** A shard in a cluster whose topics are only names and partition counts. A topic's ID is its name. */
 class Coordinator extends ShardFixture {
-  constructor(counts: Record<string, number> = { t: 1 }) {
+  constructor(counts: Record<string, number> = { t: 1 }, hidden: string | null = null) {
     const names = Object.keys(counts);
     const topics = new Map(
       Object.entries(counts).map(([name, length]) => [
@@ -76,7 +78,11 @@ class Coordinator extends ShardFixture {
         brokerNumber: () => Infinity,
         groupNumber: (_: string, name: string) => (name.includes("session") ? sessionMs : 0),
       },
-      authorizer: { isEnabled: false, isAllowed: () => true, version: 0 },
+      authorizer: {
+        isEnabled: hidden !== null,
+        isAllowed: (...[, , , name]: unknown[]) => name !== hidden,
+        version: 0,
+      },
       topicByName: (name: string) => topics.get(name),
       topicById: (id: TopicId) => topics.get(id),
       topicNames: () => names,
@@ -454,3 +460,92 @@ test("group isolation: an assignment that is too large to describe counts as emp
     lengthOf("t".repeat(300), 2),
   ]).toEqual([2, 0, 0]);
 });
+
+test("group isolation: a group without members is charged for its protocol, and then does not grow", () => {
+  const shard = new Coordinator();
+  const join = (length: number, instanceId: string | null, typeLength = length) => {
+    const protocols = [{ name: "p".repeat(length), metadata: new Uint8Array() }];
+    return shard.join({ instanceId, protocolType: "t".repeat(typeLength), protocols }).result?.code;
+  };
+  expect(join(protocolNameMax + 1, "i", 1)).toBe(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
+  expect(join(1, "i", protocolNameMax + 1)).toBe(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
+  // The pending member ID keeps the join phase open after the last member has left.
+  for (const instanceId of ["i", null, "i"]) join(protocolNameMax, instanceId);
+  shard.leave({ instanceId: "i" });
+  expect(shard.shard.describe("g")).toMatchObject({ state: "PreparingRebalance", members: [] });
+  const charged = shard.pool.used;
+  shard.advance(11_000);
+  expect(shard.shard.describe("g")?.state).toBe("Empty");
+  expect(shard.pool.used).toBeLessThanOrEqual(charged);
+  shard.run((operation) => shard.shard.delete(operation, "g"));
+  expect(shard.pool.used).toBe(0);
+});
+
+test("group isolation: a stored protocol type above the limit is loaded", () => {
+  const shard = new Coordinator();
+  const protocolType = "t".repeat(32_000);
+  const value = {
+    protocolType,
+    generation: 1,
+    protocol: null,
+    leader: null,
+    stateTimestamp: 0,
+    members: [],
+  };
+  shard.log.push({ kind: "group-metadata", group: "g", value });
+  expect(shard.reload().describe("g")?.protocolType).toBe(protocolType);
+});
+
+test("group isolation: classic and share members are charged for their IDs", () => {
+  const classic = new Coordinator();
+  const memberId = classic.join({ clientId: "c".repeat(1000) }).result?.memberId ?? "";
+  const pending = classic.pool.used;
+  expect(classic.join({ memberId, clientId: "" }).result?.code).toBe(ErrorCode.NONE);
+  expect(classic.pool.used).toBeGreaterThan(pending);
+
+  const share = new Coordinator();
+  const beat = (memberEpoch: number) => {
+    const request = {
+      ...heartbeatRequest("m".repeat(30_000), memberEpoch),
+      clientId: "",
+      clientHost: "",
+    };
+    share.run((operation) => planShareHeartbeat(share.shard.shares, operation, request));
+    return share.pool.used;
+  };
+  const [joined, left] = [beat(0), beat(-1)];
+  expect(joined - left).toBeGreaterThan(60_000);
+  // The target assignment still has the ID.
+  expect(left).toBeGreaterThan(60_000);
+});
+
+test("group isolation: a classic member is not assigned a topic that it may not describe", () => {
+  const shard = new Coordinator({ t: 1, secret: 3 }, "secret");
+  shard.beat("m", { subscribedTopicNames: [] });
+  const protocols = subscriptionTo(["secret", "t"]);
+  const { memberId = "", generation = 0 } =
+    shard.join({ protocols, requiresMemberId: false }).result ?? {};
+  expect(shard.sync(memberId, generation).result?.assignment).toEqual(assignmentTo("t", 1));
+  expect(shard.shard.membershipOf("g").isSubscribedTo("secret")).toBe(false);
+});
+
+test.each(["secret", "missing"])(
+  "group isolation: an upgrade requires Describe on the topics that the members name (%s)",
+  (hidden) => {
+    const codeOfUpgrade = (subscribed: string, assigned: string, owned: string) => {
+      const shard = new Coordinator({ t: 1, secret: 3 }, hidden);
+      shard.loadClassic("g", 1, ["t"], assignmentTo(assigned, 1));
+      shard.reload();
+      const metadata = encodeVersioned(ConsumerProtocolSubscription, 1, {
+        ...{ topics: [subscribed], userData: null, generationId: -1, rackId: null },
+        ownedPartitions: [{ topic: owned, partitions: [partitionIndex(0)] }],
+      });
+      shard.join({ protocols: [{ name: "range", metadata }], requiresMemberId: false });
+      return shard.beat("m").errorCode;
+    };
+    expect(codeOfUpgrade("t", "t", "t")).toBe(ErrorCode.NONE);
+    expect(codeOfUpgrade(hidden, "t", "t")).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+    expect(codeOfUpgrade("t", hidden, "t")).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+    expect(codeOfUpgrade("t", "t", hidden)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+  },
+);

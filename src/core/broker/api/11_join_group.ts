@@ -61,6 +61,7 @@ function joinRequest(call: JoinCall): JoinRequest {
     groupId: request.groupId,
     memberId: request.memberId,
     instanceId: request.groupInstanceId,
+    caller: { principal: call.principal, clientAddress: call.clientAddress },
     clientId: call.clientId ?? "",
     clientHost: `/${call.clientAddress}`,
     sessionTimeoutMs: request.sessionTimeoutMs,

@@ -44,7 +44,9 @@ export function joinAsClassic(writer: GroupWriter, request: JoinRequest): JoinRe
     existing?.metadata.classic ||
     isMigrationEnabled(cluster, "upgrade") ||
     isMigrationEnabled(cluster, "downgrade");
-  const parsed = parseClassicMember(cluster, request, { left: embeddedElementsMax });
+  const parsed = parseClassicMember(cluster, request.caller, request, {
+    left: embeddedElementsMax,
+  });
   if (!isAllowed || parsed === null || !sharesProtocol(group, request))
     return reject(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
   if (isNew && instanceId === null && request.requiresMemberId)

@@ -1,6 +1,7 @@
 // The part of the metadata image that consumer groups read.
 
 import type { TopicId } from "../../../base/ids.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
 import type { Configs, Topic, Authorizer } from "../../metadata/metadata.ts";
 import type { Assignment } from "./assignment.ts";
 
@@ -12,6 +13,11 @@ export interface ClusterView {
   topicById(id: TopicId): Topic | undefined;
   /** Returns the same array until a topic is created or deleted. */
   topicNames(): readonly string[];
+}
+
+/** Does not depend on whether the topic exists. */
+export function canDescribe({ authorizer }: ClusterView, caller: Caller, topic: string): boolean {
+  return !authorizer.isEnabled || authorizer.isAllowed(caller, "Describe", "Topic", topic);
 }
 
 /** The enabled assignors. The first is the default. */

@@ -7,6 +7,7 @@ import {
 } from "../../../../proto/records/consumer_protocol.ts";
 import { partitionIndex } from "../../../base/ids.ts";
 import { NameSet } from "../../../base/name_map.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
 import {
   decodeVersioned,
   type ElementBudget,
@@ -16,13 +17,15 @@ import {
 import { isRejected } from "../../../wire/rejection.ts";
 import { type MemberFields, noBytes } from "../group/group.ts";
 import { Assignment } from "./assignment.ts";
-import { type ClusterView, withTopicNames } from "./cluster_view.ts";
+import { canDescribe, type ClusterView, withTopicNames } from "./cluster_view.ts";
 import {
   blankMetadata,
   type ConsumerMember,
   type MemberMetadata,
   noPartitions,
 } from "./consumer_group.ts";
+
+export const hiddenTopicsReason = "its members use topics that this client may not describe";
 
 /** Leaves out partitions that do not exist. */
 function resolve(
@@ -39,12 +42,16 @@ function resolve(
   );
 }
 
-/** Returns null if the subscription is malformed or exceeds `elements`. */
+/**
+ * Returns null if the subscription is malformed or exceeds `elements`. Leaves out the subscribed topics
+ * that the caller may not describe, because an assignment would reveal their IDs and partitions.
+ */
 export function parseClassicMember(
   cluster: ClusterView,
+  caller: Caller,
   member: Omit<MemberFields, "id" | "assignment">,
   elements: ElementBudget,
-): { metadata: MemberMetadata; owned: Assignment } | null {
+): { metadata: MemberMetadata; owned: Assignment; hasHiddenTopics: boolean } | null {
   const { instanceId, clientId, clientHost, rebalanceTimeoutMs, sessionTimeoutMs, protocols } =
     member;
   const subscription = decodeVersioned(
@@ -53,6 +60,11 @@ export function parseClassicMember(
     elements,
   );
   if (isRejected(subscription)) return null;
+  const { topics, ownedPartitions } = subscription;
+  const visible = topics.filter((topic) => canDescribe(cluster, caller, topic));
+  const hasHiddenTopics =
+    visible.length < topics.length ||
+    ownedPartitions.some(({ topic }) => !canDescribe(cluster, caller, topic));
   const metadata = {
     ...blankMetadata,
     instanceId,
@@ -60,15 +72,16 @@ export function parseClassicMember(
     clientHost,
     rebalanceTimeoutMs,
     rackId: subscription.rackId || null,
-    subscribedTopicNames: [...new NameSet(subscription.topics)].sort(),
+    subscribedTopicNames: [...new NameSet(visible)].sort(),
     classic: { sessionTimeoutMs, protocols },
   };
-  return { metadata, owned: resolve(cluster, subscription.ownedPartitions) };
+  return { metadata, owned: resolve(cluster, ownedPartitions), hasHiddenTopics };
 }
 
 /** Returns the partitions, or the reason why a server-side assignor cannot take them over. */
 export function parseClassicAssignment(
   cluster: ClusterView,
+  caller: Caller,
   bytes: Uint8Array,
   elements: ElementBudget,
 ): Assignment | string {
@@ -78,6 +91,8 @@ export function parseClassicAssignment(
     return "a member's assignment is malformed, or the group is too large";
   if (assignment.userData?.length)
     return "its assignor uses custom data; switch to a built-in assignor first";
+  if (assignment.assignedPartitions.some(({ topic }) => !canDescribe(cluster, caller, topic)))
+    return hiddenTopicsReason;
   return resolve(cluster, assignment.assignedPartitions);
 }
 

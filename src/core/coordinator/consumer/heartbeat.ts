@@ -124,7 +124,7 @@ function join(state: ShardState, operation: Operation, request: ConsumerHeartbea
 
   const writer =
     GroupWriter.open(state, operation, groupId) ??
-    upgrade(state, operation, entry ?? createGroup(state, groupId));
+    upgrade(state, operation, entry ?? createGroup(state, groupId), request.caller);
   if (writer === null) return outOfMemory();
   if (typeof writer === "string")
     return heartbeatError(

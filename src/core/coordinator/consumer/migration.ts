@@ -9,6 +9,7 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { embeddedElementsMax, groupPartitionsMax, groupTopicsMax } from "../../../base/limits.ts";
 import { NameSet } from "../../../base/name_map.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { consumerProtocolType, type Group, Member } from "../group/group.ts";
 import { metadataBytes, nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
@@ -24,6 +25,7 @@ import type { ClusterView } from "./cluster_view.ts";
 import { consumerBytes, MemberState } from "./consumer_group.ts";
 import {
   encodeClassicAssignment,
+  hiddenTopicsReason,
   parseClassicAssignment,
   parseClassicMember,
 } from "./embedded_protocol.ts";
@@ -41,12 +43,14 @@ export function isMigrationEnabled(
 
 /**
  * Makes a new or classic group a consumer group. Returns the reason if that is not possible, or null
- * if the client lacks the memory.
+ * if the client lacks the memory. A classic group does not store its members' principals, so the
+ * caller must be allowed to describe every topic that they name.
  */
 export function upgrade(
   state: ShardState,
   operation: Operation,
   entry: Group,
+  caller: Caller,
 ): GroupWriter | string | null {
   const { cluster, recordBytesMax } = state.settings;
   if (entry.members.size > 0) {
@@ -60,10 +64,11 @@ export function upgrade(
   let partitions = 0;
   let growth = -entry.membersBytes - metadataBytes(entry.stored);
   for (const member of entry.members.values()) {
-    const parsed = parseClassicMember(cluster, member, elements);
+    const parsed = parseClassicMember(cluster, caller, member, elements);
     if (parsed === null || sizeOf(parsed.metadata) > recordBytesMax)
       return "a member's subscription is malformed or too large";
-    const assigned = parseClassicAssignment(cluster, member.assignment, elements);
+    if (parsed.hasHiddenTopics) return hiddenTopicsReason;
+    const assigned = parseClassicAssignment(cluster, caller, member.assignment, elements);
     if (typeof assigned === "string") return assigned;
     // A cooperative member may keep what it owned at its last join until it joins again.
     const revoking = parsed.owned.difference(assigned);

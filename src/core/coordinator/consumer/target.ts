@@ -13,7 +13,7 @@ import { type Job, runSlice } from "../runtime/background_work.ts";
 import { type Assignment, assignmentBytes } from "./assignment.ts";
 import type { Resolution } from "./regex_resolver.ts";
 import { assignRanges, assignUniformly, lookupCost, type Subscriber } from "./assignors.ts";
-import { assignorNames, type ClusterView } from "./cluster_view.ts";
+import { assignorNames, canDescribe, type ClusterView } from "./cluster_view.ts";
 import { type ConsumerGroup, type ConsumerMember, noPartitions } from "./consumer_group.ts";
 import { GroupWriter } from "./group_writer.ts";
 import { isSame, sizeOf } from "./records.ts";
@@ -109,12 +109,11 @@ export function storeRegex(
 }
 
 function describableTopics(
-  { cluster: { authorizer }, group: { regexCaller } }: GroupWriter,
+  { cluster, group: { regexCaller } }: GroupWriter,
   topics: readonly string[],
 ): readonly string[] {
   assert(regexCaller !== null, "a regex is resolved for a caller");
-  if (!authorizer.isEnabled) return topics;
-  return topics.filter((name) => authorizer.isAllowed(regexCaller, "Describe", "Topic", name));
+  return topics.filter((name) => canDescribe(cluster, regexCaller, name));
 }
 
 /** Logs the reason if not. The group then keeps its previous assignment. */

@@ -179,6 +179,7 @@ export class ShardFixture {
       groupId: "g",
       memberId: "",
       instanceId: null,
+      caller: { principal: "User:client", clientAddress: "127.0.0.1" },
       clientId: "client",
       clientHost: "/127.0.0.1",
       sessionTimeoutMs: 10_000,

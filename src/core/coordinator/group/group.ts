@@ -25,6 +25,7 @@ import {
   namesBytes,
   offsetBytes,
   pendingBytes,
+  protocolBytes,
 } from "./memory.ts";
 import type { Waiter } from "./operation.ts";
 import type { ConsumerGroup } from "../consumer/consumer_group.ts";
@@ -180,8 +181,8 @@ export class Group {
   previous: GroupState = "Empty";
   /** Raised when a join phase completes. */
   generation = 0;
-  protocolType: string | null = null;
-  protocol: string | null = null;
+  #protocolType: string | null = null;
+  #protocol: string | null = null;
   leader: string | null = null;
   /** Unix ms of the last state change; -1 = none yet. */
   stateTimestamp = -1;
@@ -224,10 +225,28 @@ export class Group {
 
   readonly #onResize: (bytes: number) => void;
 
-  /** The group reports changes in the memory of its members and pending member ids. */
+  /** The group reports changes in the memory of its soft state. */
   constructor(id: string, onResize: (bytes: number) => void = () => {}) {
     this.id = id;
     this.#onResize = onResize;
+  }
+
+  get protocolType(): string | null {
+    return this.#protocolType;
+  }
+
+  set protocolType(name: string | null) {
+    this.#onResize(protocolBytes(name) - protocolBytes(this.#protocolType));
+    this.#protocolType = name;
+  }
+
+  get protocol(): string | null {
+    return this.#protocol;
+  }
+
+  set protocol(name: string | null) {
+    this.#onResize(protocolBytes(name) - protocolBytes(this.#protocol));
+    this.#protocol = name;
   }
 
   /** The topics that the members subscribe to, or null if unknown. */
@@ -260,6 +279,7 @@ export class Group {
   countBytes(): number {
     let bytes = groupBytes(this.id) + metadataBytes(this.stored) + (this.consumer?.bytes ?? 0);
     bytes += namesBytes(this.#subscribed);
+    bytes += protocolBytes(this.protocolType) + protocolBytes(this.protocol);
     for (const member of this.members.values()) bytes += memberBytes(member);
     for (const memberId of this.pending.keys()) bytes += pendingBytes(memberId);
     for (const [topic, partitions] of this.offsets)

@@ -7,8 +7,10 @@ import {
   joinProtocolsMax,
   memberIdPrefixMax,
   pendingMembersPerGroupMax,
+  protocolNameMax,
 } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
 import {
   type GroupTimer,
   Group,
@@ -46,6 +48,7 @@ export interface JoinRequest {
   readonly memberId: string;
   /** Null for a dynamic member. */
   readonly instanceId: string | null;
+  readonly caller: Caller;
   readonly clientId: string;
   readonly clientHost: string;
   readonly sessionTimeoutMs: number;
@@ -66,10 +69,15 @@ type JoinWaiter = Waiter<JoinResult>;
 /** The checks that do not depend on the group. Returns an error code. */
 export function validateJoin(
   { settings }: ShardState,
-  { groupId, sessionTimeoutMs, protocols }: JoinRequest,
+  { groupId, sessionTimeoutMs, protocolType, protocols }: JoinRequest,
 ): number {
   if (groupId === "") return ErrorCode.INVALID_GROUP_ID;
   if (protocols.length > joinProtocolsMax) return ErrorCode.INCONSISTENT_GROUP_PROTOCOL;
+  if (
+    protocolType.length > protocolNameMax ||
+    protocols.some(({ name }) => name.length > protocolNameMax)
+  )
+    return ErrorCode.INCONSISTENT_GROUP_PROTOCOL;
   const isInRange =
     sessionTimeoutMs >= settings.sessionTimeoutMsMin &&
     sessionTimeoutMs <= settings.sessionTimeoutMsMax;
@@ -122,8 +130,11 @@ function growthOf(group: Group | undefined, request: JoinRequest): number {
   const { instanceId, memberId } = request;
   const id = instanceId === null ? memberId : group?.staticMembers.get(instanceId);
   const previous = group?.members.get(id ?? "");
-  if (previous === undefined) return memberBytes(request);
-  return memberBytes(request) - memberBytes({ ...request, protocols: previous.protocols });
+  // A new member's id is about as long as its prefix.
+  const prefix = (instanceId ?? request.clientId).slice(0, memberIdPrefixMax);
+  const member = { ...request, id: memberId || prefix };
+  if (previous === undefined) return memberBytes(member);
+  return memberBytes(member) - memberBytes({ ...member, protocols: previous.protocols });
 }
 
 /**

@@ -38,15 +38,22 @@ export function metadataBytes(value: GroupMetadata | null): number {
   return value === null ? 0 : recordBytes({ kind: "group-metadata", group: "", value });
 }
 
+/** A group's protocol type or protocol name. */
+export function protocolBytes(name: string | null): number {
+  return 2 * (name?.length ?? 0);
+}
+
 export function memberBytes(member: {
+  readonly id: string;
   readonly instanceId: string | null;
   readonly clientId: string;
   readonly protocolType: string;
   readonly protocols: readonly { readonly name: string; readonly metadata: Uint8Array }[];
 }): number {
-  const { instanceId, clientId, protocolType, protocols } = member;
+  const { id, instanceId, clientId, protocolType, protocols } = member;
   return protocols.reduce(
     (sum, { name, metadata }) => sum + entryBytes + 2 * name.length + metadata.byteLength,
-    entryBytes + 2 * ((instanceId?.length ?? 0) + clientId.length + protocolType.length),
+    entryBytes +
+      2 * (id.length + (instanceId?.length ?? 0) + clientId.length + protocolType.length),
   );
 }

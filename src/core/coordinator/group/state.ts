@@ -135,6 +135,8 @@ export function store(operation: Operation, group: Group, value: GroupMetadata):
 export function removeIfUnused(state: ShardState, group: Group): void {
   if (!group.isUnused() || group.state !== "Empty") return;
   group.cancelTimers(state.timers);
+  group.protocolType = null;
+  group.protocol = null;
   if (state.groups.delete(group.id)) resize(state, group.id, -groupBytes(group.id));
 }
 

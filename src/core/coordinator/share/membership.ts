@@ -59,7 +59,7 @@ export function planShareHeartbeat(
   const group = groups.open(
     operation,
     groupId,
-    shareMemberBytes(member) - shareMemberBytes(before),
+    shareMemberBytes(memberId, member) - shareMemberBytes(memberId, before),
   );
   if (group === ErrorCode.GROUP_ID_NOT_FOUND)
     return heartbeatError(group, `Group ${groupId} is not a share group; use another group ID.`);

@@ -53,7 +53,9 @@ export class ShareGroup {
         this.epoch = record.value?.epoch ?? 0;
         return;
       case "share-member":
-        this.bytes += put(this.members, record.memberId, record.value, shareMemberBytes);
+        this.bytes += put(this.members, record.memberId, record.value, (member) =>
+          shareMemberBytes(record.memberId, member),
+        );
         return;
       case "share-partition": {
         const topic =
@@ -66,8 +68,8 @@ export class ShareGroup {
   }
 }
 
-export function shareMemberBytes(member: ShareMember | undefined): number {
-  return member === undefined ? 0 : 512 + sizeOf(member);
+export function shareMemberBytes(id: string, member: ShareMember | undefined): number {
+  return member === undefined ? 0 : 512 + sizeOf(id) + sizeOf(member);
 }
 
 export function partitionBytes(stored: Pick<StoredPartition, "runs"> | undefined): number {

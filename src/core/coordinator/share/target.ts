@@ -54,8 +54,9 @@ function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
   if (epoch === before.epoch && summary === before.summary) return { ...before, index };
   const assignments = yield* assign(members, topics);
   let bytes = summary.length;
-  for (const assignment of assignments.values()) {
-    bytes += sizeOf(assignment);
+  // The target keeps the IDs of members that have left since.
+  for (const [id, assignment] of assignments) {
+    bytes += sizeOf(id) + sizeOf(assignment);
     yield placementCost * assignment.length;
   }
   return { epoch, index, summary, assignments, bytes };
