@@ -20,8 +20,8 @@ interface Entry<Owner, T> {
 
 export class FairQueue<Owner, T extends object> {
   /** In the order of their turns. No line is empty. */
-  readonly #lines = new Map<Owner, Line<Owner, T>>();
-  readonly #entries = new Map<T, Entry<Owner, T>>();
+  readonly #lines = new Map<Owner, Line<Owner, T>>(); // plain: principals or addresses
+  readonly #entries = new Map<T, Entry<Owner, T>>(); // plain: objects
 
   get size(): number {
     return this.#entries.size;

@@ -11,12 +11,13 @@ import {
 } from "../contracts/log/schema_frame.ts";
 import { RecordCursor } from "./batch.ts";
 import { Varints } from "./varints.ts";
+import { NameMap } from "../base/name_map.ts";
 
 /** Distinct IDs in the keys, or in the values, of one batch. */
 export const schemaIdsMax = 1000;
 
-/** Maps each schema ID to the index of the first record that has it. */
-export type SchemaIds = Readonly<Record<RecordPart, ReadonlyMap<SchemaId, number>>>;
+/** Each schema ID, and the index of the first record that has it. */
+export type SchemaIds = Readonly<Record<RecordPart, readonly (readonly [SchemaId, number])[]>>;
 
 function isEqualAt(
   bytes: Uint8Array,
@@ -31,7 +32,7 @@ function isEqualAt(
 
 /** Collects the schema IDs of one part of a batch's records. Positions are in `records`. */
 class IdCollector {
-  readonly ids = new Map<SchemaId, number>();
+  readonly ids = new NameMap<SchemaId, number>();
   readonly #records: Uint8Array;
   readonly #headerName: Uint8Array;
   /** Of the current record. Null if the part is null. */
@@ -77,7 +78,7 @@ class IdCollector {
   }
 }
 
-/** Skips null keys and values. A map stops growing once it exceeds `schemaIdsMax`. */
+/** Skips null keys and values. A list stops growing once it exceeds `schemaIdsMax`. */
 export function collectSchemaIds(batch: Uint8Array, records: Uint8Array): SchemaIds {
   const key = new IdCollector(records, "key");
   const value = new IdCollector(records, "value");
@@ -111,5 +112,5 @@ export function collectSchemaIds(batch: Uint8Array, records: Uint8Array): Schema
     key.endRecord(cursor.index);
     value.endRecord(cursor.index);
   }
-  return { key: key.ids, value: value.ids };
+  return { key: [...key.ids], value: [...value.ids] };
 }

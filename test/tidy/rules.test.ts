@@ -291,3 +291,12 @@ test.each([
   expect(checkHashing("src/core/broker/api/a.ts", text)).toHaveLength(count);
   expect(checkHashing("src/core/raft/a.ts", text)).toEqual([]);
 });
+
+test.each([
+  ["class Wheel<T> {\n  readonly #entries = new Set<T>();\n}", 1],
+  ["class Queue<T, Key extends string> {\n  readonly #lines = new Map<Key, T>();\n}", 1],
+  ["function count<Key>(keys: Key[]) {\n  return new Set<Key>(keys);\n}", 1],
+  ["class Queue<T> {\n  readonly #lines = new Map<Slot, T>();\n}", 0],
+])("tidy: plain collections with a generic key (%j)", (text, count) => {
+  expect(checkHashing("src/base/a.ts", text)).toHaveLength(count);
+});

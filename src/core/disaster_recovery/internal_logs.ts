@@ -23,7 +23,7 @@ function recordsOf(batch: Uint8Array): readonly StoredRecord[] {
  * decision to its batches, so the decisions of older clients are not used.
  */
 export class CommittedTransactions {
-  readonly #epochs = new Map<number, number>();
+  readonly #epochs = new NameMap<number, number>();
 
   add(batch: Uint8Array): void {
     for (const stored of recordsOf(batch)) {
@@ -50,7 +50,7 @@ export class GroupOffsets {
     { readonly at: number; readonly commit: OffsetCommit | null }
   >();
   /** By producer ID. */
-  readonly #pending = new Map<number, StoredRecord[]>();
+  readonly #pending = new NameMap<number, StoredRecord[]>();
 
   /** Call in offset order. A compacted batch is committed even without a marker. */
   add(batch: Uint8Array, isCompacted: boolean): void {

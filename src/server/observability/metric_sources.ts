@@ -2,6 +2,7 @@
 
 import { Counter, Gauge, type Histogram } from "prom-client";
 import type { Slot } from "../../base/ids.ts";
+import { NameMap } from "../../base/name_map.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ListOffsetsAt } from "./group_sampler.ts";
 import type { ResponseErrors } from "./response_errors.ts";
@@ -87,4 +88,28 @@ export function counter(name: string, help: string, read: Read, ...labelNames: s
 
 export function gauge(name: string, help: string, read: Read, ...labelNames: string[]): Gauge {
   return new Gauge(collected(`pyralog_${name}`, help, read, labelNames));
+}
+
+/**
+ * A gauge by group, topic and `extraLabels`. Samples with equal labels are added up. It bypasses
+ * prom-client's table of series, a plain object in which clients could make their group IDs collide.
+ */
+export function groupGauge(
+  name: string,
+  help: string,
+  read: () => Iterable<Sample> | Promise<Iterable<Sample>>,
+  ...extraLabels: string[]
+): Gauge {
+  const labelNames = ["group", "topic", ...extraLabels];
+  const metric = new Gauge({ name: `pyralog_${name}`, help, labelNames, registers: [] });
+  const getEmpty = metric.get.bind(metric);
+  metric.get = async () => {
+    const series = NameMap.groupBy(await read(), (sample) => JSON.stringify(sample.slice(0, -1)));
+    const values = Array.from(series.values(), (samples) => ({
+      labels: Object.fromEntries(labelNames.map((label, at) => [label, samples[0]?.[at]])),
+      value: samples.reduce((sum, sample) => sum + Number(sample.at(-1)), 0),
+    }));
+    return { ...(await getEmpty()), values };
+  };
+  return metric;
 }

@@ -1,13 +1,19 @@
 // Share groups. A group's coordinator reports its stored state, which exists without workers too, and
 // the partition leaders report locks and traffic. Sum a metric over the nodes.
 
-import { Gauge } from "prom-client";
 import { topicMetricsMax } from "../../base/limits.ts";
 import { NameSet } from "../../base/name_map.ts";
 import { AcknowledgeType, countRecords, RecordState } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import { endOffsets, sampleQueues } from "./group_sampler.ts";
-import { counter, gauge, type Metric, type MetricSources, type Sample } from "./metric_sources.ts";
+import {
+  counter,
+  gauge,
+  groupGauge,
+  type Metric,
+  type MetricSources,
+  type Sample,
+} from "./metric_sources.ts";
 
 export function shareMetrics(sources: MetricSources): Metric[] {
   const { broker } = sources;
@@ -17,20 +23,20 @@ export function shareMetrics(sources: MetricSources): Metric[] {
       ([name, type]): Sample => [name, shares.acknowledgedCounts[type] ?? 0],
     );
   return [
-    lagGauge(sources),
-    gauge(
+    groupGauge(
+      "share_group_lag",
+      "Unfinished records of a share group, summed over a topic. Absent while a leader does not respond.",
+      () => lagsOf(sources),
+    ),
+    groupGauge(
       "share_finished_offsets",
       "Offsets of a topic that a share group has finished or started after.",
       () => finishedOf(broker),
-      "group",
-      "topic",
     ),
-    gauge(
+    groupGauge(
       "share_records",
       "Records of a share group that are in flight, retried, archiving or dead.",
       () => recordsOf(broker),
-      "group",
-      "topic",
       "state",
     ),
     gauge("share_sessions", "Open share sessions.", () => shares.sessions.size),
@@ -63,30 +69,16 @@ export function shareMetrics(sources: MetricSources): Metric[] {
   ];
 }
 
-function lagGauge({ broker, request }: MetricSources): Gauge {
-  return new Gauge({
-    name: "pyralog_share_group_lag",
-    help: "Unfinished records of a share group, summed over a topic. Absent while a leader does not respond.",
-    labelNames: ["group", "topic"],
-    registers: [],
-    async collect() {
-      const queues = sampleQueues(broker);
-      const slots = queues.flatMap(({ partitions }) => partitions.map(({ slot }) => slot));
-      const logStarts = new Map(slots.map((slot) => [slot, broker.image.logStartOf(slot)]));
-      const ends = await endOffsets(broker, slots, request);
-      this.reset();
-      for (const { group, topic, partitions } of queues) {
-        const lags = partitions.map(
-          ({ slot, state }) =>
-            countRecords(state, logStarts.get(slot) ?? 0, ends.get(slot) ?? -1).lag,
-        );
-        if (!lags.includes(-1))
-          this.set(
-            { group, topic },
-            lags.reduce((sum, lag) => sum + lag, 0),
-          );
-      }
-    },
+async function lagsOf({ broker, request }: MetricSources): Promise<Sample[]> {
+  const queues = sampleQueues(broker);
+  const slots = queues.flatMap(({ partitions }) => partitions.map(({ slot }) => slot));
+  const logStarts = new Map(slots.map((slot) => [slot, broker.image.logStartOf(slot)]));
+  const ends = await endOffsets(broker, slots, request);
+  return queues.flatMap(({ group, topic, partitions }): Sample[] => {
+    const lags = partitions.map(
+      ({ slot, state }) => countRecords(state, logStarts.get(slot) ?? 0, ends.get(slot) ?? -1).lag,
+    );
+    return lags.includes(-1) ? [] : [[group, topic, lags.reduce((sum, lag) => sum + lag, 0)]];
   });
 }
 

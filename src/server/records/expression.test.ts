@@ -38,3 +38,20 @@ test.each([
 ])("search: %s is rejected, because it can grow too fast", (text) => {
   expect(() => compileExpression(text)).toThrow(/more than|not supported|short literal/);
 });
+
+test("search: a record's headers are a map, also beyond the names that are hashed", () => {
+  const headers = Array.from({ length: 1000 }, (_, i) => ({
+    key: `h${i}`,
+    value: Buffer.from(`${i}`),
+  }));
+  const record = { offset: 0, timestamp: 0, key: null, value: null, headers };
+  for (const text of [
+    'headers.h999 == "999" && headers["h0"] == "0" && size(headers) == 1000',
+    '"h999" in headers && has(headers.h998) && !has(headers.constructor)',
+    'headers.exists(name, name == "h999") && headers == headers',
+  ])
+    expect(
+      compileExpression(text)(0, record, () => null),
+      text,
+    ).toBe(true);
+});

@@ -4,6 +4,7 @@
 
 import { type ASTNode, Environment } from "@marcbachmann/cel-js";
 import { storedJsonValuesMax } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
 import { hasMoreJsonValues } from "../../text/json_scanner.ts";
 import { compileRegex, type Regex } from "../../text/regex.ts";
@@ -41,6 +42,12 @@ type Decode = (part: RecordPart) => Decoded;
 /** Throws if the record lacks a field that the expression uses, or has one of another type. */
 export type Predicate = (partition: number, record: StoredRecord, decode: Decode) => boolean;
 
+/** The CEL library recognizes a map by its `constructor`. */
+function headerMapOf(headers: StoredRecord["headers"]) {
+  const map = new NameMap(headers.map((each) => [each.key, textOf(each.value)]));
+  return Object.assign(map, { constructor: Map });
+}
+
 /** Throws if the expression is invalid. */
 export function compileExpression(text: string): Predicate {
   const evaluate = environment.parse(text);
@@ -57,7 +64,7 @@ export function compileExpression(text: string): Predicate {
     const result: unknown = evaluate({
       key: usesKey && valueOf(key, decode("key")),
       value: usesValue && valueOf(value, decode("value")),
-      headers: usesHeaders && new Map(headers.map((each) => [each.key, textOf(each.value)])),
+      headers: usesHeaders && headerMapOf(headers),
       partition: BigInt(partition),
       offset: BigInt(offset),
       time: usesTime && (timestamp < 0 ? null : new Date(timestamp)),

@@ -269,7 +269,7 @@ export class ProduceValidator {
       entry.batch = new Uint8Array(entry.batch);
       if (entry.task !== null) entry.task = { ...entry.task, batch: entry.batch };
       bytes += entry.batch.length;
-      idCount += (entry.schemaIds?.key.size ?? 0) + (entry.schemaIds?.value.size ?? 0);
+      idCount += (entry.schemaIds?.key.length ?? 0) + (entry.schemaIds?.value.length ?? 0);
       limitErrors(entry);
     }
     const decodedBytes = detachRequest(call) + findingBytes * (idCount + listed.recordErrorCount);

@@ -34,7 +34,7 @@ export function checkSchemaIds(
       const message = `the ${part} has ${found}, but the topic requires one that is registered under subject ${subject}`;
       return { code, message, recordErrors: [{ batchIndex, message }] };
     }
-    if (ids[part].size > schemaIdsMax)
+    if (ids[part].length > schemaIdsMax)
       return {
         code,
         message: `the batch has more than ${schemaIdsMax} schema IDs; send smaller batches`,

@@ -328,7 +328,7 @@ export class Configs {
       byName = new NameMap();
       this.#dynamic.set(resource, byName);
     }
-    const values = byName.get(name) ?? new Map<string, string>();
+    const values = byName.get(name) ?? new NameMap<string, string>();
     this.#parsedGroups.delete(values);
     this.excessChars -= excessCharsOf(name, values);
     for (const change of changes) {

@@ -5,6 +5,7 @@
 
 import { f64At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import type { AbortedRange } from "../../../contracts/host/chunk_tasks.ts";
 import type { Marker } from "../../../wire/markers.ts";
 
@@ -33,7 +34,10 @@ export function overlapping(
 
 export class TransactionIndex {
   /** By producer id, in offset order. `startedAt` is Unix ms. */
-  readonly open = new Map<number, { readonly firstOffset: number; readonly startedAt: number }>();
+  readonly open = new NameMap<
+    number,
+    { readonly firstOffset: number; readonly startedAt: number }
+  >();
   /** Ordered by marker offset. Complete for retained markers at or above `abortedFrom`. */
   readonly aborted: AbortedRange[] = [];
   abortedFrom = 0;

@@ -8,6 +8,7 @@ import { elementAt, ensureCapacity, i32At, u8At, viewOf } from "../../../base/ar
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
 import type { AbortedRange, CleanerTask } from "../../../contracts/host/chunk_tasks.ts";
 import { decompressedBatchBytesMax } from "../../../base/limits.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import { nativeCrc32c } from "../../../storage/storage.ts";
 import {
   batchAttributes,
@@ -67,7 +68,7 @@ export class RecordFilter {
     this.#options = options;
     this.#expiredBelow = options.expiredBelow;
     const aborted = options.aborted.toSorted((a, b) => a.firstOffset - b.firstOffset);
-    this.#aborted = Map.groupBy(aborted, (range) => range.producerId);
+    this.#aborted = NameMap.groupBy(aborted, (range) => range.producerId);
   }
 
   /** Maps the keys of the next batch. Returns false, and maps none, if they might not all fit. */
