@@ -1,4 +1,6 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
+import { once } from "node:events";
+import { connect as connectTcp, type Socket } from "node:net";
 import { readFileSync } from "node:fs";
 import { until } from "../../../test/harness/until.ts";
 import { nodeId, type NodeId } from "../../base/ids.ts";
@@ -344,6 +346,21 @@ test("server: unauthenticated connections are limited in number and closed on in
   malformed.write(new Uint8Array([0, 0, 0, 2, 1, 2]));
   await until("a malformed hello is rejected", () => closed === 4);
   expect(local.frames).toEqual([]);
+});
+
+test("server: a flood from one address does not evict the handshake of another", async () => {
+  const { port } = new TestNode({ node: one }).peers;
+  const closed: string[] = [];
+  const sockets: Socket[] = [];
+  for (let i = 0; i <= 2 * peerUnauthenticatedMax; i += 1) {
+    const localAddress = i === 0 ? "127.0.0.2" : "127.0.0.3";
+    const socket = connectTcp({ host: "127.0.0.1", port, localAddress }).on("error", () => {});
+    sockets.push(socket.resume().on("close", () => closed.push(localAddress)));
+    await once(socket, "connect");
+  }
+  await until("the excess is evicted", () => closed.length > peerUnauthenticatedMax);
+  expect(closed.slice(0, peerUnauthenticatedMax)).not.toContain("127.0.0.2");
+  for (const socket of sockets) socket.destroy();
 });
 
 /** Starts a peer that completes the handshake and then stops reading. */

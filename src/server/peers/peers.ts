@@ -7,6 +7,7 @@
 
 import type { TCPSocketListener } from "bun";
 import type { NodeId } from "../../base/ids.ts";
+import { Budget, type Claim } from "../../base/budget.ts";
 import { peerUnauthenticatedMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../sockets/frame_decoder.ts";
@@ -32,7 +33,9 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   readonly #outbound = new Map<string, OutboundConnection>();
   /** Authenticated outbound connections. */
   readonly #up = new Map<NodeId, OutboundConnection>();
-  readonly #unauthenticated: Set<InboundConnection>;
+  readonly #unauthenticated: Map<InboundConnection, Claim>;
+  /** By remote address, so that a flood cannot evict the handshakes of a node. */
+  readonly #handshakes = new Budget(peerUnauthenticatedMax);
   /** Further channels on the same listener. They follow this transport's peer list. */
   readonly #channels: PeerTransport[] = [];
   readonly #inbound = new Map<NodeId, InboundConnection>();
@@ -59,7 +62,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     this.log = log;
     this.budget = budget;
     this.pool = parent?.pool ?? new AssemblyPool(4 * (budget?.capacity ?? Infinity));
-    this.#unauthenticated = parent === null ? new Set() : parent.#unauthenticated;
+    this.#unauthenticated = parent === null ? new Map() : parent.#unauthenticated;
     this.#listener = parent === null ? this.#listen(host, port) : parent.#listener;
   }
 
@@ -240,16 +243,22 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     for (const channel of this.#channels) channel.close();
     this.#listener.stop(true);
     for (const outbound of this.#outbound.values()) outbound.remove();
-    for (const inbound of [...this.#unauthenticated, ...this.#inbound.values()]) inbound.close();
+    for (const inbound of [...this.#unauthenticated.keys(), ...this.#inbound.values()])
+      inbound.close();
     this.#outbound.clear();
   }
 
   #accept(socket: InboundSocket): void {
-    const oldest = this.#unauthenticated.values().next();
-    if (this.#unauthenticated.size >= peerUnauthenticatedMax && !oldest.done) oldest.value.close();
     const inbound = new InboundConnection(this, socket);
     socket.data = inbound;
-    this.#unauthenticated.add(inbound);
+    const slot = this.#handshakes.claim(socket.remoteAddress, () => inbound.close());
+    this.#unauthenticated.set(inbound, slot);
+    slot.resize(1);
+  }
+
+  #endHandshake(inbound: InboundConnection): void {
+    this.#unauthenticated.get(inbound)?.resize(0);
+    this.#unauthenticated.delete(inbound);
   }
 
   addOutbound(outbound: OutboundConnection, node: NodeId): boolean {
@@ -303,7 +312,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
 
   /** Replaces any older connection from the same node, which must be stale. */
   addInbound(inbound: InboundConnection, node: NodeId): void {
-    this.#unauthenticated.delete(inbound);
+    this.#endHandshake(inbound);
     this.#inbound.get(node)?.close();
     this.#inbound.set(node, inbound);
     // The node is alive, so skip the reconnect backoff.
@@ -311,7 +320,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   }
 
   removeInbound(inbound: InboundConnection): void {
-    this.#unauthenticated.delete(inbound);
+    this.#endHandshake(inbound);
     const node = inbound.peer?.node;
     if (node === undefined || this.#inbound.get(node) !== inbound) return;
     this.#inbound.delete(node);
