@@ -141,6 +141,22 @@ test("share limits: a session's memory is charged to the user who continues it",
   expect(responses.heldBy("User:second")).toBeGreaterThan(bytes);
 });
 
+test("share limits: a session stays charged for the forgotten partitions in which it acquired records", () => {
+  const cluster = startQueue();
+  const topicsWith = createWide(cluster, partitionCount, 1);
+  const worker = new Worker(cluster, "a");
+  const { responses } = worker.node.node.broker.budgets;
+  usersOf(worker.node)("User:first");
+  for (let i = 0; i < 3; i += 1) worker.fetch({ topics: topicsWith(), maxRecords: partitionCount });
+  const bytes = responses.heldBy("User:first");
+  const forgottenTopicsData = topicsWith().map(({ topicId, partitions }) => ({
+    topicId,
+    partitions: partitions.map(({ partitionIndex }) => partitionIndex),
+  }));
+  expect(worker.fetch({ topics: [], forgottenTopicsData }).errorCode).toBe(ErrorCode.NONE);
+  expect(responses.heldBy("User:first")).toBe(bytes);
+});
+
 test("share limits: describing a group does not measure the size of each stored run", () => {
   const cluster = startQueue();
   enqueue(cluster, 400);

@@ -135,7 +135,9 @@ export class ShareSessions {
       this.#claims.set(session, claims);
     }
     const { memory } = claims;
-    const bytes = sessionBytes + 4 * session.group.length + partitionBytes * size;
+    // A forgotten partition stays in `acquiredIn`.
+    const entryCount = Math.max(size, session.acquiredIn.size);
+    const bytes = sessionBytes + 4 * session.group.length + partitionBytes * entryCount;
     const growth = bytes - memory.amount;
     const fits =
       size <= Math.min(fetchSessionPartitionsMax, image.partitionCount + unknownPartitionsMax) &&
