@@ -511,7 +511,7 @@ export const peerHandshakeMs = 5000;
 export const peerWriteTimeoutMs = 5000;
 /** Idle time after which TCP keep-alive probes a peer connection. */
 export const peerIdleMsMax = 10_000;
-/** Unauthenticated peer connections. A new one evicts the oldest. */
+/** Unauthenticated peer connections. A new one evicts the oldest of the address with the most. */
 export const peerUnauthenticatedMax = 64;
 /** One frame between two nodes: the largest batch, or many smaller messages. */
 export const peerFrameBytesMax = batchBytesMax + 1024 * 1024;
@@ -532,7 +532,7 @@ assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a
 export const smallRequestBytesMax = 16 * 1024;
 /** One encoded metadata command. */
 export const commandBytesMax = 8 * 1024 * 1024;
-/** Long list configs that the controller merges or checks for duplicates in one step. */
+/** Long list configs that the controller merges or validates in one step. */
 export const longListCharsPerCommandMax = 512 * 1024;
 
 /** Delivered but unfinished records of a share group in one partition, even to complete a batch. */

@@ -115,3 +115,30 @@ test("hashed keys: the schema IDs of frames", async () => {
   expect(result.status).toBe("rejected");
   expectFewHashed();
 });
+
+test("long lists: stored ones and those of new topics count toward a request's limit", () => {
+  const fixture = new MetadataFixture();
+  const name = "leader.replication.throttled.replicas";
+  const [spaced, unspaced] = [`${",".repeat(32_000)} `, ",".repeat(32_001)];
+  const plannedCount = Math.floor(longListCharsPerCommandMax / spaced.length);
+  const topicNames = Array.from({ length: plannedCount + 1 }, (_, i) => `t${i}`);
+  const create = (value: string) => {
+    const base = { partitions: 1, replicationFactor: -1, assignments: [], internal: false };
+    const topics = topicNames.map((topic) => ({
+      ...base,
+      name: topic,
+      configs: [{ name, value }],
+    }));
+    const outcome = fixture.run({ kind: "create-topics", validateOnly: true, topics });
+    return outcome.kind === "create-topics" ? outcome.topics.map(({ code }) => code) : [];
+  };
+  expect(create(spaced).indexOf(ErrorCode.POLICY_VIOLATION)).toBe(plannedCount);
+  expect(create(unspaced)).toEqual(topicNames.map(() => ErrorCode.NONE));
+  for (const topic of topicNames) fixture.create(topic, 1, { [name]: spaced });
+  const changes = topicNames.map(
+    (topic) => ({ resource: "topic", name: topic, replace: false, operations: [] }) as const,
+  );
+  const outcome = fixture.run({ kind: "alter-configs", validateOnly: true, changes });
+  const codes = outcome.kind === "alter-configs" ? outcome.changes.map(({ code }) => code) : [];
+  expect(codes.indexOf(ErrorCode.POLICY_VIOLATION)).toBe(plannedCount);
+});

@@ -52,15 +52,13 @@ export function planConfigs(
   /** By type, the number of resources that get their first config from this command. */
   const added = new Map<ConfigChange["resource"], number>();
   const space = new ConfigSpace(image);
-  let listCharsLeft = longListCharsPerCommandMax;
   for (const change of command.changes) {
     const before = image.configs.of(resources[change.resource], change.name);
-    const listChars = longListCharsOf(change, before);
-    if (listChars > listCharsLeft) {
-      changes.push(tooManyLists);
+    const tooMany = space.admitLists(change.resource, change.operations, before);
+    if (tooMany !== null) {
+      changes.push(tooMany);
       continue;
     }
-    listCharsLeft -= listChars;
     const isNew = before.size === 0;
     const planned = planChange(image, change, added.get(change.resource) ?? 0);
     if (planned.kind === "rejected") {
@@ -90,30 +88,58 @@ export function planConfigs(
 const shortListCharsMax = 1024;
 const tooManyLists: CommandResult = {
   code: ErrorCode.POLICY_VIOLATION,
-  message: `One request can merge or check at most ${longListCharsPerCommandMax} characters of long lists; change this resource in another request`,
+  message: `One request can merge or validate at most ${longListCharsPerCommandMax} characters of long lists; change this resource in another request`,
 };
 
-/** Counts the long lists whose elements planning must look up. */
-function longListCharsOf(change: ConfigChange, before: ReadonlyMap<string, string>): number {
-  const isDistinct = (name: string): boolean =>
-    specOf(resources[change.resource], name)?.rule.kind === "distinct";
+/** The configs of a new topic have no `operation`. */
+type Operations = readonly {
+  readonly name: string;
+  readonly value: string | null;
+  readonly operation?: ConfigChange["operations"][number]["operation"];
+}[];
+
+/** Counts the long lists that planning must split into their elements. */
+function longListCharsOf(
+  resource: ConfigChange["resource"],
+  operations: Operations,
+  before: ReadonlyMap<string, string>,
+): number {
   const charsOf = (list?: string | null): number =>
     list && list.length > shortListCharsMax ? list.length : 0;
+  const validatedCharsOf = (name: string, value: string | null): number => {
+    const spec = specOf(resources[resource], name);
+    if (spec?.type !== "list") return 0;
+    // The throttled replicas of a large reassignment are matched without splitting them.
+    return spec.rule.kind === "pattern" && !/\s/.test(value ?? "") ? 0 : charsOf(value);
+  };
   let chars = 0;
-  for (const [name, value] of before) if (isDistinct(name)) chars += charsOf(value);
-  for (const { name, operation, value } of change.operations)
+  for (const [name, value] of before) chars += validatedCharsOf(name, value);
+  for (const { name, operation, value } of operations)
     if (operation === "append" || operation === "subtract")
       chars += charsOf(value) + charsOf(before.get(name));
-    else if (isDistinct(name)) chars += charsOf(value);
+    else chars += validatedCharsOf(name, value);
   return chars;
 }
 
 /** The room that one command has left for large configs. */
 export class ConfigSpace {
   #freeChars: number;
+  #listCharsLeft = longListCharsPerCommandMax;
 
   constructor({ configs }: ClusterImage) {
     this.#freeChars = configExcessCharsMax - configs.excessChars;
+  }
+
+  /** Call before validating a resource's configs. Returns an error if that would take too long. */
+  admitLists(
+    resource: ConfigChange["resource"],
+    operations: Operations,
+    before: ReadonlyMap<string, string> = new NameMap(),
+  ): CommandResult | null {
+    const chars = longListCharsOf(resource, operations, before);
+    if (chars > this.#listCharsLeft) return tooManyLists;
+    this.#listCharsLeft -= chars;
+    return null;
   }
 
   /** Returns an error unless the change fits. One that adds nothing always does. */

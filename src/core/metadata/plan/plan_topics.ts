@@ -72,6 +72,7 @@ export function planCreateTopics(
   for (const topic of command.topics) {
     const result =
       limitError ??
+      space.admitLists("topic", topic.configs) ??
       validateNewTopic(image, topic, pending) ??
       space.reserve(topic.name, valuesOf(topic));
     if (result !== null) {
