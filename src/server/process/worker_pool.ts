@@ -24,7 +24,8 @@ export interface PoolOptions<Task> {
    * For untrusted input: terminates a worker whose task exceeds a limit, or that has been idle for
    * `idleMsMax`. Bun cannot limit a Worker's heap, so the growth is that of the process, less what
    * other threads are known to have caused. A task gets only a quarter of it if the process would
-   * come close to `memoryLimit`.
+   * come close to `memoryLimit`. Termination waits for a native call to return, and the owner's
+   * other tasks wait with it.
    */
   readonly limits?: Readonly<
     Record<"taskMsMax" | "growthBytesMax" | "memoryLimit" | "idleMsMax", number>
@@ -42,6 +43,15 @@ export class WorkerError extends Error {
     super(message);
     this.hasStarted = hasStarted;
   }
+}
+
+/** The task did not run, because terminated workers have not ended. It may be retried. */
+export class WorkerBusyError extends Error {}
+
+/** A worker that was terminated for a limit, until its thread has ended. */
+interface Terminated {
+  readonly owner: string;
+  isOverdue: boolean;
 }
 
 interface Job<Result> extends PromiseWithResolvers<Result> {
@@ -69,11 +79,16 @@ const lateCheckMs = 5 * checkIntervalMs;
 /** Worker time that an owner has used counts half after this long. */
 const halfLifeMs = 10_000;
 const startPauseMsMax = 5000;
+/** How long tasks wait for a terminated worker to end. */
+const terminationMsMax = 3000;
+/** Threads beyond `workersMax`, which replace terminated workers that have not ended. */
+const spareThreadsMax = 4;
 
 export class WorkerPool<Task extends object, Result> {
   readonly #name: WorkerName;
   readonly #options: PoolOptions<Task>;
   readonly #members = new Set<Member<Result>>();
+  readonly #terminated = new Set<Terminated>();
   readonly #queue = new FairQueue<string, Queued<Task, Result>>();
   readonly #usedMs = new Map<string, number>();
   #decayedAt = 0;
@@ -91,7 +106,7 @@ export class WorkerPool<Task extends object, Result> {
     return this.#members.values().reduce((sum, { running }) => sum + running.size, queued);
   }
 
-  /** Rejects with a `WorkerError`. */
+  /** Rejects with a `WorkerError` or a `WorkerBusyError`. */
   run(task: Task, owner = ""): Promise<Result> {
     const job = { ...Promise.withResolvers<Result>(), owner, startedAt: 0 };
     this.#queue.add(owner, [task, job]);
@@ -107,6 +122,8 @@ export class WorkerPool<Task extends object, Result> {
 
   #dispatch(): void {
     const { workersMax = 1, isPipelined, prepare } = this.#options;
+    const threadsMax = workersMax + spareThreadsMax;
+    if (this.#terminated.size > 0) this.#rejectBlocked(threadsMax);
     for (;;) {
       const member = this.#members.values().find((each) => isPipelined || !each.running.size);
       if (member === undefined) break;
@@ -120,7 +137,20 @@ export class WorkerPool<Task extends object, Result> {
       member.worker.postMessage([this.#lastId, task], transferList(task));
       this.#enforceLimits(member);
     }
-    if (this.#members.size < workersMax) this.#grow();
+    if (this.#members.size < Math.min(workersMax, threadsMax - this.#terminated.size)) this.#grow();
+  }
+
+  #rejectBlocked(threadsMax: number): void {
+    const owners = [...this.#terminated].filter((each) => each.isOverdue).map(({ owner }) => owner);
+    for (const [owner, queued] of this.#queue.heads()) {
+      const isOwn = owners.includes(owner);
+      if (!isOwn && owners.length < threadsMax) continue;
+      this.#queue.take(queued);
+      const cause = isOwn ? "an earlier request of this user" : "other requests";
+      queued[1].reject(
+        new WorkerBusyError(`the node is still stopping ${cause} that exceeded a limit`),
+      );
+    }
   }
 
   #grow(): void {
@@ -142,6 +172,7 @@ export class WorkerPool<Task extends object, Result> {
     for (const [owner, queued] of this.#queue.heads()) {
       const usedMs = this.#usedMs.get(owner) ?? 0;
       if (usedMs >= leastMs) continue;
+      if (this.#terminated.values().some((each) => each.owner === owner)) continue;
       if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
         [next, leastMs] = [queued, usedMs];
     }
@@ -217,7 +248,7 @@ export class WorkerPool<Task extends object, Result> {
     member.timer = setInterval(() => {
       elapsedMs += checkIntervalMs;
       if (elapsedMs > taskMsMax)
-        return this.#fail(member, `processing it takes more than ${taskMsMax} ms`);
+        return this.#abort(member, `processing it takes more than ${taskMsMax} ms`);
       const isLate = performance.now() - checkedAt > lateCheckMs;
       checkedAt = performance.now();
       const used = residentBytes();
@@ -225,11 +256,29 @@ export class WorkerPool<Task extends object, Result> {
       // Another user's task must not end this one, unless the node is about to exceed its limit.
       if (used < 0.95 * memoryLimit && ownPartOf(used - rss) <= growthBytes) return;
       if (!isLate || isExcused)
-        return this.#fail(member, `processing it takes more than ${growthBytes} bytes of memory`);
+        return this.#abort(member, `processing it takes more than ${growthBytes} bytes of memory`);
       // This thread was busy, so other clients may have caused the growth, and the result may be here.
       isExcused = true;
       rss = Math.max(rss, Math.min(used, 0.9 * memoryLimit - growthBytes));
     }, checkIntervalMs);
+  }
+
+  /** Fails a task that exceeded a limit, and counts its thread against its owner until it ends. */
+  #abort(member: Member<Result>, message: string): void {
+    for (const { owner } of member.running.values()) {
+      const terminated = { owner, isOverdue: false };
+      this.#terminated.add(terminated);
+      const timer = setTimeout(() => {
+        terminated.isOverdue = true;
+        this.#dispatch();
+      }, terminationMsMax).unref();
+      member.worker.addEventListener("close", () => {
+        clearTimeout(timer);
+        this.#terminated.delete(terminated);
+        this.#dispatch();
+      });
+    }
+    this.#fail(member, message);
   }
 
   #fail(member: Member<Result>, message: string): void {

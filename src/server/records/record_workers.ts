@@ -13,7 +13,7 @@ import type { SchemaId } from "../../contracts/log/schema_frame.ts";
 import { libraryPath } from "../../storage/storage.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
-import { WorkerError, WorkerPool } from "../process/worker_pool.ts";
+import { WorkerBusyError, WorkerError, WorkerPool } from "../process/worker_pool.ts";
 import { resolveSchemas, type Schemas } from "../registry/serde.ts";
 import { formatPositions, type Page, recordsOf } from "../gateway/page.ts";
 import type { Formats } from "./record_json.ts";
@@ -71,6 +71,8 @@ async function run<Result>(
   try {
     return (await pool.run(task, owner)) as Result; // proof: the worker ran that task
   } catch (error) {
+    if (error instanceof WorkerBusyError)
+      throw new Problem("busy", `${error.message}. Retry later.`);
     if (!(error instanceof WorkerError && error.hasStarted)) throw error;
     throw new Problem(
       "too-expensive",

@@ -4,7 +4,7 @@
 import { Budget } from "../../base/budget.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { Outcome, RunTask, Tasks } from "../../registry/formats/tasks.ts";
-import { type WorkerError, WorkerPool } from "../process/worker_pool.ts";
+import { WorkerBusyError, type WorkerError, WorkerPool } from "../process/worker_pool.ts";
 
 export interface SchemaTask {
   readonly name: keyof Tasks;
@@ -57,7 +57,13 @@ export class SchemaWorker {
   }
 }
 
-function outcomeOf({ hasStarted, message }: WorkerError): Outcome<unknown> {
+function outcomeOf(error: WorkerError | WorkerBusyError): Outcome<unknown> {
+  if (error instanceof WorkerBusyError)
+    throw new RegistryError(
+      RegistryCode.busy,
+      `No schema can be parsed, because ${error.message}. Retry later.`,
+    );
+  const { hasStarted, message } = error;
   if (!hasStarted) throw new Error(`the schema worker did not start: ${message}`);
   return { kind: "error", message };
 }

@@ -1,0 +1,51 @@
+import { expect, spyOn, test } from "bun:test";
+import { WorkerPool } from "./worker_pool.ts";
+
+test("worker pool: a terminated worker counts against its owner until its thread ends", async () => {
+  // As in a long native call, no task finishes and termination has no effect.
+  const stuck: Worker[] = [];
+  const post = Reflect.get(Worker.prototype, "postMessage");
+  const end = Reflect.get(Worker.prototype, "terminate");
+  const terminate = spyOn(Worker.prototype, "terminate").mockImplementation(function (
+    this: Worker,
+  ) {
+    if (!stuck.includes(this)) end.call(this);
+  });
+  const limits = {
+    taskMsMax: 0,
+    growthBytesMax: Infinity,
+    memoryLimit: Infinity,
+    idleMsMax: 60_000,
+  };
+  const pool = new WorkerPool("schema", { limits });
+  const postMessage = spyOn(Worker.prototype, "postMessage").mockImplementation(function (
+    this: Worker,
+    message: unknown[],
+  ) {
+    if (stuck.includes(this)) return;
+    if (typeof message[0] !== "number") stuck.push(this);
+    post.call(this, message);
+  });
+  const run = (...owners: string[]) =>
+    Promise.all(owners.map((owner) => pool.run({}, owner).catch(String)));
+  const [ran, own, full] = ["takes more than", "of this user", "other requests"].map((text) =>
+    expect.stringContaining(text),
+  );
+  try {
+    expect(await run("a", "a", "a", "b")).toEqual([ran, own, own, ran]);
+    expect(await run("a", "c", "d", "e", "f")).toEqual([own, ran, ran, ran, full]);
+    expect([stuck.length, pool.taskCount]).toEqual([5, 0]);
+  } finally {
+    terminate.mockRestore();
+    postMessage.mockRestore();
+    const closed = stuck.map(
+      (each) => new Promise((resolve) => each.addEventListener("close", resolve)),
+    );
+    for (const each of stuck) each.terminate();
+    await Promise.all(closed);
+  }
+  const task = { name: "digest", args: [{ schemaType: "AVRO", text: '"int"', dependencies: [] }] };
+  limits.taskMsMax = 60_000;
+  expect(await pool.run(task, "a")).toMatchObject({ kind: "ok" });
+  pool.stop();
+}, 60_000);
