@@ -33,7 +33,7 @@ export const registryLimits = {
   fieldsMax: 10_000,
   /** The full name of a type, which each use of the type repeats. */
   nameCharsMax: 1024,
-  /** Names in the validator of a JSON Schema or in the text of Protobuf options, counted per use. */
+  /** The names in a JSON Schema's validator, counted per use, or a printed Protobuf schema. */
   repeatedCharsMax: 32_000_000,
   /** Values in one Avro or JSON record. An array of nulls needs no bytes per element. */
   valuesMax: 1_000_000,

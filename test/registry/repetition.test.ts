@@ -1,8 +1,9 @@
-// Small schemas whose names would be repeated into one huge string. The worker's limits cannot
-// interrupt that allocation.
+// Inputs that would become one huge string or one long native call. The worker's limits cannot
+// interrupt those.
 
 import { expect, test } from "bun:test";
-import { tasks } from "../../src/registry/formats/tasks.ts";
+import { BinaryWriter } from "@bufbuild/protobuf/wire";
+import { decoderOf, tasks } from "../../src/registry/formats/tasks.ts";
 import { source } from "./sources.ts";
 
 const name = "n".repeat(100_000);
@@ -45,4 +46,56 @@ test("registry: a Protobuf option does not repeat a long name for each element",
     );
   expect(describe("NAME")().defect).toBeNull();
   expect(describe(name)).toThrow("repeats long names");
+});
+
+test("registry: a Protobuf schema does not repeat an option for each extension range", () => {
+  const describe = (count: number) => () => {
+    const ranges = Array.from({ length: count }, (_, i) => i + 1).join();
+    const text = `syntax = "proto2"; message A { extensions ${ranges} [(x) = "${name}"]; }`;
+    return tasks.describe(source("PROTOBUF", text), false);
+  };
+  expect(describe(3)).not.toThrow();
+  expect(describe(400)).toThrow("repeats long names or options");
+});
+
+test("registry: a Protobuf schema does not repeat a long package for each method", () => {
+  const methods = Array.from({ length: 17_000 }, (_, i) => `rpc m${i}(A) returns (A);`).join("");
+  const text = `syntax = "proto3"; package ${"p".repeat(1000)}; message A {} service S { ${methods} }`;
+  expect(() => tasks.describe(source("PROTOBUF", text), false)).toThrow("repeats long names");
+});
+
+const size = 12_000_000;
+
+test.each([
+  ["Avro string", source("AVRO", '"string"'), new BinaryWriter().sint64(size)],
+  ["Avro bytes", source("AVRO", '["bytes"]'), new BinaryWriter().sint64(0).sint64(size)],
+  ["Avro top-level bytes", source("AVRO", '"bytes"'), new BinaryWriter()],
+  ["Avro fixed", source("AVRO", { type: "fixed", name: "F", size }), new BinaryWriter()],
+  [
+    "Protobuf string",
+    source("PROTOBUF", 'syntax = "proto3"; message A { string a = 1; }'),
+    new BinaryWriter().sint32(0).uint32(10).uint32(size),
+  ],
+])("registry: escapes count toward the size of decoded JSON (%s)", (_, schema, writer) => {
+  const prefix = writer.finish();
+  const decode = (byte: number) =>
+    decoderOf(schema)(Buffer.concat([prefix, Buffer.alloc(size, byte)])).length;
+  expect(decode(0x61)).toBeGreaterThan(size);
+  expect(() => decode(0)).toThrow("too large");
+});
+
+test("registry: JSON whose strings collide is not parsed", () => {
+  // The first and last characters make RapidHash multiply by zero.
+  const names = Array.from(
+    { length: 5000 },
+    (_, i) => `\x93K\xb8\x8b${`${i}`.padStart(8)}\xc9\xac.\x96`,
+  );
+  const json = JSON.stringify(names);
+  const decode = decoderOf(source("JSON", {}));
+  expect(() => decode(Buffer.from(json.replaceAll("K", "L")))).not.toThrow();
+  expect(() => decode(Buffer.from(json))).toThrow("same hash");
+  expect(() => tasks.describe(source("JSON", { enum: names }), false)).toThrow("same hash");
+  expect(
+    tasks.encode(source("AVRO", { type: "array", items: "string" }), [json], null),
+  ).toMatchObject([{ message: expect.stringContaining("same hash") }]);
 });

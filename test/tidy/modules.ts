@@ -24,13 +24,14 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   admin: [...shared, "wire"],
   client: [...shared, "wire", "admin", "membership"],
   mirror: [...shared, "wire", "admin", "client"],
-  registry: shared,
+  collisions: ["base"],
+  registry: [...shared, "collisions"],
   object_store: shared,
   // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [
     ...shared,
     ...["wire", "metadata", "broker", "node", "membership", "disaster_recovery"],
-    ...["admin", "storage", "registry", "object_store"],
+    ...["admin", "storage", "collisions", "registry", "object_store"],
   ],
   cli: [...shared, "client", "mirror"],
   console: shared,

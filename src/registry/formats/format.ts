@@ -60,7 +60,7 @@ export function checkDepth(depth: number): void {
 /** Libraries repeat a name for each use, and join the text in one step that no limit can interrupt. */
 export function checkRepeatedChars(chars: number): void {
   if (chars > registryLimits.repeatedCharsMax)
-    throw new Error("it repeats long names too often; shorten them");
+    throw new Error("it repeats long names or options too often; shorten them");
 }
 
 export const reportCharsMax = 4096;

@@ -1,5 +1,6 @@
 // JSON with a depth limit and without rounding of 64-bit integers.
 
+import { hasCollidingStrings } from "../../collisions/collisions.ts";
 import { hasMoreJsonValues, JsonScanner } from "../../text/json_scanner.ts";
 import { registryLimits } from "../contract.ts";
 import { checkDepth } from "./format.ts";
@@ -30,6 +31,7 @@ export function parseJson(text: string, toNumber: (source: string) => unknown = 
   checkDepth(scanner.reset(bytes).measureDepth());
   if (hasMoreJsonValues(bytes, registryLimits.valuesMax))
     throw new Error(`it has more than ${registryLimits.valuesMax} values`);
+  if (hasCollidingStrings(bytes)) throw new Error("too many of its strings have the same hash");
   return JSON.parse(text, (_key, value: unknown, parsed?: { readonly source: string }) =>
     typeof value === "number" && parsed !== undefined ? toNumber(parsed.source) : value,
   );
@@ -67,13 +69,35 @@ export function parseWithLongs(text: string, toLong: (digits: string) => unknown
   );
 }
 
-/** Throws instead of building a huge text, because a worker cannot be interrupted meanwhile. */
-export function stringifyBounded(value: unknown): string {
-  let chars = 0;
-  return JSON.stringify(value, (key, each: unknown) => {
-    chars += key.length + (typeof each === "string" ? each.length : 0);
+/** The characters that JSON.stringify adds for each code up to the backslash. */
+const escapeChars = Uint8Array.from(
+  { length: 0x5d },
+  (_, code) => JSON.stringify(String.fromCharCode(code)).length - 3,
+);
+
+/** Bounds the strings in the JSON of one record. A worker cannot be interrupted while it escapes one. */
+export class StringBudget {
+  #chars = 0;
+
+  /** Decoded text has no lone surrogates, so their escapes are not counted. */
+  spend(text: string): string {
+    let chars = this.#chars + text.length;
+    for (let i = 0; i < text.length; i += 1) {
+      const code = text.charCodeAt(i);
+      if (code < escapeChars.length) chars += escapeChars[code] ?? 0;
+    }
     if (chars > registryLimits.decodedBytesMax) throw new Error("its JSON is too large");
-    return each;
+    this.#chars = chars;
+    return text;
+  }
+}
+
+/** Throws instead of building a huge text. */
+export function stringifyBounded(value: unknown): string {
+  const budget = new StringBudget();
+  return JSON.stringify(value, (key, each: unknown) => {
+    budget.spend(key);
+    return typeof each === "string" ? budget.spend(each) : each;
   });
 }
 

@@ -1,4 +1,5 @@
 import { expect, test } from "bun:test";
+import { storedJsonValuesMax } from "../../base/limits.ts";
 import { compileExpression } from "./expression.ts";
 
 function matches(text: string, value = '{"id":9007199254740993,"total":10.5,"n":2.0,"l":[1,2]}') {
@@ -32,6 +33,7 @@ test.each([
   "cel.bind(a, key + key, cel.bind(b, a + a, cel.bind(c, b + b, c + c))) == ''",
   "{'a': [bytes(bytes(bytes(bytes(key).hex()).hex()).hex()).base64()]} == {}",
   "key.split('').join(key) == ''",
+  "bytes(key).json() == {}",
   "duration(key) > duration('1s')",
   `duration('${"1".repeat(40)}s') > duration('1s')`,
   "value.l.all(a, value.l.all(b, value.l.all(c, true)))",
@@ -54,4 +56,40 @@ test("search: a record's headers are a map, also beyond the names that are hashe
       compileExpression(text)(0, record, () => null),
       text,
     ).toBe(true);
+});
+
+test("search: the standard functions work", () => {
+  for (const text of [
+    '"abcb".contains("bc") && !key.contains("x") && "abcb".indexOf("b") == 1',
+    '"abcb".indexOf("b", 2) == 3 && "abcb".lastIndexOf("b") == 3 && "abcb".lastIndexOf("b", 2) == 1',
+    '"a,b,c".split(",") == ["a", "b", "c"] && "a,b,c".split(",", 2)[1] == "b,c"',
+    'value.l.map(a, string(a)).filter(a, a.contains("1")).exists_one(a, int(a) == 1)',
+    'cel.bind(a, " K ".trim().lowerAscii(), a.endsWith(key) && size(a) == 1)',
+    'time.getFullYear() == 1970 && duration("5m").getMinutes() == 5 && bytes(key).hex() == "6b"',
+  ])
+    expect(matches(text), text).toBe(true);
+});
+
+test.each([
+  "contains(value.b)",
+  "indexOf(value.b)",
+  "indexOf(value.b, 0)",
+  "lastIndexOf(value.b)",
+  "lastIndexOf(value.b, 0)",
+  "split(value.b)",
+  "split(value.b, 2)",
+])("search: %s bounds the product of the lengths", (call) => {
+  const run = (chars: number) =>
+    matches(
+      `dyn(value.a.${call}) != null`,
+      JSON.stringify({ a: "a".repeat(100_000), b: "b".repeat(chars) }),
+    );
+  expect(run(10_000)).toBe(true);
+  expect(() => run(10_001)).toThrow("too long");
+});
+
+test("search: split() bounds the number of parts", () => {
+  const text = "a".repeat(storedJsonValuesMax + 1);
+  expect(matches('value.split(",").size() == 1', text)).toBe(true);
+  expect(() => matches('value.split("").size() > 0', text)).toThrow("parts");
 });

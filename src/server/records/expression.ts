@@ -1,6 +1,6 @@
 // Search expressions in CEL (https://cel.dev). An expression is interpreted, always terminates and can
 // reach nothing but the record. Its worker is terminated if it takes too long or grows too much. That
-// cannot interrupt one huge allocation or a backtracking regex, so `restrict` rules those out.
+// cannot interrupt one long native call or huge allocation, so `restrict` rules those out.
 
 import { type ASTNode, Environment } from "@marcbachmann/cel-js";
 import { storedJsonValuesMax } from "../../base/limits.ts";
@@ -10,7 +10,7 @@ import { hasMoreJsonValues } from "../../text/json_scanner.ts";
 import { compileRegex, type Regex } from "../../text/regex.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import type { Decoded } from "../registry/serde.ts";
-import { hasCollidingStrings } from "../requests/colliding_names.ts";
+import { hasCollidingStrings } from "../../collisions/collisions.ts";
 import { decodeUtf8 } from "./record_json.ts";
 
 /** Each of these can double the size of a string or list. */
@@ -19,6 +19,23 @@ const doublingsMax = 3;
 const loops = new Set(["all", "exists", "exists_one", "filter", "map"]);
 const loopDepthMax = 2;
 const patternsMax = 4;
+/** The library's `join` and `json` are left out, because their work is not bounded. */
+const functions = new Set([
+  ...loops,
+  ...["has", "bind", "dyn", "type", "size", "bool", "bytes", "double", "int", "uint", "string"],
+  ...["startsWith", "endsWith", "contains", "indexOf", "lastIndexOf", "split", "matches"],
+  ...["lowerAscii", "upperAscii", "trim", "substring", "hex", "base64", "at"],
+  ...["timestamp", "duration", "getFullYear", "getMonth", "getDate", "getDayOfMonth"],
+  ...["getDayOfWeek", "getDayOfYear", "getHours", "getMinutes", "getSeconds", "getMilliseconds"],
+]);
+/** The methods that may compare their argument at every position of a text, and their result types. */
+const substringSearches = new Map([
+  ["contains", "bool"],
+  ["indexOf", "int"],
+  ["lastIndexOf", "int"],
+  ["split", "list<string>"],
+]);
+const comparisonsMax = 1_000_000_000;
 /** JSON of this size cannot reach `storedJsonValuesMax`, even with integer keys. */
 const uncheckedCharsMax = 1000;
 
@@ -36,6 +53,27 @@ const environment = new Environment({ limits: { maxAstNodes: 1000, maxDepth: 32 
     "string.matchesRe2(string): bool",
     (text: string, pattern: string) => patterns.get(pattern)?.matches(text) === true,
   );
+
+const unrestricted = new Environment({ unlistedVariablesAreDyn: true });
+for (const [name, type] of substringSearches)
+  for (const hasInt of name === "contains" ? [false] : [false, true]) {
+    const search = unrestricted.parse(`text.${name}(part${hasInt ? ", n" : ""})`);
+    environment.registerFunction(
+      `string.${name}Bounded(string${hasInt ? ", int" : ""}): ${type}`,
+      (text: string, part: string, n?: bigint): unknown => {
+        checkSubstringSearch(name, text, part);
+        return search({ text, part, n });
+      },
+    );
+  }
+
+function checkSubstringSearch(name: string, text: string, part: string): void {
+  if (text.length * part.length > comparisonsMax)
+    throw new Error(`the text and the argument of ${name}() are too long`);
+  if (name !== "split" || text.length < storedJsonValuesMax) return;
+  if (text.split(part, storedJsonValuesMax + 1).length > storedJsonValuesMax)
+    throw new Error(`split() finds more than ${storedJsonValuesMax} parts`);
+}
 
 type Decode = (part: RecordPart) => Decoded;
 
@@ -83,8 +121,9 @@ interface Usage {
 function restrict(node: ASTNode, loopDepth: number, usage: Usage): void {
   if (node.op === "value") return;
   if (node.op === "id") return void usage.variables.add(node.args);
-  const name = node.op === "rcall" ? node.args[0] : node.op;
-  if (name === "join") throw new Error("join() is not supported");
+  const isCall = node.op === "call" || node.op === "rcall";
+  const name = isCall ? node.args[0] : node.op;
+  if (isCall && !functions.has(name)) throw new Error(`${name}() is not supported`);
   // The library parses a duration in cubic time, and a worker cannot be interrupted meanwhile.
   if (node.op === "call" && node.args[0] === "duration" && !isShortLiteral(node.args[1][0]))
     throw new Error('the argument of duration() must be a short literal, such as "5m"');
@@ -97,6 +136,7 @@ function restrict(node: ASTNode, loopDepth: number, usage: Usage): void {
     // The library's own `matches` uses JavaScript's backtracking engine.
     node.args[0] = "matchesRe2";
   }
+  if (node.op === "rcall" && substringSearches.has(name)) node.args[0] = `${name}Bounded`;
   const children: readonly unknown[] = [node.args].flat(3);
   for (const child of children) {
     if (typeof child !== "object") continue;

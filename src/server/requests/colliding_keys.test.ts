@@ -5,7 +5,7 @@ import {
   partitionsMax,
   topicNameMax,
 } from "../../base/limits.ts";
-import { engineHashOf } from "./colliding_names.ts";
+import { engineHashOf } from "../../collisions/collisions.ts";
 import { hasCollidingKeys } from "./colliding_keys.ts";
 
 const range = (length: number) => Array.from({ length }, (_, i) => i);

@@ -1,7 +1,7 @@
 // Detects a request whose names or partition numbers were chosen to collide in a Map or Set.
 // JavaScriptCore's hash functions have no secret, and such keys take quadratic time in a handler.
 
-import { collisionDetector } from "./colliding_names.ts";
+import { collisionDetector } from "../../collisions/collisions.ts";
 import { impossiblePartitionsMax, partitionsMax, topicNameMax } from "../../base/limits.ts";
 
 /** A request with fewer elements is cheap even if they all collide. */

@@ -8,6 +8,7 @@ import {
   parseVerbatim,
   parseWithLongs,
   sortKeys,
+  stringifyBounded,
   stripComments,
 } from "../json.ts";
 import { AvroEncoder, decodeAvro, isInteger, ValueBudget } from "./codec.ts";
@@ -133,7 +134,7 @@ export const avro: Format<AvroSchema> = {
   // Confluent's serializers write a top-level "bytes" value without its length.
   decode(schema, payload) {
     if (schema.root.typeName !== "bytes") return decodeAvro(schema, payload);
-    return JSON.stringify(Buffer.from(payload).toString("latin1"));
+    return stringifyBounded(Buffer.from(payload).toString("latin1"));
   },
   encode(schema, json) {
     const value = parseWithLongs(json, BigInt);

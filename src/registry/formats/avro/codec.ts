@@ -5,7 +5,7 @@ import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { NameMap } from "../../../base/name_map.ts";
 import { registryLimits } from "../../contract.ts";
 import { checkDepth } from "../format.ts";
-import { isArray, isObject } from "../json.ts";
+import { isArray, isObject, StringBudget } from "../json.ts";
 import {
   type AvroRecord,
   type AvroSchema,
@@ -53,17 +53,11 @@ export function decodeAvro({ root }: AvroSchema, payload: Uint8Array): string {
     return elements.join();
   }
 
-  const readString = (): string => JSON.stringify(take(readLength()).toString());
+  const strings = new StringBudget();
+  const quote = (text: string): string => JSON.stringify(strings.spend(text));
+  const readString = (): string => quote(take(readLength()).toString());
   const formatFloat = (value: number): string =>
     Number.isFinite(value) ? `${value}` : `"${value}"`;
-  let nameChars = 0;
-
-  /** Names come from the schema, so the size of the payload does not bound them. */
-  function quote(name: string): string {
-    nameChars += name.length;
-    if (nameChars > registryLimits.decodedBytesMax) throw new Error("its JSON is too large");
-    return JSON.stringify(name);
-  }
 
   function read(type: AvroType, depth: number): string {
     budget.spend(depth);
@@ -82,9 +76,9 @@ export function decodeAvro({ root }: AvroSchema, payload: Uint8Array): string {
       case "string":
         return readString();
       case "bytes":
-        return JSON.stringify(take(readLength()).toString("latin1"));
+        return quote(take(readLength()).toString("latin1"));
       case "fixed":
-        return JSON.stringify(take(type.size).toString("latin1"));
+        return quote(take(type.size).toString("latin1"));
       case "enum":
         return quote(select(type.symbols));
       case "array":

@@ -4,6 +4,7 @@
 import { type DescMessage, isFieldSet, type Message } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
+import { checkRepeatedChars } from "../format.ts";
 import type { ProtoSchema } from "./compile.ts";
 import { escapeString } from "./literals.ts";
 import { formatOptions } from "./options.ts";
@@ -19,7 +20,10 @@ type Messages = Map<string, pb.DescriptorProto>;
 
 /** With `normalize`, sorts the imports and the fields. */
 export function printProto(schema: ProtoSchema, normalize: boolean): string {
-  return `${new Printer(schema, normalize).file().join("\n")}\n`;
+  const lines = new Printer(schema, normalize).file();
+  // Full type names and indentation also make the text longer than its source.
+  checkRepeatedChars(lines.reduce((chars, line) => chars + line.length, 0));
+  return `${lines.join("\n")}\n`;
 }
 
 function block(header: string, body: readonly string[]): string[] {
@@ -57,6 +61,7 @@ class Printer {
   readonly #schema: ProtoSchema;
   readonly #normalize: boolean;
   readonly #syntax: string;
+  #optionChars = 0;
 
   constructor(schema: ProtoSchema, normalize: boolean) {
     this.#schema = schema;
@@ -92,10 +97,16 @@ class Printer {
       .flatMap((lines, i) => (i === 0 ? lines : ["", ...lines]));
   }
 
+  /** The ranges of one `extensions` statement each repeat its options. */
+  #options(schema: DescMessage, options: Message | undefined): string[] {
+    const formatted = formatOptions(schema, options, this.#schema.registry);
+    for (const option of formatted) this.#optionChars += option.length;
+    checkRepeatedChars(this.#optionChars);
+    return formatted;
+  }
+
   #statements(schema: DescMessage, options: Message | undefined): string[] {
-    return formatOptions(schema, options, this.#schema.registry).map(
-      (option) => `option ${option};`,
-    );
+    return this.#options(schema, options).map((option) => `option ${option};`);
   }
 
   /**
@@ -161,7 +172,7 @@ class Printer {
       ...members,
       ...message.extensionRange.map(
         (range) =>
-          `extensions ${formatRange(range, 1)}${brackets(formatOptions(pb.ExtensionRangeOptionsSchema, range.options, this.#schema.registry))};`,
+          `extensions ${formatRange(range, 1)}${brackets(this.#options(pb.ExtensionRangeOptionsSchema, range.options))};`,
       ),
       ...this.#takeMessages(nested, extensions),
       ...message.enumType.flatMap((each) => this.#enum(each)),
@@ -211,7 +222,7 @@ class Printer {
 
   #fieldOptions(field: Field): string[] {
     const { type, defaultValue, jsonName, name } = field;
-    const options = formatOptions(pb.FieldOptionsSchema, field.options, this.#schema.registry);
+    const options = this.#options(pb.FieldOptionsSchema, field.options);
     if (jsonName !== "" && jsonName !== jsonNameOf(name))
       options.unshift(`json_name = "${escapeString(jsonName)}"`);
     if (!isFieldSet(field, fieldSchema.defaultValue)) return options;
@@ -224,7 +235,7 @@ class Printer {
   #enum(type: pb.EnumDescriptorProto): string[] {
     const values = type.value.map(
       ({ name, number, options }) =>
-        `${name} = ${number}${brackets(formatOptions(pb.EnumValueOptionsSchema, options, this.#schema.registry))};`,
+        `${name} = ${number}${brackets(this.#options(pb.EnumValueOptionsSchema, options))};`,
     );
     return block(declare("enum", type), [
       ...this.#statements(pb.EnumOptionsSchema, type.options),

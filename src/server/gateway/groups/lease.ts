@@ -1,7 +1,7 @@
 // A lease on the records of one poll. Its ID contains the offset commit that acknowledges them, so
 // any node can accept it. It needs no signature, because the commit runs as the caller.
 
-import { hasCollidingStrings } from "../../requests/colliding_names.ts";
+import { hasCollidingStrings } from "../../../collisions/collisions.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
 import { gatewayElementBytes, partitionsMax } from "../../../base/limits.ts";

@@ -1,7 +1,7 @@
 // Parses JSON from clients within limits on size and nesting.
 
 import { isUtf8 } from "node:buffer";
-import { hasCollidingStrings } from "../../requests/colliding_names.ts";
+import { hasCollidingStrings } from "../../../collisions/collisions.ts";
 import {
   countJsonValues,
   isInflatingJson,

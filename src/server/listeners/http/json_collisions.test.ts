@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { collidingNamesMax } from "../../../base/limits.ts";
 import { parseJson } from "./json.ts";
-import { hasCollidingStrings } from "../../requests/colliding_names.ts";
+import { hasCollidingStrings } from "../../../collisions/collisions.ts";
 
 /** The first and last characters make RapidHash multiply by zero. */
 const colliding = (count: number) =>

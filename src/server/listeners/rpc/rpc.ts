@@ -1,7 +1,7 @@
 // Serves proto/pyralog/v1/pyralog.proto over Connect, gRPC-Web and gRPC. The Connect library
 // implements the protocols; this file limits a message before it is decoded.
 
-import { hasCollidingStrings } from "../../requests/colliding_names.ts";
+import { hasCollidingStrings } from "../../../collisions/collisions.ts";
 import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError, createConnectRouter, createContextValues } from "@connectrpc/connect";
