@@ -2,7 +2,12 @@
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
-import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
+import {
+  createContextKey,
+  type createHandlerContext,
+  type HandlerContext,
+  type ServiceImpl,
+} from "@connectrpc/connect";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../../base/limits.ts";
@@ -56,16 +61,27 @@ function clientOf(context: HandlerContext): RpcCall {
   return client;
 }
 
+/**
+ * Call at the start of a method. Connect clears the timer of the client's deadline when the response
+ * ends, which never happens if the client resets the stream during a write.
+ */
+function begin(context: HandlerContext): RpcCall {
+  const controller = context as ReturnType<typeof createHandlerContext>; // proof: Connect creates it
+  const abort = (): void => controller.abort(context.signal.reason);
+  if (context.signal.aborted) abort();
+  else context.signal.addEventListener("abort", abort, { once: true });
+  return clientOf(context);
+}
+
 function rethrow(error: unknown): never {
   throw errorOf(error);
 }
 
 export const service: ServiceImpl<typeof PyralogService> = {
-  produce: (request, context) =>
-    produce(clientOf(context).session, request, context).catch(rethrow),
+  produce: (request, context) => produce(begin(context).session, request, context).catch(rethrow),
   async *consume(request, context) {
     try {
-      const { session, rendered } = clientOf(context);
+      const { session, rendered } = begin(context);
       for await (const message of consume(session, request, context)) {
         rendered.push(message);
         yield create(ConsumeResponseSchema);
@@ -74,7 +90,7 @@ export const service: ServiceImpl<typeof PyralogService> = {
       rethrow(error);
     }
   },
-  getMetadata: (request, context) => metadata(clientOf(context).session, request).catch(rethrow),
+  getMetadata: (request, context) => metadata(begin(context).session, request).catch(rethrow),
 };
 
 async function produce(
