@@ -16,6 +16,7 @@ import { Session } from "../../src/server/gateway/session.ts";
 import { createApi } from "../../src/server/listeners/http/api.ts";
 import { Coalescer } from "../../src/server/listeners/http/ingest/coalescer.ts";
 import { rawMessages } from "../../src/server/listeners/http/routes/websocket.ts";
+import { Rpc } from "../../src/server/listeners/rpc/rpc.ts";
 import { recordStats } from "../../src/server/observability/record_stats.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
 import { registryOf } from "../../src/server/registry/loader.ts";
@@ -232,6 +233,39 @@ test("http: what a request builds from a small body is charged", async () => {
   ] as const)
     expect(await reservedBy(path, body)).toBeGreaterThan(bytesMin);
   expect(() => new Session(gateway, caller).reserve(requests.capacity)).toThrow("too many");
+});
+
+test("http: a request is charged for the headers of a record that it decodes", async () => {
+  const headers = new Array(5000).fill({ key: "k", value: null });
+  const batch = buildBatch([{ ...recordOf(1), headers }]);
+  const { baseOffset } = await writer.produce(writer.topic("narrow"), partitionIndex(0), batch, -1);
+  using reserve = spyOn(Session.prototype, "reserve");
+  const response = await handle(`/v1/topics/narrow/partitions/0/records/${baseOffset}`);
+  expect(await response.json()).toMatchObject({ offset: baseOffset });
+  expect(Math.max(...reserve.mock.calls.flat())).toBeGreaterThan(500_000);
+});
+
+test("rpc: a call that is canceled before its response is read leaves no timer", async () => {
+  using started = spyOn(globalThis, "setTimeout");
+  using cleared = spyOn(globalThis, "clearTimeout");
+  const cancel = new AbortController();
+  const response = await new Rpc(true).call(
+    {
+      httpVersion: "2.0",
+      method: "POST",
+      url: "http://localhost/pyralog.v1.PyralogService/GetMetadata",
+      header: new Headers({ "content-type": "application/grpc", "grpc-timeout": "1H" }),
+      body: new Blob([new Uint8Array(5)]).stream(),
+      signal: cancel.signal,
+    },
+    { session: writer, disableTimeout() {} },
+  );
+  await response?.body?.[Symbol.asyncIterator]().next();
+  const timer = started.mock.results[started.mock.calls.findIndex(([, ms]) => ms === 3_600_000)];
+  const isCleared = () => cleared.mock.calls.some(([each]) => each === timer?.value);
+  expect([timer?.type, isCleared()]).toEqual(["return", false]);
+  cancel.abort();
+  expect(isCleared()).toBe(true);
 });
 
 test("registry: readers that share a sync resume in separate turns", async () => {

@@ -3,6 +3,7 @@
 
 import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
+import { gatewayElementBytes } from "../../base/limits.ts";
 import { readBatch, type StoredRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 
@@ -38,6 +39,22 @@ export function recordsOf(page: Pick<Page, "batches" | "partitions">): PageRecor
     assert(!isRejected(records), "a poll has checked the records of a page");
     return records.map((record): PageRecord => [elementAt(page.partitions, i), record]);
   });
+}
+
+/**
+ * Returns a `recordsOf` for a request that keeps the records of one page at a time while it waits. The
+ * request is charged for its largest page, and fails with `busy` if that does not fit.
+ */
+export function chargedRecordsOf(session: {
+  reserve(bytes: number): void;
+}): (page: Page) => PageRecord[] {
+  let reservedBytes = 0;
+  return (page) => {
+    const bytes = gatewayElementBytes * (page.count + page.headerCount);
+    if (bytes > reservedBytes) session.reserve(bytes - reservedBytes);
+    reservedBytes = Math.max(reservedBytes, bytes);
+    return recordsOf(page);
+  };
 }
 
 /** Formats positions as `partition:offset,...`, as used by `from` and event IDs. */

@@ -9,7 +9,7 @@ import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { DeadLetterHeader } from "../../../contracts/log/share.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { buildBatch, type StoredRecord } from "../../../wire/records.ts";
-import { recordsOf } from "../page.ts";
+import { chargedRecordsOf } from "../page.ts";
 import { Poll } from "../poll.ts";
 import { startOf } from "../positions.ts";
 import { Problem } from "../problems.ts";
@@ -29,6 +29,8 @@ const topicConfig = "errors.deadletterqueue.topic.name";
 const pageBytes = 1024 * 1024;
 const pageRecords = 100;
 const decoder = new TextDecoder();
+
+type Decode = ReturnType<typeof chargedRecordsOf>;
 
 /** Examines up to `lettersMax` dead letters, and no more than existed when it started. */
 export async function redrive(
@@ -65,18 +67,21 @@ export async function redrive(
       0,
     );
   const result = { sent: 0, missing: 0, remaining: 0 };
+  const [lettersOf, originalsOf] = [chargedRecordsOf(session), chargedRecordsOf(session)];
   const poll = new Poll(session, topic, positions, pageBytes, true);
   try {
     for (let left = Math.min(lettersMax, backlog()); left > 0; ) {
-      const letters = recordsOf(await poll.next(Math.min(left, pageRecords), 0));
+      const letters = lettersOf(await poll.next(Math.min(left, pageRecords), 0));
       if (letters.length === 0) break;
       left -= letters.length;
       let doneCount = 0;
       try {
         for (const [, letter] of letters) {
           const source = sourceOf(letter);
-          if (source.group === group)
-            result[(await sendBack(session, letter, source, sources)) ? "sent" : "missing"] += 1;
+          if (source.group === group) {
+            const isSent = await sendBack(session, letter, source, sources, originalsOf);
+            result[isSent ? "sent" : "missing"] += 1;
+          }
           doneCount += 1;
         }
       } finally {
@@ -114,6 +119,7 @@ async function sendBack(
   letter: StoredRecord,
   source: ReturnType<typeof sourceOf>,
   consumed: ReadonlySet<string>,
+  decode: Decode,
 ): Promise<boolean> {
   const topic = session.findTopic(source.topic);
   if (topic?.slots[source.partition] === undefined || source.offset < 0) return false;
@@ -126,7 +132,7 @@ async function sendBack(
   // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite.
   const canUseCopy = !topic.compacts && (letter.key !== null || letter.value !== null);
   const copy = canUseCopy ? { key: letter.key, value: letter.value } : null;
-  const record = (await readOriginal(session, topic, source)) ?? copy;
+  const record = (await readOriginal(session, topic, source, decode)) ?? copy;
   if (record === null) return false;
   const batch = buildBatch([{ ...record, timestamp: Date.now() }]);
   await session.produce(topic, partitionOf(topic, source.partition), batch, -1);
@@ -137,6 +143,7 @@ async function readOriginal(
   session: Session,
   topic: Topic,
   { partition, offset }: ReturnType<typeof sourceOf>,
+  decode: Decode,
 ) {
   const poll = new Poll(
     session,
@@ -146,7 +153,7 @@ async function readOriginal(
     true,
   );
   try {
-    const [[, record] = []] = recordsOf(await poll.next(1, 0));
+    const [[, record] = []] = decode(await poll.next(1, 0));
     return record?.offset === offset ? record : null;
   } finally {
     poll.stop();

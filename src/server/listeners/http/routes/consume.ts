@@ -8,14 +8,13 @@ import {
   httpWaitMsMax,
 } from "../../../../base/limits.ts";
 import { NameMap } from "../../../../base/name_map.ts";
-import type { StoredRecord } from "../../../../wire/records.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Poll, formatPositions } from "../../../gateway/poll.ts";
 import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../../gateway/positions.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
-import { type Page, recordsOf } from "../../../gateway/page.ts";
+import { chargedRecordsOf, type Page } from "../../../gateway/page.ts";
 import type { Formats } from "../../../records/record_json.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import type { Layout } from "../../../records/render.ts";
@@ -140,7 +139,7 @@ export async function fetchRecord(
   request: Request,
   params: Static<typeof recordParams>,
   isolation?: Static<typeof isolationSchema>,
-): Promise<{ page: Page; record: StoredRecord }> {
+): Promise<{ page: Page; value: Uint8Array | null }> {
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
   const poll = new Poll(
@@ -152,9 +151,9 @@ export async function fetchRecord(
     isolation,
   );
   const page = await fetchPage(poll, request, 1, 0);
-  const record = recordsOf(page)[0]?.[1];
+  const record = chargedRecordsOf(session)(page)[0]?.[1];
   if (record?.offset !== params.offset) throw recordNotFound(params);
-  return { page, record };
+  return { page, value: record.value };
 }
 
 async function getRecord(
@@ -167,14 +166,14 @@ async function getRecord(
   const partition = partitionOf(topic, params.partition);
   const mediaType = negotiate(request, recordMediaTypes);
   checkFormats(formats, mediaType);
-  const { page, record } = await fetchRecord(session, request, params, isolation);
+  const { page, value } = await fetchRecord(session, request, params, isolation);
   const body =
     mediaType === binary
-      ? new Uint8Array(record.value ?? [])
+      ? new Uint8Array(value ?? [])
       : (await renderPage(session, page, { kind: "lines" }, formats)).subarray(0, -1);
   // A record's JSON changes when its schema is imported or deleted.
   const variant = mediaType === binary ? "bytes" : Bun.hash(body).toString(36);
-  const etag = `"${topic.id}-${partition}-${record.offset}-${variant}"`;
+  const etag = `"${topic.id}-${partition}-${params.offset}-${variant}"`;
   // Caches must revalidate, because the topic can be deleted and re-created under the same name.
   const headers = { etag, "cache-control": "no-cache", vary: "accept" };
   if (request.headers.get("if-none-match")?.split(/,\s*/).includes(etag) === true)
