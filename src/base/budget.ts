@@ -10,6 +10,8 @@ import { assert } from "./assert.ts";
 const freeMultiple = 4;
 /** The fraction of a pool that only privileged owners may use. */
 const reserveFraction = 1 / 16;
+/** An owner that holds at most this fraction of a pool is small. */
+const smallFraction = 1 / 32;
 
 /** Something that can be taken away from its owner: a connection, a buffer or a cache entry. */
 export interface Claim {
@@ -20,6 +22,8 @@ export interface Claim {
 
 interface Account {
   held: number;
+  /** Whether the owner is in `#largeOwners`. */
+  isLarge: boolean;
   /** The claims that hold something, oldest first, by `sizeClassOf`. No set is empty. */
   readonly claims: Map<number, Set<OpenClaim>>;
 }
@@ -54,6 +58,8 @@ export class Budget {
   readonly isPrivileged: (owner: string) => boolean;
   /** Only owners that hold something. */
   readonly #accounts = new Map<string, Account>();
+  /** The owners that were not small after their last charge. */
+  readonly #largeOwners = new Set<string>();
   #used = 0;
 
   constructor(capacity: number, isPrivileged: (owner: string) => boolean = () => false) {
@@ -68,6 +74,18 @@ export class Budget {
 
   heldBy(owner: string): number {
     return this.#accounts.get(owner)?.held ?? 0;
+  }
+
+  get smallHoldingMax(): number {
+    return this.capacity * smallFraction;
+  }
+
+  /** What all owners but `excluded` hold, counting each with at most `smallHoldingMax`. */
+  cappedUseWithout(excluded: string): number {
+    let use = this.#used - this.heldBy(excluded);
+    for (const owner of this.#largeOwners)
+      if (owner !== excluded) use -= Math.max(0, this.heldBy(owner) - this.smallHoldingMax);
+    return use;
   }
 
   /** The most that the owner may add now. */
@@ -98,12 +116,16 @@ export class Budget {
   /** Records state that cannot be evicted. It always succeeds, and a negative amount releases. */
   charge(owner: string, amount: number): void {
     if (amount === 0) return;
-    const account = this.#accounts.get(owner) ?? { held: 0, claims: new Map() };
+    const account = this.#accounts.get(owner) ?? { held: 0, isLarge: false, claims: new Map() };
     if (account.held === 0) this.#accounts.set(owner, account);
     account.held += amount;
     this.#used += amount;
     assert(account.held >= 0, "an owner releases no more than it holds");
     if (account.held === 0) this.#accounts.delete(owner);
+    if (account.isLarge === account.held > this.smallHoldingMax) return;
+    account.isLarge = !account.isLarge;
+    if (account.isLarge) this.#largeOwners.add(owner);
+    else this.#largeOwners.delete(owner);
   }
 
   /** Returns an empty claim. `onEvict` must free the resource, and may run in any `resize`. */

@@ -119,6 +119,22 @@ test("memory: a topic's excess of producers leaves room for the same user's othe
   expect(pool.used).toBe(0);
 });
 
+test("memory: producers that grow beyond the pool leave a bounded room for small users", () => {
+  const node = start();
+  const pool = poolOf(node, "producers", 20_000);
+  let count = 0;
+  while (produceFirst(node, "hog", "hog", count) === ErrorCode.NONE) count += 1;
+  for (let producerId = 0; producerId < count; producerId += 1)
+    for (const baseSequence of [1, 2])
+      produce(node, "hog", "hog", batchOf(["v"], { producerId, producerEpoch: 0, baseSequence }));
+  const grown = pool.used;
+  expect(grown).toBeGreaterThan(pool.capacity);
+  expect(produceFirst(node, "hog", "t", count)).not.toBe(ErrorCode.NONE);
+  expect(produceFirst(node, "other", "other", 0)).toBe(ErrorCode.NONE);
+  for (let i = 0; i < 100; i += 1) produceFirst(node, `user-${i}`, "t", i);
+  expect(pool.used - grown).toBeWithin(pool.capacity / 8, pool.capacity / 4);
+});
+
 test("memory: a leader without a quorum retains a bounded amount for all its partitions", () => {
   const cluster = new ScriptedCluster(3);
   cluster.createTopic("t", 60);

@@ -99,14 +99,15 @@ export function ownerOf({ principal, clientAddress }: Caller): string {
 }
 
 /**
- * Whether the owner may add producer, group or transaction state. Inherited state always loads and
- * can fill the pool. Owners that hold little then still share a quarter of its size on top (ADR 81).
+ * Whether the owner may add producer, group or transaction state. Inherited state always loads, and
+ * admitted state can grow, so either can fill the pool. Owners that hold little then still share a
+ * quarter of its size on top, of which a large owner takes no more than a small one (ADR 81).
  */
 export function canAddState(budget: Budget, owner: string, bytes: number): boolean {
   if (budget.canCharge(owner, bytes)) return true;
-  const added = budget.used - budget.heldBy(nodeOwner);
   return (
-    added + bytes <= budget.capacity / 4 && budget.heldBy(owner) + bytes <= budget.capacity / 32
+    budget.heldBy(owner) + bytes <= budget.smallHoldingMax &&
+    budget.cappedUseWithout(nodeOwner) + bytes <= budget.capacity / 4
   );
 }
 

@@ -45,7 +45,7 @@ export class ShardMemory {
 
   /** Whether the client holds more than a small part of the pool. */
   isLarge(owner: string | null): boolean {
-    return owner !== null && this.#budget.heldBy(owner) > this.#budget.capacity / 32;
+    return owner !== null && this.#budget.heldBy(owner) > this.#budget.smallHoldingMax;
   }
 
   /** The client that last added to the key, or the node if none has since the load. */
