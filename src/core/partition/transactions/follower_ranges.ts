@@ -2,6 +2,7 @@
 // it requests stable ranges from the leader. A range stays true unless an unclean election
 // truncates the log, so a late response is otherwise harmless.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { followerFetchIdleMs, retryIntervalMs } from "../../../base/limits.ts";
 import type { MessageOf } from "../peer_messages.ts";
@@ -25,12 +26,17 @@ interface Followed {
 
 /** A partition needs one for each consumer position. */
 const rangesPerPartitionMax = 8;
+/** The node caches one aborted transaction for this many bytes of the `producers` pool's size. */
+const poolBytesPerAborted = 256;
 
 export class FollowerRanges {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #wake: (slot: Slot) => void;
   readonly #followed = new Map<Slot, Followed>();
+  /** The ranges that have aborted transactions, oldest first, and the total of those. */
+  readonly #cached = new Map<StableRange, Followed>();
+  #abortedCount = 0;
 
   constructor(env: Environment, peers: PeerChannel, wake: (slot: Slot) => void) {
     this.#env = env;
@@ -61,7 +67,30 @@ export class FollowerRanges {
   }
 
   remove(slot: Slot): void {
+    for (const range of this.#followed.get(slot)?.ranges ?? []) this.#release(range);
     this.#followed.delete(slot);
+  }
+
+  /** The new range always stays, because a fetch is waiting for it. */
+  #add(followed: Followed, range: StableRange): void {
+    if (followed.ranges.push(range) > rangesPerPartitionMax) this.#evictOldest(followed);
+    if (range.aborted.length === 0) return;
+    this.#abortedCount += range.aborted.length;
+    const countMax = this.#env.budgets.producers.capacity / poolBytesPerAborted;
+    for (const [oldest, holder] of this.#cached) {
+      if (this.#abortedCount <= countMax) break;
+      while (this.#cached.has(oldest)) this.#evictOldest(holder);
+    }
+    this.#cached.set(range, followed);
+  }
+
+  #evictOldest({ ranges }: Followed): void {
+    this.#release(elementAt(ranges, 0));
+    ranges.shift();
+  }
+
+  #release(range: StableRange): void {
+    if (this.#cached.delete(range)) this.#abortedCount -= range.aborted.length;
   }
 
   #get(slot: Slot): Followed | undefined {
@@ -73,6 +102,7 @@ export class FollowerRanges {
   }
 
   #follow(slot: Slot): Followed {
+    this.remove(slot);
     const followed = {
       target: this.#env.image.targetOf(slot),
       ranges: [],
@@ -97,7 +127,7 @@ export class FollowerRanges {
     followed.lastStable = lastStable;
     followed.highWatermark = Math.max(followed.highWatermark, highWatermark);
     followed.receivedAt = this.#env.now;
-    if (from < to && followed.ranges.push(range) > rangesPerPartitionMax) followed.ranges.shift();
+    if (from < to) this.#add(followed, range);
     this.#wake(slot);
   }
 
@@ -105,7 +135,7 @@ export class FollowerRanges {
   tick(): void {
     const { now } = this.#env;
     for (const [slot, { requests, readAt }] of this.#followed) {
-      if (now - readAt >= followerFetchIdleMs) this.#followed.delete(slot);
+      if (now - readAt >= followerFetchIdleMs) this.remove(slot);
       const count = requests.size;
       for (const [from, sentAt] of requests)
         if (now - sentAt >= retryIntervalMs) requests.delete(from);
