@@ -206,7 +206,8 @@ export class Broker implements Environment, PartitionListener {
   end(): void {
     this.partitions.flush();
     // Delivering a message to this node can queue further ones.
-    while (this.transactions.flush() || this.shares.flush()) this.partitions.flush();
+    while (this.transactions.flush() || this.shares.flush() || this.fetches.flush())
+      this.partitions.flush();
     this.access.endStep();
     this.pendingResults.endStep();
     this.#effects = null;

@@ -1,6 +1,6 @@
 // Work for requests that have waited, such as woken fetches. The listeners share the data thread when
 // requests arrive, but one event can resume thousands of them. Beyond an allowance per tick, the large
-// ones wait again, and their owners take turns.
+// and the repeated ones wait again, and their owners take turns.
 
 import { FairQueue } from "../../base/fair_queue.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
@@ -8,8 +8,10 @@ import type { Call } from "../../contracts/host/node_contract.ts";
 
 /** More than the thread can evaluate between two ticks, so that it never waits idle. */
 export const deferredPartitionsPerTick = 50_000;
-/** Work on this many partitions costs about as much as a request. It never waits. */
+/** Work on this many partitions costs about as much as a request. It waits only if it is repeated. */
 const smallPartitionsMax = 16;
+/** The fixed cost of resuming a request, in partitions. */
+const resumePartitions = 4;
 
 interface Entry {
   readonly connection: number;
@@ -25,6 +27,15 @@ export class DeferredWork {
   /** Runs `work`, which visits that many partitions, now or in a later tick. A disconnect drops it. */
   run(call: Call, partitions: number, work: () => void): void {
     if (partitions <= smallPartitionsMax) return work();
+    this.#runOrQueue(call, partitions, work);
+  }
+
+  /** Like `run`, for work that one request can cause any number of times. Even small work counts. */
+  runRepeated(call: Call, partitions: number, work: () => void): void {
+    this.#runOrQueue(call, partitions + resumePartitions, work);
+  }
+
+  #runOrQueue(call: Call, partitions: number, work: () => void): void {
     if (this.#allowance > 0) {
       this.#allowance -= partitions;
       return work();

@@ -31,10 +31,14 @@ export class FetchJob {
   isWatching = false;
   /** Has been parked at least once. */
   hasWaited = false;
+  wakeCount = 0;
   /** The preferred read replica of each partition that is redirected (KIP-392). */
   preferred: Map<FetchPartition, NodeId> | null = null;
-  /** What may be read of each transactional partition. */
+  /** What may be read of each transactional partition. Null while the fetch is parked. */
   ranges: Map<FetchPartition, StableRange> | null = null;
+  /** What the `responses` pool is charged for the aborted transactions in `ranges`. */
+  abortedBytes = 0;
+
   constructor(
     call: FetchCall,
     parts: readonly FetchPartition[],

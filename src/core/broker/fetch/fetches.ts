@@ -19,7 +19,13 @@ import {
   slot as slotOf,
   type TopicId,
 } from "../../../base/ids.ts";
-import { fetchBytesMax, fetchSessionsMax, fetchWaitMsMax } from "../../../base/limits.ts";
+import {
+  fetchBytesMax,
+  fetchSessionsMax,
+  fetchWaitMsMax,
+  retryIntervalMs,
+} from "../../../base/limits.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
@@ -42,7 +48,7 @@ interface FetchHost extends Environment {
   readonly deferred: DeferredWork;
   readonly random: Random;
   readonly topicCounts: TopicCounts;
-  readonly shares: { wake(slot: Slot, bytes: number): void };
+  readonly shares: { wake(slot: Slot, bytes: number): number };
 }
 
 /** A session that starts no fetch for this long no longer makes a follower probe the leader. */
@@ -51,12 +57,26 @@ const pollIntervalMsMax = 2_000;
 /** A session does not keep a longer rack ID, because it is not charged for it. */
 const rackIdCharsMax = 255;
 
+/** Once a step has visited this many waiting fetches, its further wakes are merged by partition. */
+export const immediateVisitsMax = 1000;
+/** A small fetch that has been woken this often without completing counts as deferred work. */
+export const freeWakesMax = 8;
+
+/** The charge for an entry in a list of aborted transactions. The lists share the entries. */
+const abortedEntryBytes = 16;
+/** A list of this length is covered by the request's charge for the partition. */
+const unchargedAbortedMax = 16;
+
 export class Fetches {
   readonly #broker: FetchHost;
   readonly #deadlines = new Deadlines<FetchJob>();
   /** The fetches that watch a partition, each with the bytes that it can still take from it. */
   readonly #waiters = new Map<Slot, Map<FetchJob, number>>();
   readonly #byConnection = new Map<number, FetchJob[]>();
+  /** The waiting fetches that `wake` has visited since the last `flush`. */
+  #visitCount = 0;
+  /** The committed bytes that `flush` has yet to report. */
+  readonly #unreported = new Map<Slot, number>();
   readonly sessions: FetchSessions;
   /** Record bytes served as the leader and as a follower. */
   leaderBytes = 0;
@@ -138,9 +158,28 @@ export class Fetches {
   /** Reports newly committed bytes. Number.MAX_SAFE_INTEGER wakes every fetch of the partition. */
   wake(slot: Slot, bytes: number): void {
     this.sessions.activate(slot);
-    this.#broker.shares.wake(slot, bytes);
+    if (this.#visitCount < immediateVisitsMax) return this.#visitWaiters(slot, bytes);
+    const total = (this.#unreported.get(slot) ?? 0) + bytes;
+    this.#unreported.set(slot, Math.min(total, Number.MAX_SAFE_INTEGER));
+  }
+
+  /** Runs the merged wakes at the end of a step. Returns false if there were none. */
+  flush(): boolean {
+    const hasWakes = this.#unreported.size > 0;
+    if (hasWakes)
+      for (const [slot, bytes] of this.#unreported) {
+        this.#unreported.delete(slot);
+        this.#visitWaiters(slot, bytes);
+      }
+    this.#visitCount = 0;
+    return hasWakes;
+  }
+
+  #visitWaiters(slot: Slot, bytes: number): void {
+    this.#visitCount += this.#broker.shares.wake(slot, bytes);
     const waiting = this.#waiters.get(slot);
     if (waiting === undefined) return;
+    this.#visitCount += waiting.size;
     // A fetch that parks again adds itself to the map, so iterate over a copy.
     for (const [job, capacity] of [...waiting]) {
       job.newBytes += bytes === Number.MAX_SAFE_INTEGER ? bytes : Math.min(bytes, capacity);
@@ -157,13 +196,18 @@ export class Fetches {
       job.isDone = true;
       if (job.session !== null) job.session.poll = null;
       this.#unpark(job);
+      this.#releaseAborted(job);
+      job.ranges = null;
     }
   }
 
   readonly #resume = (job: FetchJob): void => {
     const count = job.session?.active.size ?? job.parts.length;
     this.#unpark(job);
-    this.#broker.deferred.run(job.call, count, () => this.#read(job));
+    job.wakeCount += 1;
+    const read = (): void => this.#read(job);
+    if (job.wakeCount <= freeWakesMax) this.#broker.deferred.run(job.call, count, read);
+    else this.#broker.deferred.runRepeated(job.call, count, read);
   };
 
   /**
@@ -228,6 +272,7 @@ export class Fetches {
     this.#unpark(job);
     job.newBytes = 0;
     job.availableBytes = 0;
+    this.#releaseAborted(job);
     job.ranges = null;
     const requested: FetchPartition[] = [];
     const reads: ReadPart[] = [];
@@ -243,6 +288,7 @@ export class Fetches {
       }
       const limit = this.#limitOf(part, job);
       if (part.fetchOffset >= limit && this.#isIdle(part, job)) job.session?.markIdle(part);
+      if (job.ranges !== null && !this.#chargeAborted(job, job.ranges, part)) continue;
       if (part.fetchOffset >= limit) continue;
       requested.push(part);
       reads.push({
@@ -326,6 +372,36 @@ export class Fetches {
     }
     (job.ranges ??= new Map()).set(part, range);
     return range.to;
+  }
+
+  /**
+   * Charges the partition's aborted transactions until the read ends. Returns false if they do not
+   * fit. The fetch then leaves the partition to the client's next fetch, and does not wait long.
+   */
+  #chargeAborted(
+    job: FetchJob,
+    ranges: Map<FetchPartition, StableRange>,
+    part: FetchPartition,
+  ): boolean {
+    const range = ranges.get(part);
+    if (range === undefined || range.aborted.length <= unchargedAbortedMax) return true;
+    const { budgets, now } = this.#broker;
+    const owner = ownerOf(job.call);
+    const bytes = range.aborted.length * abortedEntryBytes;
+    if (!budgets.responses.canCharge(owner, bytes)) {
+      ranges.set(part, { ...range, aborted: [] });
+      job.deadline = Math.min(job.deadline, now + retryIntervalMs);
+      return false;
+    }
+    budgets.responses.charge(owner, bytes);
+    job.abortedBytes += bytes;
+    return true;
+  }
+
+  #releaseAborted(job: FetchJob): void {
+    if (job.abortedBytes === 0) return;
+    this.#broker.budgets.responses.charge(ownerOf(job.call), -job.abortedBytes);
+    job.abortedBytes = 0;
   }
 
   /**
@@ -450,6 +526,7 @@ export class Fetches {
   }
 
   #completeOrPark(job: FetchJob, failed: boolean): void {
+    this.#releaseAborted(job);
     const isLate = this.#broker.now >= job.deadline;
     if (isLate)
       for (const part of job.parts)
@@ -464,6 +541,7 @@ export class Fetches {
   #park(job: FetchJob): void {
     job.isParked = true;
     job.hasWaited = true;
+    job.ranges = null;
     this.#deadlines.set(job, job.deadline);
     this.#watch(job);
   }

@@ -142,14 +142,18 @@ export class ShareFetches {
     for (const job of this.#byConnection.get(connection) ?? []) this.#complete(job);
   }
 
-  /** The log has `bytes` more for readers. The fetches run at the end of the step. */
-  onCommitted(slot: Slot, bytes: number): void {
+  /** The log has `bytes` more for readers. Returns how many fetches wait. They run at the end of the step. */
+  onCommitted(slot: Slot, bytes: number): number {
     const awaited = this.#awaited.get(slot);
-    if (awaited === undefined) return;
+    if (awaited === undefined) return 0;
+    let count = 0;
     for (const loaded of awaited) {
-      for (const job of this.#waiters.get(loaded) ?? []) job.missingBytes -= bytes;
+      const jobs = this.#waiters.get(loaded);
+      for (const job of jobs ?? []) job.missingBytes -= bytes;
+      count += jobs?.size ?? 0;
       loaded.markChanged();
     }
+    return count;
   }
 
   /** Call after passing a set of partitions that changed together to `onChange`. */

@@ -188,9 +188,9 @@ export class Shares implements PartitionFeature {
     }
   }
 
-  /** The partition has `bytes` more for readers. This is the hot path. */
-  wake(slot: Slot, bytes: number): void {
-    this.fetches.onCommitted(slot, bytes);
+  /** The partition has `bytes` more for readers. Returns the fetches visited. This is the hot path. */
+  wake(slot: Slot, bytes: number): number {
+    return this.fetches.onCommitted(slot, bytes);
   }
 
   tick(): void {

@@ -1,0 +1,123 @@
+// The work and the memory that waiting fetches cost a node.
+
+import { expect, spyOn, test } from "bun:test";
+import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
+import { retryIntervalMs } from "../../src/base/limits.ts";
+import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
+import { freeWakesMax, immediateVisitsMax } from "../../src/core/broker/fetch/fetches.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { batchOf, fetchRequest, produceBatch, withTopic } from "./data_requests.ts";
+import { leaderOf, slotOf, startCluster, TestProducer } from "./transaction_requests.ts";
+
+function poll(
+  node: ScriptedNode,
+  connection: number,
+  overrides: Parameters<typeof fetchRequest>[1] = {},
+) {
+  const call = node.send(
+    "Fetch",
+    12,
+    fetchRequest(0, { maxWaitMs: 60_000, ...overrides }),
+    connection,
+  );
+  node.runUntilIdle();
+  return () => node.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+}
+
+function wakeInOneStep(node: ScriptedNode, count: number, bytes: number): void {
+  const { broker } = node.node;
+  const slot = slotOf(node.cluster, "t");
+  broker.begin(node);
+  for (let i = 0; i < count; i += 1) broker.fetches.wake(slot, bytes);
+  broker.end();
+}
+
+function withAborts(nodes: number, count: number) {
+  const cluster = startCluster(nodes);
+  const producer = new TestProducer(cluster, 2);
+  for (let i = 0; i < count; i += 1)
+    expect([producer.produce(), producer.end("abort")]).toEqual([0, 0]);
+  cluster.tick(100);
+  return cluster;
+}
+
+test("fetch: many commits in one step visit the waiting fetches a few times, and all bytes count", () => {
+  const node = withTopic();
+  for (let i = 0; i < 100; i += 1) poll(node, 10 + i, { minBytes: 4000 });
+  const visits = spyOn(node.node.broker.shares, "wake");
+  const evaluations = spyOn(node.node.broker.partitions, "endOf");
+  wakeInOneStep(node, 3999, 1);
+  expect([visits.mock.calls.length, evaluations.mock.calls.length]).toEqual([
+    immediateVisitsMax / 100 + 1,
+    0,
+  ]);
+  wakeInOneStep(node, 1, 1);
+  expect(evaluations).toHaveBeenCalledTimes(100);
+});
+
+test("fetch: small fetches that are woken again and again take turns, and a new one does not", () => {
+  const node = withTopic();
+  const repeated = Array.from({ length: 100 }, (_, i) => poll(node, 10 + i));
+  const evaluations = spyOn(node.node.broker.partitions, "endOf");
+  for (let i = 0; i < 1000; i += 1) wakeInOneStep(node, 1, 1);
+  expect(evaluations.mock.calls.length).toBeWithin(
+    100 * freeWakesMax,
+    deferredPartitionsPerTick / 4,
+  );
+  const fresh = poll(node, 2);
+  produceBatch(node, batchOf(["a"]));
+  expect(fresh()?.records?.byteLength).toBeGreaterThan(0);
+  node.tick(10);
+  for (const response of repeated) expect(response()?.records?.byteLength).toBeGreaterThan(0);
+});
+
+test("read_committed: aborted transactions are charged during a read, and not kept by a parked fetch", () => {
+  const node = withAborts(1, 20).node(1);
+  const { budgets, fetches } = node.node.broker;
+  const start = (connection: number, minBytes = 1) =>
+    poll(node, connection, { isolationLevel: 1, minBytes });
+  node.heldReads = [];
+  start(10, 1e6);
+  const charge = budgets.responses.used;
+  expect(charge).toBeGreaterThan(0);
+  start(11);
+  expect(budgets.responses.used).toBe(2 * charge);
+  node.disconnect(11);
+  expect(budgets.responses.used).toBe(charge);
+  // The fetch is not exposed, but it passes through this map when it parks.
+  const stored = spyOn(Map.prototype, "set");
+  node.releaseReads();
+  const job: unknown = stored.mock.calls.find(([key]) => key?.isParked === true)?.[0];
+  stored.mockRestore();
+  expect([budgets.responses.used, fetches.parkedCount]).toEqual([0, 1]);
+  expect(job).toHaveProperty("ranges", null);
+
+  const { capacity } = budgets.responses;
+  budgets.responses.capacity = charge;
+  const skipped = start(12);
+  node.tick(2 * retryIntervalMs);
+  expect([skipped()?.errorCode, skipped()?.records?.byteLength]).toEqual([0, 0]);
+  budgets.responses.capacity = capacity;
+  expect(start(13)()?.abortedTransactions).toHaveLength(20);
+});
+
+test("read_committed: a follower caches a bounded number of aborted transactions", () => {
+  const cluster = withAborts(3, 10);
+  const node = cluster.node((leaderOf(cluster, "t").machine.id % 3) + 1);
+  const { broker } = node.node;
+  broker.budgets.producers.capacity = 256 * 5;
+  /** The aborted transactions that are cached now. If there are none, the follower requests them. */
+  const cachedAt = (from: number): number | undefined => {
+    broker.begin(node);
+    const range = broker.partitions.transactions.stableRange(slotOf(cluster, "t"), from);
+    broker.end();
+    cluster.tick(10);
+    return range?.aborted.length;
+  };
+  const response = poll(node, 2, { isolationLevel: 1, rackId: "remote" });
+  cluster.tick(100);
+  expect([response()?.abortedTransactions?.length, cachedAt(0)]).toEqual([10, 10]);
+  // A stale range is requested again, and the response takes the place of the first one.
+  cluster.tick(retryIntervalMs);
+  expect([cachedAt(16), cachedAt(0), cachedAt(0)]).toEqual([2, 0, 10]);
+});
