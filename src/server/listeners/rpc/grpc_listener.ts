@@ -2,15 +2,14 @@
 // node:http2 on a separate port. Loaded only if server.grpc_addr is set.
 
 import {
-  createSecureServer,
-  createServer,
-  type Http2SecureServer,
-  type Http2Server,
+  createServer as createHttp2Server,
   type Http2ServerRequest,
   type Http2ServerResponse,
   type IncomingHttpHeaders,
   type ServerHttp2Session,
 } from "node:http2";
+import { createServer, type Server, type Socket } from "node:net";
+import { createServer as createTlsServer, type Server as TlsServer } from "node:tls";
 import { Code, ConnectError } from "@connectrpc/connect";
 import {
   universalRequestFromNodeRequest,
@@ -30,6 +29,7 @@ import { anonymousIdentity } from "../../access/auth/identity.ts";
 import { busy, Problem } from "../../gateway/problems.ts";
 import { authenticate } from "../../gateway/login.ts";
 import { errorOf } from "./errors.ts";
+import { FrameRelay } from "./frame_relay.ts";
 
 export interface GrpcListenerOptions {
   readonly hostname: string;
@@ -51,7 +51,7 @@ const messageCharsMax = 4096;
 
 export class GrpcListener {
   readonly #hostname: string;
-  readonly #server: Http2Server | Http2SecureServer;
+  readonly #server: Server | TlsServer;
   readonly #gateway: Gateway;
   readonly #rpc: Rpc;
   readonly #sasl: SaslOptions | null;
@@ -68,11 +68,21 @@ export class GrpcListener {
     const handler = (request: Http2ServerRequest, response: Http2ServerResponse): void => {
       if (!hasIntegerName(Object.keys(request.headers))) void this.#handle(request, response);
     };
+    const http2 = createHttp2Server({ settings }, handler);
+    const relayHost = {
+      onHeaders: () => gateway.checkMemory(),
+      onFlood: () => gateway.countRejection("too many gRPC calls at once", ""),
+    };
+    const accept = (socket: Socket): void =>
+      void http2.emit("connection", new FrameRelay(socket.setNoDelay(true), relayHost));
     this.#server =
       tls === null
-        ? createServer({ settings }, handler)
-        : createSecureServer({ settings, handshakeTimeout: receiveTimeoutMs, ...tls }, handler);
-    this.#server.on("session", (session: ServerHttp2Session) => {
+        ? createServer(accept)
+        : createTlsServer(
+            { ALPNProtocols: ["h2"], handshakeTimeout: receiveTimeoutMs, ...tls },
+            accept,
+          ).on("tlsClientError", (_, socket) => socket.destroy());
+    http2.on("session", (session: ServerHttp2Session) => {
       this.#sessions.add(session);
       session.setTimeout(idleMsMax, () => session.destroy());
       session.on("close", () => this.#sessions.delete(session));
@@ -80,7 +90,6 @@ export class GrpcListener {
         if (!hasIntegerName(Object.keys(headers))) return;
         gateway.countRejection("gRPC header with a number as its name", "");
         session.destroy();
-        gateway.checkMemory();
       };
       // Follows `handler`, and includes the requests that node:http2 responds to itself.
       session.on("stream", (stream, headers) => {
@@ -89,7 +98,7 @@ export class GrpcListener {
         checkNames(headers);
       });
     });
-    this.#server.on("sessionError", (error: Error) =>
+    http2.on("sessionError", (error: Error) =>
       gateway.countRejection(`gRPC connection error: ${error.name}`, ""),
     );
   }

@@ -1,0 +1,51 @@
+import { expect, test } from "bun:test";
+import { Socket } from "node:net";
+import { FrameRelay, headerFramesPerReadMax } from "./frame_relay.ts";
+
+const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+/** The payload looks like the headers of further frames. */
+const frame = (type: number, length: number): Buffer =>
+  Buffer.concat([Uint8Array.of(0, 0, length, type, 0, 0, 0, 0, 1), Buffer.alloc(length, 1)]);
+const [data, headers, continuation] = [frame(0, 30), frame(1, 12), frame(9, 0)];
+
+function start(onHeaders = (_: FrameRelay): void => {}) {
+  const socket = new Socket();
+  const parts: Buffer[] = [];
+  /** The bytes that had been passed on at each `onHeaders`. */
+  const positions: number[] = [];
+  const state = { isFlooded: false };
+  const relay: FrameRelay = new FrameRelay(socket, {
+    onHeaders() {
+      positions.push(Buffer.concat(parts).length);
+      onHeaders(relay);
+    },
+    onFlood: () => (state.isFlooded = true),
+  });
+  relay.on("data", (part: Buffer) => parts.push(part));
+  const receive = (bytes: Buffer): void => void socket.emit("data", bytes);
+  return { receive, parts, positions, state, relay };
+}
+
+test("frame relay: it pauses after each frame with headers, however the bytes arrive", () => {
+  const bytes = Buffer.concat([preface, data, headers, continuation, data, data, headers, data]);
+  for (const size of [1, 7, 40, bytes.length]) {
+    const { receive, parts, positions } = start();
+    for (let at = 0; at < bytes.length; at += size) receive(bytes.subarray(at, at + size));
+    expect([Buffer.concat(parts), positions]).toEqual([bytes, [84, 93, 192]]);
+  }
+});
+
+test("frame relay: the rest of a read is dropped once the session has ended", () => {
+  const { receive, positions } = start((relay) => relay.end());
+  receive(Buffer.concat([preface, headers, headers]));
+  expect(positions).toHaveLength(1);
+});
+
+test("frame relay: too many calls in one read close the connection", () => {
+  const { receive, state, relay } = start();
+  const burst = Buffer.alloc(headerFramesPerReadMax * headers.length, headers);
+  for (const bytes of [preface, burst, burst]) receive(bytes);
+  expect([state.isFlooded, relay.destroyed]).toEqual([false, false]);
+  receive(Buffer.concat([burst, headers]));
+  expect([state.isFlooded, relay.destroyed]).toEqual([true, true]);
+});
