@@ -62,7 +62,8 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     this.log = log;
     this.budget = budget;
     this.pool = parent?.pool ?? new AssemblyPool(4 * (budget?.capacity ?? Infinity));
-    this.#unauthenticated = parent === null ? new Map() : parent.#unauthenticated;
+    this.#unauthenticated =
+      parent === null ? new Map<InboundConnection, Claim>() : parent.#unauthenticated;
     this.#listener = parent === null ? this.#listen(host, port) : parent.#listener;
   }
 
