@@ -8,7 +8,7 @@ const frame = (type: number, length: number): Buffer =>
   Buffer.concat([Uint8Array.of(0, 0, length, type, 0, 0, 0, 0, 1), Buffer.alloc(length, 1)]);
 const [data, headers, continuation] = [frame(0, 30), frame(1, 12), frame(9, 0)];
 
-function start(onHeaders = (_: FrameRelay): void => {}) {
+function start(onHeaders?: (relay: FrameRelay) => void) {
   const socket = new Socket();
   const parts: Buffer[] = [];
   /** The bytes that had been passed on at each `onHeaders`. */
@@ -17,7 +17,7 @@ function start(onHeaders = (_: FrameRelay): void => {}) {
   const relay: FrameRelay = new FrameRelay(socket, {
     onHeaders() {
       positions.push(Buffer.concat(parts).length);
-      onHeaders(relay);
+      onHeaders?.(relay);
     },
     onFlood: () => (state.isFlooded = true),
   });
