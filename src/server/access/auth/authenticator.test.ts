@@ -7,6 +7,7 @@ import {
   loginFailureKeysMax,
   loginFailuresPerAddress,
   loginFailuresPerUser,
+  loginsCachedMax,
   loginsPendingMax,
 } from "../../../base/limits.ts";
 import { Users } from "../../../core/metadata/metadata.ts";
@@ -180,4 +181,21 @@ test("auth: a password that is changed while it is being hashed is rejected", as
     return Promise.resolve(true);
   });
   expect(await create().checkPassword({ ...alice, user: "carol" }, "old")).toBe(invalidCredentials);
+});
+
+test("auth: one user's sessions do not evict another user's cached password", async () => {
+  users.set(await newUser("mallory", "any"));
+  const authenticator = create();
+  const basic = { ...alice, mechanism: "Basic" };
+  await authenticator.checkPassword(basic, "right");
+  const attempt = { clientAddress: "10.0.0.2", mechanism: "Session", user: "" };
+  const start = Date.now();
+  const clock = spyOn(Date, "now");
+  for (let i = 0; i <= loginsCachedMax; i += 1) {
+    clock.mockReturnValue(start + i);
+    await authenticator.checkSession(attempt, authenticator.startSession("mallory")?.token ?? "");
+  }
+  const hashes = spyOn(scram, "isPasswordValid");
+  expect((await authenticator.checkPassword(basic, "right")).kind).toBe("accepted");
+  expect(hashes).not.toHaveBeenCalled();
 });

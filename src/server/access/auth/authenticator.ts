@@ -3,7 +3,7 @@
 
 import { createHmac, randomBytes } from "node:crypto";
 import { assert } from "../../../base/assert.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget, type Claim } from "../../../base/budget.ts";
 import {
   gatewayRequestBytes,
   loginFailureDelayMs,
@@ -69,6 +69,8 @@ interface CachedLogin {
   /** The user's state when the check began. A new password invalidates the entry. */
   readonly user: unknown;
   readonly until: number;
+  /** Its place in the cache, once the login has been accepted. */
+  place?: Claim;
 }
 
 export class Authenticator {
@@ -78,6 +80,8 @@ export class Authenticator {
   readonly #byUser = new FailureLimiter(loginFailuresPerUser);
   /** Pending and successful checks by keyed hash, because HTTP repeats them with every request. */
   readonly #cache = new Map<string, CachedLogin>();
+  /** By principal, so that one user's tokens cannot evict the passwords of the others. */
+  readonly #cachePlaces = new Budget(loginsCachedMax);
   readonly #cacheKey = randomBytes(32);
   /** Counts the checks in progress by address. */
   readonly #pending = new Budget(loginsPendingMax);
@@ -209,13 +213,18 @@ export class Authenticator {
     if (entry === undefined || entry.user !== user || entry.until < performance.now()) {
       if (!this.#pending.makeRoom(attempt.clientAddress, 1))
         return this.conclude(attempt, overloaded);
-      if (this.#cache.size >= loginsCachedMax) this.#cache.clear();
+      this.#forget(key, entry);
       const eviction = new AbortController();
       const claim = { budget: this.#pending, address: attempt.clientAddress, amount: 1 };
       const login = holdUntil(verify(eviction.signal, subject), claim, () => eviction.abort());
       const created: CachedLogin = {
         login: login.then((result) => {
-          if (result?.kind !== "accepted") this.#cache.delete(key);
+          if (result?.kind !== "accepted") this.#forget(key, created);
+          else if (this.#cache.get(key) === created) {
+            const evict = (): void => this.#forget(key, created);
+            created.place = this.#cachePlaces.claim(result.identity.principal, evict);
+            created.place.resize(1);
+          }
           return (created.login = result ?? overloaded);
         }),
         user,
@@ -230,9 +239,14 @@ export class Authenticator {
         : entry.login;
     if (login.kind === "accepted" && !login.identity.isValid()) {
       login = { kind: "rejected", reason: "the credentials have expired" };
-      this.#cache.delete(key);
+      this.#forget(key, entry);
     }
     return this.conclude(attempt, login, subject);
+  }
+
+  #forget(key: string, entry: CachedLogin | undefined): void {
+    entry?.place?.resize(0);
+    if (this.#cache.get(key) === entry) this.#cache.delete(key);
   }
 
   /** Delays the response to a failed login, unless the waiting requests need too much memory. */
