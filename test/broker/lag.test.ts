@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { coordinatorResultBytesMax, gatewayElementBytes } from "../../src/base/limits.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
 import { commit, joinAndSync, startCoordinator } from "./group_requests.ts";
@@ -83,4 +84,17 @@ test("configs: a preview counts what a change would delete, on the leaders of al
   expect(preview("log.retention.ms", "85000", "")).toBe(3);
   expect([preview("retention.bytes", "0"), preview("retention.ms", null)]).toEqual([12, null]);
   expect(preview("cleanup.policy", "compact")).toBe(0);
+});
+
+test("configs: an owner's pending previews are limited by the partitions that they visit", () => {
+  const cluster = startCluster(1);
+  cluster.createTopic("wide", 1000);
+  const node = cluster.node(1);
+  const configs = [{ name: "retention.ms", value: "1" }];
+  const request = { resourceType: 2, resourceName: "wide", configs };
+  // No partition becomes readable, so the previews stay pending.
+  node.node.broker.partitions.transactions.whenReadable = () => {};
+  const count = coordinatorResultBytesMax / (1000 * gatewayElementBytes);
+  for (let i = 0; i < count; i += 1) begin(node, "PreviewRetention", 0, request);
+  expect(begin(node, "PreviewRetention", 0, request)().errorCode).toBe(ErrorCode.REQUEST_TIMED_OUT);
 });

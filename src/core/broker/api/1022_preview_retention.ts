@@ -1,7 +1,8 @@
 // PreviewRetention (1022), v0, a Pyralog extension: counts the records that a config change would
 // delete. A client validates the change first, and then sends the request to every node.
 //
-// Errors: TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED.
+// Errors: TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, REQUEST_TIMED_OUT (the owner has
+// too many results pending).
 
 import type {
   PreviewRetentionRequest,
@@ -9,6 +10,7 @@ import type {
 } from "../../../../proto/kafka/1022_preview_retention.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
+import { gatewayElementBytes } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
@@ -33,6 +35,8 @@ function handle(
       ? broker.access.check(call, "Topic", resourceName)
       : broker.access.check(call, "Cluster");
   if (denial !== null) return broker.reply(call, { errorCode: denial.code, topics: [] });
+  if (!broker.pendingResults.hasRoom(call, false))
+    return broker.reply(call, { errorCode: ErrorCode.REQUEST_TIMED_OUT, topics: [] });
   const statuses = broker.availability.statuses();
   const affected = changedTopics(broker, call.request).flatMap(({ topic, next }) => {
     const [before, limits] = [limitsOf(topic.configs), limitsOf(next)];
@@ -47,10 +51,15 @@ function handle(
     const counts = { retained: 0, expired: 0, unchecked: slots.length };
     return { name: topic.name, startsCompaction, endsTiering, limits, slots, counts };
   });
+  const targets = affected.flatMap(({ slots, ...change }) =>
+    slots.map((slot) => ({ slot, ...change })),
+  );
+  // The request names no partitions, so it has not been charged for them.
+  broker.pendingResults.charge(call, gatewayElementBytes * targets.length);
   surveyLogs(
     broker,
     call,
-    affected.flatMap(({ slots, ...change }) => slots.map((slot) => ({ slot, ...change }))),
+    targets,
     function* ({ slot, endsTiering, limits, counts }, extent, canSearch) {
       const remoteOnly = endsTiering ? broker.image.localStartOf(slot) - extent.start : 0;
       const expired = canSearch ? yield* countExpired(broker, call, slot, extent, limits) : null;

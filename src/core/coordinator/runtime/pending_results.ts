@@ -32,15 +32,16 @@ export class PendingResults {
 
   /** Charges the result until `onResponse`. It must consist of plain objects and arrays. */
   add(call: Call, result: unknown): void {
-    this.#charge(call, sizeOf(result));
+    this.charge(call, sizeOf(result));
   }
 
   /** Charges for a scan of `count` entries, whose result may be small. */
   addScan(call: Call, count: number): void {
-    this.#charge(call, scanEntryBytes * count);
+    this.charge(call, scanEntryBytes * count);
   }
 
-  #charge(call: Call, bytes: number): void {
+  /** Charges for other memory that the call holds until `onResponse`. */
+  charge(call: Call, bytes: number): void {
     this.#bytes.set(call, (this.#bytes.get(call) ?? 0) + bytes);
     this.#shares.charge(ownerOf(call), bytes);
   }
