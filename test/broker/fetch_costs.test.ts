@@ -32,11 +32,13 @@ function wakeInOneStep(node: ScriptedNode, count: number, bytes: number): void {
   broker.end();
 }
 
-function withAborts(nodes: number, count: number) {
+function withAborts(nodes: number, count: number, partitions = [0]) {
   const cluster = startCluster(nodes);
   const producer = new TestProducer(cluster, 2);
-  for (let i = 0; i < count; i += 1)
-    expect([producer.produce(), producer.end("abort")]).toEqual([0, 0]);
+  for (let i = 0; i < count; i += 1) {
+    for (const partition of partitions) expect(producer.produce(partition)).toBe(0);
+    expect(producer.end("abort")).toBe(0);
+  }
   cluster.tick(100);
   return cluster;
 }
@@ -91,14 +93,24 @@ test("read_committed: aborted transactions are charged during a read, and not ke
   stored.mockRestore();
   expect([budgets.responses.used, fetches.parkedCount]).toEqual([0, 1]);
   expect(job).toHaveProperty("ranges", null);
+});
 
-  const { capacity } = budgets.responses;
-  budgets.responses.capacity = charge;
-  const skipped = start(12);
-  node.tick(2 * retryIntervalMs);
-  expect([skipped()?.errorCode, skipped()?.records?.byteLength]).toEqual([0, 0]);
-  budgets.responses.capacity = capacity;
-  expect(start(13)()?.abortedTransactions).toHaveLength(20);
+test("read_committed: without room for aborted transactions, a fetch returns only its first partition", () => {
+  const node = withAborts(1, 20, [0, 1]).node(1);
+  const topics = [0, 1].flatMap((index) => fetchRequest(0, { index }).topics);
+  const abortedCounts = () => {
+    const call = node.send("Fetch", 12, fetchRequest(0, { topics, isolationLevel: 1 }));
+    node.tick(2 * retryIntervalMs);
+    const { responses = [] } = node.responseTo<FetchResponse>(call) ?? {};
+    return responses
+      .flatMap(({ partitions }) => partitions)
+      .map(
+        ({ records, abortedTransactions }) => records?.byteLength && abortedTransactions?.length,
+      );
+  };
+  expect(abortedCounts()).toEqual([20, 20]);
+  node.node.broker.budgets.responses.capacity = 0;
+  expect(abortedCounts()).toEqual([20, 0]);
 });
 
 test("read_committed: a follower caches a bounded number of aborted transactions", () => {

@@ -376,7 +376,8 @@ export class Fetches {
 
   /**
    * Charges the partition's aborted transactions until the read ends. Returns false if they do not
-   * fit. The fetch then leaves the partition to the client's next fetch, and does not wait long.
+   * fit. The fetch then leaves the partition to the client's next fetch, and does not wait long. The
+   * first list always fits, so that a consumer makes progress.
    */
   #chargeAborted(
     job: FetchJob,
@@ -388,7 +389,7 @@ export class Fetches {
     const { budgets, now } = this.#broker;
     const owner = ownerOf(job.call);
     const bytes = range.aborted.length * abortedEntryBytes;
-    if (!budgets.responses.canCharge(owner, bytes)) {
+    if (job.abortedBytes > 0 && !budgets.responses.canCharge(owner, bytes)) {
       ranges.set(part, { ...range, aborted: [] });
       job.deadline = Math.min(job.deadline, now + retryIntervalMs);
       return false;

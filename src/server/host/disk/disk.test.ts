@@ -224,21 +224,32 @@ test("server: a flood of cold reads delays neither another owner nor a replica, 
   expect(served.length).toBeLessThan(diskRequestsQueuedMax / 10);
 }, 60_000);
 
-test("server: records that wait for a cold part are charged, or left out without room", async () => {
+test("server: records that wait for a cold part are charged, and without room a read returns its first part", async () => {
   const { batches, partAt } = await writeColdPartition(6);
   const hot = batches.length - 1;
   const responses = new Budget(2_000_000);
-  for (const request of [1, 2])
-    disk.read(request, [partAt(hot), partAt(1)], 10_000_000, readerOf("reader", responses));
+  const orders = [
+    [hot, 1],
+    [hot, 1],
+    [1, hot],
+  ];
+  for (const [request, order] of orders.entries())
+    disk.read(
+      request,
+      order.map((at) => partAt(at, 2_000_000)),
+      10_000_000,
+      readerOf("reader", responses),
+    );
   const [hotBytes, coldBytes] = [batches[hot]?.byteLength, batches[1]?.byteLength];
   expect<unknown>(responses.used).toBe(hotBytes);
-  while (reads().length < 2) await Bun.sleep(1);
+  while (reads().length < 3) await Bun.sleep(1);
   const sizes = reads()
     .toSorted((a, b) => a.request - b.request)
     .map(({ parts }) => parts.map(({ records }) => records.byteLength));
   expect<unknown>(sizes).toEqual([
     [hotBytes, coldBytes],
-    [0, coldBytes],
+    [hotBytes, 0],
+    [coldBytes, 0],
   ]);
   expect(responses.used).toBe(0);
 }, 60_000);

@@ -234,7 +234,14 @@ export class Disk {
         continue;
       }
       const result = this.#readRing(part, Math.max(limit, 0), first, filled);
-      if (result.status === Status.cold) {
+      const isCold = result.status === Status.cold;
+      // Records from the ring must be copied while they wait for the disk, so the owner needs room.
+      const heldBytes = isCold ? filled : job.pendingParts > 1 ? filled + result.bytes : 0;
+      if (heldBytes > 0 && reader?.responses.canCharge(reader.owner, heldBytes) === false) {
+        job.outcomes[at] = { status: "ok", records: noBytes, nextOffset: part.offset };
+        continue;
+      }
+      if (isCold) {
         this.#submitRead(job, at, part, Math.max(limit, 1), first);
         left -= limit;
         continue;
@@ -243,7 +250,10 @@ export class Disk {
       filled += result.bytes;
       left -= result.bytes;
     }
-    if (job.pendingParts > 1) this.#keepRingParts(job, parts, filled);
+    if (job.pendingParts > 1) {
+      job.charge(filled);
+      this.#copyParts(job);
+    }
     this.#completePart(job);
   }
 
@@ -377,18 +387,6 @@ export class Disk {
     this.#submit({ kind: "read", job, at, offset: part.offset }, (id) =>
       this.#store.readAsync(id, stream, part.offset, part.limit, bytesMax, first),
     );
-  }
-
-  /** If the owner has no room for these records, it gets only those from the disk. */
-  #keepRingParts(job: ReadJob, parts: readonly ReadPart[], bytes: number): void {
-    const { reader, outcomes } = job;
-    if (reader === undefined || reader.responses.canCharge(reader.owner, bytes)) {
-      job.charge(bytes);
-      return this.#copyParts(job);
-    }
-    for (const [at, part] of parts.entries())
-      if (outcomes[at]?.status === "ok")
-        outcomes[at] = { status: "ok", records: noBytes, nextOffset: part.offset };
   }
 
   /** Lets the outcomes outlive the ring buffer or the read slots that they point into. */
