@@ -57,6 +57,14 @@ test("transaction floods: producers that have only a marker take a small part of
   }
   cluster.tick(100);
   expect(producers.holders()).toEqual([{ owner: "transaction markers", held: 1000 }]);
+  // A load replays the markers that had no room.
+  cluster.restart(1);
+  const restarted = cluster.node(1).node.broker.budgets.producers;
+  restarted.capacity = producers.capacity;
+  cluster.tick(500);
+  expect(new TestProducer(cluster, 2).produce(0)).toBe(0);
+  expect(restarted.heldBy("transaction markers")).toBe(1000);
+  expect(restarted.used).toBeLessThan(1200);
 });
 
 test.each([1, 2] as const)(

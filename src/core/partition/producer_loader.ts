@@ -6,6 +6,7 @@
 // Compacted batches are never replayed: the last chunk has the state at the end of the prefix.
 // Headers that cover every offset need no quorum, because no other replica could add one (ADR 60).
 
+import type { Budget } from "../../base/budget.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { copysetAt } from "../../contracts/log/copyset.ts";
 import type { PartitionEpochs } from "../../contracts/log/epochs.ts";
@@ -32,6 +33,7 @@ import type { PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import type { PeerRequest } from "./peer_requests.ts";
 import { type ProducerStateSource, readFailed } from "./producer_state_source.ts";
+import { rowBytes } from "./producer_rows.ts";
 import { ProducerTable } from "./producers.ts";
 import { readMarker } from "../../wire/markers.ts";
 
@@ -57,6 +59,8 @@ interface Load {
   snapshot: MessageOf<"producer-snapshot"> | null;
   /** The state after all batches below `replayedTo`. */
   table: ProducerTable;
+  /** The bytes in `table` of producers that have only a marker. They are charged when the load ends. */
+  markerBytes: number;
   replayedTo: number;
   /** The snapshot and the received headers cover every retained offset below this one. */
   contiguousTo: number;
@@ -137,6 +141,7 @@ export class ProducerLoader implements PartitionFeature {
       phase: "snapshot",
       snapshot: null,
       table: new ProducerTable(),
+      markerBytes: 0,
       replayedTo: 0,
       contiguousTo: 0,
       ranges: [],
@@ -365,10 +370,19 @@ export class ProducerLoader implements PartitionFeature {
   #replay(load: Load, to: number): void {
     if (to <= load.replayedTo) return;
     const ready = [...load.headers].filter(([base]) => base < to).sort(([a], [b]) => a - b);
+    let markerRoom = markerRoomOf(this.#env.budgets.producers);
+    for (const { markerBytes } of this.#loads.values()) markerRoom -= markerBytes;
     for (const [base, header] of ready) {
-      replayHeader(load.table, header, this.#env.wall);
       load.table.bytesSinceSnapshot += batchBytes(header, 0);
       load.headers.delete(base);
+      const isMarker = (batchAttributes(header, 0) & Attribute.control) !== 0;
+      // The previous leader may have had no room for this producer either.
+      if (isMarker && !load.table.has(batchProducerId(header, 0))) {
+        if (markerRoom <= 0) continue;
+        markerRoom -= rowBytes;
+        load.markerBytes += rowBytes;
+      }
+      replayHeader(load.table, header, this.#env.wall);
     }
     load.table.pruneAborted(this.#env.image.tailStartOf(load.slot));
     load.replayedTo = to;
@@ -383,6 +397,14 @@ export class ProducerLoader implements PartitionFeature {
   }
 }
 
+/** Holds the producers that a partition knows only from a marker, in at most this part of the pool. */
+export const markerOwner = "transaction markers";
+const markerShare = 1 / 16;
+
+export function markerRoomOf(producers: Budget): number {
+  return producers.capacity * markerShare - producers.heldBy(markerOwner);
+}
+
 /**
  * A producer that expires too early may write a duplicate. Only LogAppendTime shows when the producer
  * was last active; a CreateTime may be years old, so such a batch counts as written now.
@@ -392,7 +414,6 @@ export function replayHeader(
   header: DataView,
   wall: number,
   base = batchBaseOffset(header, 0),
-  markerOwner?: string,
 ): void {
   const timestamp = batchMaxTimestamp(header, 0);
   if ((batchAttributes(header, 0) & Attribute.transactional) !== 0) {

@@ -213,7 +213,11 @@ export class ProducerStates implements PartitionFeature {
     const isFull = free <= 0 || (free <= this.limits.partition / 8 && table.isDominatedBy(owner));
     if (!isFull && canAddState(budgets.producers, owner, rowBytes + cellBytes + reserve))
       return null;
-    if (producerId >= keyedProducerIdMin && table.evictKey(wall)) return null;
+    if (producerId >= keyedProducerIdMin && table.evictKey(wall)) {
+      // A load would restore every key since the last snapshot, including the evicted ones.
+      table.snapshotDueAt = Math.min(table.snapshotDueAt, this.#env.now);
+      return null;
+    }
     const remedy = "reuse producers or lower producer.id.expiration.ms";
     return isFull
       ? `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`

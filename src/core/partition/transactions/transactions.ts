@@ -23,7 +23,7 @@ import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
-import { replayHeader } from "../producer_loader.ts";
+import { markerOwner, markerRoomOf, replayHeader } from "../producer_loader.ts";
 import type { ProducerStates } from "../producer_state.ts";
 import { AbortScans, type ScannedLogs } from "./abort_scans.ts";
 import { FollowerRanges } from "./follower_ranges.ts";
@@ -57,10 +57,6 @@ interface Waiter {
 
 /** How far a scan for old aborted transactions runs ahead of its consumer. */
 const readAheadOffsets = 10_000;
-
-/** Holds the producers that a partition knows only from a marker, in at most this part of the pool. */
-const markerOwner = "transaction markers";
-const markerShare = 1 / 16;
 
 export class PartitionTransactions implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -239,11 +235,10 @@ export class PartitionTransactions implements PartitionFeature {
     // producer counts as expired, and only its coordinator rejects a late batch.
     const table = producers.tableOf(slot);
     const producerId = batchProducerId(view, 0);
-    const hasRoom =
-      budgets.producers.heldBy(markerOwner) < budgets.producers.capacity * markerShare;
-    if (!isMarker || table.has(producerId)) replayHeader(table, view, wall, base);
-    else if (hasRoom && producers.admit(slot, producerId, markerOwner) === null)
-      replayHeader(table, view, wall, base, markerOwner);
+    const hasRoom = markerRoomOf(budgets.producers) > 0;
+    const isKnown = !isMarker || table.has(producerId);
+    if (isKnown || (hasRoom && producers.admit(slot, producerId, markerOwner) === null))
+      replayHeader(table, view, wall, base);
     index.prune(image.tailStartOf(slot), Math.min(this.scans.limits.aborted, producers.abortedMax));
     producers.onAppended(slot, batch.byteLength);
     return base;
