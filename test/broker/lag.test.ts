@@ -3,6 +3,7 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { coordinatorResultBytesMax, gatewayElementBytes } from "../../src/base/limits.ts";
+import { anonymous } from "../../src/contracts/host/node_contract.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
 import { commit, joinAndSync, startCoordinator } from "./group_requests.ts";
@@ -97,4 +98,18 @@ test("configs: an owner's pending previews are limited by the partitions that th
   const count = coordinatorResultBytesMax / (1000 * gatewayElementBytes);
   for (let i = 0; i < count; i += 1) begin(node, "PreviewRetention", 0, request);
   expect(begin(node, "PreviewRetention", 0, request)().errorCode).toBe(ErrorCode.REQUEST_TIMED_OUT);
+});
+
+test("lag: another user's quota is shown only with DescribeConfigs on the cluster", () => {
+  const node = startCluster(1).node(1);
+  const throttleOf = (principal: string) => ({ principal, quota: "consumer_byte_rate", limit: 1 });
+  node.recentActivity = () => ({ traffic: [], progressOf: () => null, throttleOf }) as never;
+  const clients = [anonymous, "User:other"].map((clientId) => ({ clientId, host: "" }));
+  const shown = () =>
+    begin(node, "DescribeBacklog", 0, { topics: [{ name: "t" }], clients })().throttled.map(
+      ({ clientId }) => clientId,
+    );
+  expect(shown()).toEqual([anonymous, "User:other"]);
+  node.node.broker.access.isAllowed = (_, [, type]) => type !== "Cluster";
+  expect(shown()).toEqual([anonymous]);
 });

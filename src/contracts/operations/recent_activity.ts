@@ -45,5 +45,11 @@ export interface RecentActivity {
   /** Null if the group has not been sampled. */
   progressOf(groupId: string): GroupProgress | null;
   /** The quota that has recently delayed the client's fetches or requests, or null. */
-  throttleOf(clientId: string, address: string): { quota: string; limit: number } | null;
+  throttleOf(clientId: string, address: string): RecentThrottle | null;
+}
+
+export interface RecentThrottle {
+  readonly principal: string;
+  readonly quota: string;
+  readonly limit: number;
 }

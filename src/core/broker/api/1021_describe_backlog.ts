@@ -10,6 +10,7 @@ import type {
 import { offset, type Slot } from "../../../base/ids.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
+import { clusterResource } from "../../../contracts/access/acls.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -48,9 +49,16 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
     };
   });
   const activity = broker.effects.recentActivity();
+  // As in DescribeClientQuotas, but users may also see their own.
+  const canSeeQuotas = broker.access.isAllowed(call, [
+    "DescribeConfigs",
+    "Cluster",
+    clusterResource,
+  ]);
   const throttled = (topics.length === 0 ? [] : call.request.clients).flatMap((client) => {
     const throttle = activity.throttleOf(client.clientId, client.host);
-    return throttle === null ? [] : { ...client, ...throttle };
+    if (throttle === null || !(canSeeQuotas || throttle.principal === call.principal)) return [];
+    return { ...client, quota: throttle.quota, limit: throttle.limit };
   });
   surveyLogs(
     broker,

@@ -99,7 +99,7 @@ test("quotas: a throttled consumer is remembered by its client id and address, f
   quotas.chargeBytes(alice, "consumer_byte_rate", 20_000);
   clock.now += 24_000;
   expect([throttle(), throttle("10.0.0.2")]).toEqual([
-    { quota: "consumer_byte_rate", limit: 1000 },
+    { principal: alice.principal, quota: "consumer_byte_rate", limit: 1000 },
     null,
   ]);
   for (let i = 0; i < throttledClientsMax; i += 1)

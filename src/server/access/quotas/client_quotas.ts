@@ -3,6 +3,7 @@
 
 import { NameMap } from "../../../base/name_map.ts";
 import { type Call, internalCaller } from "../../../contracts/host/node_contract.ts";
+import type { RecentThrottle } from "../../../contracts/operations/recent_activity.ts";
 import { type QuotaKey, quotaKeys } from "../../../contracts/access/quotas.ts";
 import type { ClusterImage, Quota } from "../../../core/metadata/metadata.ts";
 import { RateLimiter } from "./rate_limiter.ts";
@@ -29,7 +30,7 @@ export class ClientQuotas {
   /** By `clientKey`, least recently throttled first. */
   readonly #throttled = new NameMap<
     number | bigint,
-    { quota: string; limit: number; until: number }
+    { readonly throttle: RecentThrottle; readonly until: number }
   >();
 
   constructor(image: ClusterImage, now = () => performance.now()) {
@@ -64,16 +65,17 @@ export class ClientQuotas {
     if (quota === null || delayMs === 0 || key === "producer_byte_rate") return;
     const id = clientKey(client.clientId ?? "", client.clientAddress);
     const until = this.#now() + delayMs + throttleMemoryMs;
+    const throttle = { principal: client.principal, quota: key, limit: quota.limit };
     this.#throttled.delete(id);
-    this.#throttled.set(id, { quota: key, limit: quota.limit, until });
+    this.#throttled.set(id, { throttle, until });
     if (this.#throttled.size > throttledClientsMax)
       this.#throttled.delete(this.#throttled.keys().next().value ?? id);
   }
 
   /** The quota that has recently delayed the client's fetches or requests, or null. */
-  recentThrottleOf(clientId: string, address: string): { quota: string; limit: number } | null {
+  recentThrottleOf(clientId: string, address: string): RecentThrottle | null {
     const found = this.#throttled.get(clientKey(clientId, address));
-    return found && this.#now() < found.until ? { quota: found.quota, limit: found.limit } : null;
+    return found && this.#now() < found.until ? found.throttle : null;
   }
 
   /** Whole milliseconds until the client is within its quota, or 0. */
