@@ -22,6 +22,7 @@ library(embedded);
 const metadata = new MetadataFixture();
 metadata.create("plain", 3);
 metadata.create("checked", 1, { "confluent.value.schema.validation": "true" });
+metadata.create("converted", 60, { "compression.type": "uncompressed" });
 metadata.create("compacted", 1, { "cleanup.policy": "compact" });
 
 const nextTurn = () => new Promise((resolve) => setTimeout(resolve, 1));
@@ -244,4 +245,19 @@ test("validator: schema IDs are collected over several turns, charged, and check
     new Array(400).fill({ recordErrors: [{ batchIndex: 999 }] }),
   );
   expect([readCount, budgets.requests.used]).toEqual([1, 0]);
+});
+
+test("validator: small requests that grow in conversion stay within the owner's share", async () => {
+  const charge = budgets.requests.charge.bind(budgets.requests);
+  let peak = 0;
+  using spy = spyOn(budgets.requests, "charge");
+  spy.mockImplementation((owner, bytes) => {
+    charge(owner, bytes);
+    peak = Math.max(peak, budgets.requests.used);
+  });
+  const batch = zstd(batchOf(1_000_000));
+  for (let index = 0; index < 60; index += 1) send([index, index], batch, "converted");
+  await drain();
+  expect(validationResults()).toEqual(new Array(120).fill(null));
+  expect(peak).toBeWithin(2_000_000, budgets.requests.capacity / 3);
 });

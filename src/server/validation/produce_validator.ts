@@ -77,6 +77,8 @@ export interface ProduceCall extends Call<ProduceRequest> {
 interface Backlog {
   /** They count as request memory, even after a disconnect. */
   bytes: number;
+  /** The most that the conversions in progress can add to `bytes`. */
+  convertingBytes: number;
   /** Per slot: resolves when its newest deferred request has been submitted. */
   readonly tails: Map<number, Promise<void>>;
   allSubmitted: Promise<void>;
@@ -247,6 +249,7 @@ export class ProduceValidator {
     const owner = ownerOf(call);
     const backlog = this.#backlogs.get(owner) ?? {
       bytes: 0,
+      convertingBytes: 0,
       tails: new Map<number, Promise<void>>(),
       allSubmitted: Promise.resolve(),
     };
@@ -256,7 +259,7 @@ export class ProduceValidator {
     const earlierOfAnyOwner = this.#allSubmitted;
     this.#allSubmitted = earlierOfAnyOwner.then(() => submitted.promise);
     const { requests } = this.#host.broker.budgets;
-    const convertedBytesMax = Math.min(requestBytesMax, Math.floor(0.75 * requests.capacity));
+    const convertedBytesMax = Math.min(requestBytesMax, Math.floor(0.6 * requests.capacity));
     const listed = { recordErrorCount: 0 };
     const limitErrors = ({ at }: Entry): void => {
       const rejection = validationResults.get(at);
@@ -301,13 +304,17 @@ export class ProduceValidator {
         validationResults.set(entry.at, rejections["over-budget"]);
         continue;
       }
-      // Conversion can make a request grow, so only the oldest proceeds while memory is short.
-      if (this.isFull(owner)) await allEarlier;
-      if (requests.used > requests.capacity) await earlierOfAnyOwner;
       const { batch } = entry;
       const bytesMax = Math.min(entry.task.bytesMax, convertedBytesMax - bytes + batch.length);
       const task = { ...entry.task, batch, bytesMax };
+      // Conversion can make a request grow, so only the oldest proceeds while memory is short.
+      const growthMax = task.codec === batchCodec(batch) ? 0 : bytesMax;
+      const mayExceed = backlog.bytes + backlog.convertingBytes + growthMax > requests.capacity / 4;
+      if (mayExceed || this.isFull(owner)) await allEarlier;
+      backlog.convertingBytes += growthMax;
+      if (requests.used > requests.capacity) await earlierOfAnyOwner;
       const result = this.tryInline(task) ?? (await runOnWorker(task, owner));
+      backlog.convertingBytes -= growthMax;
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
       applyResult(entry, result, call.summaries, validationResults);
