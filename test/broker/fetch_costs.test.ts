@@ -97,9 +97,10 @@ test("read_committed: aborted transactions are charged during a read, and not ke
 
 test("read_committed: without room for aborted transactions, a fetch returns only its first partition", () => {
   const node = withAborts(1, 20, [0, 1]).node(1);
-  const topics = [0, 1].flatMap((index) => fetchRequest(0, { index }).topics);
+  const [first, second] = [fetchRequest(0, { isolationLevel: 1 }), fetchRequest(0, { index: 1 })];
+  const request = { ...first, topics: [...first.topics, ...second.topics] };
   const abortedCounts = () => {
-    const call = node.send("Fetch", 12, fetchRequest(0, { topics, isolationLevel: 1 }));
+    const call = node.send("Fetch", 12, request);
     node.tick(2 * retryIntervalMs);
     const { responses = [] } = node.responseTo<FetchResponse>(call) ?? {};
     return responses

@@ -252,6 +252,33 @@ test("dead letters: few are written at once, in turns by client and at its expen
   expect(lettersOf(cluster)).toHaveLength(groups.length);
 });
 
+test("dead letters: a client copies one large record at a time, even from a small batch", () => {
+  const cluster = startQueue();
+  const node = cluster.node(1);
+  enqueue(cluster, 1);
+  const workers = ["first", "second"].map((group) => {
+    configure(cluster, copies, 32, group);
+    const worker = new Worker(cluster, "a", 0, group);
+    worker.take();
+    return worker;
+  });
+  createTopic(node, "dlq.t", 1, [enabled]);
+  const readPage = node.readPage.bind(node);
+  const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
+  for (const worker of workers) worker.settle(0, 0, "reject");
+  const calls = [...pages.mock.calls];
+  pages.mockRestore();
+  // What a worker would return for a highly compressed batch.
+  const decompressed = batchOf(["x".repeat(3_000_000)]);
+  const log = spyOn(node as Effects, "log");
+  for (const [request, , bounds] of calls) readPage(request, decompressed, bounds);
+  cluster.tick(100, 10);
+  expect(JSON.stringify(log.mock.calls)).toContain("copying records from a large batch");
+  expect(lettersOf(cluster)).toHaveLength(1);
+  cluster.tick(1500, 250);
+  expect(lettersOf(cluster)).toHaveLength(2);
+});
+
 test("dead letters: have only headers for a record that is deleted or too large", () => {
   const cluster = startQueue(copies);
   enqueue(cluster, batchOf(["deleted", "x".repeat(2000), "y".repeat(400), "z".repeat(400)]));

@@ -39,6 +39,7 @@ const writesMax = 12;
 const writesPerOwnerMax = 8;
 /** An owner has one write at a time that copies records from a batch of more than this size. */
 const largeBatchBytes = 2 * 1024 * 1024;
+const largeWriteReason = "another partition of this client is copying records from a large batch";
 /** A batch of dead letters stops growing at this size. */
 const batchBytesTarget = 1024 * 1024;
 /** An upper bound on the framing of a batch with one record, and on the headers besides two names. */
@@ -201,6 +202,7 @@ export class DeadLetters {
     let page: Page = { records: [], end: loaded.rules.copiesRecords ? 0 : Infinity };
     let bytes = 0;
     for (const { offset: at, count, isRejected: wasRejected } of pending) {
+      if (bytes >= Math.min(bytesMax, batchBytesTarget)) break;
       if (at >= page.end) {
         const read = yield* this.#readPage(loaded, at);
         if (typeof read === "string") return read;
@@ -246,19 +248,24 @@ export class DeadLetters {
     const view = viewOf(records);
     const [base, end] = [batchBaseOffset(view, 0), batchEndOffset(view, 0)];
     if (base > at) return { records: [], end: base };
-    if (batchBytes(view, 0) > largeBatchBytes) {
-      if ((this.#largeWrites.get(owner) ?? loaded) !== loaded)
-        return "another partition of this client is copying records from a large batch";
-      this.#largeWrites.set(owner, loaded);
-    }
+    if (!this.#canHold(loaded, batchBytes(view, 0))) return largeWriteReason;
     const batch = new Uint8Array(records.subarray(0, batchBytes(view, 0)));
     const bounds = { from: at, countMax: deadLettersPerBatchMax, bytesMax: batchBytesTarget };
     const page = yield* waitFor<Uint8Array | null>((done) =>
       this.#host.effects.readPage(this.pages.add(done), batch, bounds, owner),
     );
+    // A small batch may decompress to a large record.
+    if (!this.#canHold(loaded, page?.byteLength ?? 0)) return largeWriteReason;
     const decoded = page === null ? [] : readBatch(page);
     if (isRejected(decoded) || page === null) return { records: [], end: at + 1 };
     return { records: decoded, end: (decoded.at(-1)?.offset ?? end - 1) + 1 };
+  }
+
+  /** Takes the owner's one large write, if `bytes` needs it. */
+  #canHold(loaded: LoadedPartition, bytes: number): boolean {
+    if (bytes <= largeBatchBytes) return true;
+    if (!this.#largeWrites.has(loaded.owner)) this.#largeWrites.set(loaded.owner, loaded);
+    return this.#largeWrites.get(loaded.owner) === loaded;
   }
 
   #send(
