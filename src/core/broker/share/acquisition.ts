@@ -2,6 +2,7 @@
 // read began, so this runs in the step that delivers the bytes.
 
 import { noBytes, viewOf } from "../../../base/arrays.ts";
+import { shareLocksMax } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
@@ -42,6 +43,9 @@ export function acquireRead(
   rules: DeliveryRules,
   now: number,
 ): Acquisition {
+  // Records that were put back during the read hold no lock. Passing them would add ranges without bound.
+  if (state.rangeCount > shareLocksMax && state.nextOffset(rules) < from)
+    return { records: noBytes, ranges: [] };
   const view = viewOf(records);
   const ranges: AcquiredRange[] = [];
   let [start, end] = [Infinity, 0];

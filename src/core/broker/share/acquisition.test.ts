@@ -1,0 +1,38 @@
+import { expect, test } from "bun:test";
+import { offset, slot } from "../../../base/ids.ts";
+import { shareLocksMax } from "../../../base/limits.ts";
+import { RecordState } from "../../../contracts/log/share.ts";
+import { buildBatch } from "../../../wire/records.ts";
+import { Delivery, SharePartition } from "../../partition/partition.ts";
+import { acquireRead } from "./acquisition.ts";
+
+const rules = {
+  lockMs: 100,
+  deliveryLimit: 5,
+  locksMax: 2000,
+  backoffMs: 0,
+  backoffMsMax: 0,
+  deadLetterTopic: "",
+};
+
+/** Every second one of the first `count` records has been put back. Returns the acquired ranges. */
+function acquire(count: number, from: number) {
+  const runs = Array.from({ length: count }, (_, i) => ({
+    length: 1,
+    state: i % 2 === 0 ? RecordState.available : RecordState.finished,
+    count: 0,
+  }));
+  const state = new SharePartition({ startOffset: 0, runs, deadCount: 0 }, rules, 0);
+  const records = buildBatch([{ key: null, value: null, timestamp: 0 }]);
+  new DataView(records.buffer, records.byteOffset).setBigInt64(0, BigInt(from));
+  const read = { slot: slot(0), offset: offset(from), limit: offset(from + 1), bytesMax: 1 };
+  const outcome = { status: "ok", records, nextOffset: read.limit } as const;
+  return acquireRead(state, { read, aborted: [] }, outcome, new Delivery("a", 1, true), rules, 0)
+    .ranges;
+}
+
+test("acquisition: a fragmented partition delivers its lowest available records first", () => {
+  expect(acquire(100, 100)).toHaveLength(1);
+  expect(acquire(shareLocksMax, shareLocksMax)).toEqual([]);
+  expect(acquire(shareLocksMax, 0)).toHaveLength(1);
+});
