@@ -299,6 +299,17 @@ test("dead letters: have only headers for a record that is deleted or too large"
   ]);
 });
 
+test("dead letters: are written even if the topic allows no bytes", () => {
+  const cluster = startQueue(copies);
+  enqueue(cluster, 2);
+  const worker = new Worker(cluster, "a");
+  createTopic(worker.node, "dlq.t", 1, [enabled, { name: "max.message.bytes", value: "0" }]);
+  worker.take();
+  worker.settle(0, 1, "reject");
+  cluster.tick(1500, 250);
+  expect(lettersOf(cluster).map(({ value }) => value)).toEqual([null, null]);
+});
+
 test("dead letters: the topic needs its prefix, and can be created automatically", () => {
   const cluster = startQueue({ ...copies, "errors.deadletterqueue.topic.name": "other" });
   configure(cluster, { "errors.deadletterqueue.auto.create.topics.enable": "true" }, 4, "");

@@ -202,7 +202,7 @@ export class DeadLetters {
     let page: Page = { records: [], end: loaded.rules.copiesRecords ? 0 : Infinity };
     let bytes = 0;
     for (const { offset: at, count, isRejected: wasRejected } of pending) {
-      if (bytes >= Math.min(bytesMax, batchBytesTarget)) break;
+      if (bytes >= batchBytesTarget) break;
       if (at >= page.end) {
         const read = yield* this.#readPage(loaded, at);
         if (typeof read === "string") return read;
