@@ -199,3 +199,16 @@ test("auth: one user's sessions do not evict another user's cached password", as
   expect((await authenticator.checkPassword(basic, "right")).kind).toBe("accepted");
   expect(hashes).not.toHaveBeenCalled();
 });
+
+test("auth: expired logins leave the cache", async () => {
+  const clock = spyOn(performance, "now").mockReturnValue(0);
+  const charges = spyOn(Budget.prototype, "charge");
+  const cachedCount = () =>
+    charges.mock.calls.reduce((sum, [owner, n]) => sum + (owner === "User:alice" ? n : 0), 0);
+  const authenticator = create();
+  await authenticator.checkPassword(alice, "right");
+  expect(cachedCount()).toBe(1);
+  clock.mockReturnValue(86_400_000);
+  await authenticator.checkPassword({ ...alice, user: "absent" }, "wrong");
+  expect(cachedCount()).toBe(0);
+});

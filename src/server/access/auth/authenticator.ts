@@ -82,6 +82,7 @@ export class Authenticator {
   readonly #cache = new Map<string, CachedLogin>();
   /** By principal, so that one user's tokens cannot evict the passwords of the others. */
   readonly #cachePlaces = new Budget(loginsCachedMax);
+  #sweepAt = 0;
   readonly #cacheKey = randomBytes(32);
   /** Counts the checks in progress by address. */
   readonly #pending = new Budget(loginsPendingMax);
@@ -214,6 +215,7 @@ export class Authenticator {
       if (!this.#pending.makeRoom(attempt.clientAddress, 1))
         return this.conclude(attempt, overloaded);
       this.#forget(key, entry);
+      this.#forgetExpired();
       const eviction = new AbortController();
       const claim = { budget: this.#pending, address: attempt.clientAddress, amount: 1 };
       const login = holdUntil(verify(eviction.signal, subject), claim, () => eviction.abort());
@@ -242,6 +244,14 @@ export class Authenticator {
       this.#forget(key, entry);
     }
     return this.conclude(attempt, login, subject);
+  }
+
+  /** Otherwise the users that have left would fill the cache, and those with two logins would lose one. */
+  #forgetExpired(): void {
+    const now = performance.now();
+    if (now < this.#sweepAt) return;
+    this.#sweepAt = now + cacheMs;
+    for (const [key, entry] of this.#cache) if (entry.until < now) this.#forget(key, entry);
   }
 
   #forget(key: string, entry: CachedLogin | undefined): void {
