@@ -101,7 +101,7 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
   const section = compressRecords(records, codec, task.level);
   const bytes = batchHeaderBytes + section.length;
   if (bytes > bytesMax) {
-    const message = `the batch is ${bytes} bytes in the topic's compression.type, which exceeds the limit of ${bytesMax}; send smaller batches or raise max.message.bytes`;
+    const message = `the batch is ${bytes} bytes in the topic's compression.type, which exceeds the limit of ${bytesMax}; send smaller batches and requests, or raise max.message.bytes`;
     return { ...result, rejection: { code: ErrorCode.MESSAGE_TOO_LARGE, message } };
   }
   summary[BatchSummary.bytes] = bytes;
