@@ -1,6 +1,6 @@
 // Striped partitions while nodes join, fail, fill up and leave (ADRs 97, 98 and 103).
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { copysetAt, nodesetOf } from "../../src/contracts/log/copyset.ts";
@@ -364,9 +364,12 @@ test("striping: a dedicated coordinator knows the size of its partition", () => 
     resourceName: "t",
     configs: [{ name: "retention.bytes", value }],
   };
+  const reads = spyOn(cluster.leader().node.broker.partitions.reads, "read");
   expect(begin(cluster.leader(), "PreviewRetention", 0, change)().topics).toMatchObject([
     { retained: 40, expired: 10, isComplete: true },
   ]);
+  // The samples count as the client's reads.
+  expect(new Set(reads.mock.calls.map((call) => call[3] !== undefined))).toEqual(new Set([true]));
   cluster.configure("topic", "retention.bytes", value);
   cluster.tick(2000, 10);
   const topics = [{ name: "t", partitions: [{ partition: 0, offset: 40 }] }];

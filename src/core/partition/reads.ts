@@ -147,8 +147,10 @@ export class Reads implements PartitionFeature {
   }
 
   /** Like `read`, for one part. The records are valid until the caller's next wait. */
-  readOne(part: ReadPart): Steps<ReadOutcome> {
-    return waitFor((done) => this.read([part], part.bytesMax, (all) => done(elementAt(all, 0))));
+  readOne(part: ReadPart, client?: Client): Steps<ReadOutcome> {
+    return waitFor((done) =>
+      this.read([part], part.bytesMax, (all) => done(elementAt(all, 0)), client),
+    );
   }
 
   #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client?: Client): void {

@@ -4,6 +4,7 @@ import { viewOf } from "../../base/arrays.ts";
 import { type Offset, offset, type Slot } from "../../base/ids.ts";
 import type { Steps } from "../../base/steps.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
+import type { Client } from "./client_lookups.ts";
 import type { Reads } from "./reads.ts";
 
 /** How much is read, at evenly spaced offsets. */
@@ -15,22 +16,29 @@ type SampledSize =
   | { readonly kind: "empty" }
   | { readonly kind: "failed"; readonly reason: string };
 
-/** Samples the committed offsets [from, limit). `firstTimestamp` is the first batch's maximum. */
+/**
+ * Samples the committed offsets [from, limit). `firstTimestamp` is the first batch's maximum. The reads
+ * count as those of `client`, if there is one.
+ */
 export function* sampleSize(
   reads: Reads,
   slot: Slot,
   from: number,
   limit: Offset,
+  client?: Client,
 ): Steps<SampledSize> {
   if (limit <= from) return { kind: "empty" };
   const stride = Math.ceil((limit - from) / sampleCount);
   let [bytes, firstTimestamp] = [0, -1];
   for (let next = from; next < limit; ) {
     const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
-    const { status, records, nextOffset } = yield* reads.readOne(part);
+    const { status, records, nextOffset } = yield* reads.readOne(part, client);
     if (status !== "ok")
       return { kind: "failed", reason: `offset ${next} cannot be read (${status})` };
-    if (records.byteLength === 0) return { kind: "empty" };
+    if (records.byteLength === 0)
+      return client === undefined
+        ? { kind: "empty" }
+        : { kind: "failed", reason: "the client has disconnected or has no memory left" };
     const first = viewOf(records);
     if (next === from) firstTimestamp = batchMaxTimestamp(first, 0);
     const end = Math.min(limit, Math.max(nextOffset, next + stride));

@@ -70,7 +70,7 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
       const at = Math.min(Math.max(from, extent.start), extent.end);
       // The size matters only if retention.bytes can delete unread records.
       const isAtRisk = at < extent.end && (broker.image.slotTopic(slot)?.retentionBytes ?? -1) >= 0;
-      const bytes = (yield* estimateBytes(broker, slot, canSearch && isAtRisk)) ?? -1;
+      const bytes = (yield* estimateBytes(broker, call, slot, canSearch && isAtRisk)) ?? -1;
       const canLookUp = canSearch && broker.partitions.isOpen(slot);
       const unread = yield* findUnread(broker, call, slot, at, extent.end, canLookUp);
       results.push({

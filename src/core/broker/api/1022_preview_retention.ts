@@ -114,7 +114,7 @@ function* countExpired(
   { start, end }: LogExtent,
   limits: Limits,
 ): Steps<number | null> {
-  const bytes = limits.bytes === Infinity ? 0 : yield* estimateBytes(broker, slot, true);
+  const bytes = limits.bytes === Infinity ? 0 : yield* estimateBytes(broker, call, slot, true);
   if (bytes === null || !broker.partitions.isOpen(slot)) return null;
   const bySize = bytes > limits.bytes ? Math.floor((end - start) * (1 - limits.bytes / bytes)) : 0;
   const timestamp = Math.floor(broker.wall - limits.ms);

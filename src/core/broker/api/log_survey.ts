@@ -74,7 +74,12 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
  * Returns the size of one full replica of an open partition, including what is only in the bucket. A
  * striped partition may have to be sampled, and the result is null if that fails or is not allowed.
  */
-export function* estimateBytes(broker: Broker, slot: Slot, canRead: boolean): Steps<number | null> {
+export function* estimateBytes(
+  broker: Broker,
+  call: Call,
+  slot: Slot,
+  canRead: boolean,
+): Steps<number | null> {
   const { image, partitions } = broker;
   const localStart = image.localStartOf(slot);
   const remote = totalBytes(image.remoteLogOf(slot).chunks.filter(({ end }) => end <= localStart));
@@ -84,7 +89,7 @@ export function* estimateBytes(broker: Broker, slot: Slot, canRead: boolean): St
   if (!canRead) return null;
   const { isRemote, chunks } = image.prefixOf(slot);
   const [from, limit] = [image.tailStartOf(slot), partitions.highWatermarkOf(slot)];
-  const tail = yield* sampleSize(partitions.reads, slot, from, limit);
+  const tail = yield* sampleSize(partitions.reads, slot, from, limit, call);
   if (tail.kind === "failed") return null;
   const tailBytes = tail.kind === "sampled" ? Math.round(tail.bytes) : 0;
   return remote + (isRemote ? 0 : totalBytes(chunks)) + tailBytes;
