@@ -2,7 +2,7 @@
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, test } from "bun:test";
-import { noTopicId } from "../../src/base/ids.ts";
+import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import {
   namedElementWeight,
   pipelinedRequestsPerSecondMax,
@@ -10,6 +10,7 @@ import {
 } from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
+import { buildBatch } from "../../src/wire/records.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { InProcessNode, MemorySocket } from "../fuzz/in_process_node.ts";
 
@@ -90,4 +91,29 @@ test("server: a large unread response is charged before the event ends", () => {
   });
   node.connect(peer).onData(writer.written());
   expect(node.host.budgets.responses.used).toBeGreaterThan(100_000);
+});
+
+test("server: record errors are charged while their request or an earlier one waits", () => {
+  const node = new InProcessNode({});
+  node.createTopic("t", 2);
+  const { responses } = node.host.budgets;
+  const recordAt = (timestamp: number) => ({ key: null, value: null, timestamp });
+  const valid = { index: partitionIndex(0), records: buildBatch([recordAt(1)]) };
+  const invalid = {
+    index: partitionIndex(1),
+    records: buildBatch(new Array(1000).fill(recordAt(1e14))),
+  };
+  for (const requests of [[[valid], [invalid]], [[valid, invalid]]]) {
+    const writer = new Writer();
+    for (const [id, partitions] of requests.entries()) {
+      const topics = [{ name: "t", topicId: noTopicId, partitions }];
+      const request = { transactionalId: null, acks: -1, timeoutMs: 1000, topics };
+      encodeRequestFrame(apis.Produce, 9, id, "app", writer, request);
+    }
+    const peer = new MemorySocket();
+    node.receive(node.connect(peer), writer.written());
+    expect(responses.used).toBeGreaterThan(60_000);
+    node.runUntilIdle();
+    expect([responseIds(peer), responses.used]).toEqual([[...requests.keys()], 0]);
+  }
 });

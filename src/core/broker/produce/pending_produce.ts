@@ -18,6 +18,9 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
 export const replicationTimeoutMessage = "not enough replicas acknowledged in time";
 const leadershipLostMessage = "leadership changed before the batch committed";
+/** Estimated memory of a record error. */
+const recordErrorBytes = 64;
+
 /** A request that completes when its last batch commits or its deadline passes. */
 export class PendingProduce implements Expiring {
   topics: TopicResult[] = [];
@@ -37,6 +40,7 @@ export class PendingProduce implements Expiring {
   /** Uncommitted batches, plus one until all batches have been submitted. */
   #remaining = 1;
   #isComplete = false;
+  #chargedErrorCount = 0;
 
   constructor(broker: Broker, call: Call<ProduceRequest, ProduceResponse>) {
     this.#broker = broker;
@@ -122,6 +126,7 @@ export class PendingProduce implements Expiring {
   }
 
   #release(): void {
+    this.#chargeErrors(0);
     this.topics = [];
     releaseRequest(this.#call, { ...this.request, transactionalId: null, topics: [] });
   }
@@ -129,10 +134,28 @@ export class PendingProduce implements Expiring {
   completeBatch(): void {
     this.#remaining -= 1;
     if (this.#remaining === 0 && !this.#isComplete) this.#respond();
+    else if (this.recordErrorCount > this.#chargedErrorCount) this.#keepErrors();
+  }
+
+  /** Record errors can be larger than their batch. Without room, each batch keeps only its first. */
+  #keepErrors(): void {
+    const bytes = recordErrorBytes * (this.recordErrorCount - this.#chargedErrorCount);
+    if (this.#broker.budgets.responses.canCharge(this.owner, bytes))
+      return this.#chargeErrors(this.recordErrorCount);
+    for (const { partitions } of this.topics)
+      for (const result of partitions) result.recordErrors = result.recordErrors.slice(0, 1);
+    this.#chargeErrors(0);
+  }
+
+  #chargeErrors(count: number): void {
+    const growth = recordErrorBytes * (count - this.#chargedErrorCount);
+    this.#broker.budgets.responses.charge(this.owner, growth);
+    this.#chargedErrorCount = this.recordErrorCount = count;
   }
 
   #respond(): void {
     this.#isComplete = true;
+    this.#chargeErrors(0);
     this.#broker.expiring.delete(this);
     if (this.request.acks !== 0) {
       const { topics } = this;

@@ -120,6 +120,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #windowStart = 0;
   /** Encoded responses that are waiting for an earlier one. */
   readonly #outOfOrder = new Map<number, Uint8Array>();
+  #outOfOrderBytes = 0;
   #bytesInFlight = 0;
   /** When the next request began to wait for the disk, or 0 if it has not waited. */
   #diskWaitStart = 0;
@@ -318,6 +319,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#mayOutlive && this.#bytesInFlight > 0)
       this.#host.abandoned.hold(this.id, this.owner, this.#bytesInFlight, this.#host.now());
     this.#outOfOrder.clear();
+    this.#outOfOrderBytes = 0;
     this.#output.release();
     this.#host.removeConnection(this);
   }
@@ -344,7 +346,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (inFlight >= connectionRequestsMax) return false;
     if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > connectionBytesInFlightMax)
       return false;
-    const { pendingBytes } = this.#output;
+    const pendingBytes = this.#output.pendingBytes + this.#outOfOrderBytes;
     if (pendingBytes > connectionOutputBytesMax) return false;
     if (pendingBytes > 0 && !this.#host.budgets.responses.canCharge(this.owner, pendingBytes))
       return false;
@@ -518,7 +520,9 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#completeRequest(call.order);
       this.#releaseOutOfOrder();
     } else {
-      this.#outOfOrder.set(call.order, writer.written());
+      const encoded = writer.written().slice();
+      this.#outOfOrder.set(call.order, encoded);
+      this.#outOfOrderBytes += encoded.byteLength;
     }
     this.#host.markDirty(this);
     // One batch can wake thousands of fetches in a single step.
@@ -534,7 +538,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   #write(): void {
     this.#output.flush();
-    this.#responseMemory.resize(this.#output.heldBytes);
+    this.#responseMemory.resize(this.#output.heldBytes + this.#outOfOrderBytes);
   }
 
   #completeRequest(order: number): void {
@@ -551,6 +555,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       const next = this.#outOfOrder.get(this.#nextResponse);
       if (next === undefined) return;
       this.#outOfOrder.delete(this.#nextResponse);
+      this.#outOfOrderBytes -= next.byteLength;
       if (next.byteLength > 0) this.#output.append(next);
       this.#completeRequest(this.#nextResponse);
     }
