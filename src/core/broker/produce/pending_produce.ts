@@ -13,7 +13,9 @@ import { endpointsOf, hintOf } from "../api/leader_hints.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 
 export type PartitionResult = Mutable<ProduceResponse["topics"][number]["partitions"][number]>;
-type TopicResult = ProduceResponse["topics"][number];
+type TopicResult = Omit<ProduceResponse["topics"][number], "partitions"> & {
+  readonly partitions: readonly PartitionResult[];
+};
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
 export const replicationTimeoutMessage = "not enough replicas acknowledged in time";
