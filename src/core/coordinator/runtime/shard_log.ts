@@ -23,6 +23,7 @@ import {
 import { NameMap } from "../../../base/name_map.ts";
 import { nodeOwner, ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
 import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
 import {
   type CoordinatorSpec,
@@ -274,7 +275,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     plan(shard, operation);
     const events: readonly ShardEvent[] = operation.events;
     for (const { event, ...fields } of events) {
-      this.#host.effects.log("info", event, fields);
+      this.#host.effects.log("info", event, abbreviated(fields));
       this.#spec.onEvent?.(event);
     }
     if (
@@ -544,4 +545,11 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       if (this.#waiting.has(each.waiter) && this.#shard === shard) this.#admit(shard, each, true);
     }
   }
+}
+
+/** An ID may have 32 KB, and a rejected request can be retried many times. */
+function abbreviated<T>(fields: Record<string, T | string>): Record<string, T | string> {
+  const shorten = (value: T | string) =>
+    typeof value === "string" ? abbreviate(value, 512) : value;
+  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, shorten(value)]));
 }
