@@ -157,6 +157,23 @@ test("share limits: a session stays charged for the forgotten partitions in whic
   expect(responses.heldBy("User:first")).toBe(bytes);
 });
 
+test("share limits: a replaced session and a forgotten partition stop waiting for a load", () => {
+  const cluster = startQueue(byDuration);
+  enqueue(cluster, 1);
+  const worker = new Worker(cluster, "a");
+  const { node } = worker;
+  // The lookup of the start offset never ends.
+  node.lookup = () => {};
+  using deletions = spyOn(Set.prototype, "delete");
+  const canceledCount = () =>
+    deletions.mock.calls.filter(([each]) => each?.name === "waiter").length;
+  for (let i = 0; i < 2; i += 1) worker.startFetch({ shareSessionEpoch: 0 });
+  expect(canceledCount()).toBe(1);
+  const forgottenTopicsData = [{ topicId: idOf(node, "t"), partitions: [0] }];
+  worker.startFetch({ shareSessionEpoch: 1, topics: [], forgottenTopicsData });
+  expect(canceledCount()).toBe(2);
+});
+
 test("share limits: describing a group does not measure the size of each stored run", () => {
   const cluster = startQueue();
   enqueue(cluster, 400);

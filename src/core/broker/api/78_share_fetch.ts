@@ -41,7 +41,7 @@ function handle(broker: Broker, call: FetchCall): void {
   for (const { topicId, partitions } of isClosing ? [] : request.topics)
     for (const { partitionIndex } of partitions) session.add(topicId, partitionIndex);
   for (const { topicId, partitions } of request.forgottenTopicsData)
-    for (const partition of partitions) session.partitions.delete(partitionKey(topicId, partition));
+    for (const partition of partitions) session.forget(partitionKey(topicId, partition));
   if (!isClosing && !shares.sessions.charge(call, session))
     return reject(broker, call, {
       errorCode: ErrorCode.SHARE_SESSION_LIMIT_REACHED,

@@ -63,8 +63,10 @@ export class LoadedPartition {
   /** Empty until the load, unless the coordinator has named the state to load. */
   #stateId: string;
   /** Wait for the request in flight, which is null if there is none, and for the one after it. */
-  #saving: ((code: number) => void)[] | null = null;
-  #waiting: ((code: number) => void)[] = [];
+  #saving: Set<(code: number) => void> | null = null;
+  #waiting = new Set<(code: number) => void>();
+  /** Stays set if a wait is canceled, so that the next fetch can trust the state. */
+  #needsSync = false;
 
   /** `onChange` must lead to a call of `flush` before the step ends. */
   constructor(
@@ -108,12 +110,17 @@ export class LoadedPartition {
 
   /**
    * Calls `done` with NONE once the state is loaded, its changes so far are stored, and the coordinator
-   * has confirmed that it was not reset. Otherwise calls it with `dropCode`.
+   * has confirmed that it was not reset. Otherwise calls it with `dropCode`. Returns the function that
+   * cancels the wait, because a load can take many seconds.
    */
-  sync(done: (code: number) => void): void {
+  sync(done: (code: number) => void): () => void {
     assert(!this.isDropped, "a dropped partition is not used");
-    this.#waiting.push(done);
+    // A caller may pass the same function twice.
+    const waiter = (code: number): void => done(code);
+    const waiting = this.#waiting.add(waiter);
+    this.#needsSync = true;
     this.markChanged();
+    return () => void waiting.delete(waiter);
   }
 
   load(): void {
@@ -128,13 +135,13 @@ export class LoadedPartition {
   flush(): void {
     const { state } = this;
     if (state === null || this.#saving !== null) return;
-    if (!state.isDirty && this.#waiting.length === 0) return;
+    if (!state.isDirty && !this.#needsSync) return;
     const logEpoch = this.#host.partitions.epochOf(this.slot);
     const stored = state.isDirty ? { ...state.toStored(), logEpoch } : null;
     const save = { kind: "share-save", state: stored } as const;
     state.isDirty = false;
     const saving = this.#waiting;
-    [this.#saving, this.#waiting] = [saving, []];
+    [this.#saving, this.#waiting, this.#needsSync] = [saving, new Set(), false];
     this.#request(
       (header) => ({ ...header, ...save }),
       ({ code }) => {
@@ -149,7 +156,7 @@ export class LoadedPartition {
   drop(code: number): void {
     if (this.isDropped) return;
     const waiting = [...(this.#saving ?? []), ...this.#waiting];
-    [this.dropCode, this.state, this.#saving, this.#waiting] = [code, null, null, []];
+    [this.dropCode, this.state, this.#saving, this.#waiting] = [code, null, null, new Set()];
     this.markChanged();
     for (const done of waiting) done(code);
   }

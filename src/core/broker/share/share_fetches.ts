@@ -292,7 +292,8 @@ export class ShareFetches {
     session.unconfirmedCount += 1;
     source.confirmation = "pending";
     loaded.confirmingSince = this.#host.now;
-    loaded.sync((code) => {
+    source.cancelConfirmation = loaded.sync((code) => {
+      source.cancelConfirmation = null;
       session.unconfirmedCount -= 1;
       if (code === ErrorCode.NONE && source.loaded === loaded) source.confirmation = "done";
       // A fetch with records to read is woken by the partition. This ends one that has none.

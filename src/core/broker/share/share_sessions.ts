@@ -27,6 +27,8 @@ export interface SessionPartition {
   loaded: LoadedPartition | null;
   /** Whether the coordinator has confirmed that state since the partition was added. */
   confirmation: "none" | "pending" | "done";
+  /** Set while the confirmation is pending. Its callback keeps the session in memory. */
+  cancelConfirmation: (() => void) | null;
 }
 
 export function partitionKey(topicId: TopicId, partition: number): string {
@@ -63,7 +65,21 @@ export class ShareSession {
   add(topicId: TopicId, partition: PartitionIndex): void {
     const key = partitionKey(topicId, partition);
     if (!this.partitions.has(key))
-      this.partitions.set(key, { topicId, partition, loaded: null, confirmation: "none" });
+      this.partitions.set(key, {
+        topicId,
+        partition,
+        loaded: null,
+        confirmation: "none",
+        cancelConfirmation: null,
+      });
+  }
+
+  forget(key: string): void {
+    const cancel = this.partitions.get(key)?.cancelConfirmation;
+    this.partitions.delete(key);
+    if (!cancel) return;
+    cancel();
+    this.unconfirmedCount -= 1;
   }
 }
 
@@ -191,6 +207,7 @@ export class ShareSessions {
     if (!session.isTemporary) this.#byKey.delete(keyOf(session));
     removeFrom(this.#byConnection, session.connection, session);
     session.cancelFetch?.();
+    for (const { cancelConfirmation } of session.partitions.values()) cancelConfirmation?.();
   }
 }
 
