@@ -139,6 +139,20 @@ test("audit: escapes, a long group ID and repeated changes do not multiply a req
   expect(JSON.stringify(lines).length).toBeWithin(1000, 5000);
 });
 
+test.each([
+  [`${" ".repeat(2000)}1`, " 1"],
+  [`${"0".repeat(2000)}1`, "0...01"],
+  [`${"delete , delete,".repeat(200)}compact`, "delete,compact"],
+])("audit: padding does not hide a config's value (%#)", (value, logged) => {
+  const { lines, audit } = setUp();
+  const resource = { resourceType: 2, resourceName: "t" };
+  const configs = [{ name: "retention.ms", configOperation: 0, value }];
+  const request = { resources: [{ ...resource, configs }], validateOnly: false };
+  const responses = [{ ...resource, errorCode: 0 }];
+  audit.recordChange(alice, "IncrementalAlterConfigs", request, { responses });
+  expect(JSON.stringify(lines).replaceAll("\\", "")).toContain(`"value":"${logged}"`);
+});
+
 test("audit: an owner's changes are its backlog until the log has drained, or for ten seconds", () => {
   let [now, drain] = [0, () => {}];
   const log = createLog("info", { write() {}, once: (_, drained) => void (drain = drained) });

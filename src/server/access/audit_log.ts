@@ -244,8 +244,21 @@ function serialize(change: unknown, charsMax = Infinity): string {
     remaining -= key.length + (typeof value === "string" ? value.length : 1);
     if (Array.isArray(value) && value.length > charsMax) return value.slice(0, charsMax);
     if (typeof value !== "string") return redact(value);
-    return truncate(value, key === "groupId" ? groupIdCharsMax : stringCharsMax);
+    const isPadded = key === "value" && 6 * value.length > stringCharsMax;
+    return truncate(
+      isPadded ? withoutPadding(value) : value,
+      key === "groupId" ? groupIdCharsMax : stringCharsMax,
+    );
   });
+}
+
+/** Removes what a config's parser ignores, so that truncation cannot hide the effective value. */
+function withoutPadding(value: string): string {
+  return value
+    .replace(/\s+/g, " ")
+    .replace(/ ?, ?/g, ",")
+    .replace(/0{32,}/g, "0...0")
+    .replace(/\b(\w{1,16},)\1+/g, "$1");
 }
 
 /** Limits the length after escaping, which turns a control character into six. */
