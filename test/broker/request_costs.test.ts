@@ -144,6 +144,19 @@ test("configs: a client cannot start epochs without a limit", () => {
   expect([set(name, "1"), set(name, "2")]).toEqual([0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
 });
 
+test("configs: while a change is in flight, one that keeps the current value counts too", () => {
+  const node = withTopic();
+  const change = (value: string) =>
+    sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("min.insync.replicas", value));
+  change("1");
+  node.runUntilIdle();
+  const held: number[] = [];
+  node.propose = (id) => void held.push(id);
+  change("2");
+  for (let i = 0; i < 2 * epochChangesMax; i += 1) change("1");
+  expect(held).toHaveLength(epochChangesMax - 1);
+});
+
 test("delete records: nothing is deleted if the login ends while the request waits", () => {
   const node = withTopic();
   produceBatch(node, batchOf(["a", "b"]));

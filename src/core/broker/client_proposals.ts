@@ -53,6 +53,9 @@ export class ClientProposals {
   /** The key in `refilledAt` that each change in flight was counted under. */
   readonly #subjects = new WeakMap<ConfigChange, object>();
 
+  /** The number of counted changes in flight, by the same key. */
+  readonly #inFlight = new WeakMap<object, number>();
+
   constructor(env: Environment) {
     this.#env = env;
     this.#slots = new Budget(0, env.budgets.requests.isPrivileged);
@@ -90,8 +93,11 @@ export class ClientProposals {
     const subject = resource === "topic" ? image.topicByName(name) : image.configs;
     if (subject === undefined || (resource !== "topic" && resource !== "broker")) return null;
     const before = image.configs.of(ConfigResource[resource], name);
+    const inFlight = this.#inFlight.get(subject) ?? 0;
     const isChanged = (config: string): boolean => {
       const operation = operations.find((each) => each.name === config);
+      // A change in flight may replace the value that this one would keep.
+      if (inFlight > 0) return replace || operation !== undefined;
       if (operation === undefined) return replace && before.has(config);
       return operation.operation === "delete"
         ? before.has(config)
@@ -106,13 +112,16 @@ export class ClientProposals {
     }
     this.#refilledAt.set(subject, refilledAt);
     this.#subjects.set(change, subject);
+    this.#inFlight.set(subject, inFlight + 1);
     return null;
   }
 
-  /** Returns the allowance that `admitChange` took for a change that was not made. */
-  refundChange(change: ConfigChange): void {
+  /** Call with the outcome of each admitted change. One that was not made gets its allowance back. */
+  settleChange(change: ConfigChange, mayBeMade: boolean): void {
     const subject = this.#subjects.get(change);
     if (subject === undefined) return;
+    this.#inFlight.set(subject, (this.#inFlight.get(subject) ?? 1) - 1);
+    if (mayBeMade) return;
     this.#refilledAt.set(subject, (this.#refilledAt.get(subject) ?? 0) - epochChangeIntervalMs);
   }
 }

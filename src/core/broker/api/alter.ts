@@ -80,8 +80,8 @@ export function alter(
         outcome.kind === "rejected" ? changes.map(() => outcome.result) : outcome.changes;
       for (const [i, change] of changes.entries()) {
         const code = controllerResults[i]?.code;
-        if (code !== ErrorCode.NONE && code !== ErrorCode.REQUEST_TIMED_OUT)
-          broker.clientProposals.refundChange(change);
+        const mayBeMade = code === ErrorCode.NONE || code === ErrorCode.REQUEST_TIMED_OUT;
+        broker.clientProposals.settleChange(change, mayBeMade);
       }
       for (const [i, change] of changes.slice(0, warnedResourcesMax).entries())
         if (!validateOnly && controllerResults[i]?.code === ErrorCode.NONE)
