@@ -366,7 +366,7 @@ export const attacks = {
     socket.pause().write(messageHeader(subscription.length));
     socket.write(subscription);
   }),
-  "unread pongs": overWebSocket("responses", 20, "guest", (socket) => {
+  "unread pongs": overWebSocket(null, 20, "guest", (socket) => {
     const ping = Buffer.concat([Uint8Array.of(0x89, 0x80 + 125), Buffer.alloc(4 + 125)]);
     socket.pause().write(Buffer.alloc(100_000 * ping.length, ping));
   }),
@@ -441,6 +441,25 @@ export const attacks = {
     null,
     600,
     post("tenant", `/v1/topics?${integers.join("&")}`, 10),
+  ),
+  "tiny HTTP chunks": send(
+    "http",
+    null,
+    4,
+    head(
+      "guest",
+      "POST /v1/schemas/decode",
+      "content-type: application/json",
+      "transfer-encoding: chunked",
+    ),
+    "1\r\n \r\n".repeat(300_000),
+  ),
+  "tiny gRPC frames": send(
+    "grpc",
+    null,
+    4,
+    http2Requests(1, rpc("guest", "Produce"), zeros.subarray(0, 1), false),
+    Buffer.alloc(3 * megabyte, http2Frame(0, 0, 1, zeros.subarray(0, 1))),
   ),
   "invalid frame lengths": send("kafka", null, 20, new BodyWriter().int32(-1).done()),
 } satisfies Record<string, Attack>;

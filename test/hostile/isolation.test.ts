@@ -25,7 +25,7 @@ import {
 const plain = ["unfinished Kafka requests", "unfinished HTTP bodies", "unread HTTP pages"];
 /** They open thousands of connections, or keep a core busy. */
 const long =
-  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|documentation|decompress|invented|Metadata|large b|pongs/;
+  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|documentation|decompress|invented|Metadata|large b/;
 
 let server: Server;
 let target: Target;

@@ -1,6 +1,7 @@
 // Produce and consume over a WebSocket.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { controlFramesMax } from "../../src/server/listeners/http/routes/websocket.ts";
 import { kcat } from "../harness/tools/kcat.ts";
 import { curl, type HttpServer, send, startHttp } from "./http.ts";
 
@@ -45,6 +46,11 @@ class SocketClient {
 
   send(message: object | string): void {
     this.#socket.send(typeof message === "string" ? message : JSON.stringify(message));
+  }
+
+  sendControlFrames(method: "ping" | "pong", count: number): void {
+    const socket = this.#socket as WebSocket & Record<typeof method, () => void>; // proof: Bun's extension
+    for (let i = 0; i < count; i += 1) socket[method]();
   }
 
   async until(condition: () => boolean): Promise<void> {
@@ -143,6 +149,17 @@ test("http: reusing a subscription id is an error that leaves the subscription r
   await client.until(() => client.received.length === 2);
   expect(client.received).toMatchObject([{ problem: { status: 422 } }, { record: { value: 1 } }]);
   client.close();
+});
+
+test("http: a flood of pings or pongs closes the WebSocket", async () => {
+  for (const method of ["ping", "pong"] as const) {
+    const client = await SocketClient.open();
+    client.sendControlFrames(method, controlFramesMax);
+    client.send("x");
+    await client.until(() => client.received.length > 0);
+    client.sendControlFrames(method, 10 * controlFramesMax);
+    expect(await client.closed).toBe(1006);
+  }
 });
 
 test("http: shutdown closes WebSockets with code 1001", async () => {

@@ -8,6 +8,8 @@ import { busy, Problem } from "./problems.ts";
 const chunkOverheadBytes = 128;
 /** Bun allocates this much for a body that is read as a stream, even before its first byte. */
 const readerBytes = 256 * 1024;
+/** One read of a socket can hold 80,000 chunks. Bun joins those that arrive while no read is pending. */
+const chunksPerSlice = 64;
 
 /** The part of a `Session` that a body needs. */
 export interface BodyOwner {
@@ -32,6 +34,7 @@ export class PendingBody {
   /** Rejects the current wait. */
   fail: (problem: Problem) => void = () => {};
   #readerBytes = 0;
+  #chunkCount = 0;
   #isReleased = false;
 
   constructor(session: BodyOwner) {
@@ -55,6 +58,13 @@ export class PendingBody {
     gateway.checkMemory();
     if (!gateway.budgets.requests.makeRoom(owner, bytes)) throw busy();
     this.#claim.resize(this.#claim.amount + bytes);
+  }
+
+  /** Await before each read of a stream, so that a flood of tiny chunks waits for time slices. */
+  pace(): Promise<void> | null {
+    this.#chunkCount += 1;
+    const { gateway, owner } = this.#session;
+    return this.#chunkCount % chunksPerSlice === 0 ? gateway.nextSlice(owner) : null;
   }
 
   /**

@@ -42,6 +42,18 @@ test("http: a large body waits for its owner's time slice before it is parsed", 
   expect(events).toEqual(["slice", "parse"]);
 });
 
+test("http: a body of many tiny chunks waits for time slices while it is read", async () => {
+  const session = sessionsOf(1e6)("a");
+  let slices = 0;
+  session.gateway.nextSlice = () => ((slices += 1), null);
+  const chunks = Array.from({ length: 640 }, () => new Uint8Array(1));
+  const body = new ReadableStream({
+    pull: (to) => (chunks.length > 0 ? to.enqueue(chunks.pop()) : to.close()),
+  });
+  expect(await withBody(session, post(body), 1e6, ({ length }) => length)).toBe(640);
+  expect(slices).toBe(11);
+});
+
 test("http: a small body is charged and sliced too", async () => {
   const session = sessionsOf(1e6)("a");
   const counts = { bytes: 0, slices: 0 };

@@ -116,6 +116,7 @@ export class BodyReader {
   }
 
   async #receive(): Promise<Bytes | null> {
+    await this.#pending.pace();
     const chunk = (await this.#source?.read())?.value ?? null;
     this.#receivedBytes += chunk?.byteLength ?? 0;
     return chunk;

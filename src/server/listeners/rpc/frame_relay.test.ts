@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { Socket } from "node:net";
-import { FrameRelay, headerFramesPerReadMax } from "./frame_relay.ts";
+import { FrameRelay, framesPerReadMax, headerFramesPerReadMax } from "./frame_relay.ts";
 
 const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
 /** The payload looks like the headers of further frames. */
@@ -48,4 +48,13 @@ test("frame relay: too many calls in one read close the connection", () => {
   expect([state.isFlooded, relay.destroyed]).toEqual([false, false]);
   receive(Buffer.concat([burst, headers]));
   expect([state.isFlooded, relay.destroyed]).toEqual([true, true]);
+});
+
+test("frame relay: too many frames of any type in one read close the connection unparsed", () => {
+  const { receive, state, parts } = start();
+  const burst = Buffer.alloc(framesPerReadMax * data.length, data);
+  for (const bytes of [preface, burst, burst]) receive(bytes);
+  expect([state.isFlooded, parts.length]).toEqual([false, 3]);
+  receive(Buffer.concat([burst, data]));
+  expect([state.isFlooded, parts.length]).toEqual([true, 3]);
 });

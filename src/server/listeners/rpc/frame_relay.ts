@@ -12,11 +12,13 @@ const frameHeaderBytes = 9;
 const FrameType = { headers: 1, continuation: 9 } as const;
 /** A client cannot start more than `grpcCallsMax` calls before it reads a response or cancels one. */
 export const headerFramesPerReadMax = 4 * grpcCallsMax;
+/** No method takes a stream of messages, so a call has few frames. A read has room for 50,000. */
+export const framesPerReadMax = 20 * grpcCallsMax;
 
 export interface RelayHost {
   /** Called after the parser has read a frame with headers. */
   onHeaders(): void;
-  /** Called before the connection is closed for sending too many at once. */
+  /** Called before the connection is closed for sending too many frames at once. */
   onFlood(): void;
 }
 
@@ -28,6 +30,7 @@ export class FrameRelay extends Duplex {
   /** What is left of the preface or of the current frame's payload. */
   #payloadLeft = prefaceBytes;
   #hasHeaders = false;
+  #framesInRead = 0;
 
   constructor(socket: Socket, host: RelayHost) {
     super();
@@ -42,8 +45,10 @@ export class FrameRelay extends Duplex {
   #onData(chunk: Buffer): void {
     let start = 0;
     let count = 0;
+    this.#framesInRead = 0;
     for (let at = 0; at < chunk.length && !this.writableEnded && !this.destroyed; ) {
       at = this.#advance(chunk, at);
+      if (this.#framesInRead > framesPerReadMax) return this.#closeFlooded();
       const endsHeaders = this.#hasHeaders && this.#payloadLeft === 0;
       if (!endsHeaders && at < chunk.length) continue;
       // `push` may queue the bytes, and the session must see them before the loop continues.
@@ -53,10 +58,13 @@ export class FrameRelay extends Duplex {
       this.#hasHeaders = false;
       this.#host.onHeaders();
       count += 1;
-      if (count <= headerFramesPerReadMax) continue;
-      this.#host.onFlood();
-      this.destroy();
+      if (count > headerFramesPerReadMax) this.#closeFlooded();
     }
+  }
+
+  #closeFlooded(): void {
+    this.#host.onFlood();
+    this.destroy();
   }
 
   /** Returns the position after the current frame's header or payload, or the end of the chunk. */
@@ -69,6 +77,7 @@ export class FrameRelay extends Duplex {
     const length = chunk.copy(this.#header, this.#headerLength, at);
     this.#headerLength = (this.#headerLength + length) % frameHeaderBytes;
     if (this.#headerLength === 0) {
+      this.#framesInRead += 1;
       const type = this.#header.readUInt8(3);
       this.#payloadLeft = this.#header.readUIntBE(0, 3);
       this.#hasHeaders = type === FrameType.headers || type === FrameType.continuation;

@@ -71,7 +71,7 @@ export class GrpcListener {
     const http2 = createHttp2Server({ settings }, handler);
     const relayHost = {
       onHeaders: () => gateway.checkMemory(),
-      onFlood: () => gateway.countRejection("too many gRPC calls at once", ""),
+      onFlood: () => gateway.countRejection("too many gRPC frames at once", ""),
     };
     const accept = (socket: Socket): void =>
       void http2.emit("connection", new FrameRelay(socket.setNoDelay(true), relayHost));

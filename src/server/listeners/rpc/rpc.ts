@@ -101,6 +101,7 @@ export class Rpc {
         if (length > bytesMax) throw limitExceeded(`${bytesMax} bytes`);
         pending.add(chunk.byteLength);
         chunks.push(chunk);
+        await pending.pace();
       }
       return Buffer.concat(chunks);
     };

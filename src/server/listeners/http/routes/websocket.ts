@@ -74,6 +74,8 @@ const messageBytesMax = 2 * jsonBytesMax;
 /** Messages that may wait for a time slice. Bun cannot pause a WebSocket, so one more closes it. */
 const waitingMax = socketProducesMax + 2 * socketSubscriptionsMax;
 const waitingMessageBytes = 512;
+/** Per second. Bun handles every ping of a read at once, with a system call for each pong. */
+export const controlFramesMax = 100;
 
 /** Source: RFC 6455, 7.4, and the IANA close code registry. */
 const CloseCode = { goingAway: 1001, policyViolation: 1008, tryAgainLater: 1013 } as const;
@@ -121,6 +123,9 @@ class Connection implements Stream {
   #largestBytes = 0;
   /** False if the socket table will not report the end of the connection. */
   #isWatched = false;
+  /** Pings and pongs since `#controlWindowStart`, in monotonic ms. */
+  #controlFrames = 0;
+  #controlWindowStart = 0;
 
   constructor(session: Session) {
     this.#session = session;
@@ -187,8 +192,13 @@ class Connection implements Stream {
     this.#retain(bytes.byteLength);
   }
 
-  /** Bun has queued the pong, whether or not the client reads. */
-  onPing(): void {
+  /** Bun has queued the pong for a ping, whether or not the client reads. */
+  onControlFrame(): void {
+    const now = performance.now();
+    if (now - this.#controlWindowStart > 1000)
+      [this.#controlWindowStart, this.#controlFrames] = [now, 0];
+    this.#controlFrames += 1;
+    if (this.#controlFrames > controlFramesMax) return this.expire();
     this.#session.gateway.checkMemory();
     this.#chargeOutput();
   }
@@ -408,7 +418,8 @@ export function webSocketRoutes(gateway: Gateway) {
       body: Type.Uint8Array(),
       open: (socket) => socket.data.connection.onOpen(socket),
       message: (socket, bytes) => socket.data.connection.onMessage(bytes),
-      ping: (socket) => socket.data.connection.onPing(),
+      ping: (socket) => socket.data.connection.onControlFrame(),
+      pong: (socket) => socket.data.connection.onControlFrame(),
       drain: (socket) => socket.data.connection.onDrain(),
       close: (socket) => socket.data.connection.onClose(),
     });
