@@ -69,6 +69,13 @@ export class Scheduler<State> {
     this.led.set(slot, { slot, topic, ...progress, ...state });
   }
 
+  /** The queue does not move while all jobs are stuck, so it must not keep the partition. */
+  remove(slot: Slot): void {
+    const led = this.led.get(slot);
+    if (led !== undefined) this.queue.delete(led);
+    this.led.delete(slot);
+  }
+
   tick(): void {
     this.#visitsLeft = visitsPerTick;
   }

@@ -213,10 +213,9 @@ export class Cleaner implements PartitionFeature, PassHost {
     const led = this.#scheduler.led.get(slot);
     const { chunks, tombstones, version } = image.prefixOf(slot);
     if (tombstones.length > 0 && !this.#appliedAt.has(version)) this.#newVersions.add(version);
-    if (topic === undefined || !this.#logs.isOpen(slot))
-      return void this.#scheduler.led.delete(slot);
+    if (topic === undefined || !this.#logs.isOpen(slot)) return this.#scheduler.remove(slot);
     if (!topic.compacts && chunks.length === 0 && !image.isTiered(slot) && !this.#hasGarbage(led))
-      return void this.#scheduler.led.delete(slot);
+      return this.#scheduler.remove(slot);
     const [start, highWatermark] = [image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
     if (led !== undefined) return led.tail.advanceTo(start, highWatermark);
     const tail = new DirtyTail(start, highWatermark);

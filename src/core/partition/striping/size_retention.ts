@@ -22,6 +22,7 @@ const rangesPerLimit = 16;
 const unsavedBytesMax = 256 * 1024 * 1024;
 const readBytes = 1024 * 1024;
 const visitsPerTick = 64;
+const savesInFlightMax = 128;
 
 interface Count {
   readonly slot: Slot;
@@ -57,10 +58,12 @@ export class SizeRetention implements PartitionFeature {
   readonly #logs: Logs;
   readonly #counts = new Map<Slot, Count>();
   /** The partitions to trim and save. */
-  readonly #due = new Set<Count>();
+  readonly #due = new Set<Slot>();
   /** The partitions that may have uncounted offsets. They take turns with one read per tick. */
-  readonly #incomplete = new Set<Count>();
+  readonly #incomplete = new Set<Slot>();
   #isReading = false;
+  /** Each is a command in the controller's queue. */
+  #savesInFlight = 0;
   #checkedAt = 0;
 
   constructor(env: Environment, logs: Logs) {
@@ -102,9 +105,8 @@ export class SizeRetention implements PartitionFeature {
       .filter(isUsable)
       .map((range) => ({ ...range }));
     ranges.push({ start: end, end, bytes: 0 });
-    const count = { slot, limit, ranges, unsavedBytes: 0, isBlocked: false };
-    this.#counts.set(slot, count);
-    this.#incomplete.add(count);
+    this.#counts.set(slot, { slot, limit, ranges, unsavedBytes: 0, isBlocked: false });
+    this.#incomplete.add(slot);
   }
 
   onCommitted(slot: Slot, bytes: number): void {
@@ -114,7 +116,7 @@ export class SizeRetention implements PartitionFeature {
     last.end = this.#logs.highWatermarkOf(slot);
     last.bytes += bytes;
     count.unsavedBytes += bytes;
-    if (count.unsavedBytes >= unsavedBytesMax) this.#due.add(count);
+    if (count.unsavedBytes >= unsavedBytesMax) this.#due.add(slot);
     if (last.bytes < count.limit / rangesPerLimit) return;
     count.ranges.push({ start: last.end, end: last.end, bytes: 0 });
     if (count.ranges.length > 4 * rangesPerLimit) this.#dropExpired(count);
@@ -125,21 +127,26 @@ export class SizeRetention implements PartitionFeature {
     const { image, now } = this.#env;
     if (now - this.#checkedAt >= image.configs.brokerNumber("log.retention.check.interval.ms")) {
       this.#checkedAt = now;
-      for (const count of this.#counts.values()) {
+      for (const [slot, count] of this.#counts) {
         count.isBlocked = false;
-        this.#due.add(count);
-        this.#incomplete.add(count);
+        this.#due.add(slot);
+        this.#incomplete.add(slot);
       }
     }
-    for (const count of this.#due.values().take(visitsPerTick)) {
-      this.#due.delete(count);
-      if (this.#isCurrent(count)) this.#trimAndSave(count);
+    for (const slot of this.#due
+      .values()
+      .take(Math.min(visitsPerTick, savesInFlightMax - this.#savesInFlight))) {
+      this.#due.delete(slot);
+      const count = this.#counts.get(slot);
+      if (count !== undefined && this.#isCurrent(count)) this.#trimAndSave(count);
     }
-    for (const count of this.#incomplete.values().take(visitsPerTick)) {
+    for (const slot of this.#incomplete.values().take(visitsPerTick)) {
       if (this.#isReading) break;
-      this.#incomplete.delete(count);
-      const gap = this.#isCurrent(count) && !count.isBlocked ? this.#findGap(count) : null;
-      if (gap !== null) run(this.#countNext(count, gap), () => this.#incomplete.add(count));
+      this.#incomplete.delete(slot);
+      const count = this.#counts.get(slot);
+      if (count === undefined || count.isBlocked || !this.#isCurrent(count)) continue;
+      const gap = this.#findGap(count);
+      if (gap !== null) run(this.#countNext(count, gap), () => this.#incomplete.add(slot));
     }
   }
 
@@ -179,7 +186,8 @@ export class SizeRetention implements PartitionFeature {
     if (image.featureLevel < stripingLevel) return;
     const name = { topic, partition: image.slotPartition(slot), epoch: image.targetOf(slot) };
     const ranges = merged.flatMap((range): SizeRange | [] => (range.bytes > 0 ? { ...range } : []));
-    this.#env.propose({ kind: "commit-sizes", ...name, ranges }, () => {});
+    this.#savesInFlight += 1;
+    this.#env.propose({ kind: "commit-sizes", ...name, ranges }, () => (this.#savesInFlight -= 1));
   }
 
   /** Returns the newest retained offsets that are not counted. */
@@ -210,6 +218,6 @@ export class SizeRetention implements PartitionFeature {
       Object.assign(previous, { end, bytes: previous.bytes + bytes });
     else count.ranges.splice(next, 0, { start: gap.start, end, bytes });
     count.unsavedBytes += bytes;
-    if (end === gap.end || count.unsavedBytes >= unsavedBytesMax) this.#due.add(count);
+    if (end === gap.end || count.unsavedBytes >= unsavedBytesMax) this.#due.add(slot);
   }
 }

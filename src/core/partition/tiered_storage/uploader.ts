@@ -117,8 +117,7 @@ export class Uploader implements PartitionFeature, UploadHost {
   onChange(slot: Slot): void {
     const { image } = this.env;
     const topic = image.slotTopic(slot);
-    if (topic === undefined || !this.logs.isOpen(slot))
-      return void this.#scheduler.led.delete(slot);
+    if (topic === undefined || !this.logs.isOpen(slot)) return this.#scheduler.remove(slot);
     if (this.#scheduler.led.has(slot) || !image.isTiered(slot)) return;
     const backlog = new Backlog(this.logs.highWatermarkOf(slot));
     const cursors = { log: new ManifestCursor(), local: new ManifestCursor() };
@@ -169,7 +168,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (lastWritten !== null && compareIds(lastWritten, log.version) > 0)
       return this.#start(led, settings, this.#commit(led, log, { from: end, to: end, chunks: [] }));
     if (image.isTiered(slot)) led.error = null;
-    else this.#scheduler.led.delete(slot);
+    else this.#scheduler.remove(slot);
   }
 
   /** Applies retention. Returns the most urgent job that relies on the bucket, not started yet. */
