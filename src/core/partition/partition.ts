@@ -46,15 +46,16 @@ import {
   Replicator,
 } from "../replication/replication.ts";
 import { BatchBuffers } from "./batch_buffers.ts";
+import { type CommitWaiter, CommitWaiters } from "./commit_waiters.ts";
 import { ChunkReplicas } from "./compaction/chunk_replicas.ts";
 import { Cleaner } from "./compaction/cleaner.ts";
 import { PrefixReads } from "./compaction/prefix_reads.ts";
 import { ReadLease } from "./compaction/read_lease.ts";
 import { isSizeStepDue, isTimeStepDue } from "./compaction/retention.ts";
-import { DeposedAppends, type SealWaiter } from "./deposed_appends.ts";
+import { DeposedAppends } from "./deposed_appends.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
-import { type Environment, erasureIntervalOf, logPartition, trimTargetOf } from "./environment.ts";
+import { type Environment, erasureIntervalOf, logPartition } from "./environment.ts";
 import { Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
@@ -77,12 +78,14 @@ import { isSizeCounted, SizeRetention } from "./striping/size_retention.ts";
 import { UnownedBatches } from "./striping/unowned_batches.ts";
 import { UncleanElections } from "./unclean_elections.ts";
 import { TimeLookups } from "./time_lookups.ts";
+import { TrimProposals } from "./trim_proposals.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
 import { RemoteIo } from "./tiered_storage/remote_io.ts";
 import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
 import { Uploader } from "./tiered_storage/uploader.ts";
 
 export { ClientLookups, lookupWeightMax } from "./client_lookups.ts";
+export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition, trimTargetOf } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
 export type { PeerChannel } from "./peer_channel.ts";
@@ -99,15 +102,6 @@ export {
 export { sampleSize } from "./sample_size.ts";
 export { hasStripes } from "./striping/size_retention.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
-
-/** Receives the outcome of one append, exactly once. */
-export interface CommitWaiter {
-  committed(): void;
-  /** This node lost leadership first. The next leader may still recover the batch. */
-  failed(slot: Slot): void;
-  /** Set to wait for the seal instead of failing with the leadership. */
-  readonly afterSeal?: SealWaiter;
-}
 
 /** The parts of the broker that every append and commit reaches. */
 export interface PartitionListener {
@@ -165,10 +159,8 @@ export class Partitions {
   /** For a node in limbo: the epochs at registration of partitions whose stream is not open yet. */
   readonly #epochsAtRegistration = new Map<Slot, PartitionEpochs>();
   readonly #openWaiters = new Map<Slot, { readonly since: number; readonly waiters: OnReady[] }>();
-  readonly #commitWaiters = new Map<
-    Slot,
-    { readonly end: Offset; readonly waiter: CommitWaiter }[]
-  >();
+  readonly #commitWaiters = new CommitWaiters();
+  readonly #trims: TrimProposals;
 
   constructor(env: Environment, listener: PartitionListener) {
     this.#env = env;
@@ -180,6 +172,7 @@ export class Partitions {
     this.unclean = new UncleanElections(env);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
     this.#host = new ReplicationHost(env, peers, this.disk, this.#streams, this.isr);
+    this.#trims = new TrimProposals(env);
     this.#backlog = new StoreBacklog(env, this.disk);
 
     const { features } = this;
@@ -319,7 +312,7 @@ export class Partitions {
    * Whether the leader has the memory to keep a client's batch until it commits. The requests pool
    * slows clients down without errors, so this rejects only an owner whose batches outlive their
    * requests, and only in partitions that have a backlog (ADR 81). `slot` is null for a batch that
-   * cannot be appended yet.
+   * is not appended now, and for a callback that waits.
    */
   canRetain(slot: Slot | null, bytes: number, owner: string): boolean {
     const { replication, requests } = this.#env.budgets;
@@ -391,12 +384,13 @@ export class Partitions {
     return copy;
   }
 
-  /** Notifies `waiter` when the high watermark reaches `end`, which must be above it now. */
+  /**
+   * Notifies `waiter` when the high watermark reaches `end`, which must be above it now. Without a
+   * quorum that can take forever, so the caller charges a client's waiter to its owner.
+   */
   whenCommitted(slot: Slot, end: Offset, waiter: CommitWaiter): void {
     assert(end > this.highWatermarkOf(slot) && end <= this.endOf(slot), "the offset is in flight");
-    const waiters = this.#commitWaiters.get(slot);
-    if (waiters === undefined) this.#commitWaiters.set(slot, [{ end, waiter }]);
-    else waiters.splice(waiters.findLastIndex((each) => each.end <= end) + 1, 0, { end, waiter });
+    this.#commitWaiters.add(slot, end, waiter);
   }
 
   #commit(slot: Slot, base: Offset, end: Offset, bytes: number, waiter: CommitWaiter): void {
@@ -404,10 +398,7 @@ export class Partitions {
     for (const feature of this.features.watchingCommits) feature.onCommitted?.(slot, bytes);
     this.#listener.fetches.wake(slot, bytes);
     waiter.committed();
-    const waiters = this.#commitWaiters.get(slot);
-    if (waiters === undefined) return;
-    while (waiters[0] !== undefined && waiters[0].end <= end) waiters.shift()?.waiter.committed();
-    if (waiters.length === 0) this.#commitWaiters.delete(slot);
+    this.#commitWaiters.commit(slot, end);
   }
 
   /** Starts the epoch bump that makes an open partition transactional. Repeat it until that happens. */
@@ -419,18 +410,7 @@ export class Partitions {
 
   /** Proposes a new log start offset: a batch boundary, capped at the high watermark. */
   trim(slot: Slot, logStart: Offset): void {
-    const { image } = this.#env;
-    const topic = image.slotTopic(slot)?.id;
-    const to = offset(Math.min(logStart, this.highWatermarkOf(slot)));
-    if (topic === undefined || to <= this.logStartOf(slot)) return;
-    const trim = {
-      topic,
-      partition: image.slotPartition(slot),
-      offset: to,
-      intoBatch: 0,
-      target: trimTargetOf(this.#env, slot),
-    };
-    this.#env.propose({ kind: "trim", trims: [trim] }, () => {});
+    this.#trims.add(slot, offset(Math.min(logStart, this.highWatermarkOf(slot))));
   }
 
   handle(input: PartitionInput): void {
@@ -594,6 +574,7 @@ export class Partitions {
   flush(): void {
     this.peers.drainLoopback(this.#receive);
     this.#host.flushProposals(this.#canPropose);
+    this.#trims.flush();
   }
 
   readonly #canPropose = (proposal: Proposal): boolean => {
@@ -783,8 +764,7 @@ export class Partitions {
     this.#offsets.close(slot);
     this.#leaders.delete(slot);
     this.#storedElsewhere.delete(slot);
-    for (const { waiter } of this.#commitWaiters.get(slot) ?? []) waiter.failed(slot);
-    this.#commitWaiters.delete(slot);
+    this.#commitWaiters.fail(slot);
     for (const feature of this.features.all) feature.onLeadershipLost?.(slot, code);
     this.#host.transactional.delete(slot);
     this.#reportChange(slot);

@@ -1,0 +1,42 @@
+// Proposes the log start offsets that retention has chosen. One pass can trim every partition, and a
+// command for each would fill the controller's queue, so they share one command at a time. A rejected
+// command is not repeated: the next pass finds the same records.
+
+import type { Command } from "../../contracts/host/commands.ts";
+import type { Offset, Slot } from "../../base/ids.ts";
+import { partitionsPerCommandMax } from "../../base/limits.ts";
+import { type Environment, trimTargetOf } from "./environment.ts";
+
+type Trim = Extract<Command, { kind: "trim" }>["trims"][number];
+
+export class TrimProposals {
+  readonly #env: Environment;
+  readonly #queued = new Map<Slot, Trim>();
+  #isInFlight = false;
+
+  constructor(env: Environment) {
+    this.#env = env;
+  }
+
+  add(slot: Slot, offset: Offset): void {
+    const { image } = this.#env;
+    const topic = image.slotTopic(slot)?.id;
+    if (topic === undefined || offset <= image.logStartOf(slot)) return;
+    const target = trimTargetOf(this.#env, slot);
+    const queued = this.#queued.get(slot);
+    if (queued?.topic === topic && queued.target === target && queued.offset >= offset) return;
+    const partition = image.slotPartition(slot);
+    this.#queued.set(slot, { topic, partition, offset, intoBatch: 0, target });
+  }
+
+  flush(): void {
+    if (this.#isInFlight || this.#queued.size === 0) return;
+    const trims: Trim[] = [];
+    for (const [slot, trim] of this.#queued.entries().take(partitionsPerCommandMax)) {
+      this.#queued.delete(slot);
+      trims.push(trim);
+    }
+    this.#isInFlight = true;
+    this.#env.propose({ kind: "trim", trims }, () => (this.#isInFlight = false));
+  }
+}
