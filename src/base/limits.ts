@@ -40,6 +40,8 @@ export const collidingNamesMax = 64;
 export const impossiblePartitionsMax = 1000;
 /** Memory for an element of a request, with its state in the handler and its result. */
 export const requestElementBytes = 256;
+/** Memory for a callback that can outlive its request, with the result that it sets. */
+export const waiterBytes = 512;
 /** Record bytes in one Fetch response, except for its first batch (Kafka: fetch.max.bytes). */
 export const fetchBytesMax = 57_671_680;
 export const topicNameMax = 249;

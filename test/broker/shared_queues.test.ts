@@ -1,6 +1,7 @@
 // One owner cannot fill the queues of lookups and proposals, or keep memory by disconnecting.
 
 import { expect, spyOn, test } from "bun:test";
+import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   auditBacklogBytesMax,
@@ -10,8 +11,15 @@ import {
 } from "../../src/base/limits.ts";
 import { gatewayApiKeys } from "../../src/core/node/node.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
-import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
-import { batchOf, createTopic, produceBatch, produceRequest, withTopic } from "./data_requests.ts";
+import { ScriptedCluster, type ScriptedNode, startNode } from "../sim/scripted.ts";
+import {
+  batchOf,
+  createTopic,
+  produceBatch,
+  produceRequest,
+  trimDue,
+  withTopic,
+} from "./data_requests.ts";
 
 function sendAs(node: ScriptedNode, user: string, api: ApiName, request: object, connection = 1) {
   const call = { ...node.createCall(api, 7, request, connection), principal: `User:${user}` };
@@ -105,6 +113,83 @@ test("proposals: starting a rebalance takes the owner's slots, like any other ch
   expect(propose.mock.calls.length).toBeWithin(1, proposalsMax / 2);
 });
 
+/** Holds the node's proposals. The result submits them and returns their kinds. */
+function holdProposals(node: ScriptedNode): () => string[] {
+  const propose = spyOn(node, "propose").mockImplementation(() => {});
+  return () => {
+    const held = [...propose.mock.calls];
+    propose.mockRestore();
+    for (const proposal of held) node.propose(...proposal);
+    node.runUntilIdle();
+    return held.map(([, command]) => command.kind);
+  };
+}
+
+test("proposals: the trims of a retention pass share one command at a time", () => {
+  const node = startNode();
+  createTopic(node, "t", 100);
+  const { image } = node.node.broker;
+  const slots = [...(image.topicByName("t")?.partitionSlots() ?? [])];
+  for (const index of slots.keys())
+    for (const value of "ab") produceBatch(node, batchOf([value]), { index });
+  const release = holdProposals(node);
+  for (const offset of [2, 1]) for (const slot of slots) node.step(trimDue(slot, offset));
+  expect(release()).toEqual(["trim"]);
+  expect<number[]>(slots.map((slot) => image.logStartOf(slot))).toEqual(slots.map(() => 2));
+});
+
+test("proposals: striped partitions wait to save their sizes while the controller is slow", () => {
+  const node = startNode({ "log.retention.check.interval.ms": "1000" });
+  createTopic(node, "t", 200, [
+    { name: "pyralog.copyset.strategy", value: "per_record_hybrid" },
+    { name: "retention.bytes", value: "1000000" },
+  ]);
+  for (let index = 0; index < 200; index += 1) produceBatch(node, batchOf(["a"]), { index });
+  const release = holdProposals(node);
+  for (let i = 0; i < 20; i += 1) node.tick(100);
+  expect(release().filter((kind) => kind === "commit-sizes")).toHaveLength(128);
+  for (let i = 0; i < 5; i += 1) node.tick(100);
+  const { image } = node.node.broker;
+  for (const slot of image.topicByName("t")?.partitionSlots() ?? [])
+    expect(image.sizesOf(slot)).toHaveLength(1);
+});
+
+test.each([
+  ["retried", 1],
+  ["out-of-order", 7],
+])("produce: %s batches stay charged after their request has expired", (_, baseSequence) => {
+  const cluster = new ScriptedCluster(3);
+  createTopic(cluster.node(1), "t", 1);
+  const slot = cluster.image.topicByName("t")?.slotOf(0);
+  if (slot === undefined) throw new Error("partition not found");
+  const leader = cluster.node(cluster.image.leaderOf(slot));
+  const producer = { producerId: 7, producerEpoch: 0 };
+  produceBatch(leader, batchOf(["a"], { ...producer, baseSequence: 0 }));
+  const { replication } = leader.node.broker.budgets;
+  replication.capacity = 2_000_000;
+  const peers = [1, 2, 3].filter((id) => cluster.node(id) !== leader);
+  for (const peer of peers) cluster.partition(cluster.image.leaderOf(slot), peer);
+  const release = holdProposals(leader);
+  const records = batchOf(["b"], { ...producer, baseSequence });
+  const flood = (user: string, length: number): number | undefined => {
+    const partitions = Array.from({ length }, () => ({ index: 0, records }));
+    const request = { ...produceRequest(null), timeoutMs: 0, topics: [{ name: "t", partitions }] };
+    const call = sendAs(leader, user, "Produce", request);
+    cluster.tick(20);
+    return leader.responseTo<ProduceResponse>(call)?.topics[0]?.partitions.at(-1)?.errorCode;
+  };
+  expect([flood("flood", 2000), flood("flood", 2000), flood("other", 10)]).toEqual([
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+    ErrorCode.REQUEST_TIMED_OUT,
+  ]);
+  expect(replication.used).toBeWithin(1_000_000, replication.capacity);
+  cluster.heal();
+  release();
+  cluster.tick(1000);
+  expect(replication.used).toBe(0);
+});
+
 test("produce: a disconnect releases the entries of a waiting request, and its batch commits", () => {
   const cluster = new ScriptedCluster(3);
   createTopic(cluster.node(1), "t", 1);
@@ -117,6 +202,7 @@ test("produce: a disconnect releases the entries of a waiting request, and its b
   expect(call.request).toMatchObject({ topics: [{ name: "t" }] });
   leader.step({ kind: "closed", connection: 5 });
   expect(call.request).toMatchObject({ topics: [] });
+  expect(call.summaries).toHaveLength(0);
   cluster.tick(200);
   expect<number>(leader.node.broker.partitions.highWatermarkOf(slot)).toBe(2);
   expect(leader.node.broker.expiring.size).toBe(0);

@@ -46,6 +46,29 @@ test("transaction floods: batches that wait for a verification are charged", () 
   ]);
 });
 
+test("transaction floods: requests that wait for the controller are charged after a disconnect", () => {
+  const { coordinator } = new TestProducer(startCluster(), 1);
+  const { replication } = coordinator.node.broker.budgets;
+  replication.capacity = 2_000_000;
+  const propose = spyOn(coordinator, "propose").mockImplementation(() => {});
+  const request = { transactionalId: "x".repeat(10_000), producerId: 1, producerEpoch: 0 };
+  const end = () => coordinator.send("EndTxn", 3, { ...request, committed: true });
+  for (let i = 0; i < 100; i += 1) end();
+  coordinator.runUntilIdle();
+  coordinator.disconnect(1);
+  const call = end();
+  coordinator.runUntilIdle();
+  expect(coordinator.responseTo(call)).toMatchObject({
+    errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+  });
+  expect(replication.used).toBeWithin(1_000_000, replication.capacity);
+  const held = [...propose.mock.calls];
+  propose.mockRestore();
+  for (const proposal of held) coordinator.propose(...proposal);
+  coordinator.runUntilIdle();
+  expect(replication.used).toBe(0);
+});
+
 test("transaction floods: producers that have only a marker take a small part of the pool", () => {
   const cluster = startCluster();
   const { producers } = cluster.node(1).node.broker.budgets;

@@ -17,6 +17,7 @@ export class MetadataBarrier {
   /**
    * Calls `then` in a later step: with true once all metadata committed before this call is applied
    * here, or with false if the controller is unavailable. Concurrent callers share a round trip.
+   * That can take two proposal timeouts, so the caller charges a client's callback to its owner.
    */
   wait(then: Waiter): void {
     this.#waiters.push(then);

@@ -13,6 +13,7 @@ import type { TransactionMessage } from "../../../proto/records/transaction_mess
 import { Deadlines } from "../../base/deadlines.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, ProducerId, Slot } from "../../base/ids.ts";
+import { waiterBytes } from "../../base/limits.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import type { Groups } from "./groups.ts";
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
@@ -277,10 +278,18 @@ export class Transactions extends CoordinatorRuntime<
    * A deposed coordinator cannot commit records, but it can still read its old state. It would fence
    * a valid producer, or acknowledge EndTxn as a retry for the previous transaction.
    */
-  #confirmLeadership(slot: Slot, { done }: Request, then: () => void): void {
-    const { image, metadataBarrier } = this.#host;
+  #confirmLeadership(slot: Slot, { id, owner, done }: Request, then: () => void): void {
+    const { budgets, image, metadataBarrier, partitions } = this.#host;
+    // The callback keeps the request after a disconnect. It has an account of its own, because the
+    // batches that wait for this result may have used up the owner's share.
+    const payer = `transactions of ${owner ?? "unknown clients"}`;
+    const bytes = 2 * waiterBytes + 2 * id.length;
+    if (!partitions.canRetain(null, bytes, payer))
+      return done(ErrorCode.COORDINATOR_NOT_AVAILABLE, null);
+    budgets.replication.charge(payer, bytes);
     const epoch = image.epochOf(slot);
     metadataBarrier.wait((isCurrent) => {
+      budgets.replication.charge(payer, -bytes);
       if (isCurrent && image.epochOf(slot) === epoch) then();
       else done(ErrorCode.NOT_COORDINATOR, null);
     });

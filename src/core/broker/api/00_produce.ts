@@ -11,7 +11,7 @@ import { diskFullMessage, ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, type Offset, type PartitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import { frameOverheadBytes, requestElementBytes } from "../../../base/limits.ts";
+import { frameOverheadBytes, requestElementBytes, waiterBytes } from "../../../base/limits.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { noHint } from "./leader_hints.ts";
 import {
@@ -290,14 +290,12 @@ function appendBatch(
           storageMessage(broker, "an earlier batch of this producer must be retried first"),
         );
       case "duplicate": {
+        const end = (outcome.lastOffset + 1) as Offset; // proof: follows an assigned offset
+        const isCommitted = end <= broker.partitions.highWatermarkOf(slot);
+        if (!isCommitted && !awaitOriginal(broker, pending, slot, result, end, waiter)) return;
         result.baseOffset = outcome.baseOffset as Offset; // proof: an assigned offset
         result.logAppendTimeMs = topic.logAppendTime ? outcome.timestamp : -1;
         result.logStartOffset = broker.partitions.logStartOf(slot);
-        const end = (outcome.lastOffset + 1) as Offset; // proof: follows an assigned offset
-        if (end > broker.partitions.highWatermarkOf(slot)) {
-          waiter.markPending();
-          broker.partitions.whenCommitted(slot, end, waiter);
-        }
         return;
       }
     }
@@ -357,6 +355,38 @@ function appendBatch(
   result.logStartOffset = broker.partitions.logStartOf(slot);
 }
 
+/** Charges a callback that can outlive the request. Without room, it rejects the batch instead. */
+function chargeWaiter(broker: Broker, owner: string, result: PartitionResult): boolean {
+  if (!broker.partitions.canRetain(null, waiterBytes, owner))
+    return fail(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
+  broker.budgets.replication.charge(owner, waiterBytes);
+  return true;
+}
+
+/** Lets a retried batch wait for its original, which ends at `end`. False if it was rejected. */
+function awaitOriginal(
+  broker: Broker,
+  { owner }: PendingProduce,
+  slot: Slot,
+  result: PartitionResult,
+  end: Offset,
+  waiter: PendingBatch,
+): boolean {
+  if (!chargeWaiter(broker, owner, result)) return false;
+  waiter.markPending();
+  broker.partitions.whenCommitted(slot, end, {
+    committed() {
+      broker.budgets.replication.charge(owner, -waiterBytes);
+      waiter.committed();
+    },
+    failed() {
+      broker.budgets.replication.charge(owner, -waiterBytes);
+      waiter.failed(slot);
+    },
+  });
+  return true;
+}
+
 /**
  * Rejects a batch because of the log's contents. Clients treat such errors as final, so leadership
  * is confirmed first: a deposed leader does not know what its successor has appended.
@@ -369,10 +399,12 @@ function rejectIfStillLeader(
   code: number,
   message: string,
 ): void {
+  if (!chargeWaiter(broker, pending.owner, result)) return;
   const epoch = broker.partitions.epochOf(slot);
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   broker.metadataBarrier.wait((isCurrent) => {
+    broker.budgets.replication.charge(pending.owner, -waiterBytes);
     if (pending.isComplete) return;
     const { partitions } = broker;
     const isLeader = isCurrent && partitions.isOpen(slot) && partitions.epochOf(slot) === epoch;

@@ -22,6 +22,7 @@ export const replicationTimeoutMessage = "not enough replicas acknowledged in ti
 const leadershipLostMessage = "leadership changed before the batch committed";
 /** Estimated memory of a record error. */
 const recordErrorBytes = 64;
+const unvalidated = { summaries: new Float64Array(0), validationResults: undefined };
 
 /** A request that completes when its last batch commits or its deadline passes. */
 export class PendingProduce implements Expiring {
@@ -130,6 +131,7 @@ export class PendingProduce implements Expiring {
   #release(): void {
     this.#chargeErrors(0);
     this.topics = [];
+    Object.assign(this.#call, unvalidated);
     releaseRequest(this.#call, { ...this.request, transactionalId: null, topics: [] });
   }
 

@@ -48,6 +48,7 @@ export interface CoordinatorHost extends Environment {
     | "highWatermarkOf"
     | "endOf"
     | "checkAppend"
+    | "canRetain"
     | "append"
     | "isOpen"
     | "epochOf"
