@@ -2,10 +2,17 @@
 
 import { expect, spyOn, test } from "bun:test";
 import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incremental_alter_configs.ts";
+import type { CreateTopicsResponse } from "../../proto/kafka/19_create_topics.ts";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { batchRecordsMax } from "../../src/base/limits.ts";
-import { epochChangeIntervalMs, epochChangesMax } from "../../src/core/broker/client_proposals.ts";
+import { batchRecordsMax, slotQuarantineMs } from "../../src/base/limits.ts";
+import { planMemory } from "../../src/contracts/host/memory_plan.ts";
+import {
+  epochChangeIntervalMs,
+  epochChangesMax,
+  excessEpochChangeIntervalMs,
+  excessEpochChangesMax,
+} from "../../src/core/broker/client_proposals.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { Stripes } from "../../src/core/metadata/placement/stripes.ts";
@@ -142,6 +149,78 @@ test("configs: a client cannot start epochs without a limit", () => {
   expect([set(name, `${epochChangesMax}`), set("retention.ms", "5")]).toEqual([0, 0]);
   node.tick(epochChangeIntervalMs);
   expect([set(name, "1"), set(name, "2")]).toEqual([0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
+});
+
+/** Starts a node that allows 100 partitions. */
+function startSmallNode(): ScriptedNode {
+  const node = startNode();
+  const memory = { ...planMemory(2 ** 30), limit: 1_000_000 };
+  Object.assign(node.node.broker.image.settings, { memory });
+  return node;
+}
+
+test("configs: a large topic can start only a few epochs beyond the partition limit", () => {
+  const node = startSmallNode();
+  const { image } = node.node.broker;
+  createTopic(node, "t", 40);
+  let changeCount = 0;
+  const change = (): number | undefined => {
+    for (let index = 0; index < 40; index += 1) produceBatch(node, batchOf(["a"]), { index });
+    const strategy = changeCount % 2 === 0 ? "per_record_hybrid" : "per_partition";
+    const request = setConfig("pyralog.copyset.strategy", strategy);
+    const response = node.request<IncrementalAlterConfigsResponse>(
+      "IncrementalAlterConfigs",
+      1,
+      request,
+    );
+    node.tick(100);
+    const code = response?.responses[0]?.errorCode;
+    if (code === ErrorCode.NONE) changeCount += 1;
+    return code;
+  };
+  for (let i = 0; i < 10; i += 1) change();
+  expect(changeCount).toBe(2 + excessEpochChangesMax);
+  expect(image.sealedEpochCount).toBe(40 * changeCount);
+  node.tick(excessEpochChangeIntervalMs);
+  expect([change(), change()]).toEqual([0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
+  node.request("DeleteTopics", 3, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
+  expect(image.sealedEpochCount).toBe(0);
+});
+
+test("topics: only the owner that keeps creating and deleting partitions is throttled", () => {
+  const node = startSmallNode();
+  const recreate = (user: string, numPartitions: number): number | undefined => {
+    const topic = { name: user, numPartitions, replicationFactor: 1, assignments: [], configs: [] };
+    const call = sendAs(node, user, "CreateTopics", { topics: [topic], validateOnly: false });
+    node.runUntilIdle();
+    node.request("DeleteTopics", 3, { topics: [], topicNames: [user], timeoutMs: 1000 });
+    node.tick(10);
+    return node.responseTo<CreateTopicsResponse>(call)?.topics[0]?.errorCode;
+  };
+  const codes = Array.from({ length: 30 }, () => recreate("flood", 20));
+  expect(codes.indexOf(ErrorCode.THROTTLING_QUOTA_EXCEEDED)).toBe(9);
+  expect(node.node.broker.image.slotCount).toBe(180);
+  expect(recreate("other", 20)).toBe(ErrorCode.NONE);
+  createTopic(node, "t", 1);
+  const topics = [{ name: "t", count: 30, assignments: null }];
+  const growth = sendAs(node, "flood", "CreatePartitions", { topics, validateOnly: false });
+  expect(node.responseTo(growth)).toMatchObject({
+    results: [{ errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED }],
+  });
+  for (let ms = 0; ms < slotQuarantineMs + 3000; ms += 1000) node.tick(1000);
+  expect([recreate("flood", 90), recreate("flood", 90)]).toEqual([0, 0]);
+});
+
+test("retention: a changed retention.bytes does not queue a striped partition again", () => {
+  const node = startNode();
+  createTopic(node, "t", 64, [{ name: "pyralog.copyset.strategy", value: "per_record_hybrid" }]);
+  for (let index = 0; index < 64; index += 1) produceBatch(node, batchOf(["a"]), { index });
+  for (let i = 0; i < 50; i += 1)
+    node.request("IncrementalAlterConfigs", 1, setConfig("retention.bytes", `${1e9 + i}`));
+  const readOne = spyOn(node.node.broker.partitions.reads, "readOne");
+  // Replaced entries would be ahead in the queue, and use up the visits of 49 ticks.
+  for (let i = 0; i < 2; i += 1) node.tick(10);
+  expect(readOne).toHaveBeenCalled();
 });
 
 test("configs: while a change is in flight, one that keeps the current value counts too", () => {

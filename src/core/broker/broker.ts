@@ -243,6 +243,7 @@ export class Broker implements Environment, PartitionListener {
     this.wall = wall;
     this.deferred.tick();
     this.partitions.tick(intervalMs);
+    this.clientProposals.tick();
     this.health.tick();
     this.clusterHealth.tick();
     this.rebalancer.tick();

@@ -18,7 +18,12 @@ import type {
 } from "../../contracts/host/commands.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import { type ClusterImage, ConfigResource } from "../metadata/metadata.ts";
+import {
+  type ClusterImage,
+  ConfigResource,
+  partitionLimitOf,
+  requestedPartitions,
+} from "../metadata/metadata.ts";
 import type { Environment } from "../partition/partition.ts";
 
 const throttled: Outcome = {
@@ -29,12 +34,35 @@ const throttled: Outcome = {
   },
 };
 
+const churning: Outcome = {
+  kind: "rejected",
+  result: {
+    code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+    message: "too many partitions were created and deleted recently; retry in 30 seconds",
+  },
+};
+
 /** What a partition that the controller has to visit adds to the size of a pending request. */
 const partitionWeight = 32;
+
+/** Changes that are allowed `countMax` times in a row, and then once per interval. */
+interface Allowance {
+  readonly countMax: number;
+  readonly intervalMs: number;
+  /** By topic, or the configs for the brokers: when it has all of `countMax` left again. */
+  readonly refilledAt: WeakMap<object, number>;
+}
 
 /** A topic may change `epochConfigs` this often in a row, and then once per interval. */
 export const epochChangesMax = 32;
 export const epochChangeIntervalMs = 600_000;
+/**
+ * A sealed epoch takes about as much memory as an idle partition. These apply to a change that could
+ * leave more of them than the cluster may have partitions. Failovers alone can cause that, so some
+ * changes must remain possible.
+ */
+export const excessEpochChangesMax = 3;
+export const excessEpochChangeIntervalMs = 86_400_000;
 /** A change of these starts an epoch in each partition, which stays in the metadata with its records. */
 const epochConfigs = [
   "min.insync.replicas",
@@ -48,11 +76,20 @@ export class ClientProposals {
   readonly #slots: Budget;
   /** The size of the pending requests, whose changes the audit log will have to record. */
   readonly #pending = new Budget(Infinity);
-  /** By topic, or the configs for the brokers: when it has all of `epochChangesMax` left again. */
-  readonly #refilledAt = new WeakMap<object, number>();
-  /** The key in `refilledAt` that each change in flight was counted under. */
-  readonly #subjects = new WeakMap<ConfigChange, object>();
-
+  /** The partitions added since deleted ones came to hold too many slots. Null while they do not. */
+  #addedPartitions: Budget | null = null;
+  readonly #epochChanges: Allowance = {
+    countMax: epochChangesMax,
+    intervalMs: epochChangeIntervalMs,
+    refilledAt: new WeakMap(),
+  };
+  readonly #excessEpochChanges: Allowance = {
+    countMax: excessEpochChangesMax,
+    intervalMs: excessEpochChangeIntervalMs,
+    refilledAt: new WeakMap(),
+  };
+  /** What each change in flight was counted against, and under which key. */
+  readonly #counted = new WeakMap<ConfigChange, { allowance: Allowance; subject: object }>();
   /** The number of counted changes in flight, by the same key. */
   readonly #inFlight = new WeakMap<object, number>();
 
@@ -74,6 +111,7 @@ export class ClientProposals {
     const backlog = this.#pending.heldBy(owner) + this.#env.effects.auditBacklogOf(call);
     if (!fits || backlog > auditBacklogBytesMax || !slots.canCharge(owner, 1))
       return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
+    if (!this.#admitPartitions(owner, command)) return done(churning as OutcomeOf<C>); // proof: as above
     slots.charge(owner, 1);
     const weight = bytes + storedBytesOf(image, command);
     this.#pending.charge(owner, weight);
@@ -86,11 +124,37 @@ export class ClientProposals {
     });
   }
 
+  tick(): void {
+    if (!this.#hasExcessDeletedSlots) this.#addedPartitions = null;
+  }
+
+  get #hasExcessDeletedSlots(): boolean {
+    const { image } = this.#env;
+    return image.deletedSlotCount > partitionLimitOf(image);
+  }
+
+  /**
+   * The partition limit does not count deleted partitions, which keep their memory until their slots
+   * are reused (slot_recycler.ts). While they exceed that limit by themselves, the owners on all nodes
+   * share as many new partitions again. The owner that churns uses up its share first.
+   */
+  #admitPartitions(owner: string, command: Command): boolean {
+    if (!this.#hasExcessDeletedSlots) return true;
+    const { budgets, image } = this.#env;
+    const capacity = partitionLimitOf(image) / [...image.nodes()].length;
+    this.#addedPartitions ??= new Budget(capacity, budgets.requests.isPrivileged);
+    const count = addedPartitionsOf(image, command);
+    if (!this.#addedPartitions.canCharge(owner, count)) return false;
+    this.#addedPartitions.charge(owner, count);
+    return true;
+  }
+
   /** Counts a config change that starts new epochs. Returns an error if there have been too many. */
   admitChange(change: ConfigChange): CommandResult | null {
     const { resource, name, replace, operations } = change;
     const { image, now } = this.#env;
-    const subject = resource === "topic" ? image.topicByName(name) : image.configs;
+    const topic = resource === "topic" ? image.topicByName(name) : undefined;
+    const subject = resource === "topic" ? topic : image.configs;
     if (subject === undefined || (resource !== "topic" && resource !== "broker")) return null;
     const before = image.configs.of(ConfigResource[resource], name);
     const inFlight = this.#inFlight.get(subject) ?? 0;
@@ -105,25 +169,45 @@ export class ClientProposals {
     };
     const config = epochConfigs.find(isChanged);
     if (config === undefined) return null;
-    const refilledAt = Math.max(now, this.#refilledAt.get(subject) ?? 0) + epochChangeIntervalMs;
-    if (refilledAt > now + epochChangesMax * epochChangeIntervalMs) {
-      const message = `${config} and related configs have changed too often; retry in ${epochChangeIntervalMs / 60_000} minutes`;
+    const epochCount = image.sealedEpochCount + (topic?.slots.length ?? image.partitionCount);
+    const isExcess = epochCount > partitionLimitOf(image);
+    const allowance = isExcess ? this.#excessEpochChanges : this.#epochChanges;
+    const { countMax, intervalMs } = allowance;
+    const refilledAt = Math.max(now, allowance.refilledAt.get(subject) ?? 0) + intervalMs;
+    const waitMs = refilledAt - now - countMax * intervalMs;
+    if (waitMs > 0) {
+      const remedy = isExcess ? ", delete old records or raise server.memory_limit" : "";
+      const message = `${config} and related configs have changed too often; retry in ${Math.ceil(waitMs / 60_000)} minutes${remedy}`;
       return { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message };
     }
-    this.#refilledAt.set(subject, refilledAt);
-    this.#subjects.set(change, subject);
+    allowance.refilledAt.set(subject, refilledAt);
+    this.#counted.set(change, { allowance, subject });
     this.#inFlight.set(subject, inFlight + 1);
     return null;
   }
 
   /** Call with the outcome of each admitted change. One that was not made gets its allowance back. */
   settleChange(change: ConfigChange, mayBeMade: boolean): void {
-    const subject = this.#subjects.get(change);
-    if (subject === undefined) return;
+    const counted = this.#counted.get(change);
+    if (counted === undefined) return;
+    const { allowance, subject } = counted;
     this.#inFlight.set(subject, (this.#inFlight.get(subject) ?? 1) - 1);
     if (mayBeMade) return;
-    this.#refilledAt.set(subject, (this.#refilledAt.get(subject) ?? 0) - epochChangeIntervalMs);
+    const { refilledAt, intervalMs } = allowance;
+    refilledAt.set(subject, (refilledAt.get(subject) ?? 0) - intervalMs);
   }
+}
+
+/** The partitions that a command adds if the controller accepts it. */
+function addedPartitionsOf(image: ClusterImage, command: Command): number {
+  if (command.kind !== "create-topics" && command.kind !== "create-partitions") return 0;
+  if (command.validateOnly) return 0;
+  // A topic that exists now may be deleted before the controller plans the command.
+  if (command.kind === "create-topics") return requestedPartitions(image, command.topics);
+  let added = 0;
+  for (const { name, count } of command.topics)
+    added += Math.max(0, count - (image.topicByName(name)?.slots.length ?? 0));
+  return added;
 }
 
 /** A small request can make the controller, and then every node, visit many partitions or configs. */

@@ -55,6 +55,7 @@ export {
 } from "./placement/balancer.ts";
 export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
+export { partitionLimitOf, requestedPartitions } from "./plan/plan_topics.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   boundedMetadataLevel,

@@ -199,6 +199,14 @@ export abstract class MetadataView {
   get slotCount(): number {
     return this.partitionTable.count;
   }
+  /** The slots of deleted partitions that cannot be reused yet. It differs between nodes. */
+  get deletedSlotCount(): number {
+    return this.partitionTable.heldCount - this.partitionCount;
+  }
+  /** The sealed epochs that still have records, in all partitions. */
+  get sealedEpochCount(): number {
+    return this.partitionTable.sealedCount;
+  }
   /** Memory used by the partition table. */
   get partitionBytes(): number {
     return this.partitionTable.bytes;

@@ -119,10 +119,21 @@ export class PartitionTable {
   #cellOlder = new Int32Array(initialCells);
   #cellCount = 0;
   #cellFree = -1;
+  #sealedCount = 0;
 
   /** One more than the highest slot, including those of deleted topics. */
   get count(): number {
     return this.#count;
+  }
+
+  /** The slots that hold a partition, or are deleted and not yet released. */
+  get heldCount(): number {
+    return this.#count - this.#released.length;
+  }
+
+  /** The sealed epochs of all partitions. */
+  get sealedCount(): number {
+    return this.#sealedCount;
   }
 
   /** Memory used by all columns. */
@@ -566,6 +577,7 @@ export class PartitionTable {
       const older = i32At(this.#cellOlder, cell);
       this.#cellOlder[cell] = this.#cellFree;
       this.#cellFree = cell;
+      this.#sealedCount -= 1;
       cell = older;
     }
   }
@@ -579,6 +591,7 @@ export class PartitionTable {
       if (cell === this.#cellEpoch.length) this.#growCells();
       this.#cellCount += 1;
     }
+    this.#sealedCount += 1;
     this.#cellEpoch[cell] = sealed.epoch;
     this.#cellStart[cell] = sealed.start;
     this.#cellLeader[cell] = sealed.leader;

@@ -99,7 +99,7 @@ export function planCreateTopics(
   return { records, outcome: { kind: "create-topics", topics } };
 }
 
-function requestedPartitions(image: ClusterImage, topics: readonly TopicToCreate[]): number {
+export function requestedPartitions(image: ClusterImage, topics: readonly TopicToCreate[]): number {
   let count = 0;
   for (const topic of topics) count += partitionCountOf(image, topic);
   return count;
@@ -123,6 +123,12 @@ function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number 
 /** An idle partition takes about an eighth of this on every node, outside the pools. */
 const memoryBytesPerPartition = 10_000;
 
+/** The most partitions that this node's memory limit allows in the cluster. */
+export function partitionLimitOf(image: ClusterImage): number {
+  const affordable = (image.settings.memory?.limit ?? Infinity) / memoryBytesPerPartition;
+  return Math.min(partitionsMax, Math.floor(affordable));
+}
+
 function validatePartitionLimits(image: ClusterImage, added: number): CommandResult | null {
   if (image.isRestoring) {
     const message = 'A restore is in progress; if it was interrupted, run "pyralog restore" again';
@@ -134,8 +140,7 @@ function validatePartitionLimits(image: ClusterImage, added: number): CommandRes
       message: `One request can add at most ${partitionsPerCommandMax} partitions`,
     };
   }
-  const affordable = (image.settings.memory?.limit ?? Infinity) / memoryBytesPerPartition;
-  const countMax = Math.min(partitionsMax, Math.floor(affordable));
+  const countMax = partitionLimitOf(image);
   if (image.partitionCount + added > countMax) {
     const remedy = countMax < partitionsMax ? "; raise server.memory_limit or delete topics" : "";
     const message = `The cluster has ${image.partitionCount} partitions and is limited to ${countMax}${remedy}`;
