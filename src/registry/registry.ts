@@ -60,6 +60,8 @@ type Candidate = SchemaRequest & {
   readonly defect: string | null;
   /** The `level/ID` of each comparison that has passed, so that a repeated plan needs no worker. */
   readonly compatible: Set<string>;
+  /** Likewise, the versions whose references could not be collected. */
+  readonly unresolved: WeakSet<SchemaVersion>;
 };
 
 function notPermitted(message: string): RegistryError {
@@ -109,11 +111,11 @@ const digestsByVersion = new WeakMap<SchemaVersion, Digests>();
 export class SchemaRegistry {
   readonly store: RegistryStore;
   readonly run: RunTask;
-  readonly #nextTurn: () => Promise<void>;
+  readonly nextTurn: () => Promise<void>;
 
   /** All readers that shared a sync would resume at once, so each then waits for `nextTurn`. */
   constructor(log: SchemaLog | RegistryStore, run: RunTask, nextTurn = () => Promise.resolve()) {
-    this.#nextTurn = nextTurn;
+    this.nextTurn = nextTurn;
     this.store = log instanceof RegistryStore ? log : new RegistryStore(log);
     this.run = run;
   }
@@ -121,7 +123,7 @@ export class SchemaRegistry {
   /** Returns a state with every write that any node acknowledged before this call. */
   async current(): Promise<RegistryState> {
     await this.store.sync();
-    await this.#nextTurn();
+    await this.nextTurn();
     return this.store.state;
   }
 
@@ -241,15 +243,24 @@ export class SchemaRegistry {
     };
     const candidate = { ...request, ...description, normalize, references, schema: text };
     checkSize(candidate);
-    return { ...candidate, compatible: new NameSet() };
+    return { ...candidate, compatible: new NameSet(), unresolved: new WeakSet() };
   }
 
-  async #digestsOf(state: RegistryState, stored: SchemaVersion): Promise<Digests> {
+  async #digestsOf(
+    state: RegistryState,
+    candidate: Candidate,
+    stored: SchemaVersion,
+  ): Promise<Digests> {
     const known = digestsByVersion.get(stored);
     if (known !== undefined) return known;
-    // A missing reference is not remembered, because it can be imported later.
+    // Only this request remembers a missing reference, because it can be imported later.
+    if (candidate.unresolved.has(stored)) return null;
     const source = await unlessInvalid(async () => state.sourceOf(stored));
-    if (source === null) return null;
+    if (source === null) {
+      candidate.unresolved.add(stored);
+      await this.nextTurn();
+      return null;
+    }
     const digests = await this.run("digest", source);
     digestsByVersion.set(stored, digests);
     return digests;
@@ -268,7 +279,7 @@ export class SchemaRegistry {
     const { references } = isInline ? stored : candidate;
     if (!hasSameAttributes(inherit({ ...candidate, references }, stored), stored)) return false;
     if (candidate.schema === stored.schema) return true;
-    return (await this.#digestsOf(state, stored))?.[form] === digest;
+    return (await this.#digestsOf(state, candidate, stored))?.[form] === digest;
   }
 
   /** Prefers a version that is written the same way to one that only defines the same types. */
@@ -309,6 +320,8 @@ export class SchemaRegistry {
         `Subject '${subject}' is not in IMPORT mode, so the request must not have an id.`,
       );
     for (const reference of isImport ? [] : candidate.references) state.resolve(reference, false);
+    // The text to store can be longer than the request's, so it may exceed the limit on references.
+    if (!isImport) state.sourceOf(candidate);
 
     const all = state.versionsOf(subject, true);
     const next = (all.at(-1)?.version ?? 0) + 1;
@@ -394,7 +407,7 @@ export class SchemaRegistry {
     for (const old of level.endsWith("TRANSITIVE") ? versions.toReversed() : versions.slice(-1)) {
       const comparison = `${level}/${old.id}`;
       if (candidate.compatible.has(comparison)) continue;
-      if ((await this.#digestsOf(state, old)) === null)
+      if ((await this.#digestsOf(state, candidate, old)) === null)
         return [
           `SCHEMA_UNREADABLE: version ${old.version} cannot be parsed; delete it, or set the level to NONE (${level})`,
         ];

@@ -233,23 +233,19 @@ export class RegistryState {
     );
   }
 
-  sourceOf(schema: Schema): Source {
-    return this.closureOf(schema).source;
-  }
-
   /**
    * Collects the transitive references. If a name occurs twice, the schema's own reference wins.
-   * `size` is in bytes, and also bounds the work that this took.
+   * Sets `walk.size` to the bytes visited, even if it throws. That also bounds the work it took.
    */
-  closureOf(schema: Schema): { readonly source: Source; readonly size: number } {
+  sourceOf(schema: Schema, walk = { size: 0 }): Source {
     const { closureBytesMax, closureCountMax } = registryLimits;
     const direct = new NameMap(schema.references.map((reference) => [reference.name, reference]));
     const dependencies: { name: string; text: string }[] = [];
     const visited = new NameSet<string>();
-    let size = schema.schema.length;
+    walk.size = schema.schema.length;
     const grow = (bytes: number): void => {
-      size += bytes;
-      if (visited.size <= closureCountMax && size <= closureBytesMax) return;
+      walk.size += bytes;
+      if (visited.size <= closureCountMax && walk.size <= closureBytesMax) return;
       throw new RegistryError(
         RegistryCode.schemaTooLarge,
         `The schema references more than ${closureCountMax} schemas or ${closureBytesMax} bytes.`,
@@ -266,7 +262,7 @@ export class RegistryState {
       dependencies.push({ name, text: target.schema });
     };
     schema.references.forEach(visit);
-    return { source: { schemaType: schema.schemaType, text: schema.schema, dependencies }, size };
+    return { schemaType: schema.schemaType, text: schema.schema, dependencies };
   }
 }
 

@@ -50,15 +50,15 @@ export async function resolveSchemas(session: Session, ids: readonly SchemaId[])
     const known = version?.id ?? id;
     const label = typeof known === "number" && { id: known };
     schemas.set(id, { ...label, error: `schema ${id} not found` });
+    if (version === undefined) continue;
+    const walk = { size: 0 };
     try {
-      if (version === undefined) continue;
-      const { source, size } = state.closureOf(version);
-      chars += size;
-      schemas.set(id, { ...label, source });
+      schemas.set(id, { ...label, source: state.sourceOf(version, walk) });
     } catch (error) {
       if (!(error instanceof RegistryError)) throw error;
       schemas.set(id, { ...label, error: error.message });
     }
+    chars += Math.min(walk.size, registryLimits.closureBytesMax);
   }
   return [...schemas];
 }
@@ -98,6 +98,8 @@ export async function decodeFramed(
     } catch (error) {
       if (!(error instanceof RegistryError) || error.status >= 500) throw error;
       for (const { index } of group) results[index] = { ...label, error: error.message };
+      // A schema whose references cannot be collected fails without a wait for the worker.
+      await registry.nextTurn();
     }
   }
   return results;
