@@ -29,6 +29,17 @@ pub fn advise_huge_pages(bytes: []u8) void {
     if (start < end) _ = std.os.linux.madvise(@ptrFromInt(start), end - start, std.os.linux.MADV.HUGEPAGE);
 }
 
+/// Returns the whole pages after the first `kept_bytes` to the operating system. They stay reserved,
+/// and their content is lost.
+pub fn shrink(bytes: []u8, kept_bytes: usize) void {
+    const page_size = std.heap.pageSize();
+    const start = std.mem.alignForward(usize, @intFromPtr(bytes.ptr) + kept_bytes, page_size);
+    const end = std.mem.alignBackward(usize, @intFromPtr(bytes.ptr) + bytes.len, page_size);
+    const advice = if (builtin.os.tag == .linux) std.c.MADV.DONTNEED else std.c.MADV.FREE;
+    // Best effort: on failure the pages stay resident.
+    if (start < end) _ = std.c.madvise(@ptrFromInt(start), end - start, advice);
+}
+
 pub fn release(comptime T: type, items: []T) void {
     if (items.len == 0) return;
     const bytes: []u8 = std.mem.sliceAsBytes(items);

@@ -43,6 +43,12 @@ pub const read_slots_max: u32 = 4096;
 pub const headers_page_bytes: u64 = 16 << 20;
 /// Unpolled events per store, not counting read completions.
 pub const events_max: u32 = 1024;
+/// Retention queues no event beyond this many, which leaves room for reports of corruption.
+pub const retention_events_max: u32 = 768;
+/// What stays resident of each buffer that has space for the largest frame.
+pub const buffer_resident_bytes: u32 = 2 << 20;
+/// The result buffer for large batches shrinks to that size after this much time without a read.
+pub const big_buffer_idle_ns: u64 = std.time.ns_per_s;
 /// Cached segment positions of sequential readers.
 pub const read_hints_max: u32 = 1024;
 /// Open segment and index files, shared by the reader threads.

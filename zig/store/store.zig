@@ -559,7 +559,7 @@ pub fn StoreType(comptime IO: type) type {
         }
 
         pub fn is_event_queue_full(store: *const Store) bool {
-            return store.events_count == limits.events_max;
+            return store.events_count >= limits.events_max;
         }
 
         pub fn stats_read(store: *Store, out: *abi.Stats) Status {

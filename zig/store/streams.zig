@@ -118,7 +118,7 @@ pub const Stream = extern struct {
         if (stream.max_timestamp_base >= offset) stream.forget_timestamp();
     }
 
-    /// The batch with the maximum timestamp was removed. The next lookup scans for the new one.
+    /// The batch with the maximum timestamp was removed. The next lookup searches for the new one.
     fn forget_timestamp(stream: *Stream) void {
         if (stream.log_start >= stream.end) {
             stream.max_timestamp = -1;

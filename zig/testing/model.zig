@@ -902,7 +902,7 @@ pub const Model = struct {
             // Run random threads until the reader has served the request.
             const random = model.schedule_prng.random();
             while (store.reader.queue_count > 0) model.run_thread(random.enumValue(Thread));
-        } else try testing.expect(Store.Reader.step(store, 0));
+        } else while (Store.Reader.step(store, 0)) {}
         while (true) {
             var poll: abi.Poll = undefined;
             var completions: [1]abi.Completion = undefined;

@@ -145,6 +145,8 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (Store.Merge.step(store)) return true;
             if (try store.reserve_file.restore()) return true;
             if (try Store.Prezero.step(store)) return true;
+            memory.shrink(store.maintenance.scan_buffer, limits.buffer_resident_bytes);
+            Store.Reader.shrink_big(store);
             return Store.Scrub.step(store);
         }
 

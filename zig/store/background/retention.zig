@@ -6,6 +6,7 @@
 
 const std = @import("std");
 const abi = @import("../../abi/abi_types.zig");
+const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
 const sealed = @import("../index/sealed.zig");
 const segments = @import("../segments.zig");
@@ -52,6 +53,10 @@ pub fn RetentionType(comptime Store: type) type {
         /// The next generation to scan, or 0 between passes.
         generation: u32 = 0,
         streams_count: u32 = 0,
+        /// How many streams of the last pass `report` has yet to visit, and the last one that it
+        /// visited. The next pass continues there, because the caller may ignore an event every time.
+        unreported_count: u32 = 0,
+        reported_id: u32 = 0,
 
         pub fn init(scan: *Retention, streams_max: u32) error{OutOfMemory}!void {
             scan.* = .{ .accounts = try memory.reserve(Account, streams_max + 1) };
@@ -66,12 +71,12 @@ pub fn RetentionType(comptime Store: type) type {
             scan.accounts[id] = .absent;
         }
 
-        /// Scans one segment. Returns false if no pass is due.
+        /// Scans one segment, or reports results. Returns false if there is nothing to do.
         pub fn step(store: *Store) bool {
             const scan = &store.retention;
             if (scan.generation == 0) {
                 const now = store.io.now_ns();
-                if (now < scan.next_ns) return false;
+                if (now < scan.next_ns) return report(store);
                 scan.next_ns = now + store.options.retention_check_ns;
                 if (!begin(store)) return false;
             }
@@ -115,6 +120,7 @@ pub fn RetentionType(comptime Store: type) type {
 
             scan.now_ms = store.wall_ms();
             scan.streams_count = store.streams.count;
+            scan.unreported_count = 0;
             var has_work = false;
             for (store.streams.streams[1 .. scan.streams_count + 1], 1..) |*stream, id| {
                 const account = &scan.accounts[id];
@@ -274,7 +280,6 @@ pub fn RetentionType(comptime Store: type) type {
 
         fn finish(store: *Store) void {
             const scan = &store.retention;
-            var has_events = false;
             for (scan.accounts[1 .. scan.streams_count + 1], 1..) |*account, id| {
                 if (account.removed == 0 and account.due < 0 and
                     account.deducted_to == account.log_start) continue;
@@ -285,12 +290,33 @@ pub fn RetentionType(comptime Store: type) type {
                 stream.bytes -|= account.removed;
                 account.deducted_to = account.log_start;
                 if (stream.log_start == account.log_start) stream.set("bytes_stale", false);
-                const due = @min(account.due, account.stop);
-                if (due <= stream.log_start or store.is_event_queue_full()) continue;
-                emit_trim_due(store, @intCast(id), due);
-                has_events = true;
+            }
+            scan.unreported_count = scan.streams_count;
+            _ = report(store);
+        }
+
+        /// Queues as many of the last pass's events as fit. Returns false if it queued none.
+        fn report(store: *Store) bool {
+            const scan = &store.retention;
+            var has_events = false;
+            while (scan.unreported_count > 0) : (scan.unreported_count -= 1) {
+                const id = scan.reported_id % scan.streams_count + 1;
+                const account = &scan.accounts[id];
+                if (account.due >= 0) {
+                    store.lock.lock();
+                    defer store.lock.unlock();
+
+                    if (store.events_count >= limits.retention_events_max) break;
+                    const due = @min(account.due, account.stop);
+                    if (store.streams.get(id)) |stream| if (due > stream.log_start) {
+                        emit_trim_due(store, id, due);
+                        has_events = true;
+                    };
+                }
+                scan.reported_id = id;
             }
             if (has_events) store.notify();
+            return has_events;
         }
 
         fn emit_trim_due(store: *Store, id: u32, due: i64) void {

@@ -284,7 +284,7 @@ pub fn SearchType(comptime Store: type) type {
                 .offset = cursor.next_offset,
                 .minimum_timestamp = cursor.minimum_timestamp,
                 .epoch = cursor.query.epoch,
-                .bytes_max = @intCast(@min(cursor.scratch.len, cursor.query.bytes_max)),
+                .bytes_max = cursor.joined_bytes_max(),
             }) catch |failure| {
                 if (scan.best_pinned) store.unpin(scan.best.?.file_id);
                 fail_on_index_error(cursor, file_id, failure == error.Corrupt);

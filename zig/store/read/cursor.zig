@@ -10,7 +10,9 @@ const active = @import("../index/active.zig");
 const corruption = @import("../recovery/corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
+const limits = @import("../limits.zig");
 const lookahead = @import("lookahead.zig");
+const memory = @import("../../os/memory.zig");
 const search = @import("../index/search.zig");
 const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
@@ -56,6 +58,8 @@ pub fn CursorType(comptime Store: type) type {
         /// Skips runs whose maximum timestamp is lower.
         minimum_timestamp: i64 = std.math.minInt(i64),
         scratch: []align(8) u8,
+        /// The most bytes that `scratch` has held.
+        scratch_used: u32 = 0,
         /// Free space in the result buffer. A chunk that fits is read here to avoid a copy.
         output: []align(8) u8 = &.{},
         chunk: ?Chunk = null,
@@ -88,7 +92,17 @@ pub fn CursorType(comptime Store: type) type {
 
         pub fn deinit(cursor: *Cursor) void {
             cursor.release_chunk();
+            memory.shrink(cursor.scratch[0..cursor.scratch_used], limits.buffer_resident_bytes);
             cursor.* = undefined;
+        }
+
+        /// The size up to which adjacent runs are joined into one chunk. A single run can be larger.
+        pub fn joined_bytes_max(cursor: *const Cursor) u32 {
+            return @min(cursor.scratch.len, cursor.query.bytes_max, cursor.store.reader.slot_bytes);
+        }
+
+        pub fn is_at_chunk_end(cursor: *const Cursor) bool {
+            return cursor.at == cursor.bytes.len;
         }
 
         /// Returns the next batch, valid until the next call. On null, `outcome` gives the reason.
@@ -101,13 +115,6 @@ pub fn CursorType(comptime Store: type) type {
                 }
             }
             return null;
-        }
-
-        /// Rewinds to the requested offset.
-        pub fn restart(cursor: *Cursor) void {
-            cursor.release_chunk();
-            cursor.outcome = .running;
-            cursor.next_offset = cursor.query.offset;
         }
 
         /// Resumes after a corrupt range and returns the new offset.
@@ -349,7 +356,7 @@ pub fn CursorType(comptime Store: type) type {
                 if (successor.run.position != chunk.offset + chunk.length) break;
                 if (successor.run.epoch != chunk.epoch or successor.run.base != chunk.end) break;
                 const length = chunk.length + successor.run.length;
-                if (length > @min(cursor.scratch.len, cursor.query.bytes_max)) break;
+                if (length > cursor.joined_bytes_max()) break;
                 if (chunk.first_position + chunk.offset + length > written) break;
                 chunk.length = length;
                 chunk.end = successor.run.end();
@@ -378,6 +385,7 @@ pub fn CursorType(comptime Store: type) type {
                 stdx.copy(target[mark + 4 ..], source[mark + 4 ..]);
                 done += bytes;
             }
+            cursor.scratch_used = @max(cursor.scratch_used, done);
             cursor.start_chunk(cursor.scratch[0..done]);
         }
 
@@ -411,54 +419,12 @@ pub fn CursorType(comptime Store: type) type {
             const length = cursor.lookahead.read_bytes(chunk);
             const in_place = length == chunk.length and length <= cursor.output.len;
             const target = (if (in_place) cursor.output else cursor.scratch)[0..length];
+            if (!in_place) cursor.scratch_used = @max(cursor.scratch_used, length);
             const done = try store.io.pread(entry.file.?, target, chunk.offset);
             @memset(target[done..], 0);
             if (!in_place) cursor.buffered = .{ .start = chunk.offset, .end = chunk.offset + length };
             cursor.start_chunk(target[0..chunk.length]);
             _ = store.counters.cold_bytes.fetchAdd(length, .monotonic);
-        }
-
-        /// Returns the maximum timestamp in the requested range, or null if it is empty or
-        /// unreadable.
-        pub fn highest_timestamp(cursor: *Cursor) ?i64 {
-            const store = cursor.store;
-            const end = blk: {
-                store.lock.lock();
-                defer store.lock.unlock();
-
-                const stream = store.streams.get(cursor.query.stream) orelse return null;
-                const base = stream.max_timestamp_base;
-                if (base >= @max(0, cursor.query.offset) and base < cursor.query.limit) {
-                    return stream.max_timestamp;
-                }
-                break :blk stream.end;
-            };
-            // The batch with the cached maximum was removed or is outside the range.
-            var highest: ?i64 = null;
-            var highest_base: i64 = 0;
-            while (cursor.next()) |found| {
-                const timestamp = frame.Batch.max_timestamp(found.payload);
-                if (highest != null and timestamp <= highest.?) continue;
-                highest = timestamp;
-                highest_base = found.header.base;
-            }
-            if (cursor.outcome == .corrupt or cursor.outcome == .io_error) return null;
-            const timestamp = highest orelse return null;
-            store.lock.lock();
-            defer store.lock.unlock();
-
-            if (store.streams.get(cursor.query.stream)) |stream| {
-                // Cache the result if the stream did not change during the scan.
-                const is_unchanged = stream.end == end and stream.log_start <= highest_base;
-                const covers_stream = cursor.query.offset <= stream.log_start and cursor.query.limit >= end;
-                if (is_unchanged and covers_stream and
-                    stream.max_timestamp_base == streams.base_unknown)
-                {
-                    stream.max_timestamp = timestamp;
-                    stream.max_timestamp_base = highest_base;
-                }
-            }
-            return timestamp;
         }
     };
 }

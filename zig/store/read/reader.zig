@@ -10,6 +10,7 @@ const frame = @import("../format/frame.zig");
 const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
 const stdx = @import("../../os/stdx.zig");
+const Bisection = @import("max_timestamp.zig").Bisection;
 const ReadRequest = @import("tail.zig").ReadRequest;
 const Status = @import("../../abi/status.zig").Status;
 
@@ -36,6 +37,8 @@ pub fn ReaderType(comptime Store: type) type {
         /// For one batch that is larger than a slot.
         big: []u8,
         big_in_use: bool,
+        /// When `big` shrinks, unless it is used again.
+        big_shrink_ns: u64,
         /// One chunk buffer per thread.
         scratch: []u8,
         scratch_bytes: u32,
@@ -47,6 +50,9 @@ pub fn ReaderType(comptime Store: type) type {
             query: ReadRequest,
             by: LookupMode,
             value: i64,
+            bisection: Bisection,
+            /// Where a lookup continues after a chunk without a match.
+            resume_offset: ?i64 = null,
             needs_big: bool,
             holds_big: bool,
             /// Location of the result in `memory`.
@@ -76,6 +82,7 @@ pub fn ReaderType(comptime Store: type) type {
             reader.queue_head = 0;
             reader.queue_count = 0;
             reader.big_in_use = false;
+            reader.big_shrink_ns = limits.never_ns;
             reader.free_first = 0;
             for (reader.requests, 1..) |*request, next| {
                 request.state = .free;
@@ -115,6 +122,7 @@ pub fn ReaderType(comptime Store: type) type {
                 .query = query,
                 .by = by,
                 .value = value,
+                .bisection = .init(stream),
                 .needs_big = false,
                 .holds_big = false,
                 .start = 0,
@@ -176,7 +184,7 @@ pub fn ReaderType(comptime Store: type) type {
             return false;
         }
 
-        /// Serves one request; false when there is none.
+        /// Serves one request, or one step of a lookup; false when there is none.
         pub fn step(store: *Store, index: u32) bool {
             const reader = &store.reader;
             store.lock.lock();
@@ -202,8 +210,10 @@ pub fn ReaderType(comptime Store: type) type {
             defer store.notify();
             defer store.lock.unlock();
 
-            if (result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big) {
-                request.needs_big = true;
+            const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
+            if (needs_big or result.status == .busy) {
+                release_big(store, request);
+                request.needs_big = needs_big;
                 request.state = .queued;
                 push(reader, slot);
                 store.readers_condition.signal();
@@ -252,7 +262,7 @@ pub fn ReaderType(comptime Store: type) type {
 
         fn serve(
             store: *Store,
-            request: *const Request,
+            request: *Request,
             target: []u8,
             scratch: []u8,
             result: *Result,
@@ -385,31 +395,43 @@ pub fn ReaderType(comptime Store: type) type {
             return .ok;
         }
 
-        fn serve_lookup(
-            cursor: *Cursor,
-            request: *const Request,
-            target: []u8,
-            result: *Result,
-        ) Status {
-            const minimum = switch (request.by) {
-                .timestamp => request.value,
-                .max_timestamp => cursor.highest_timestamp() orelse
-                    return lookup_status(cursor, result),
-            };
-            cursor.restart();
-            cursor.minimum_timestamp = minimum;
-            while (cursor.next()) |found| {
-                if (frame.Batch.max_timestamp(found.payload) < minimum) continue;
-                result.first = found.header.base;
-                if (found.payload.len > target.len) {
-                    result.bytes = found.header.length;
-                    return .too_small;
-                }
-                stdx.copy(target[0..found.payload.len], found.payload);
-                add_batch(result, found, found.header.length);
-                return .ok;
+        /// Returns `busy` to go to the back of the queue, so that no lookup occupies a thread for
+        /// much longer than one search of the indexes and one read.
+        fn serve_lookup(cursor: *Cursor, request: *Request, target: []u8, result: *Result) Status {
+            const is_max = request.by == .max_timestamp;
+            cursor.minimum_timestamp = if (is_max) request.bisection.probe() else request.value;
+            // The first run that the indexes select nearly always has the batch.
+            if (request.resume_offset) |offset| cursor.next_offset = offset else cursor.query.bytes_max = 0;
+            const match = while (cursor.next()) |found| {
+                if (frame.Batch.max_timestamp(found.payload) >= cursor.minimum_timestamp) break found;
+                if (!cursor.is_at_chunk_end()) continue;
+                request.resume_offset = cursor.next_offset;
+                return .busy;
+            } else null;
+            if (match == null) {
+                const status = lookup_status(cursor, result);
+                if (status != .ok) return status;
             }
-            return lookup_status(cursor, result);
+            if (is_max and request.bisection.narrow(if (match) |found| frame.Batch.max_timestamp(found.payload) else null)) {
+                request.resume_offset = null;
+                return .busy;
+            }
+            const found = match orelse return .ok;
+            result.first = found.header.base;
+            if (found.payload.len > target.len) {
+                result.bytes = found.header.length;
+                return .too_small;
+            }
+            stdx.copy(target[0..found.payload.len], found.payload);
+            add_batch(result, found, found.header.length);
+            if (is_max) {
+                cursor.store.lock.lock();
+                defer cursor.store.lock.unlock();
+
+                const stream = cursor.store.streams.get(request.query.stream) orelse return .ok;
+                request.bisection.remember(stream, &request.query, found.header.base);
+            }
+            return .ok;
         }
 
         /// A lookup that finds no batch succeeds with an empty result.
@@ -434,14 +456,36 @@ pub fn ReaderType(comptime Store: type) type {
                 const source = reader.memory[request.start..][0..request.bytes];
                 stdx.copy(destination[0..request.bytes], source);
             }
-            if (request.holds_big) {
-                reader.big_in_use = false;
-                store.readers_condition.signal();
-            }
+            release_big(store, request);
             request.state = .free;
             request.next = reader.free_first;
             reader.free_first = slot;
             return .ok;
+        }
+
+        /// Requires the lock.
+        fn release_big(store: *Store, request: *Request) void {
+            if (!request.holds_big) return;
+            request.holds_big = false;
+            store.reader.big_in_use = false;
+            store.reader.big_shrink_ns = store.io.now_ns() + limits.big_buffer_idle_ns;
+            store.readers_condition.signal();
+        }
+
+        /// Frees the pages of `big` once it is idle. Consecutive reads of large batches reuse them.
+        pub fn shrink_big(store: *Store) void {
+            const reader = &store.reader;
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            if (reader.big_in_use or store.io.now_ns() < reader.big_shrink_ns) return;
+            reader.big_shrink_ns = limits.never_ns;
+            reader.big_in_use = true;
+            store.lock.unlock();
+            memory.shrink(reader.big, limits.buffer_resident_bytes);
+            store.lock.lock();
+            reader.big_in_use = false;
+            store.readers_condition.signal();
         }
     };
 }

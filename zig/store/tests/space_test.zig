@@ -8,7 +8,9 @@ const batches = @import("../../testing/batches.zig");
 const data_dir = @import("../data_dir.zig");
 const faulty = @import("../../testing/io.zig");
 const frame = @import("../format/frame.zig");
+const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
+const reader = @import("../read/reader.zig");
 const slots = @import("../format/segment_file.zig");
 const Status = @import("../../abi/status.zig").Status;
 
@@ -229,6 +231,41 @@ const Node = struct {
         return due;
     }
 
+    fn submit(node: *Node, kind: reader.Kind, id: u32, limit: i64, by: reader.LookupMode, value: i64) !void {
+        try testing.expectEqual(.ok, Store.Reader.submit(node.log(), kind, 1, .{
+            .stream = id,
+            .offset = 0,
+            .limit = limit,
+            .bytes_max = std.math.maxInt(u32),
+            .min_one_batch = true,
+        }, by, value));
+    }
+
+    const Served = struct { offset: ?i64 = null, steps: u32 = 0, bytes: u64 = 0, step_bytes_max: u64 = 0 };
+
+    /// Serves the submitted request, and counts the steps and the bytes that they read from files.
+    fn serve(node: *Node) !Served {
+        const counter = &node.log().counters.cold_bytes;
+        const start = counter.load(.monotonic);
+        var served: Served = .{};
+        while (Store.Reader.step(node.log(), 0)) : (served.steps += 1) {
+            const bytes = counter.load(.monotonic) - start;
+            served.step_bytes_max = @max(served.step_bytes_max, bytes - served.bytes);
+            served.bytes = bytes;
+        }
+        var done: [1]abi.Completion = undefined;
+        try testing.expectEqual(1, (try node.poll(&done)).completions);
+        try testing.expectEqual(@backingInt(Status.ok), done[0].status);
+        try testing.expectEqual(.ok, Store.Reader.take_slot(node.log(), done[0].slot, &.{}));
+        if (done[0].batches > 0) served.offset = @trunc(done[0].first_offset);
+        return served;
+    }
+
+    fn find_max_timestamp(node: *Node, id: u32, limit: i64) !Served {
+        try node.submit(.lookup, id, limit, .max_timestamp, 0);
+        return node.serve();
+    }
+
     fn trim(node: *Node, id: u32, offset: i64) !void {
         var appended: abi.AppendResult = undefined;
         try testing.expectEqual(.ok, Store.Append.trim(node.log(), id, offset, &appended));
@@ -262,6 +299,154 @@ test "space: time-based retention expires whole index runs, including in the act
     node.wall.store(1_200_000, .monotonic);
     try testing.expectEqual(300, try node.trim_due(id));
     try testing.expectEqual(-1, try node.trim_due(other));
+}
+
+test "space: retention reports more streams than the event queue holds (in one pass, and across passes)" {
+    for ([_]u64{ std.time.ns_per_hour, 0 }) |check_ns| {
+        var node: Node = undefined;
+        try node.init(1 << 30);
+        defer node.deinit();
+
+        const count = 2 * limits.events_max;
+        for (0..count) |partition| {
+            const id = try node.open_stream(@intCast(partition));
+            var buffer: [128]u8 = undefined;
+            var appended: abi.AppendResult = undefined;
+            try testing.expectEqual(.ok, Store.Append.append(node.log(), .{
+                .stream = id,
+                .epoch = 1,
+                .needs_sync = true,
+                .count = 1,
+                .base = 0,
+                .high_watermark = 0,
+                .bytes = batches.batch(&buffer, .{}),
+            }, &appended));
+            if (partition % 32 == 0) node.run_background();
+        }
+        node.run_background();
+        for (1..count + 1) |id| try testing.expectEqual(.ok, node.log().stream_configure(@intCast(id), 1, -1));
+        node.log().options.retention_check_ns = check_ns;
+        node.log().retention.next_ns = 0;
+        var is_reported: [count]bool = @splat(false);
+        for (0..3) |_| {
+            for (0..100) |_| _ = Store.Retention.step(node.log());
+            try testing.expect(!node.log().is_event_queue_full());
+            var events: [limits.events_max]abi.Completion = undefined;
+            for (events[0..(try node.poll(&events)).completions]) |event| is_reported[event.stream - 1] = true;
+        }
+        try testing.expect(std.mem.allEqual(bool, &is_reported, true));
+    }
+}
+
+test "space: a lookup of the maximum timestamp reads a few runs, wherever the maximum is" {
+    var node: Node = undefined;
+    try node.init(1 << 30);
+    defer node.deinit();
+
+    const untimed = try node.open_stream(0);
+    try node.append_all(untimed, 500, 1500, -1);
+    const rising = try node.open_stream(1);
+    try node.append_all(rising, 1, 1500, std.math.maxInt(i64));
+    for (1..500) |n| try node.append_all(rising, 1, 1500, @intCast(1_000_000 + 1000 * n));
+    const run_bytes = 1700;
+
+    const first = try node.find_max_timestamp(untimed, 500);
+    try testing.expectEqual(0, first.offset);
+    try testing.expect(first.bytes <= run_bytes);
+    try testing.expectEqual(0, (try node.find_max_timestamp(rising, 500)).offset);
+
+    try node.trim(rising, 1);
+    for ([_]i64{ 2, 300, 500, 300 }) |limit| {
+        const served = try node.find_max_timestamp(rising, limit);
+        try testing.expectEqual(limit - 1, served.offset);
+        try testing.expect(served.steps <= 80 and served.step_bytes_max <= run_bytes);
+    }
+    try testing.expectEqual(1, (try node.find_max_timestamp(rising, 500)).steps);
+    try testing.expectEqual(null, (try node.find_max_timestamp(rising, 1)).offset);
+
+    // Only batches without a timestamp remain.
+    try node.append_all(rising, 100, 1500, -1);
+    try node.trim(rising, 500);
+    try testing.expectEqual(500, (try node.find_max_timestamp(rising, 600)).offset);
+    try testing.expectEqual(1, (try node.find_max_timestamp(rising, 600)).steps);
+}
+
+test "space: a lookup that the indexes cannot narrow reads at most one slot in each step" {
+    var node: Node = undefined;
+    try node.init(1 << 30);
+    defer node.deinit();
+
+    const id = try node.open_stream(0);
+    try node.append_all(id, 500, 1500, -5);
+    try node.append_all(id, 1, 1500, 7);
+    try node.restart();
+    try node.submit(.lookup, id, 501, .timestamp, -3);
+    const served = try node.serve();
+    try testing.expectEqual(500, served.offset);
+    try testing.expect(served.bytes > 10 * options.read_slot_bytes);
+    try testing.expect(served.step_bytes_max <= options.read_slot_bytes);
+}
+
+test "space: reading headers uses no more scratch space than a slot (active and sealed indexes)" {
+    var node: Node = undefined;
+    const slot_bytes = 256 << 10;
+    try node.init_disk(1 << 30);
+    node.options.log_segment_bytes = 1 << 20;
+    node.options.read_slot_bytes = slot_bytes;
+    try testing.expectEqual(.ok, node.open());
+    defer node.deinit();
+
+    const id = try node.open_stream(0);
+    for ([_]u32{ 500, 1500 }) |count| {
+        try node.append_all(id, count, 1500, 1);
+        if (count > 500) try node.restart();
+        try node.submit(.headers, id, 500, .timestamp, 0);
+        try testing.expect((try node.serve()).bytes > 2 * slot_bytes);
+        const beyond_slot = node.log().reader.scratch[slot_bytes..][0..4096];
+        try testing.expect(std.mem.allEqual(u8, beyond_slot, 0));
+    }
+}
+
+test "space: the buffers for large batches do not stay resident" {
+    // Elsewhere, freed pages can keep their content.
+    if (@import("builtin").os.tag != .linux) return error.SkipZigTest;
+    var node: Node = undefined;
+    try node.init_disk(1 << 30);
+    node.options.log_segment_bytes = 8 << 20;
+    node.options.log_ring_bytes = 8 << 20;
+    try testing.expectEqual(.ok, node.open());
+    defer node.deinit();
+
+    const buffer = try memory.reserve(u8, 4 << 20);
+    defer memory.release(u8, buffer);
+
+    const id = try node.open_stream(0);
+    node.run_background();
+    var appended: abi.AppendResult = undefined;
+    try testing.expectEqual(.ok, Store.Append.append(node.log(), .{
+        .stream = id,
+        .epoch = 1,
+        .needs_sync = true,
+        .count = 1,
+        .base = 0,
+        .high_watermark = 0,
+        .bytes = batches.batch(buffer, .{ .body = 3 << 20 }),
+    }, &appended));
+    const at = limits.buffer_resident_bytes + (256 << 10);
+    // From the ring, and then from the file.
+    for (0..2) |_| {
+        node.run_background();
+        const store = node.log();
+        try testing.expectEqual(0, (try node.find_max_timestamp(id, 1)).offset);
+        try testing.expect(std.mem.allEqual(u8, store.reader.scratch[at..][0..64], 0));
+        node.run_background();
+        try testing.expect(!std.mem.allEqual(u8, store.reader.big[at..][0..64], 0));
+        store.maintenance.scan_buffer[at] = 1;
+        node.idle();
+        try testing.expect(std.mem.allEqual(u8, store.reader.big[at..][0..64], 0));
+        try testing.expectEqual(0, store.maintenance.scan_buffer[at]);
+        try node.restart();
+    }
 }
 
 test "space: records without a timestamp expire by append time, and never early" {
