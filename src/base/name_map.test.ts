@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { hashedNamesMax, NameMap, NameSet } from "./name_map.ts";
+import { hashedCharsMax, hashedNamesMax, NameMap, NameSet } from "./name_map.ts";
 
 test("name map: behaves like a Map, and hashes only a bounded number of names", () => {
   const map = new NameMap<string | null, number>();
@@ -24,6 +24,14 @@ test("name map: behaves like a Map, and hashes only a bounded number of names", 
   expect(hashed.toArray().length).toBeLessThanOrEqual(hashedNamesMax);
   map.clear();
   expect([map.size, map.has("name-1")]).toEqual([0, false]);
+});
+
+test("name map: no long name is hashed, however few there are", () => {
+  const names = ["a", "b"].map((last) => "x".repeat(hashedCharsMax) + last);
+  const [map, set] = [new NameMap(names.map((name, i) => [name, i])), new NameSet(names)];
+  expect(names.flatMap((name) => [map.get(name), set.has(name)])).toEqual([0, true, 1, true]);
+  const stored = [...Map.prototype.keys.call(map), ...Set.prototype.keys.call(set)];
+  expect(stored.filter((key) => typeof key === "string")).toEqual([]);
 });
 
 const mixedKeys = Array.from({ length: 3000 }, (_, i) => (i * 1237) % 3000).flatMap((i) => [

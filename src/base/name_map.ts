@@ -8,6 +8,8 @@ import { partitionsMax } from "./limits.ts";
 
 /** Names that are hashed. Further ones are found by binary search. */
 export const hashedNamesMax = 256;
+/** Longer names are never hashed, because a lookup would compare all of those that collide in full. */
+export const hashedCharsMax = 256;
 const runLengthMax = 512;
 
 type Name = string | number | bigint;
@@ -16,6 +18,10 @@ type Name = string | number | bigint;
 function isName(key: unknown): key is Name {
   if (typeof key !== "number") return typeof key === "string" || typeof key === "bigint";
   return key < 0 || key >= partitionsMax || key % 1 > 0;
+}
+
+function mayHash(name: Name, size: number): boolean {
+  return size < hashedNamesMax && (typeof name !== "string" || name.length <= hashedCharsMax);
 }
 
 /** Stands for a name as a key of the underlying collection, which hashes it by its address. */
@@ -103,7 +109,7 @@ export class NameMap<K, V> extends Map<K, V> {
 
   override set(key: K, value: V): this {
     const stored = this.#storedKey(key);
-    if (this.size < hashedNamesMax || !isName(stored) || super.has(stored))
+    if (!isName(stored) || mayHash(stored, this.size) || super.has(stored))
       return super.set(stored, value);
     return super.set((this.#aliases ??= new Aliases()).add<K>(stored), value);
   }
@@ -155,7 +161,7 @@ export class NameSet<K> extends Set<K> {
 
   override add(key: K): this {
     const stored = this.#storedKey(key);
-    if (this.size < hashedNamesMax || !isName(stored) || super.has(stored))
+    if (!isName(stored) || mayHash(stored, this.size) || super.has(stored))
       return super.add(stored);
     return super.add((this.#aliases ??= new Aliases()).add<K>(stored));
   }
