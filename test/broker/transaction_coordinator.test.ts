@@ -211,12 +211,12 @@ describe("transactions", () => {
   test("idle ids expire, which makes room for new ones", () => {
     const cluster = startCluster(1, { "transactional.id.expiration.ms": "5000" });
     const [idle, busy] = [
-      new TestProducer(cluster, 2, "idle"),
+      new TestProducer(cluster, 2, "idle".repeat(100)),
       new TestProducer(cluster, 2, "busy"),
     ];
     const pool = cluster.node(1).node.broker.budgets.transactions;
     pool.capacity = 2 * pool.used;
-    const late = new TestProducer(cluster, 2, "late");
+    const late = new TestProducer(cluster, 2, "late".repeat(100));
     expect([late.init(), busy.produce()]).toEqual([ErrorCode.COORDINATOR_NOT_AVAILABLE, 0]);
     cluster.tick(11_000, 1000);
     expect(late.init()).toBe(0);

@@ -6,6 +6,7 @@
 
 import { assert } from "../../../base/assert.ts";
 import type { Group } from "../group/group.ts";
+import { consumerTablesBytes } from "../group/memory.ts";
 import type { GroupEvent, Operation } from "../group/operation.ts";
 import { logEvent, resize, type ShardState } from "../group/state.ts";
 import type { Assignment } from "./assignment.ts";
@@ -19,14 +20,19 @@ import {
 } from "./consumer_group.ts";
 import { type Change, isSame } from "./records.ts";
 
+function getOrCreateConsumerGroup(state: ShardState, entry: Group): ConsumerGroup {
+  if (entry.consumer === null) resize(state, entry.id, consumerTablesBytes);
+  return (entry.consumer ??= new ConsumerGroup(entry.id));
+}
+
 /** The tombstone of the group epoch is the last record of a consumer group. */
 export function applyChange(state: ShardState, entry: Group, change: Change): void {
   if (entry.consumer === null && change.value === null) return;
-  const group = (entry.consumer ??= new ConsumerGroup(entry.id));
+  const group = getOrCreateConsumerGroup(state, entry);
   const before = group.bytes;
   group.apply(change);
   if (change.type === "epoch" && change.value === null) entry.consumer = null;
-  resize(state, entry.id, (entry.consumer?.bytes ?? 0) - before);
+  resize(state, entry.id, (entry.consumer?.bytes ?? -consumerTablesBytes) - before);
 }
 
 export class GroupWriter {
@@ -43,7 +49,7 @@ export class GroupWriter {
     this.operation = operation;
     this.cluster = state.settings.cluster;
     this.entry = entry;
-    this.group = entry.consumer ??= new ConsumerGroup(entry.id);
+    this.group = getOrCreateConsumerGroup(state, entry);
   }
 
   /** Returns null unless the group exists and is a consumer group. */

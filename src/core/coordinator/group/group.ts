@@ -19,6 +19,7 @@ import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import type { CommittedOffset, GroupMetadata } from "./records.ts";
 import {
+  consumerTablesBytes,
   groupBytes,
   memberBytes,
   metadataBytes,
@@ -277,7 +278,8 @@ export class Group {
 
   /** Recomputes the group's share of `ShardState.bytes`. */
   countBytes(): number {
-    let bytes = groupBytes(this.id) + metadataBytes(this.stored) + (this.consumer?.bytes ?? 0);
+    let bytes = groupBytes(this.id) + metadataBytes(this.stored);
+    if (this.consumer !== null) bytes += consumerTablesBytes + this.consumer.bytes;
     bytes += namesBytes(this.#subscribed);
     bytes += protocolBytes(this.protocolType) + protocolBytes(this.protocol);
     for (const member of this.members.values()) bytes += memberBytes(member);

@@ -23,6 +23,9 @@ export function groupBytes(id: string): number {
   return 4 * entryBytes + 2 * id.length;
 }
 
+/** The empty tables of a KIP-848 group, in addition to `groupBytes`. */
+export const consumerTablesBytes = 8 * entryBytes;
+
 /** Includes the group ID, which each offset's tombstone repeats when all are deleted in one step. */
 export function offsetBytes(
   group: string,

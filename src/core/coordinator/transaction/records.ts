@@ -70,8 +70,9 @@ export function transactionBytes(id: string, transaction: Transaction | null | u
 
 export const partitionBytes = 16;
 
+/** A topic has its own set of partitions. */
 export function topicBytes(topic: string): number {
-  return 64 + topic.length;
+  return 384 + topic.length;
 }
 
 /** A rejected request must not cost a visit to every topic of its transaction. */

@@ -1,0 +1,27 @@
+// Compares what the coordinators charge with the heap that their state takes.
+
+import { heapStats } from "bun:jsc";
+import { expect, test } from "bun:test";
+import { NameMap, NameSet } from "../../base/name_map.ts";
+import { ConsumerGroup } from "./consumer/consumer_group.ts";
+import { Group } from "./group/group.ts";
+import { consumerTablesBytes, groupBytes } from "./group/memory.ts";
+import { partitionBytes, topicBytes } from "./transaction/records.ts";
+
+/** Returns the mean heap bytes of an entry of a table. */
+function heapBytesOf(create: (name: string) => unknown): number {
+  const heapSize = () => (Bun.gc(true), heapStats().heapSize);
+  const before = heapSize();
+  const table = new NameMap(Array.from({ length: 10_000 }, (_, i) => [`${i}`, create(`${i}`)]));
+  return (heapSize() - before) / table.size;
+}
+
+test("coordinator memory: an empty KIP-848 group takes about what it is charged", () => {
+  const bytes = heapBytesOf((id) => [new Group(id, () => {}), new ConsumerGroup(id)]);
+  expect(bytes).toBeLessThan(1.25 * (groupBytes("0000") + consumerTablesBytes));
+});
+
+test("coordinator memory: a topic of a transaction takes about what it is charged", () => {
+  const bytes = heapBytesOf(() => new NameSet([0]));
+  expect(bytes).toBeLessThan(1.25 * (topicBytes("0000") + partitionBytes));
+});
