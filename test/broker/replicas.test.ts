@@ -235,7 +235,7 @@ describe("replicas", () => {
       const [quorum, other] = response.topics.map(({ partitions: [first] }) => first);
       expect(quorum).toMatchObject({ errorCode: 0, leaderId: 1, observers: [] });
       expect(quorum?.currentVoters).toMatchObject([
-        { replicaId: 1, logEndOffset: quorum?.highWatermark ?? 0 },
+        { replicaId: 1, replicaDirectoryId: noTopicId, logEndOffset: quorum?.highWatermark ?? 0 },
       ]);
       expect(quorum?.highWatermark).toBeGreaterThan(4);
       expect(other).toMatchObject({ errorCode: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION });

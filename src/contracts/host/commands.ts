@@ -81,6 +81,7 @@ export interface UserChange extends ScramUser {
 
 /** A member of the metadata quorum, identified by its data directory. */
 export interface QuorumMember {
+  /** The disk ID, which no client may learn (SECURITY.md). */
   readonly member: MemberId;
   /** -1 if the member has not registered as a node. */
   readonly node: NodeId | None;

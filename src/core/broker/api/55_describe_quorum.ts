@@ -10,7 +10,7 @@ import type {
 } from "../../../../proto/kafka/55_describe_quorum.ts";
 import type { OutcomeOf, QuorumMember } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import { leaderEpoch, none, topicId } from "../../../base/ids.ts";
+import { leaderEpoch, none, noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -68,10 +68,11 @@ function quorumState(quorum: Quorum): QuorumState {
   };
 }
 
-function replica({ member, node, end }: QuorumMember): QuorumState["observers"][number] {
+function replica({ node, end }: QuorumMember): QuorumState["observers"][number] {
   return {
     replicaId: node,
-    replicaDirectoryId: topicId(member),
+    // As in a static Kafka quorum. The disk ID is secret, because it seeds the frame checksums.
+    replicaDirectoryId: noTopicId,
     logEndOffset: end,
     lastFetchTimestamp: none,
     lastCaughtUpTimestamp: none,
