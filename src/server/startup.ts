@@ -120,6 +120,7 @@ export function openDirectory(config: Config, libraryPath: string): Directory {
     segmentBytes: storage.segment_max_size,
     spareSegmentsMax: storage.max_spare_segments,
     ringBytes: config.memory.staging,
+    activeIndexBytes: config.memory.activeIndex,
     indexInterval: storage.index_interval,
     enableMmap: storage.enable_mmap,
     direct: storage.io === "direct",

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x8a654e84;
+export const abiHash = 0x784e32cd;
 
 export const Status = {
   ok: 0,
@@ -37,22 +37,23 @@ export const layouts = {
     meta_segment_bytes: 8,
     log_ring_bytes: 16,
     meta_ring_bytes: 24,
-    streams_max: 32,
-    index_interval: 36,
-    readers: 40,
-    read_slots: 44,
-    read_slot_bytes: 48,
-    flags: 52,
-    flush_interval_ms: 56,
-    prezero_mib_per_s: 60,
-    retention_check_ms: 64,
-    scrub_bytes_per_s: 68,
-    scrub_interval_ms: 72,
-    initial_file_bytes: 80,
-    spare_segments_max: 84,
-    merge_bytes_per_s: 88,
-    erasure_interval_s: 92,
-    size: 96,
+    log_index_bytes: 32,
+    streams_max: 40,
+    index_interval: 44,
+    readers: 48,
+    read_slots: 52,
+    read_slot_bytes: 56,
+    flags: 60,
+    flush_interval_ms: 64,
+    prezero_mib_per_s: 68,
+    retention_check_ms: 72,
+    scrub_bytes_per_s: 76,
+    scrub_interval_ms: 80,
+    initial_file_bytes: 88,
+    spare_segments_max: 92,
+    merge_bytes_per_s: 96,
+    erasure_interval_s: 100,
+    size: 104,
   },
   OpenResult: {
     dir: 0,

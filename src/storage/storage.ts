@@ -33,6 +33,8 @@ export interface DirectoryOptions {
   /** Free segment files that may be kept for reuse. */
   readonly spareSegmentsMax: number;
   readonly ringBytes: number;
+  /** Bounds the in-memory index of the newest segments, which roll early to stay within it. */
+  readonly activeIndexBytes?: number;
   readonly indexInterval: number;
   readonly enableMmap: boolean;
   /** Write with direct I/O if the file system supports it. */
@@ -153,6 +155,7 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setFloat64(at.meta_segment_bytes, metaSegmentBytes, true);
   view.setFloat64(at.log_ring_bytes, safeInteger(options.ringBytes), true);
   view.setFloat64(at.meta_ring_bytes, metaRingBytes, true);
+  view.setFloat64(at.log_index_bytes, safeInteger(options.activeIndexBytes ?? 0), true);
   view.setUint32(at.initial_file_bytes, initialFileBytes, true);
   view.setUint32(at.spare_segments_max, u32(options.spareSegmentsMax), true);
   view.setUint32(at.streams_max, streamsMax, true);

@@ -181,6 +181,8 @@ fn are_options_valid(options: *const OpenOptions) bool {
         const count = to_unsigned(bytes) orelse return false;
         if (bytes < segment_min or bytes > ring_max or @mod(count, 4096) != 0) return false;
     }
+    const index_bytes = to_unsigned(options.log_index_bytes) orelse return false;
+    if (index_bytes != 0 and index_bytes < 1 << 20) return false;
     if (options.streams_max == 0 or options.streams_max > limits.streams_max) return false;
     if (options.index_interval < 64 or options.index_interval > 1 << 20) return false;
     if (options.readers == 0 or options.readers > limits.readers_max) return false;

@@ -5,6 +5,8 @@ pub const OpenOptions = extern struct {
     meta_segment_bytes: f64,
     log_ring_bytes: f64,
     meta_ring_bytes: f64,
+    /// Memory for the active index of the partition log. 0 leaves only the engine's own limits.
+    log_index_bytes: f64 = 0,
     streams_max: u32,
     index_interval: u32,
     readers: u32,

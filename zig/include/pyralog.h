@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x8a654e84u
+#define PYRALOG_ABI_HASH 0x784e32cdu
 
 typedef int32_t pyralog_status;
 
@@ -44,6 +44,7 @@ struct pyralog_open_options {
   double meta_segment_bytes;
   double log_ring_bytes;
   double meta_ring_bytes;
+  double log_index_bytes;
   uint32_t streams_max;
   uint32_t index_interval;
   uint32_t readers;
@@ -65,22 +66,23 @@ static_assert(offsetof(struct pyralog_open_options, log_segment_bytes) == 0, "of
 static_assert(offsetof(struct pyralog_open_options, meta_segment_bytes) == 8, "offset");
 static_assert(offsetof(struct pyralog_open_options, log_ring_bytes) == 16, "offset");
 static_assert(offsetof(struct pyralog_open_options, meta_ring_bytes) == 24, "offset");
-static_assert(offsetof(struct pyralog_open_options, streams_max) == 32, "offset");
-static_assert(offsetof(struct pyralog_open_options, index_interval) == 36, "offset");
-static_assert(offsetof(struct pyralog_open_options, readers) == 40, "offset");
-static_assert(offsetof(struct pyralog_open_options, read_slots) == 44, "offset");
-static_assert(offsetof(struct pyralog_open_options, read_slot_bytes) == 48, "offset");
-static_assert(offsetof(struct pyralog_open_options, flags) == 52, "offset");
-static_assert(offsetof(struct pyralog_open_options, flush_interval_ms) == 56, "offset");
-static_assert(offsetof(struct pyralog_open_options, prezero_mib_per_s) == 60, "offset");
-static_assert(offsetof(struct pyralog_open_options, retention_check_ms) == 64, "offset");
-static_assert(offsetof(struct pyralog_open_options, scrub_bytes_per_s) == 68, "offset");
-static_assert(offsetof(struct pyralog_open_options, scrub_interval_ms) == 72, "offset");
-static_assert(offsetof(struct pyralog_open_options, initial_file_bytes) == 80, "offset");
-static_assert(offsetof(struct pyralog_open_options, spare_segments_max) == 84, "offset");
-static_assert(offsetof(struct pyralog_open_options, merge_bytes_per_s) == 88, "offset");
-static_assert(offsetof(struct pyralog_open_options, erasure_interval_s) == 92, "offset");
-static_assert(sizeof(struct pyralog_open_options) == 96, "size");
+static_assert(offsetof(struct pyralog_open_options, log_index_bytes) == 32, "offset");
+static_assert(offsetof(struct pyralog_open_options, streams_max) == 40, "offset");
+static_assert(offsetof(struct pyralog_open_options, index_interval) == 44, "offset");
+static_assert(offsetof(struct pyralog_open_options, readers) == 48, "offset");
+static_assert(offsetof(struct pyralog_open_options, read_slots) == 52, "offset");
+static_assert(offsetof(struct pyralog_open_options, read_slot_bytes) == 56, "offset");
+static_assert(offsetof(struct pyralog_open_options, flags) == 60, "offset");
+static_assert(offsetof(struct pyralog_open_options, flush_interval_ms) == 64, "offset");
+static_assert(offsetof(struct pyralog_open_options, prezero_mib_per_s) == 68, "offset");
+static_assert(offsetof(struct pyralog_open_options, retention_check_ms) == 72, "offset");
+static_assert(offsetof(struct pyralog_open_options, scrub_bytes_per_s) == 76, "offset");
+static_assert(offsetof(struct pyralog_open_options, scrub_interval_ms) == 80, "offset");
+static_assert(offsetof(struct pyralog_open_options, initial_file_bytes) == 88, "offset");
+static_assert(offsetof(struct pyralog_open_options, spare_segments_max) == 92, "offset");
+static_assert(offsetof(struct pyralog_open_options, merge_bytes_per_s) == 96, "offset");
+static_assert(offsetof(struct pyralog_open_options, erasure_interval_s) == 100, "offset");
+static_assert(sizeof(struct pyralog_open_options) == 104, "size");
 
 struct pyralog_open_result {
   uint32_t dir;

@@ -20,7 +20,8 @@ const IdentityFile = extern struct {
     version: u32 = format_version,
     reserved: u32 = std.math.maxInt(u32),
     cluster_id: [16]u8,
-    /// Random and unique. Segment headers contain it, and it seeds frame checksums.
+    /// Random and unique. Segment headers contain it, and it seeds frame checksums. A client
+    /// that knew it could put frames into its records that recovery accepts, so no response has it.
     disk_id: [16]u8,
     unused: [12]u8 = @splat(0),
     crc: u32 = 0,
@@ -441,6 +442,11 @@ pub fn DataDirType(comptime IO: type) type {
                 .ring_bytes = @trunc(ring_bytes),
                 .streams_max = if (is_log) @min(options.streams_max, limits.streams_max) else 16,
                 .index_interval = options.index_interval,
+                // The metadata journal cannot retry an append that a full table rejects.
+                .index_table_bytes = if (is_log and options.log_index_bytes > 0)
+                    @as(u64, @trunc(options.log_index_bytes)) / limits.segments_unsealed_max
+                else
+                    std.math.maxInt(u64),
                 .readers = if (is_log) options.readers else 1,
                 .read_slots = if (is_log) options.read_slots else 4,
                 .read_slot_bytes = options.read_slot_bytes,

@@ -24,6 +24,8 @@ pub const segments_unsealed_max: u32 = 3;
 pub const write_rate_window_ns: u64 = 15 * std.time.ns_per_s;
 /// Upper bound on the `streams_max` option.
 pub const streams_max: u32 = 1 << 20;
+/// Deleted streams whose ids may wait for reuse before the store rolls and merges to free them.
+pub const deleted_streams_max: u32 = 1 << 14;
 /// Truncations that a store can track.
 pub const truncations_max: u32 = 1 << 16;
 /// Rules for unowned batches that a store can hold, at one per sealed epoch of a striped partition,

@@ -46,6 +46,8 @@ pub const Usage = struct {
     /// Runs that are not trimmed, truncated, deleted or unowned, and their size.
     runs: u32 = 0,
     live: u32 = 0,
+    /// Runs that a merge holds in memory: the live ones, and the dead ones of the same streams.
+    listed_runs: u32 = 0,
     /// What a merge would free.
     reclaimable: u32 = 0,
     /// The part of it that belongs on other nodes (background/unowned.zig).
@@ -97,6 +99,8 @@ pub const Segment = struct {
     index_corrupt: bool,
     /// For the output of a merge, the `span` of its last input. Otherwise 0.
     merged_span: u32 = 0,
+    /// Streams that this process deleted in it. Their ids are not reused until it is sealed.
+    deletions: u32 = 0,
     /// Null until the segment is sealed and scanned.
     usage: ?Usage = null,
     /// No truncation or deletion up to this log position applies to any of its batches.

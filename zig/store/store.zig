@@ -64,7 +64,9 @@ pub const Options = struct {
     /// 0 disables erasure.
     erasure_interval_s: u32 = 0,
     segments_max: u32 = limits.segments_max,
-    index_entries_max: u32 = limits.index_entries_max,
+    /// A segment rolls when its table in the active index reaches this size. Recovery and merges
+    /// accept segments with larger tables.
+    index_table_bytes: u64 = std.math.maxInt(u64),
     /// Called once, on the maintenance thread, when the store fails.
     failed: ?FailureCallback = null,
     /// Overrides the wall clock (Unix milliseconds) in tests.
@@ -335,7 +337,7 @@ pub fn StoreType(comptime IO: type) type {
             const in_ring = options.ring_bytes / options.segment_bytes;
             const tables: u32 = @intCast(@min(in_ring + limits.segments_unsealed_max + 3, 64));
             const states = options.segment_bytes / frame.header_bytes;
-            const entries = @min(options.index_entries_max, states);
+            const entries = @min(limits.index_entries_max, states);
             try store.active_index.init(tables, entries, states, options.index_interval);
             errdefer store.active_index.deinit();
 

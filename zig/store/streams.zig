@@ -3,6 +3,7 @@
 
 const std = @import("std");
 const assert = std.debug.assert;
+const limits = @import("limits.zig");
 const memory = @import("../os/memory.zig");
 
 pub const link_none: u32 = std.math.maxInt(u32);
@@ -194,8 +195,9 @@ pub const Table = struct {
         return table.free_first == 0 and table.count + 1 >= table.streams.len;
     }
 
-    /// Whether deleted streams hold at least half of the ids that live streams do not use.
-    pub fn is_half_deleted(table: *const Table) bool {
+    /// Whether deleted streams hold too much memory, or half of the ids that live streams do not use.
+    pub fn has_many_deleted(table: *const Table) bool {
+        if (table.deleted_count >= limits.deleted_streams_max) return true;
         return 2 * table.deleted_count >= table.streams.len - table.live_count;
     }
 

@@ -53,6 +53,8 @@ export interface MemoryPlan {
   readonly staging: number;
   /** The number of 1 MiB buffers for reads from disk. They are part of what the runtime keeps. */
   readonly readSlots: number;
+  /** The in-memory index of the newest segments, which is also part of what the runtime keeps. */
+  readonly activeIndex: number;
   readonly pools: Readonly<Record<PoolName, number>>;
 }
 
@@ -77,7 +79,7 @@ export function planMemory(
     (name) => fixed[name] ?? Math.floor((percent * shares[name]) / 4096) * 4096,
   );
   const readSlots = Math.min(64, Math.ceil(limit / (32 * mebibyte)));
-  return { limit, staging, readSlots, pools };
+  return { limit, staging, readSlots, activeIndex: Math.floor(limit / 36), pools };
 }
 
 /** A larger request could hold a batch that fits in no owner's share of the response memory. */

@@ -153,6 +153,18 @@ pub fn AllocationType(comptime Store: type) type {
             try store.io.truncate(segment.file.?, segment.allocated());
         }
 
+        /// Frees the unused end of a closed segment, which can be most of it after an early roll.
+        pub fn release_tail(store: *Store, segment: *Segment) io_layer.Error!void {
+            const size = file_size(segment, segment.used);
+            if (size >= segment.allocated()) return;
+            try store.io.truncate(segment.file.?, size);
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            segment.set_file_size(size);
+            segment.filled = @min(segment.filled, size);
+        }
+
         /// Only sealed segments are recycled or merged, and a slow log may take days to roll.
         fn roll_if_dead(store: *Store, file_id: u32, needed: u64) void {
             const segment = &store.segments.segments[file_id];

@@ -165,12 +165,15 @@ pub fn MaintenanceType(comptime Store: type) type {
             store.lock.unlock();
             if (flushing) return false;
             const table = &store.active_index.tables[segment.table];
+            if (table.has_reached(store.options.index_table_bytes)) try Store.Allocation.release_tail(store, segment);
             try Store.SealedIndex.write(store, file_id.?, table, store.maintenance.order, store.maintenance.buffer);
             store.lock.lock();
             const file = segment.file.?;
             segment.file = null;
             segment.state = .sealed;
             store.checkpoint.sealed_since += 1;
+            // An id is reused only after a checkpoint has recorded the deletion.
+            if (store.streams.has_many_deleted()) store.checkpoint.requested = true;
             store.usage_scan.tail_seen = 0;
             store.lock.unlock();
             store.io.close(file);
@@ -200,6 +203,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             segment.pins += 1;
             store.lock.unlock();
             defer store.unpin(file_id);
+            defer maintenance.spare.discard_pages();
 
             try Store.Replay.fill_table(store, file_id, &maintenance.spare);
             try Store.SealedIndex.write(store, file_id, &maintenance.spare, maintenance.order, maintenance.buffer);
@@ -254,8 +258,14 @@ pub fn MaintenanceType(comptime Store: type) type {
         }
 
         /// Limits the unsealed segments that recovery must scan, and ensures a free index table.
+        /// The tables of the active segment, of the next one, and of all older ones together each
+        /// stay within `index_table_bytes`.
         fn can_add_segment(store: *Store) bool {
             if (store.segments.count_in(.closed) + 1 >= limits.segments_unsealed_max) return false;
+            const generation = store.segments.segments[store.open_file_id].generation;
+            while (store.active_index.size_before(generation) > store.options.index_table_bytes) {
+                _ = release_table(store) orelse break;
+            }
             return (store.active_index.find_free() orelse release_table(store)) != null;
         }
 

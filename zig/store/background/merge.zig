@@ -15,6 +15,7 @@
 //! except that unowned batches disappear in step 3 (unowned.zig).
 
 const std = @import("std");
+const active = @import("../index/active.zig");
 const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const merge_copy = @import("merge_copy.zig");
@@ -120,10 +121,10 @@ pub fn MergeType(comptime Store: type) type {
                 .is_space_low = space.is_low(),
                 .durable = store.durable.load(.seq_cst),
                 .free_bytes = free_bytes,
-                .runs_max = @intCast(store.maintenance.order.len),
+                .runs_max = @intCast(@min(store.maintenance.order.len, store.options.index_table_bytes / @sizeOf(active.Run))),
                 .segment_bytes = store.options.segment_bytes,
                 .is_disk_full = store.out_of_space,
-                .are_tables_filling = store.truncations.is_half_full() or store.streams.is_half_deleted(),
+                .are_tables_filling = store.truncations.is_half_full() or store.streams.has_many_deleted(),
             };
             const chosen = policy.choose() orelse return buffer[0..0];
             const inputs = buffer[0 .. chosen.end - chosen.first];

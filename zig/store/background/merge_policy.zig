@@ -27,6 +27,7 @@ pub const Policy = struct {
     durable: u64,
     /// Disk space that the output and its index may use.
     free_bytes: u64,
+    /// Bounds the runs that a merge of several inputs holds in memory.
     runs_max: u32,
     segment_bytes: u32,
     is_space_low: bool,
@@ -62,14 +63,16 @@ pub const Policy = struct {
         if (count > inputs_max or inputs.end > policy.table.live_count) return false;
         var bytes: u64 = 0;
         var runs: u64 = 0;
+        var listed_runs: u64 = 0;
         for (inputs.first..inputs.end) |index| {
             const usage = policy.usage_of(index) orelse return false;
             bytes += usage.live;
             runs += usage.runs;
+            listed_runs += usage.listed_runs;
         }
         if (bytes + runs * run_overhead_bytes + file_overhead_bytes > policy.free_bytes) return false;
         // Leave space for producer snapshots, which the usage scan does not measure.
-        return count == 1 or (runs < policy.runs_max and bytes <= policy.at(inputs.end - 1).span() / 4 * 3);
+        return count == 1 or (listed_runs < policy.runs_max and bytes <= policy.at(inputs.end - 1).span() / 4 * 3);
     }
 
     fn find_sparse(policy: *const Policy) ?Inputs {

@@ -79,6 +79,21 @@ pub const Table = struct {
     pub fn is_full(table: *const Table) bool {
         return table.count == table.runs.len or table.states_count == table.states.len;
     }
+
+    /// Bytes of memory that its entries take.
+    pub fn size(table: *const Table) u64 {
+        return @as(u64, table.count) * @sizeOf(Run) + @as(u64, table.states_count) * @sizeOf(u32);
+    }
+
+    /// Whether another run would make it larger than `bytes`.
+    pub fn has_reached(table: *const Table, bytes: u64) bool {
+        return table.size() + @sizeOf(Run) > bytes;
+    }
+
+    pub fn discard_pages(table: *Table) void {
+        memory.shrink(std.mem.sliceAsBytes(table.runs), 0);
+        memory.shrink(std.mem.sliceAsBytes(table.states), 0);
+    }
 };
 
 pub const RunRef = struct { table: *Table, run: *Run, link: u32 };
@@ -148,6 +163,16 @@ pub const ActiveIndex = struct {
     pub fn release(active: *ActiveIndex, index: u32) void {
         assert(active.tables[index].generation != 0);
         active.tables[index].generation = 0;
+        active.tables[index].discard_pages();
+    }
+
+    /// The total size of the tables that are older than `generation`.
+    pub fn size_before(active: *const ActiveIndex, generation: u32) u64 {
+        var bytes: u64 = 0;
+        for (active.tables[0..active.tables_count]) |*table| {
+            if (table.generation != 0 and table.generation < generation) bytes += table.size();
+        }
+        return bytes;
     }
 
     /// Follows a backward link from a table of `generation`. Returns null if the link is stale.

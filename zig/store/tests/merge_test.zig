@@ -578,6 +578,27 @@ test "merge: small outputs are combined, and deleted once they are dead" {
     try node.restart(.none);
 }
 
+test "merge: dead runs count toward the memory of a merge, which can always take one segment" {
+    var node: Node = undefined;
+    try node.init(7, 8 << 20);
+    defer node.model.deinit();
+
+    // Every segment has about six live runs and six truncated ones.
+    try node.interleave(24);
+    try node.model.truncate(node.busy, 0);
+    const store = node.model.log();
+    store.options.index_table_bytes = 20 * 72;
+    node.enable_merges();
+    for (0..50) |_| {
+        node.model.disk.clock_ns += 100 * std.time.ns_per_ms;
+        while (Store.Writer.step(store) == .worked or Store.Flusher.step(store) or Store.Maintenance.step(store)) {
+            if (store.merge.copy) |*copy| try testing.expect(copy.runs.items.len < 20);
+        }
+    }
+    node.run(1);
+    try node.expect_merged();
+}
+
 test "merge: stream ids and truncations are reused although every segment is nearly all live" {
     for ([_]bool{ true, false }) |deletes| {
         var node: Node = undefined;

@@ -715,6 +715,100 @@ test "space: the first sync of a segment also covers its unsynced header" {
     try testing.expectEqual(@as(f64, @floatFromInt(ends)), entry.end);
 }
 
+const index_bytes = 3 * 100 * 72;
+
+/// Appends `count` batches to each of two streams, so that every batch is a run of its own.
+fn alternate(node: *Node, count: u32) !void {
+    for (0..count) |_| for ([_]u32{ 1, 2 }) |id| {
+        while (node.append(id, 10, 1) == .full) node.run_background();
+    };
+    node.run_background();
+}
+
+/// Bytes of index entries that have been written and not discarded, which on Linux zeroes them.
+fn resident_index_bytes(node: *Node) u64 {
+    const index = &node.log().active_index;
+    var bytes: u64 = 0;
+    for (index.tables[0..index.tables_count]) |*table| {
+        if (@import("builtin").os.tag != .linux) {
+            if (table.generation != 0) bytes += table.size();
+        } else for (table.runs) |*run| {
+            if (run.stream != 0) bytes += @sizeOf(@TypeOf(run.*));
+        }
+    }
+    return bytes;
+}
+
+test "space: small batches keep the active index within its limit, and larger tables still load" {
+    var node: Node = undefined;
+    try node.init_growing();
+    defer node.deinit();
+
+    for (0..2) |partition| _ = try node.open_stream(@intCast(partition));
+    try alternate(&node, 500);
+    try testing.expect(resident_index_bytes(&node) > 3 * index_bytes);
+    node.options.log_index_bytes = index_bytes;
+    try node.restart();
+    try alternate(&node, 100);
+    for (0..40) |_| {
+        try alternate(&node, 17);
+        try testing.expect(resident_index_bytes(&node) <= index_bytes);
+    }
+    // The segments that rolled early keep no unused space.
+    try testing.expect(node.log().segments.live_count > 15);
+    try testing.expect(try node.file_bytes() < 4 * initial_bytes + (512 << 10));
+    try node.restart();
+    for ([_]u32{ 1, 2 }) |id| _ = try node.replay(id);
+    try testing.expectEqual(1280, node.next[2]);
+}
+
+test "space: an index table at its limit rejects batches on a full disk, but accepts deletions" {
+    var node: Node = undefined;
+    try node.init_disk(4 << 20);
+    node.options.log_index_bytes = index_bytes;
+    try testing.expectEqual(.ok, node.open());
+    defer node.deinit();
+
+    for (0..2) |partition| _ = try node.open_stream(@intCast(partition));
+    node.run_background();
+    try node.fill_disk();
+    for (0..1000) |nth| switch (node.append(@intCast(1 + nth % 2), 10, 1)) {
+        .ok => {},
+        .full => node.run_background(),
+        else => break,
+    };
+    const store = node.log();
+    const table = &store.active_index.tables[store.segments.segments[store.open_file_id].table];
+    try testing.expect(table.has_reached(index_bytes / 3) and table.size() <= index_bytes / 3);
+    try testing.expectEqual(0, Store.Append.credit(store));
+    try testing.expectEqual(.ok, Store.Append.delete_stream(store, 1));
+    try node.free_disk();
+    try node.append_all(2, 1, 10, 1);
+}
+
+test "space: the ids of deleted streams are reused although the active segment is far from full" {
+    var node: Node = undefined;
+    try node.init_disk(1 << 30);
+    node.options.log_segment_bytes = 16 << 20;
+    node.options.streams_max = limits.streams_max;
+    node.options.merge_bytes_per_s = 1 << 30;
+    try testing.expectEqual(.ok, node.open());
+    defer node.deinit();
+
+    const kept = try node.open_stream(0);
+    for (0..3 * limits.deleted_streams_max) |nth| {
+        const id = try node.open_stream(1);
+        // A batch of a deleted stream keeps the id in use until a merge removes it.
+        if (nth % 4096 == 0) try node.append_all(kept, 1, 10, 1);
+        if (id == 2) try node.append_all(id, 1, 10, 1);
+        try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), id));
+        if (nth % 128 == 0) node.run_background();
+    }
+    try testing.expect(node.log().streams.count < 2 * limits.deleted_streams_max);
+    try node.restart();
+    _ = try node.replay(kept);
+}
+
 test "space: a deleted and recreated partition survives a kill" {
     var node: Node = undefined;
     try node.init(1 << 30);

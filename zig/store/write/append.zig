@@ -2,7 +2,8 @@
 //!
 //! A frame is accepted only if the ring has space and its file space is already allocated, so an
 //! accepted frame never fails on a full disk. The credit is the number of bytes that the caller can
-//! append without being rejected.
+//! append without being rejected, unless the segment's index table reaches its size limit before
+//! the next segment is ready.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -236,6 +237,7 @@ pub fn AppendType(comptime Store: type) type {
                 store.seed,
             );
             stdx.copy(claim.bytes[frame.header_bytes..], std.mem.asBytes(&copy));
+            if (request.kind == .delete) claim.segment.deletions += 1;
             stage_state_frame(store, claim, request, out);
             return .ok;
         }
@@ -416,10 +418,14 @@ pub fn AppendType(comptime Store: type) type {
         /// Every segment reserves space for its padding frame. Without a next segment it also
         /// reserves space for state frames, because freeing the disk requires trims.
         fn fits(store: *Store, segment: *const segments.Segment, bytes: u32, class: Class) bool {
-            if (store.active_index.tables[segment.table].is_full()) return false;
+            const table = &store.active_index.tables[segment.table];
+            if (table.is_full()) return false;
+            const can_roll = store.next_file_id != null;
+            if (table.has_reached(store.options.index_table_bytes) and (can_roll or class == .batch)) return false;
+            if (can_roll and segment.deletions >= limits.deleted_streams_max) return false;
             var available: u64 = segment.available();
             available -|= frame.header_bytes;
-            if (class == .batch and store.next_file_id == null) available -|= state_reserve(store);
+            if (class == .batch and !can_roll) available -|= state_reserve(store);
             return bytes <= available;
         }
 
@@ -473,6 +479,7 @@ pub fn AppendType(comptime Store: type) type {
             if (!store.open or store.has_failed()) return 0;
             const segment = &store.segments.segments[store.open_file_id];
             const table = &store.active_index.tables[segment.table];
+            if (store.next_file_id == null and table.has_reached(store.options.index_table_bytes)) return 0;
             const table_rest = @min(
                 table.runs.len - table.count,
                 table.states.len - table.states_count,
