@@ -51,7 +51,7 @@ ${missingApiRows().join("\n")}
 
 Kafka also lists the features \`${features.join("`, `")}\`, so \`kafka-features.sh\` cannot describe or change those. Pyralog [upgrades](../operations/upgrades.md) with one feature level of its own, and its controller chooses the voters.
 
-AlterReplicaLogDirs and the delegation token APIs respond like a Kafka with one log directory and tokens disabled.
+AlterReplicaLogDirs and the delegation token APIs respond like a Kafka with one log directory and tokens disabled. DescribeQuorum reports every directory ID as zero.
 
 ## Intended differences
 
