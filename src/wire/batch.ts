@@ -316,9 +316,18 @@ export class RecordCursor {
   keyEnd = 0;
   readonly #header: DataView;
   readonly #varints = new Varints();
+  readonly #skipsHeaders: boolean;
 
-  /** `batch` is exactly one batch. If it is compressed, pass its decompressed `records`. */
-  constructor(batch: Uint8Array, records = batch.subarray(batchHeaderBytes)) {
+  /**
+   * `batch` is exactly one batch. If it is compressed, pass its decompressed `records`. With
+   * `skipsHeaders`, record headers are not validated, which saves time if there are millions.
+   */
+  constructor(
+    batch: Uint8Array,
+    records = batch.subarray(batchHeaderBytes),
+    { skipsHeaders = false } = {},
+  ) {
+    this.#skipsHeaders = skipsHeaders;
     this.#header = new DataView(batch.buffer, batch.byteOffset, batchHeaderBytes);
     this.#varints.reset(records);
     this.count = batchRecordsCount(this.#header, 0);
@@ -372,7 +381,8 @@ export class RecordCursor {
     if (varints.failed || !varints.skip(valueLength, end, -1)) return false;
     this.headerCount = varints.int32(end);
     if (varints.failed || this.headerCount < 0) return false;
-    for (let i = 0; i < this.headerCount; i += 1) {
+    if (this.#skipsHeaders) varints.position = end;
+    for (let i = 0; i < this.headerCount && !this.#skipsHeaders; i += 1) {
       if (!this.#skipField(0) || !this.#skipField(-1)) return false;
     }
     return varints.position === end;

@@ -261,7 +261,7 @@ export function findRecord(
 ): OffsetAndTimestamp | null | DecodeRejection {
   if (isRejected(records)) return records;
   const lastDelta = batchLastOffsetDelta(new DataView(batch.buffer, batch.byteOffset), 0);
-  const cursor = new RecordCursor(batch, records);
+  const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
   let best: OffsetAndTimestamp | null = null;
   // A negative timestamp is never the maximum: Kafka treats it as unset.
   let minimum = by === "timestamp" ? value : 0;

@@ -7,6 +7,7 @@ import {
   batchesPerProducerMax,
   rejectedProducersMax,
 } from "../../base/limits.ts";
+import { run, Signal } from "../../base/steps.ts";
 import { isNextSequence, ProducerTable } from "./producers.ts";
 
 const manyProducers = 20_000;
@@ -225,4 +226,16 @@ test("producers: loading idempotency keys shifts no entry of the index, and keep
   copies.mockRestore();
   expect(shifted).toEqual(new Array(100).fill(0));
   expect(restored?.snapshot()).toEqual(snapshot);
+});
+
+test("partition: a large snapshot is loaded over several ticks", () => {
+  const table = new ProducerTable();
+  for (let id = 0; id < manyProducers; id += 1) table.recordBatch(id, 0, 0, 1, id, 0, id);
+  const [state, ticked] = [table.snapshot(), new Signal()];
+  const loaded: (ProducerTable | null)[] = [];
+  run(ProducerTable.load(state, manyProducers, ticked), (result) => loaded.push(result));
+  state.fill(0);
+  let ticks = 0;
+  for (; loaded.length === 0; ticks += 1) ticked.notify();
+  expect([ticks, loaded[0]?.snapshot()]).toEqual([4, table.snapshot()]);
 });

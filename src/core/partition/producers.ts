@@ -32,6 +32,7 @@ import {
   rejectedProducersMax,
 } from "../../base/limits.ts";
 import { NameMap, NameSet } from "../../base/name_map.ts";
+import type { Signal, Steps } from "../../base/steps.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
 import { cellBytes, Narrow, noCell, ProducerRows, rowBytes, Wide } from "./producer_rows.ts";
 import type { Marker } from "../../wire/markers.ts";
@@ -69,6 +70,8 @@ const SnapshotVersion = { idempotent: 1, transactional: 2 } as const;
 const snapshotHeaderBytes = 8;
 const producerBytes = 20;
 const batchBytes = 24;
+/** Decoding this many producers takes a few ms. */
+const producersPerSlice = 4096;
 
 assert(
   producersPerPartitionMax * (producerBytes + batchesPerProducerMax * batchBytes) < stagingBytes,
@@ -468,6 +471,21 @@ export class ProducerTable {
    * version.
    */
   static fromSnapshot(state: Uint8Array, end: number): ProducerTable | null {
+    for (const slices = ProducerTable.#decode(state, end); ; ) {
+      const slice = slices.next();
+      if (slice.done === true) return slice.value;
+    }
+  }
+
+  /** Like `fromSnapshot`, but decodes one slice per tick. `state` need not outlive the first wait. */
+  static *load(state: Uint8Array, end: number, ticked: Signal): Steps<ProducerTable | null> {
+    for (const slices = ProducerTable.#decode(new Uint8Array(state), end); ; yield* ticked.wait()) {
+      const slice = slices.next();
+      if (slice.done === true) return slice.value;
+    }
+  }
+
+  static *#decode(state: Uint8Array, end: number): Generator<void, ProducerTable | null, void> {
     const view = new DataView(state.buffer, state.byteOffset, state.byteLength);
     if (state.byteLength < snapshotHeaderBytes) return null;
     const version = view.getUint16(0, true);
@@ -485,6 +503,7 @@ export class ProducerTable {
     for (const start of starts.toSorted((a, b) => idAt(a) - idAt(b))) {
       if (!table.#readProducer(view, start, end)) return null;
       table.#keyed.delete(idAt(start));
+      if (table.count % producersPerSlice === 0) yield;
     }
     for (const id of starts.map(idAt)) if (id >= keyedProducerIdMin) table.#keyed.add(id);
     if (version === SnapshotVersion.idempotent) return at === state.byteLength ? table : null;

@@ -121,7 +121,7 @@ function lookUp(
   const found = findRecord(batch, by, value, from, records);
   if (isRejected(found)) return "malformed";
   const decompressedBytes = records.length;
-  const cursor = new RecordCursor(batch, records);
+  const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
   while (found !== null && cursor.next()) {
     if (cursor.offset !== found.offset) continue;
     const body = [...records.subarray(cursor.bodyStart, cursor.payloadStart), ...emptyPayload];

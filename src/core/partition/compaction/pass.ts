@@ -20,6 +20,7 @@ import { retryIntervalMs } from "../../../base/limits.ts";
 import { run, type Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import type { AbortedRange, ChunkId, ChunkResultOf } from "../../../contracts/host/chunk_tasks.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
+import { largestRequestOf } from "../../../contracts/host/memory_plan.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import {
@@ -46,6 +47,10 @@ import { absorbedCount, joinedCount } from "./chunk_joins.ts";
 import { ChunkOffers } from "./chunk_offers.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { addTombstones } from "./tombstones.ts";
+
+/** Compressing a batch again may enlarge it to this multiple of max.message.bytes, or of 1 MiB. */
+const grownBatchRatio = 4;
+const mebibyte = 1024 * 1024;
 
 /** What all passes of a node share. */
 export interface PassHost {
@@ -171,7 +176,7 @@ export class Pass {
 
   /** Runs instead of `run`, under the same rules. It writes one chunk without batches. */
   *offload({ end, producers }: Offload): Steps<JobError> {
-    const table = ProducerTable.fromSnapshot(producers, end);
+    const table = yield* ProducerTable.load(producers, end, this.#host.ticked);
     if (table === null) return "the producer snapshot in the bucket has an unknown format";
     this.#producers = table;
     const remote = { isRemote: true, dirtyStart: 0, cleanedTo: 0 };
@@ -223,7 +228,7 @@ export class Pass {
     const { chunks, end } = this.#host.env.image.prefixOf(this.plan.slot);
     if (chunks.length === 0) return null;
     const { status, bytes } = yield* this.#host.reads.prefix.readProducers(this.plan.slot);
-    const table = ProducerTable.fromSnapshot(bytes, end);
+    const table = yield* ProducerTable.load(bytes, end, this.#host.ticked);
     if (table === null) return `the producer snapshot cannot be read (${status})`;
     this.#producers = table;
     return null;
@@ -231,6 +236,7 @@ export class Pass {
 
   *#begin(mapBytesMax: number): Steps<JobError> {
     const { topic, limit, expired, aborted } = this.plan;
+    const { memory } = this.#host.env.settings;
     const begun = yield* this.#host.chunks.io.run({
       kind: "begin-pass",
       pass: this.#id,
@@ -239,6 +245,10 @@ export class Pass {
       expiredBelow: expired.at(-1)?.end ?? 0,
       aborted,
       compressionLevels: Object.values(Codec).map((codec) => topic.compressionLevel(codec)),
+      grownBytesMax: Math.min(
+        grownBatchRatio * Math.max(topic.maxMessageBytes, mebibyte),
+        memory === undefined ? Infinity : largestRequestOf(memory),
+      ),
     });
     return begun.kind === "error" ? begun.message : null;
   }

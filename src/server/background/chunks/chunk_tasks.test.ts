@@ -1,7 +1,9 @@
 import { afterEach, beforeEach, expect, test } from "bun:test";
+import { randomBytes } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { constants, zstdCompressSync } from "node:zlib";
 import fc from "fast-check";
 import { elementAt, noBytes, u8At, viewOf } from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
@@ -45,6 +47,7 @@ const beginPass: Extract<ChunkTask, { kind: "begin-pass" }> = {
   expiredBelow: 0,
   aborted: [],
   compressionLevels: [0, -1, 0, 9, 3],
+  grownBytesMax: 4e6,
 };
 let directory: string;
 let tasks: ChunkTasks;
@@ -419,3 +422,65 @@ test("chunk workers: one owner's lookups hold up neither reads nor other owners"
     workers.close();
   }
 }, 60_000);
+
+/** A batch in which `value` supersedes another record. */
+function superseding(value: Uint8Array, codec: number, compress: (of: Uint8Array) => Uint8Array) {
+  const batch = buildBatch([record("k", "old"), { ...record("k", null), value }]);
+  return replaceRecords(batch, compress(batch.subarray(batchHeaderBytes)), codec);
+}
+
+test("cleaner: a negative zstd level does not enlarge a batch", () => {
+  const batch = superseding(Buffer.alloc(2e6, randomBytes(20_000)), Codec.zstd, zstdCompressSync);
+  const { output } = clean([batch], { compressionLevels: [0, -1, 0, 9, -131072] });
+  expect(decode(output)).toHaveLength(1);
+  expect(output.length).toBeLessThan(2 * batch.length);
+});
+
+test("cleaner: a batch may grow within its limit, and ends the pass beyond it", () => {
+  // The repetitions are too far apart for the cleaner's window.
+  const value = Buffer.alloc(9e6, Buffer.concat([randomBytes(50_000), Buffer.alloc(2_200_000)]));
+  const params = { [constants.ZSTD_c_windowLog]: 23 };
+  const batches = superseding(value, Codec.zstd, (of) => zstdCompressSync(of, { params }));
+  expect(clean([batches]).output.length).toBeGreaterThan(2 * batches.length);
+  run({ ...beginPass, grownBytesMax: batches.length });
+  run({ kind: "map", pass: 1, batches });
+  expect(tasks.run({ kind: "filter", pass: 1, batches })).toMatchObject({
+    status: "failed",
+    message: expect.stringContaining("would grow"),
+  });
+  expect(tasks.run({ kind: "finish-chunk", pass: 1, chunk, producers }).kind).toBe("error");
+});
+
+test("cleaner: a batch above the limit may grow slightly", () => {
+  const value = Buffer.concat([randomBytes(500_000), Buffer.from(randomBytes(50_000).toHex())]);
+  const batch = superseding(Buffer.concat([value, value.subarray(-70_000)]), Codec.gzip, (of) =>
+    compressRecords(of, Codec.gzip, 6),
+  );
+  const { output } = clean([batch], { grownBytesMax: 0, compressionLevels: [0, 1, 0, 9, 3] });
+  expect([decode(output).length, output.length > batch.length]).toEqual([1, true]);
+});
+
+test.each([
+  ["gzip", Codec.gzip, 1],
+  ["lz4", Codec.lz4, 9],
+  ["zstd", Codec.zstd, 3],
+])("cleaner: megabytes of survivors get a fast level (%s)", (_, codec, level) => {
+  const value = Buffer.alloc(
+    5e6,
+    randomBytes(5000).map((byte) => byte & 1),
+  );
+  const batch = superseding(value, codec, (of) => compressRecords(of, codec, level));
+  const { output } = clean([batch], { compressionLevels: [0, 6, 0, 12, 9] });
+  const expected = compressRecords(decompressRecords(output, 1e8) as Uint8Array, codec, level);
+  expect(Buffer.compare(output.subarray(batchHeaderBytes), expected)).toBe(0);
+});
+
+test("chunks: a lookup by timestamp does not parse record headers", () => {
+  const batch = buildBatch([{ ...record("k", "v", 7), headers: [{ key: "", value: null }] }]);
+  // The length of the header's value now exceeds the record.
+  const section = batch.slice(batchHeaderBytes).with(-1, 100);
+  const writer = new ChunkWriter(new ChunkDirectory(directory), "lookup.tmp");
+  writer.append(replaceRecords(batch, section, Codec.none));
+  writer.finish(chunk, producers);
+  expect(decode(read({ kind: "timestamp", value: 0, from: 0 }))).toMatchObject([{ timestamp: 7 }]);
+});

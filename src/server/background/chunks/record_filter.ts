@@ -7,7 +7,7 @@
 import { elementAt, ensureCapacity, i32At, u8At, viewOf } from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
 import type { AbortedRange, CleanerTask } from "../../../contracts/host/chunk_tasks.ts";
-import { decompressedBatchBytesMax } from "../../../base/limits.ts";
+import { batchBytesMax, decompressedBatchBytesMax } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import { nativeCrc32c } from "../../../storage/storage.ts";
 import {
@@ -15,6 +15,7 @@ import {
   batchBaseOffset,
   batchCodec,
   batchEndOffset,
+  batchHeaderBytes,
   batchLastOffsetDelta,
   batchProducerId,
   hasValidCrc,
@@ -37,6 +38,12 @@ const supersededOffsetsMax = 2 ** 25;
 
 /** A key map for a larger batch may exceed its limit in only one pass at a time. */
 const oversizedKeysMin = 2 ** 17;
+
+/** A batch of any size may grow by this factor, because its producer may have used a higher level. */
+const growthRatioMax = 1.25;
+
+/** More survivors than this get a fast level, because all passes share a thread. */
+const slowLevelBytesMax = 4 * 1024 * 1024;
 
 /** Start, end and offset delta of each key in the batch being mapped. All passes share it. */
 let batchKeys = new Int32Array(0);
@@ -180,14 +187,28 @@ export class RecordFilter {
     if (fields.count === cursor.count) return { batch, isReadable: true };
     const survivors = survivorBytes.subarray(0, size);
     const codec = batchCodec(batch);
-    const section = compressRecords(
-      survivors,
-      codec,
-      elementAt(this.#options.compressionLevels, codec),
-    );
+    const level = levelOf(codec, elementAt(this.#options.compressionLevels, codec), size);
+    const section = compressRecords(survivors, codec, level);
+    this.#checkGrowth(batch, batchHeaderBytes + section.length);
     const rebuilt = replaceRecords(batch, section, codec, { ...fields, checksum: nativeCrc32c });
     if (codec !== Codec.none) verifyRoundTrip(rebuilt, survivors);
     return { batch: rebuilt, isReadable: true };
+  }
+
+  /**
+   * Keeping the original batch instead would be unsafe:
+   *
+   * 1. This pass keeps a value, although a later tombstone supersedes it.
+   * 2. The next pass does not map that tombstone again, and finds nothing to remove from the batch.
+   * 3. The tombstone expires, and the value is visible again.
+   */
+  #checkGrowth(batch: Uint8Array, bytes: number): void {
+    const allowed = Math.max(this.#options.grownBytesMax, growthRatioMax * batch.length);
+    if (bytes <= Math.min(allowed, batchBytesMax)) return;
+    throw new ChunkFailure(
+      "failed",
+      `the batch at offset ${batchBaseOffset(viewOf(batch), 0)} would grow from ${batch.length} to ${bytes} bytes when it is compressed again; raise max.message.bytes, or remove it with "pyralog topic trim"`,
+    );
   }
 
   #isAborted(header: DataView): boolean {
@@ -233,6 +254,15 @@ class OffsetSet {
     for (let offset = start; offset < end; offset += 1) if (!this.has(offset)) return false;
     return true;
   }
+}
+
+/** The level for `size` bytes of survivors. zstd's negative levels hardly compress some input. */
+function levelOf(codec: number, configured: number, size: number): number {
+  const level = codec === Codec.zstd && configured < 0 ? 1 : configured;
+  if (size <= slowLevelBytesMax) return level;
+  // zstd's 3 is fast too, and finds more distant matches than 1. LZ4's 9 is its fast compressor.
+  if (codec === Codec.zstd) return Math.min(level, 3);
+  return codec === Codec.lz4 ? 9 : 1;
 }
 
 function isControl(header: DataView): boolean {
