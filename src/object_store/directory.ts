@@ -8,17 +8,27 @@ import { type ObjectEntry, type ObjectStore, StoreError } from "./contract.ts";
 const temporarySuffix = ".tmp";
 /** A listing removes older temporary files, which a crash has left behind. */
 const temporaryMsMax = 600_000;
+/** Each page reads the names in its folders again, so it is larger than S3's. */
+const pageObjectsMax = 5000;
 
-export function openDirectory(path: string): ObjectStore {
+export function openDirectory(path: string, pageObjects = pageObjectsMax): ObjectStore {
   const root = resolve(path);
 
-  async function collect(prefix: string, objects: ObjectEntry[]): Promise<void> {
-    for (const name of (await unlessMissing(readdir(join(root, prefix)))) ?? []) {
+  /** Yields the files below `prefix` whose path from there is above `after`, name by name. */
+  async function* walk(
+    prefix: string,
+    [first = "", ...rest]: readonly string[],
+    signal: AbortSignal,
+  ): AsyncGenerator<ObjectEntry> {
+    const names = (await unlessMissing(readdir(join(root, prefix)))) ?? [];
+    for (const name of names.filter((each) => each >= first).sort()) {
+      signal.throwIfAborted();
       const key = prefix + name;
       const file = await unlessMissing(stat(join(root, key)));
       if (file === null) continue;
-      if (file.isDirectory()) await collect(`${key}/`, objects);
-      else if (!key.endsWith(temporarySuffix)) objects.push({ key, size: file.size });
+      if (file.isDirectory()) yield* walk(`${key}/`, name === first ? rest : [], signal);
+      else if (name === first) continue;
+      else if (!key.endsWith(temporarySuffix)) yield { key, size: file.size };
       else if (Date.now() - file.mtimeMs > temporaryMsMax)
         await rm(join(root, key), { force: true });
     }
@@ -61,10 +71,12 @@ export function openDirectory(path: string): ObjectStore {
       )
         parent = dirname(parent);
     },
-    async list(prefix) {
+    async list(prefix, cursor, signal) {
       await stat(root);
       const objects: ObjectEntry[] = [];
-      await collect(prefix, objects);
+      const after = cursor?.slice(prefix.length).split("/") ?? [];
+      for await (const object of walk(prefix, after, signal))
+        if (objects.push(object) === pageObjects) return { objects, cursor: object.key };
       return { objects, cursor: null };
     },
   };

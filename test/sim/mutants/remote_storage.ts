@@ -80,7 +80,7 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
   {
     name: "cleanup-ignores-manifests",
     description: "a chunk counts as garbage once only a manifest lists it",
-    edits: [[manifests, "yield* listObjects(load, { ...range, from, chunks }, objects);", ""]],
+    edits: [[manifests, "yield* visitObjects(load, { ...range, from, chunks }, visit);", ""]],
     violation: /S2: .* is missing/,
     overrides: oneNode,
   },
@@ -113,7 +113,7 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
   {
     name: "cleanup-by-current-metadata",
     description: "objects are deleted while the newest snapshot still lists them",
-    edits: [[cleanup, "listedBy(bucket, oldest,", "listedBy(bucket, image,"]],
+    edits: [[cleanup, "unlistedBy(bucket, oldest,", "unlistedBy(bucket, image,"]],
     violation: /S2: .* is missing/,
     overrides: { ...oneNode, workloads: "deleteRecords,topicChurn" },
   },
@@ -122,7 +122,7 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
     description: "a topic that is newer than the snapshot counts as deleted",
     edits: [
       [cleanup, "return isNewerThanSnapshot;", "return false;"],
-      [cleanup, "canBeCommitted(image, key) || (yield* isInUse(key))", "false"],
+      [cleanup, "yield* unused(expired.filter((key) => !canBeCommitted(image, key)))", "expired"],
     ],
     violation: /S2: .* is missing|remote-read-failed/,
     overrides: { ...oneNode, workloads: "topicChurn" },

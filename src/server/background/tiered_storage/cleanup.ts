@@ -6,20 +6,19 @@
 // `holds/<old cluster ID>/<new cluster ID>`.
 
 import { elementAt } from "../../../base/arrays.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
 import type { Steps } from "../../../base/steps.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import type { ObjectPage } from "../../../object_store/object_store.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
-import { type Bucket, listAll } from "./bucket.ts";
-import {
-  CommittedObjects,
-  holdKey,
-  listSnapshots,
-  loadSnapshot,
-  parseChunkKey,
-} from "./snapshots.ts";
+import { attempt, type Bucket, listAll } from "./bucket.ts";
+import { manifestsIn, visitObjects } from "./manifests.ts";
+import { holdKey, listSnapshots, loadSnapshot, parseChunkKey } from "./snapshots.ts";
+
+/** Takes keys of one partition, and returns those that can be deleted. */
+type FindGarbage = (keys: readonly string[]) => Steps<readonly string[]>;
 
 /** Returns the keys of the holds that prevented a deletion. */
 export function* cleanUp(
@@ -46,12 +45,15 @@ export function* cleanUp(
   const oldest = yield* loadSnapshot(bucket, elementAt(snapshots, expiredCount), image.settings);
   yield* bucket.delete(snapshots.slice(0, expiredCount).map(({ key }) => key));
   const failures = new Set<ChunkFailure>();
-  const isRetained = listedBy(bucket, oldest, failures);
+  const unretained = unlistedBy(bucket, oldest, failures);
   // After all nodes were rolled back to a backup, the snapshots describe another history.
-  const isInUse = listedBy(bucket, image, failures);
-  yield* deleteUnless(bucket, `chunks/${clusterId}/`, function* (key) {
-    if (canBeCommitted(oldest, key) || (yield* isRetained(key))) return true;
-    return image.isLoadingSnapshot || canBeCommitted(image, key) || (yield* isInUse(key));
+  const unused = unlistedBy(bucket, image, failures);
+  // Each window walks its partitions' manifests again, so it has as many keys as two levels list.
+  const windowKeys = settings.manifests.fanout ** 2;
+  yield* deleteGarbage(bucket, `chunks/${clusterId}/`, windowKeys, function* (keys) {
+    const expired = yield* unretained(keys.filter((key) => !canBeCommitted(oldest, key)));
+    if (image.isLoadingSnapshot) return [];
+    return yield* unused(expired.filter((key) => !canBeCommitted(image, key)));
   });
 
   const { retiredClusters } = settings;
@@ -63,7 +65,7 @@ export function* cleanUp(
     foreignHolds.push(...foreign);
     if (foreign.length > 0) continue;
     yield* bucket.delete((yield* listSnapshots(bucket, ancestor)).map(({ key }) => key));
-    yield* deleteUnless(bucket, `chunks/${ancestor}/`, isRetained);
+    yield* deleteGarbage(bucket, `chunks/${ancestor}/`, windowKeys, unretained);
   }
   const [failure] = failures;
   if (failure !== undefined)
@@ -71,16 +73,21 @@ export function* cleanUp(
   return foreignHolds;
 }
 
-/** An unreadable manifest could list any object of its partition. */
-function listedBy(bucket: Bucket, image: ClusterImage, failures: Set<ChunkFailure>) {
-  const committed = new CommittedObjects(bucket, image);
-  return function* (key: string): Steps<boolean> {
-    const slot = parseChunkKey(image, key)?.slot;
-    if (slot === undefined) return false;
-    const objects = yield* committed.of(slot);
-    if (!(objects instanceof ChunkFailure)) return objects.has(key);
-    failures.add(objects);
-    return true;
+/** Uses the image as of each call. An unreadable manifest could list any object of its partition. */
+function unlistedBy(bucket: Bucket, image: ClusterImage, failures: Set<ChunkFailure>): FindGarbage {
+  return function* (keys) {
+    const slot = keys
+      .values()
+      .map((key) => parseChunkKey(image, key)?.slot)
+      .find((each) => each !== undefined);
+    if (slot === undefined) return keys;
+    const unlisted = new NameSet(keys);
+    const outcome = yield* attempt(
+      visitObjects(manifestsIn(bucket), image.remoteRangeOf(slot), (key) => unlisted.delete(key)),
+    );
+    if (!(outcome instanceof ChunkFailure)) return [...unlisted];
+    failures.add(outcome);
+    return [];
   };
 }
 
@@ -97,17 +104,26 @@ function canBeCommitted(snapshot: ClusterImage, key: string): boolean {
   );
 }
 
-function* deleteUnless(
+/** Holds at most `windowKeys` keys and one page, however many objects a partition has. */
+function* deleteGarbage(
   bucket: Bucket,
   prefix: string,
-  isNeeded: (key: string) => Steps<boolean>,
+  windowKeys: number,
+  findGarbage: FindGarbage,
 ): Steps {
+  const keys: string[] = [];
   let cursor: string | null = null;
   do {
     const page: ObjectPage = yield* bucket.list(prefix, cursor);
-    const garbage: string[] = [];
-    for (const { key } of page.objects) if (!(yield* isNeeded(key))) garbage.push(key);
-    yield* bucket.delete(garbage);
+    for (const { key } of page.objects) keys.push(key);
     cursor = page.cursor;
+    if (cursor !== null && keys.length < windowKeys) continue;
+    const partitions = NameMap.groupBy(keys.splice(0), (key) => key.slice(0, key.lastIndexOf("/")));
+    const garbage: (readonly string[])[] = [];
+    for (const group of partitions.values()) {
+      garbage.push(yield* findGarbage(group));
+      yield* bucket.pause();
+    }
+    yield* bucket.delete(garbage.flat());
   } while (cursor !== null);
 }

@@ -107,23 +107,22 @@ export function* openFirst(load: LoadManifest, range: RemoteRange): Steps<readon
   return chunks;
 }
 
-/** Adds the sizes of the range's chunks and manifests to `objects`, by key. */
-export function* listObjects(
+/** Calls `visit` for each of the range's chunks and manifests. It holds one manifest per level. */
+export function* visitObjects(
   load: LoadManifest,
   range: RemoteRange,
-  objects = new Map<string, number>(),
-): Steps<Map<string, number>> {
+  visit: (key: string, size: number) => void,
+): Steps {
   let { from } = range;
   for (const entry of range.chunks) {
     const object = objectOf(range, entry);
-    objects.set(objectKey(object), object.bytes);
+    visit(objectKey(object), object.bytes);
     if (isManifest(entry)) {
       const chunks = yield* openManifest(load, { ...range, from }, entry);
-      yield* listObjects(load, { ...range, from, chunks }, objects);
+      yield* visitObjects(load, { ...range, from, chunks }, visit);
     }
     from = entry.end;
   }
-  return objects;
 }
 
 /**

@@ -13,7 +13,7 @@ import { readMetadata, slicesOf } from "../../../wire/metadata_records.ts";
 import type { DecodeRejection } from "../../../wire/rejection.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
 import { attempt, type Bucket, listAll } from "./bucket.ts";
-import { listObjects, manifestsIn } from "./manifests.ts";
+import { manifestsIn, visitObjects } from "./manifests.ts";
 
 /** Sizes by key. */
 type ListedObjects = ReadonlyMap<string, number> | ChunkFailure;
@@ -121,7 +121,11 @@ export class CommittedObjects {
     const log = this.#image.remoteLogOf(slot);
     if (this.#last?.log !== log) {
       const range = this.#image.remoteRangeOf(slot);
-      this.#last = { log, objects: yield* attempt(listObjects(manifestsIn(this.#bucket), range)) };
+      const sizes = new Map<string, number>();
+      const outcome = yield* attempt(
+        visitObjects(manifestsIn(this.#bucket), range, (key, size) => sizes.set(key, size)),
+      );
+      this.#last = { log, objects: outcome instanceof ChunkFailure ? outcome : sizes };
     }
     return this.#last.objects;
   }
