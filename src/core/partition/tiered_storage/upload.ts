@@ -28,6 +28,7 @@ import type { ChunkReplicas } from "../compaction/chunk_replicas.ts";
 import { interrupted, type JobError } from "../scheduler.ts";
 import type { PartitionTransactions } from "../transactions/transactions.ts";
 import type { RemoteIo, RemoteRead } from "./remote_io.ts";
+import type { UploadMemory } from "./upload_memory.ts";
 
 /** What all uploads of a node share. */
 export interface UploadHost {
@@ -68,6 +69,9 @@ export class Upload {
   readonly chunks: RemoteChunk[] = [];
   /** The last chunk that may exist in the bucket. */
   lastWritten: ChunkId | null = null;
+  /** The size of the uploaded batches, and of the producer snapshot that was stored with them. */
+  readonly totals = { batchBytes: 0, snapshotBytes: 0 };
+  readonly memory: UploadMemory;
   readonly #host: UploadHost;
   readonly #slot: Slot;
   readonly #chunkBytes: number;
@@ -77,8 +81,9 @@ export class Upload {
   /** The estimated number of offsets between two parts of a read. */
   #stride = 0;
 
-  constructor(host: UploadHost, slot: Slot, chunkBytes: number) {
+  constructor(host: UploadHost, slot: Slot, chunkBytes: number, memory: UploadMemory) {
     this.id = host.logs.chunks.nextId(slot).sequence;
+    this.memory = memory;
     this.#host = host;
     this.#slot = slot;
     this.#chunkBytes = chunkBytes;
@@ -86,11 +91,12 @@ export class Upload {
 
   /**
    * Uploads one chunk of the tail, from the remote end toward `limit`, which is at or below the last
-   * stable offset. Returns an error message or null.
+   * stable offset. Batches below `largeBelow` may be large. Returns an error message or null.
    */
   *copyTail(
     from: number,
     limit: number,
+    largeBelow: number,
     onBatch: (end: number, bytes: number) => void,
   ): Steps<JobError> {
     const { env } = this.#host;
@@ -100,6 +106,7 @@ export class Upload {
     while (next < limit && this.#bytes < this.#chunkBytes) {
       const stable = yield* this.#stableRange(next);
       if (stable === null) return `the outcome of the transactions at offset ${next} is not known`;
+      if (next < largeBelow) yield* this.memory.takeTurn();
       const read = yield* this.#read(next, Math.min(limit, stable.to));
       // Compaction may have removed a tombstone whose older value is already uploaded.
       if (next < env.image.tailStartOf(this.#slot)) return interrupted;
@@ -136,7 +143,9 @@ export class Upload {
     if (isReplaced()) return interrupted;
     if (state.status !== "ok") return `the producer snapshot cannot be read (${state.status})`;
     const producers = new Uint8Array(state.bytes);
+    this.memory.chargeIfLarge(producers.byteLength);
     for (let next = 0; next < end; ) {
+      yield* this.memory.takeTurn();
       const read = yield* this.#read(Math.max(next, env.image.logStartOf(slot)), end);
       if (isReplaced()) return interrupted;
       if (typeof read === "string") return read;
@@ -161,9 +170,10 @@ export class Upload {
     // Like the leader itself, continue without a snapshot that every replica has lost.
     if (message === undefined && (status === "absent" || status === "corrupt"))
       return new ProducerTable();
-    return (
-      ProducerTable.fromSnapshot(bytes, at) ?? message ?? "the producer snapshot cannot be read"
-    );
+    const snapshot = new Uint8Array(bytes);
+    if (this.memory.chargeIfLarge(snapshot.byteLength)) yield* this.memory.takeTurn();
+    const table = yield* ProducerTable.load(snapshot, at, this.#host.ticked);
+    return table ?? message ?? "the producer snapshot cannot be read";
   }
 
   *#stableRange(from: number): Steps<StableRange | null> {
@@ -226,13 +236,14 @@ export class Upload {
   }
 
   /** Starts all appends before it waits, while the runs are valid. */
-  #append(runs: readonly Uint8Array[]): Steps<JobError> {
-    return waitFor((done) => {
+  *#append(runs: readonly Uint8Array[]): Steps<JobError> {
+    const outcome = yield* waitFor<JobError>((done) => {
       let pending = runs.length;
       let error: string | null = null;
       for (const batches of runs) {
         const isFirst = this.#bytes === 0;
         this.#bytes += batches.byteLength;
+        this.memory.chargeIfLarge(batches.byteLength);
         run(this.#host.io.run({ kind: "append", upload: this.id, isFirst, batches }), (result) => {
           if (result.kind === "error") error ??= result.message;
           pending -= 1;
@@ -240,6 +251,8 @@ export class Upload {
         });
       }
     });
+    this.memory.passTurn();
+    return outcome;
   }
 
   *#put(end: number, producers: Uint8Array): Steps<JobError> {
@@ -267,8 +280,11 @@ export class Upload {
     if (result.kind === "error") return result.message;
     const { bytes, maxTimestamp } = result;
     this.chunks.push({ ...draft, bytes, maxTimestamp, uploadedAt: Math.floor(env.wall) });
+    this.totals.batchBytes += this.#bytes;
+    this.totals.snapshotBytes = producers.byteLength;
     this.#bytes = 0;
     io.stats.uploadedBytes += bytes;
+    this.memory.releaseLarge();
     return null;
   }
 }

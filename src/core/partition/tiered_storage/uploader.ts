@@ -24,6 +24,7 @@ import { ManifestCursor } from "./manifest_cursor.ts";
 import type { RemoteIo } from "./remote_io.ts";
 import { expiredTo, localTime, recordTime, type Retention } from "./retention.ts";
 import { Upload, type UploadHost } from "./upload.ts";
+import { ordinaryBytesMaxOf, UploadMemory, UploadTurn } from "./upload_memory.ts";
 
 type UploadedLogs = UploadHost["logs"] & {
   readonly cleaner: Cleaner;
@@ -46,8 +47,11 @@ interface Tiered {
   readonly backlog: Backlog;
   /** An estimate for the part of the backlog that is not counted. */
   bytesPerOffset: number;
-  /** The running upload, and the memory that is reserved for it. */
-  running: { readonly upload: Upload; readonly bytes: number } | null;
+  running: Upload | null;
+  /** The size of the producer snapshot in the last upload, which every chunk repeats. */
+  snapshotBytes: number;
+  /** When the last upload started, if it did not fill a chunk. Monotonic ms. */
+  smallUploadAt: number;
   /** At the log start offset and at the local one. */
   readonly cursors: Readonly<Record<"log" | "local", ManifestCursor>>;
   /** An unreadable manifest must not hold up uploads, so it has its own backoff. Monotonic ms. */
@@ -64,6 +68,10 @@ const backoffExponentMax = 4;
 const manifestBackoffRounds = 2 * 2 ** backoffExponentMax;
 /** One fold writes at most this many manifests. */
 const manifestsPerFoldMax = 4;
+/** After a small upload, a partition waits one round, and one more for this much of its snapshot. */
+const snapshotBytesPerRound = 256 * 1024;
+/** segment.bytes cannot make a chunk smaller than this multiple of its producer snapshot. */
+const chunkToSnapshotRatio = 4;
 
 export class Uploader implements PartitionFeature, UploadHost {
   readonly env: Environment;
@@ -71,6 +79,7 @@ export class Uploader implements PartitionFeature, UploadHost {
   readonly logs: UploadedLogs;
   readonly ticked = new Signal();
   readonly #scheduler: Scheduler<Tiered>;
+  readonly #turn = new UploadTurn();
   #nextRoundAt = 0;
 
   constructor(env: Environment, io: RemoteIo, logs: UploadedLogs) {
@@ -122,7 +131,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     const backlog = new Backlog(this.logs.highWatermarkOf(slot));
     const cursors = { log: new ManifestCursor(), local: new ManifestCursor() };
     const state = { backlog, bytesPerOffset: 0, running: null, cursors, manifestRetryAt: 0 };
-    this.#scheduler.add(slot, topic, state);
+    this.#scheduler.add(slot, topic, { ...state, snapshotBytes: 0, smallUploadAt: -Infinity });
   }
 
   onCommitted(slot: Slot, bytes: number): void {
@@ -130,6 +139,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (led === undefined) return;
     const missingBytes = (this.env.settings.remote?.chunkBytes ?? 0) - led.backlog.countedBytes;
     led.backlog.append(bytes, this.env.now);
+    if (bytes > ordinaryBytesMaxOf(this.env.budgets.uploads)) led.backlog.largeBelow = Infinity;
     // By the next round, a busy partition would be several chunks behind.
     if (missingBytes > 0 && bytes >= missingBytes) this.#scheduler.queue.add(led);
   }
@@ -174,7 +184,8 @@ export class Uploader implements PartitionFeature, UploadHost {
   /** Applies retention. Returns the most urgent job that relies on the bucket, not started yet. */
   #dueJob(led: Led, settings: RemoteSettings): Steps<JobError> | null {
     const { slot, topic } = led;
-    const chunkBytes = Math.min(settings.chunkBytes, topic.segmentBytes);
+    const wantedBytes = Math.max(topic.segmentBytes, chunkToSnapshotRatio * led.snapshotBytes);
+    const chunkBytes = Math.min(settings.chunkBytes, wantedBytes);
     const end = this.env.image.remoteEndOf(slot);
     const uploadTo = this.#dueTo(led, settings, chunkBytes);
     const offloadTo = this.#applyRetention(led);
@@ -183,6 +194,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (offloadTo > 0) return this.#offload(slot, offloadTo);
     const manifestJob = this.#dueManifestJob(led, settings);
     if (manifestJob !== null) return this.#withManifestBackoff(led, settings, manifestJob);
+    if (this.env.now < led.smallUploadAt + smallUploadIntervalOf(led, settings)) return null;
     if (this.#isPrefixDue(led)) return this.#uploadPrefix(led, chunkBytes);
     if (uploadTo <= end || this.#hasNewPrefix(slot)) return null;
     return this.#uploadTail(led, chunkBytes, uploadTo);
@@ -328,19 +340,22 @@ export class Uploader implements PartitionFeature, UploadHost {
   }
 
   #beginUpload(led: Led, chunkBytes: number, bytes: number): Upload {
-    led.running = { upload: new Upload(this, led.slot, chunkBytes), bytes };
-    this.env.budgets.uploads.charge(nodeOwner, bytes);
-    return led.running.upload;
+    const memory = new UploadMemory(this.env.budgets.uploads, this.#turn, bytes);
+    led.running = new Upload(this, led.slot, chunkBytes, memory);
+    return led.running;
+  }
+
+  #onUploaded(led: Led, { totals }: Upload, chunkBytes: number, startedAt: number): void {
+    led.snapshotBytes = totals.snapshotBytes;
+    if (totals.batchBytes < chunkBytes) led.smallUploadAt = startedAt;
   }
 
   #endUpload(led: Led): void {
     if (led.running === null) return;
-    const { upload, bytes } = led.running;
+    const upload = led.running;
     led.running = null;
     led.lastWritten = upload.lastWritten ?? led.lastWritten;
-    run(this.io.run({ kind: "discard", upload: upload.id }), () =>
-      this.env.budgets.uploads.charge(nodeOwner, -bytes),
-    );
+    run(this.io.run({ kind: "discard", upload: upload.id }), () => upload.memory.release());
   }
 
   /** Removes the chunks from `from` on from the metadata, so that they are uploaded again. */
@@ -372,9 +387,10 @@ export class Uploader implements PartitionFeature, UploadHost {
       if (end > backlog.countedFrom) bytes += size;
     };
     const error =
-      (yield* upload.copyTail(from, limit, count)) ??
+      (yield* upload.copyTail(from, limit, backlog.largeBelow, count)) ??
       (yield* this.#commit(led, parent, { from, to: from, chunks: upload.chunks }));
     if (error !== null) return error;
+    this.#onUploaded(led, upload, chunkBytes, startedAt);
     backlog.onUploaded(upload.chunks[0]?.end ?? from, bytes);
     // Assumes that the records arrived evenly.
     backlog.since += (startedAt - backlog.since) * (countedBytes === 0 ? 1 : bytes / countedBytes);
@@ -382,14 +398,15 @@ export class Uploader implements PartitionFeature, UploadHost {
   }
 
   *#uploadPrefix(led: Led, chunkBytes: number): Steps<JobError> {
-    const { image } = this.env;
+    const { image, now: startedAt } = this.env;
     const { end, dirtyStart } = image.prefixOf(led.slot);
     const parent = { ...image.remoteLogOf(led.slot), compactedTo: dirtyStart < 0 ? end : 0 };
     const upload = this.#beginUpload(led, chunkBytes, chunkBytes);
-    return (
+    const error =
       (yield* upload.copyPrefix()) ??
-      (yield* this.#commit(led, parent, { from: 0, to: end, chunks: upload.chunks }))
-    );
+      (yield* this.#commit(led, parent, { from: 0, to: end, chunks: upload.chunks }));
+    if (error === null) this.#onUploaded(led, upload, chunkBytes, startedAt);
+    return error;
   }
 
   #commit(
@@ -404,6 +421,12 @@ export class Uploader implements PartitionFeature, UploadHost {
       () => this.env.image.remoteLogOf(led.slot).version,
     );
   }
+}
+
+/** Bounds the number of objects, and of producer snapshots, that topic configs can cause. */
+function smallUploadIntervalOf({ snapshotBytes }: Led, settings: RemoteSettings): number {
+  const rounds = 1 + Math.floor(snapshotBytes / snapshotBytesPerRound);
+  return Math.min(settings.uploadIntervalMs, rounds * roundIntervalOf(settings));
 }
 
 function roundIntervalOf({ uploadIntervalMs }: RemoteSettings): number {

@@ -2,7 +2,7 @@
 //
 //   count n | n offsets: the start and end of each run of aborted batches | producer snapshot
 
-import { f64At, viewOf } from "../../../base/arrays.ts";
+import { f64At, freeBuffer, viewOf } from "../../../base/arrays.ts";
 import type { RemoteTask } from "../../../contracts/host/remote_tasks.ts";
 import { nativeCrc32c } from "../../../storage/storage.ts";
 import { batchBaseOffset, batchesOf, hasValidCrc } from "../../../wire/batch.ts";
@@ -51,6 +51,7 @@ export class ObjectWriter {
     if (position + bytes.length > this.buffer.length) {
       const larger = new Uint8Array(Math.ceil(1.1 * (position + bytes.length)));
       larger.set(this.buffer.subarray(0, position));
+      freeBuffer(this.buffer);
       this.buffer = larger;
     }
     this.buffer.set(bytes, position);

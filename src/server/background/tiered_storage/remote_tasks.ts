@@ -7,6 +7,7 @@ import type {
   RemoteTask,
 } from "../../../contracts/host/remote_tasks.ts";
 import { objectKey } from "../../../contracts/host/remote_tasks.ts";
+import { freeBuffer } from "../../../base/arrays.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
@@ -123,7 +124,10 @@ export class RemoteTasks {
       objectKey(task.name),
       writer.buffer.subarray(0, summary.bytes),
     );
-    if (isReusable && this.spareBuffers.length < spareBuffersMax)
+    // The buffer of a large batch is neither kept nor left to the garbage collector.
+    if (isReusable && writer.buffer.length > 2 * this.#settings.chunkBytes)
+      freeBuffer(writer.buffer);
+    else if (isReusable && this.spareBuffers.length < spareBuffersMax)
       this.spareBuffers.push(writer.buffer);
     return { kind: "put", ...summary };
   }

@@ -1,0 +1,71 @@
+// One upload's share of the `uploads` pool. It reserves its chunk, but a single batch or a producer
+// snapshot can be larger than the whole pool, and the size of a batch is known only after the read.
+// So uploads take turns for anything that may be large. If it is, the upload is charged for it, and
+// keeps the turn until the object is stored.
+//
+// Invariant: the upload that has the turn waits for no other upload.
+
+import type { Budget } from "../../../base/budget.ts";
+import { Signal, type Steps } from "../../../base/steps.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+
+/** A read, the transfer to the worker and the object. A decoded snapshot needs about as much. */
+const copyCount = 3;
+
+/** A batch or snapshot up to this size is left to the reservation for the chunk. */
+export function ordinaryBytesMaxOf(pool: Budget): number {
+  return Math.max(2 * 1024 * 1024, pool.capacity / 16);
+}
+
+/** All uploads of a node share one. */
+export class UploadTurn {
+  holder: UploadMemory | null = null;
+  readonly released = new Signal();
+}
+
+export class UploadMemory {
+  readonly #pool: Budget;
+  readonly #turn: UploadTurn;
+  readonly #reservedBytes: number;
+  #largeBytes = 0;
+
+  constructor(pool: Budget, turn: UploadTurn, reservedBytes: number) {
+    this.#pool = pool;
+    this.#turn = turn;
+    this.#reservedBytes = reservedBytes;
+    pool.charge(nodeOwner, reservedBytes);
+  }
+
+  *takeTurn(): Steps {
+    const turn = this.#turn;
+    while ((turn.holder ?? this) !== this) yield* turn.released.wait();
+    turn.holder = this;
+  }
+
+  /** Charges a batch or snapshot if it is large, and returns whether it is. */
+  chargeIfLarge(bytes: number): boolean {
+    if (bytes <= ordinaryBytesMaxOf(this.#pool)) return false;
+    this.#largeBytes += copyCount * bytes;
+    this.#pool.charge(nodeOwner, copyCount * bytes);
+    return true;
+  }
+
+  /** Does nothing while the upload holds something large. Other uploads may run during the call. */
+  passTurn(): void {
+    if (this.#turn.holder !== this || this.#largeBytes > 0) return;
+    this.#turn.holder = null;
+    this.#turn.released.notify();
+  }
+
+  releaseLarge(): void {
+    this.#pool.charge(nodeOwner, -this.#largeBytes);
+    this.#largeBytes = 0;
+    this.passTurn();
+  }
+
+  /** Call once, when the upload has ended. */
+  release(): void {
+    this.#pool.charge(nodeOwner, -this.#reservedBytes);
+    this.releaseLarge();
+  }
+}
