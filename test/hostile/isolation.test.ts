@@ -127,6 +127,26 @@ test("isolation: a body is not read unless its route is allowed", async () => {
   }
 });
 
+test("[system] isolation: a search does not wait for another user's slow record", async () => {
+  const metric = async (name: string) => {
+    const text = await call(target.metrics, "admin", "GET /metrics");
+    return Number(new RegExp(`^pyralog_record_worker_${name} (\\d+)`, "m").exec(text)?.[1] ?? 0);
+  };
+  const [scans, terminations] = ['tasks_total{kind="scan"}', "terminations_total"];
+  const value = Array.from({ length: 100_000 }, (_, i) => i);
+  await call(target.http, "tenant", "POST /v1/topics", { name: "t-lists", partitions: 1 });
+  await call(target.http, "tenant", "POST /v1/topics/t-lists/records", { value });
+  const before = await metric(terminations);
+  const expression = "value.all(a, value.all(b, a + b >= 0))";
+  const slow = call(target.http, "tenant", "POST /v1/topics/t-lists/search", { expression }).catch(
+    String,
+  );
+  await until("the slow search runs", async () => (await metric(scans)) > 0);
+  await call(target.http, "other", "POST /v1/topics/o-reads/search", { text: "y" });
+  expect(await metric(terminations)).toBe(before);
+  expect(await slow).toContain("too-expensive");
+}, 120_000);
+
 test("isolation: a delimiter cannot multiply the size of a response", async () => {
   const line = `GET /v1/topics/t-reads/records?delimiter=${"x".repeat(65)}`;
   expect(await call(target.http, "tenant", line).catch(String)).toMatch(/: 4\d\d .*delimiter/);

@@ -37,7 +37,7 @@ const limits = { taskMsMax: 5000, idleMsMax: 60_000 };
 /** The range of the memory limit of one task. */
 const growthBytes = { min: 128 * 1024 * 1024, max: 512 * 1024 * 1024 };
 /** Leaves most cores to the data thread and the storage engine. */
-const workersMax = Math.min(4, Math.ceil(availableParallelism() / 4));
+const workersPerOwnerMax = Math.min(4, Math.ceil(availableParallelism() / 4));
 
 const pools: Partial<Record<"scan" | "render", WorkerPool<ScanTask | RenderTask, unknown>>> = {};
 
@@ -56,7 +56,9 @@ async function run<Result>(
     growthBytes.max,
   );
   const pool = (pools[task.kind] ??= new WorkerPool("record", {
-    workersMax,
+    // A task can take seconds, which another owner should not have to wait for.
+    workersMax: workersPerOwnerMax + 1,
+    workersPerOwnerMax,
     limits: { ...limits, growthBytesMax, memoryLimit },
     setup: libraryPath(),
     onFailure: () => (recordStats.terminations += 1),
