@@ -27,6 +27,7 @@ const [epollModify, epollReadable] = [3, 1];
 /** `epoll_event` is packed only on x64. */
 const epollDataAt = process.arch === "x64" ? 4 : 8;
 const countAt = { acknowledged: 120, received: 128 } as const;
+const [retransmitsAt, unsentAt] = [2, 144];
 const unspecifiedAddress = new Uint8Array(16);
 const fallbackTableSize = 65_536;
 
@@ -133,9 +134,19 @@ export class TcpSockets {
 
   /** Bytes since the connection opened, or 0 if it has closed. */
   byteCountOf(descriptor: number, kind: keyof typeof countAt): number {
+    return Number(this.#infoOf(descriptor)?.readBigUInt64LE(countAt[kind]) ?? 0);
+  }
+
+  /** Whether the kernel has data that the peer does not take. If not, no write is blocked. */
+  isBacklogged(descriptor: number): boolean {
+    const info = this.#infoOf(descriptor);
+    return info !== null && info.readUInt32LE(unsentAt) + info.readUInt8(retransmitsAt) > 0;
+  }
+
+  #infoOf(descriptor: number): Buffer | null {
     this.#length[0] = this.#result.length;
     const status = this.#libc.getsockopt(descriptor, tcpLevel, tcpInfo, this.#result, this.#length);
-    return status === 0 ? Number(this.#result.readBigUInt64LE(countAt[kind])) : 0;
+    return status === 0 ? this.#result : null;
   }
 
   /** Stops the kernel from growing the buffer. It doubles `bytes` for its own overhead. */

@@ -250,6 +250,20 @@ export const attacks = {
     24,
     http2Requests(256, { ":method": "GET", ":path": "/subjects" }),
   ),
+  "unread HTTP headers": {
+    listener: "http",
+    pool: "logins",
+    count: 2,
+    async start(socket) {
+      const requests = http2Requests(1, { ":method": "HEAD", ":path": "/console" });
+      const block = requests.subarray(http2Requests(0, {}).length + 9);
+      // Without a header table, each response repeats all of its headers.
+      const noTable = http2Frame(4, 0, 0, new BodyWriter().int16(1).int32(0).done());
+      socket.pause().write(Buffer.concat([requests, noTable]));
+      for (let stream = 1; !socket.destroyed; await Bun.sleep(20))
+        for (let i = 0; i < 100; i += 1) socket.write(http2Frame(1, 5, (stream += 2), block));
+    },
+  },
 
   "wrong passwords with unread bodies": {
     address: "127.0.0.3",

@@ -55,6 +55,12 @@ export class ConnectionSlots {
     const evict = (): void => close("too many connections");
     return hold(descriptors.claim(owner, evict), connections.claim(owner, evict), bytes);
   }
+
+  /** For a connection's unsent bytes. `owner` is null before a login. */
+  claimOutput(owner: string | null, address: string, close: (reason: string) => void): Claim {
+    const budget = owner === null ? this.#budgets.logins : this.#budgets.responses;
+    return budget.claim(owner ?? address, () => close("response memory exhausted"));
+  }
 }
 
 /** Lets an operator connect whatever the open file limit is. */

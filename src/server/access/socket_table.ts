@@ -5,6 +5,7 @@
 // the excess. On platforms other than Linux the table stays empty.
 
 import { unmapAddress } from "../../base/address.ts";
+import type { Claim } from "../../base/budget.ts";
 import { receiveTimeoutMs } from "../../base/limits.ts";
 import { NameMap } from "../../base/name_map.ts";
 import { TcpSockets } from "../../storage/storage.ts";
@@ -60,6 +61,11 @@ export interface ClientSocket {
    * charged. Otherwise it records the response.
    */
   admitResponse(bytes: number): boolean;
+  /**
+   * Records what Bun buffers whether or not the client reads: headers, which have no flow control in
+   * HTTP/2, and admitted bodies. They are charged while the connection is backlogged.
+   */
+  addOutput(bytesMax: number): void;
   readonly close: (reason: string) => void;
 }
 
@@ -78,6 +84,10 @@ interface Entry extends ClientSocket {
   /** What the client will have acknowledged once it has the admitted responses, at least. */
   expectedBytes: number;
   acknowledgedBytes: number;
+  /** The range of the connection's bytes that may be unsent, by `addOutput`'s estimates. */
+  outputStart: number;
+  outputEnd: number;
+  output: Claim | null;
   isClosed: boolean;
   release: (() => void) | null;
 }
@@ -219,6 +229,7 @@ export class SocketTable {
     else if (entry.owner === null && now - entry.lastActive > receiveTimeoutMs)
       entry.close("login timed out");
     else entry.onScan?.(system.byteCountOf(descriptor, "received"));
+    if (entry.output !== null) this.#addOutput(entry, 0);
   }
 
   #entryOf(key: string, address: string, port: Port): Entry {
@@ -236,6 +247,10 @@ export class SocketTable {
       expectedBytes: 0,
       acknowledgedBytes: 0,
       admitResponse: (bytes) => this.#admitResponse(entry, bytes),
+      outputStart: 0,
+      outputEnd: 0,
+      output: null,
+      addOutput: (bytes) => this.#addOutput(entry, bytes),
       isClosed: false,
       release: null,
       onScan: null,
@@ -258,9 +273,25 @@ export class SocketTable {
     return true;
   }
 
+  #addOutput(entry: Entry, bytes: number): void {
+    const { descriptor, owner, address, close } = entry;
+    entry.outputEnd += bytes;
+    if (entry.isClosed || entry.outputEnd - entry.outputStart <= unacknowledgedBytesMax) return;
+    if (descriptor < 0 || this.#system === null) return this.scanSoon();
+    const isBacklogged = this.#system.isBacklogged(descriptor);
+    entry.outputStart = this.#system.byteCountOf(descriptor, "acknowledged");
+    entry.outputEnd = Math.max(entry.outputStart, isBacklogged ? entry.outputEnd : 0);
+    const unsentBytes = entry.outputEnd - entry.outputStart;
+    if (unsentBytes <= unacknowledgedBytesMax) return releaseOutput(entry);
+    entry.output ??= this.#host.slots.claimOutput(owner, address, close);
+    entry.output.resize(unsentBytes);
+  }
+
   #admit(entry: Entry): void {
     const { owner, address, port, close } = entry;
     const { slots } = this.#host;
+    // The next response charges the new owner.
+    releaseOutput(entry);
     entry.release?.();
     entry.release =
       owner === null
@@ -275,6 +306,7 @@ export class SocketTable {
     if (entry.isClosed) return;
     entry.isClosed = true;
     entry.release?.();
+    releaseOutput(entry);
     entry.onEnd?.();
     this.#host.countRejection(reason, entry.address);
     const { descriptor, key } = entry;
@@ -290,6 +322,7 @@ export class SocketTable {
   #remove(entry: Entry): void {
     entry.isClosed = true;
     entry.release?.();
+    releaseOutput(entry);
     this.#byDescriptor.delete(entry.descriptor);
     this.#forget(entry);
   }
@@ -298,4 +331,9 @@ export class SocketTable {
     this.#byKey.delete(entry.key);
     entry.onEnd?.();
   }
+}
+
+function releaseOutput(entry: Entry): void {
+  entry.output?.resize(0);
+  entry.output = null;
 }

@@ -146,6 +146,13 @@ function hasLargeBody({ method, headers }: Request): boolean {
   return !(Number(headers.get("content-length") ?? Number.NaN) <= gatewayRequestBytes);
 }
 
+/** Includes the status and the headers that Bun adds. */
+function headerBytesMaxOf({ headers }: Response): number {
+  let bytes = 2 * headerBytes;
+  for (const [name, value] of headers) bytes += name.length + value.length + 4;
+  return bytes;
+}
+
 function rejectIntegerNames({ headers, url }: Request): Response | null {
   if (!hasIntegerName(headers.keys()) && !hasIntegerParameter(url)) return null;
   const detail = "a header or query parameter has a number as its name. Remove it.";
@@ -180,8 +187,9 @@ export function trackRequests(
       (errorLength === null ? undefined : Number(errorLength)) ??
       (session && bodySizes.get(session)) ??
       2 * headerBytes;
-    if (size === Infinity) return response;
-    if (size <= chunkBytes && socket?.admitResponse(headerBytes + size) !== false) return response;
+    const isAdmitted = size <= chunkBytes && socket?.admitResponse(headerBytes + size) !== false;
+    socket?.addOutput(headerBytesMaxOf(response) + (isAdmitted ? size : 0));
+    if (isAdmitted || size === Infinity) return response;
     const hold = (onEvict: () => void): Claim =>
       session?.hold("responses", onEvict) ??
       budgets.logins.claim(socket?.address ?? "", () => {

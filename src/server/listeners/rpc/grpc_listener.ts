@@ -232,6 +232,7 @@ function rejectCall(
     "grpc-message": encodeURIComponent(problem.message),
   };
   const headers = type.startsWith("application/grpc") ? grpcHeaders : { ":status": problem.status };
+  socket?.addOutput(JSON.stringify(headers).length + 10 * frameBytesMin);
   response.stream.respond(headers, { endStream: true });
   response.stream.close();
 }
