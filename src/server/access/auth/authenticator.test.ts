@@ -1,3 +1,4 @@
+import { heapStats } from "bun:jsc";
 import { afterEach, expect, jest, spyOn, test } from "bun:test";
 import { X509Certificate } from "node:crypto";
 import { createAuthority, issueCertificate } from "../../../../test/harness/servers/pki.ts";
@@ -36,6 +37,21 @@ function create(issuer = "", memory = new Budget(2 ** 30)): Authenticator {
 }
 
 afterEach(() => jest.restoreAllMocks());
+
+test("auth: a cached login does not keep the header that carried its token", async () => {
+  const authenticator = create();
+  const heapSize = () => (Bun.gc(true), heapStats().heapSize);
+  const attempt = { ...alice, mechanism: "Session", user: "" };
+  const [clock, before] = [spyOn(Date, "now"), heapSize()];
+  for (let now = 0; now < 200; now += 1) {
+    clock.mockReturnValue(now);
+    const header = `${authenticator.startSession("alice")?.token} ${"x".repeat(200_000)}`;
+    const [token = ""] = header.split(" ", 1);
+    expect((await authenticator.checkSession(attempt, token)).kind).toBe("accepted");
+  }
+  expect(heapSize() - before).toBeLessThan(10e6);
+  expect(authenticator.startSession("alice")).not.toBeNull();
+});
 
 test("auth: parallel guesses beyond the limit reveal nothing, even if one is right", async () => {
   const clock = spyOn(performance, "now").mockReturnValue(0);

@@ -182,8 +182,7 @@ export class Authenticator {
     return this.#check(attempt, token, () => {
       const { users } = this.#options;
       const { user, expiresAt } = claimsOf(token);
-      const credentialOf = () => users.get(user)?.credentials[0];
-      const credential = credentialOf();
+      const credential = users.get(user)?.credentials[0];
       // A decoy takes as long, so the response time does not reveal whether the user exists.
       const decoy = this.credentialOf(user, scramMechanisms[0]);
       const isSigned = this.#sessionKeys.some((key) =>
@@ -191,11 +190,18 @@ export class Authenticator {
       );
       if (!isSigned || credential === undefined)
         return Promise.resolve({ kind: "rejected", reason: "the session has ended" });
-      const isValid = (): boolean =>
-        Date.now() < expiresAt && Bun.deepEquals(credentialOf()?.serverKey, credential.serverKey);
-      const identity = { principal: `User:${user}`, mechanism: "Session", expiresAt, isValid };
-      return Promise.resolve({ kind: "accepted", identity });
+      return Promise.resolve(this.#sessionLogin(user, expiresAt, credential.serverKey));
     });
+  }
+
+  /** A closure inside `checkSession` would keep the token, and the header around it, alive. */
+  #sessionLogin(user: string, expiresAt: number, serverKey: Uint8Array): Login {
+    const { users } = this.#options;
+    const isValid = (): boolean =>
+      Date.now() < expiresAt &&
+      Bun.deepEquals(users.get(user)?.credentials[0]?.serverKey, serverKey);
+    const identity = { principal: `User:${user}`, mechanism: "Session", expiresAt, isValid };
+    return { kind: "accepted", identity };
   }
 
   async #check(
@@ -219,21 +225,9 @@ export class Authenticator {
       const eviction = new AbortController();
       const claim = { budget: this.#pending, address: attempt.clientAddress, amount: 1 };
       const login = holdUntil(verify(eviction.signal, subject), claim, () => eviction.abort());
-      const created: CachedLogin = {
-        login: login.then((result) => {
-          if (result?.kind !== "accepted") this.#forget(key, created);
-          else if (this.#cache.get(key) === created) {
-            const evict = (): void => this.#forget(key, created);
-            created.place = this.#cachePlaces.claim(result.identity.principal, evict);
-            created.place.resize(1);
-          }
-          return (created.login = result ?? overloaded);
-        }),
-        user,
-        // A password is not hashed again, because the requests that wait for that can be evicted.
-        until: attempt.mechanism === "Basic" ? Infinity : performance.now() + cacheMs,
-      };
-      this.#cache.set(key, (entry = created));
+      // A password is not hashed again, because the requests that wait for that can be evicted.
+      const until = attempt.mechanism === "Basic" ? Infinity : performance.now() + cacheMs;
+      entry = this.#remember(key, login, user, until);
     }
     let login =
       entry.login instanceof Promise
@@ -244,6 +238,30 @@ export class Authenticator {
       this.#forget(key, entry);
     }
     return this.conclude(attempt, login, subject);
+  }
+
+  /** Closures inside `#check` would keep the secret alive, which a client can pad. */
+  #remember(
+    key: string,
+    login: Promise<Login | null>,
+    user: CachedLogin["user"],
+    until: number,
+  ): CachedLogin {
+    const entry: CachedLogin = {
+      login: login.then((result) => {
+        if (result?.kind !== "accepted") this.#forget(key, entry);
+        else if (this.#cache.get(key) === entry) {
+          const evict = (): void => this.#forget(key, entry);
+          entry.place = this.#cachePlaces.claim(result.identity.principal, evict);
+          entry.place.resize(1);
+        }
+        return (entry.login = result ?? overloaded);
+      }),
+      user,
+      until,
+    };
+    this.#cache.set(key, entry);
+    return entry;
   }
 
   /** Otherwise the users that have left would fill the cache, and those with two logins would lose one. */
