@@ -18,7 +18,10 @@ export class Users {
     return this.#byName.get(name);
   }
 
-  /** Survives a password change, but differs for a user that was deleted and created again. */
+  /**
+   * Survives a password change, but differs for a user that was deleted and created again. A snapshot
+   * shows both in the same way, so there any replaced or removed credential counts as a deletion.
+   */
   incarnationOf(name: string): symbol | undefined {
     return this.#incarnations.get(name);
   }
@@ -28,13 +31,16 @@ export class Users {
   }
 
   set({ name, credentials }: ScramUser): void {
+    const beforeSnapshot = this.#unconfirmed.get(name)?.credentials ?? [];
     this.#unconfirmed.delete(name);
     if (credentials.length === 0) {
       this.#byName.delete(name);
       this.#incarnations.delete(name);
       return;
     }
-    if (!this.#byName.has(name)) this.#incarnations.set(name, Symbol(name));
+    const isKept = (old: ScramCredential): boolean => credentials.some((each) => isSame(each, old));
+    if (!this.#byName.has(name) || !beforeSnapshot.every(isKept))
+      this.#incarnations.set(name, Symbol(name));
     this.#byName.set(name, { name, credentials: credentials.map(copy) });
   }
 
@@ -45,6 +51,15 @@ export class Users {
   endSnapshot(): void {
     for (const name of this.#unconfirmed.keys()) this.set({ name, credentials: [] });
   }
+}
+
+/** The stored key depends on the password, the salt and the iterations. */
+function isSame(a: ScramCredential, b: ScramCredential): boolean {
+  return (
+    a.mechanism === b.mechanism &&
+    a.storedKey.length === b.storedKey.length &&
+    a.storedKey.every((byte, i) => byte === b.storedKey[i])
+  );
 }
 
 /** A decoded record holds views of the buffer that it was read from. */

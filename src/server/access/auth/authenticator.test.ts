@@ -152,6 +152,20 @@ test.each([
   expect(certificatePrincipal(subject, "common_name")).toBe(byCommonName);
 });
 
+test("auth: a session survives a snapshot only if that has the user's credentials", async () => {
+  const image = new Users();
+  const original = await newUser("dave", "stolen");
+  image.set(original);
+  const incarnation = image.incarnationOf("dave");
+  const survives = [original, await newUser("dave", "new")].map((user) => {
+    image.beginSnapshot();
+    image.set(user);
+    image.endSnapshot();
+    return image.incarnationOf("dave") === incarnation;
+  });
+  expect(survives).toEqual([true, false]);
+});
+
 test("auth: a session survives a password change, but not a deletion and a new user of that name", async () => {
   users.set(await newUser("bob", "stolen"));
   const login = await create().checkPassword({ ...alice, user: "bob" }, "stolen");
