@@ -49,8 +49,8 @@ export const topicNameMax = 249;
 export const producersPerPartitionMax = 400_000;
 /** Batches remembered per producer and partition (Kafka keeps 5). */
 export const batchesPerProducerMax = 5;
-/** New producers per partition whose rejected batch must be retried before their later ones. */
-export const rejectedProducersMax = 1000;
+/** Rejected batches that a node remembers, so that their producers' later ones wait for the retry. */
+export const rejectedBatchesMax = 65_536;
 /** Aborted transactions that a leader indexes per partition. Older ones are read from the log. */
 export const abortedPerPartitionMax = 4096;
 /** Scans for those older transactions that a node keeps. Each is about as large as one index. */

@@ -1,7 +1,7 @@
 // Idempotent producers across restarts of an in-memory node: what a load reads, the order of the
 // batches that wait for it, and load failures.
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, slot } from "../../src/base/ids.ts";
@@ -143,6 +143,28 @@ describe("producer state after a restart", () => {
   });
 });
 
+describe("caches of a node with a small pool", () => {
+  test("a batch does not overtake a rejected one that was evicted", () => {
+    const node = withTopic({}, 3);
+    const { producers } = node.node.broker.partitions;
+    node.node.broker.budgets.producers.capacity = 2048;
+    for (const index of [0, 1, 2]) producers.onRejected(slot(index), 7, 0, 5, "User:a");
+    expect([...producers.slots()]).toEqual([]);
+    node.node.broker.budgets.producers.capacity = mebibyte;
+    const results = [6, 7, 5, 6, 7].map((sequence) => produce(node, batchOf(7, sequence)));
+    const retry = -ErrorCode.KAFKA_STORAGE_ERROR;
+    expect(results).toEqual([retry, retry, 0, 1, 2]);
+    expect(produce(node, batchOf(8, 0))).toBe(3);
+  });
+
+  test("each partition indexes as few as one aborted transaction", () => {
+    const node = withTopic({}, 8);
+    for (let index = 0; index < 8; index += 1) produce(node, batchOf(7, 0), index);
+    node.node.broker.budgets.producers.capacity = 1024;
+    expect(node.node.broker.partitions.producers.abortedMax).toBe(1);
+  });
+});
+
 describe("batches waiting for producer state", () => {
   function restarted(partitions = 1): ScriptedNode {
     let node = withTopic({}, partitions);
@@ -182,12 +204,41 @@ describe("batches waiting for producer state", () => {
       send(node, batchOf(7, 3), { index }),
     );
     node.runUntilIdle();
-    expect(node.heldReads).toHaveLength(producerLoadsMax);
+    expect(node.heldReads).toHaveLength(producerLoadsMax * 0.75);
     expect(produce(node, batchOf(-1, -1), partitions - 1)).toBe(-0);
     node.releaseReads();
     expect(calls.map((call) => Number(responseTo(node, call)?.baseOffset))).toEqual(
       new Array(partitions).fill(3),
     );
+  });
+
+  test("do not wait for the loads of another client, even if that has queued the same one", () => {
+    const partitions = 2 * producerLoadsMax;
+    const node = restarted(partitions);
+    const partitionIndexes = Array.from({ length: partitions }, (_, index) => index);
+    const request = { topics: [{ name: "t", partitionIndexes }] };
+    const call = { ...node.createCall("DescribeProducers", 0, request, 1), principal: "User:a" };
+    node.post({ kind: "request", call });
+    node.runUntilIdle();
+    const earlier = node.heldReads?.length ?? 0;
+    const stalled = node.heldReads;
+    node.heldReads = null;
+    const write = send(node, batchOf(7, 4), { index: partitions - 1, connection: 2 });
+    node.runUntilIdle();
+    expect([earlier, responseTo(node, write)?.errorCode]).toEqual([producerLoadsMax * 0.75, 0]);
+    node.heldReads = stalled;
+    node.releaseReads();
+  });
+
+  test("cost linear work when their topic is deleted", () => {
+    const partitions = 4 * producerLoadsMax;
+    const node = restarted(partitions);
+    for (let index = 0; index < partitions; index += 1) send(node, batchOf(7, 3), { index });
+    node.runUntilIdle();
+    const lookups = spyOn(node.image, "slotTopic");
+    node.request("DeleteTopics", 3, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
+    expect([...node.node.broker.partitions.producers.blockedSlots()]).toEqual([]);
+    expect(lookups.mock.calls.length).toBeLessThan(50 * partitions);
   });
 
   test("are rejected when the load fails, unless they are non-idempotent", () => {

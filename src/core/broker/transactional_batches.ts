@@ -78,7 +78,9 @@ export class TransactionalBatches {
         let code: number = ErrorCode.NONE;
         if (verified?.code !== ErrorCode.NONE || !transactions.isReady(slot)) {
           if (verified?.code === ErrorCode.NONE) verified = undefined;
-          code = yield* waitFor<number>((done) => transactions.whenReady(slot, done));
+          code = yield* waitFor<number>((done) =>
+            transactions.whenReady(slot, done, producer.owner),
+          );
         }
         code ||= transactions.checkEpoch(slot, producerId, epoch);
         if (code !== ErrorCode.NONE || transactions.hasOpenTransaction(slot, producerId, epoch))

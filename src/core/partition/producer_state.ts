@@ -6,10 +6,15 @@
 //
 // No batch overtakes another. During a load, idempotent batches wait, and so does every batch that
 // arrives after one. All are released in arrival order within one step.
+//
+// Owners take turns to start loads, and share the running ones like a pool. A load that no known client
+// waits for has its topic as owner.
 
 import { ensureCapacity, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
+import { Budget } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { FairQueue } from "../../base/fair_queue.ts";
 import {
   keyedProducerIdMin,
   type LeaderEpoch,
@@ -24,14 +29,14 @@ import {
   producersPerPartitionMax,
   producerSnapshotIntervalBytes,
   producerSnapshotIntervalRatio,
-  rejectedProducersMax,
 } from "../../base/limits.ts";
-import { canAddState } from "../../contracts/host/memory_plan.ts";
+import { canAddState, nodeOwner } from "../../contracts/host/memory_plan.ts";
 import type { Environment } from "./environment.ts";
 import type { PartitionFeature } from "./features.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
 import { cellBytes, rowBytes } from "./producer_rows.ts";
 import { ProducerTable } from "./producers.ts";
+import { RejectedBatches } from "./rejected_batches.ts";
 
 interface PartitionLogs {
   readonly transactions: { onChange(slot: Slot): void };
@@ -48,6 +53,22 @@ interface Waiter {
   readonly then: (code: number) => void;
 }
 
+/** A load's place in the queue of one owner. */
+interface Turn {
+  readonly slot: Slot;
+  readonly load: Load;
+}
+
+interface Load {
+  readonly waiters: Waiter[];
+  /** Until the load starts, by owner. The first turn to come up starts it. */
+  readonly turns: Map<string, Turn>; // plain: principals, addresses or topic IDs
+  /** The owner that the running load counts against, or null while it is queued. */
+  startedBy: string | null;
+}
+
+/** A load with this many turns gets more only for waiting batches, which are charged. */
+const preloadTurnsMax = 4;
 /** Kafka's default for producer.id.expiration.check.interval.ms. */
 const expiryIntervalMsMax = 600_000;
 /** Producers that the expiry visits per tick. A table counts as 100 more. */
@@ -59,12 +80,8 @@ const expiriesPerTick = 50_000;
 const snapshotDelayRatio = 1 / 24;
 /** A topic takes no new producers once a client's room is below this part of the topic's state. */
 const topicReserve = 1 / 16;
-/**
- * Rejected batches and aborted transactions are caches, which are not charged. Once either would take
- * about a quarter of the pool's size, a partition keeps fewer.
- */
-const rejections = { poolBytesEach: 512, countMin: 16 } as const;
-const aborted = { poolBytesEach: 256, countMin: 64 } as const;
+/** Aborted transactions are an uncharged cache, which takes about a quarter of the pool's size. */
+const poolBytesPerAborted = 256;
 /** A smaller table is not worth pruning. */
 const replayedProducersMin = 1000;
 /** A failed load counts as blocking until clients have had this long to retry. */
@@ -77,19 +94,19 @@ export class ProducerStates implements PartitionFeature {
   limits = { partition: producersPerPartitionMax };
   /** The memory of the tables. */
   readonly #topicBytes = new Map<TopicId, number>();
-  /** Rejected batches as of the last expiry, and all that were recorded since. */
-  #rejectionCount = 0;
+  readonly #rejected: RejectedBatches;
   readonly #env: Environment;
   readonly #logs: PartitionLogs;
   readonly #loader: ProducerLoader;
   /** Set by a load or for an empty log, and cleared when the leadership ends. */
   #isLoaded = new Uint8Array(0);
-  /** Until a partition is loaded, its table holds only rejected batches. */
+  /** Only loaded partitions have a table. */
   readonly #tables = new Map<Slot, ProducerTable>();
-  /** Running and queued loads, in request order. */
-  readonly #loads = new Map<Slot, Waiter[]>();
-  /** The keys of `#loads` that the loader works on, at most `producerLoadsMax`. */
-  readonly #running = new Set<Slot>();
+  /** Running and queued loads. */
+  readonly #loads = new Map<Slot, Load>();
+  readonly #queue = new FairQueue<string, Turn>();
+  /** Counts the loads that the loader works on. */
+  readonly #running = new Budget(producerLoadsMax);
   /** When a failed load may be retried. */
   readonly #retryAt = new Map<Slot, number>();
   #expireAt = 0;
@@ -100,10 +117,12 @@ export class ProducerStates implements PartitionFeature {
     this.#env = env;
     this.#logs = logs;
     this.#loader = loader;
+    this.#rejected = new RejectedBatches(() => env.budgets.producers.capacity);
   }
 
   onSlotsAdded(count: number): void {
     this.#isLoaded = ensureCapacity(this.#isLoaded, count);
+    this.#rejected.onSlotsAdded(count);
   }
 
   isLoaded(slot: Slot): boolean {
@@ -112,7 +131,7 @@ export class ProducerStates implements PartitionFeature {
 
   /** Whether a batch may be appended to the open partition without waiting. */
   isReady(slot: Slot, isIdempotent: boolean): boolean {
-    const waiters = this.#loads.size > 0 ? this.#loads.get(slot) : undefined;
+    const waiters = this.#loads.size > 0 ? this.#loads.get(slot)?.waiters : undefined;
     if (waiters !== undefined && waiters.length > 0) return false;
     return !isIdempotent || this.isLoaded(slot);
   }
@@ -121,20 +140,21 @@ export class ProducerStates implements PartitionFeature {
    * Calls `then` with NONE once the partition is open and it is this batch's turn. Fails like
    * `Partitions.whenOpen`, or with KAFKA_STORAGE_ERROR if producer state cannot be loaded.
    */
-  whenReady(slot: Slot, isIdempotent: boolean, then: Waiter["then"]): void {
+  whenReady(slot: Slot, isIdempotent: boolean, owner: string, then: Waiter["then"]): void {
     this.#logs.whenOpen(slot, (code) => {
       if (code !== ErrorCode.NONE || this.isReady(slot, isIdempotent)) return then(code);
       const { now } = this.#env;
       if (now < (this.#retryAt.get(slot) ?? now)) return then(ErrorCode.KAFKA_STORAGE_ERROR);
-      this.#load(slot).push({ isIdempotent, then });
+      this.#load(slot, owner).waiters.push({ isIdempotent, then });
     });
   }
 
   /** Loads an open partition's state without delaying batches. Returns false after a recent failure. */
-  preload(slot: Slot): boolean {
-    if (this.isLoaded(slot) || this.#loads.has(slot)) return true;
-    if (this.#env.now < (this.#retryAt.get(slot) ?? 0)) return false;
-    this.#load(slot);
+  preload(slot: Slot, owner?: string): boolean {
+    const turnCount = this.#loads.get(slot)?.turns.size ?? 0;
+    if (this.isLoaded(slot) || turnCount >= preloadTurnsMax) return true;
+    if (!this.#loads.has(slot) && this.#env.now < (this.#retryAt.get(slot) ?? 0)) return false;
+    this.#load(slot, owner);
     return true;
   }
 
@@ -145,10 +165,10 @@ export class ProducerStates implements PartitionFeature {
       if (this.#env.now < retryAt + clientBackoffMsMax) yield slot;
   }
 
-  /** The aborted transactions that each partition may index. */
+  /** The aborted transactions that each partition may index. `AbortScans` finds the others. */
   get abortedMax(): number {
-    const share = this.#env.budgets.producers.capacity / aborted.poolBytesEach / this.#tables.size;
-    return Math.min(abortedPerPartitionMax, Math.max(aborted.countMin, Math.floor(share)));
+    const share = this.#env.budgets.producers.capacity / poolBytesPerAborted / this.#tables.size;
+    return Math.min(abortedPerPartitionMax, Math.max(1, Math.floor(share)));
   }
 
   /** The partitions that have a table. */
@@ -225,14 +245,34 @@ export class ProducerStates implements PartitionFeature {
   }
 
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
-  onRejected(slot: Slot, producerId: number, epoch: number, sequence: number): void {
-    const { budgets, wall } = this.#env;
-    const table = this.#tableOf(slot);
-    const isShort = this.#rejectionCount * rejections.poolBytesEach > budgets.producers.capacity;
-    const countMax = isShort ? rejections.countMin : rejectedProducersMax;
-    this.#rejectionCount -= table.rejectionCount;
-    table.recordRejection(producerId, epoch, sequence, wall, countMax);
-    this.#rejectionCount += table.rejectionCount;
+  onRejected(slot: Slot, producerId: number, epoch: number, sequence: number, owner: string): void {
+    // The partitions of a deleted topic reject their pending batches.
+    if (this.#env.image.slotTopic(slot) === undefined) return;
+    this.#rejected.record(slot, producerId, epoch, sequence, this.#env.wall, owner);
+  }
+
+  /**
+   * Returns false if a batch with a valid sequence must be rejected, because it may overtake the retry
+   * of an earlier one. Requires `isLoaded`.
+   */
+  admitSequence(
+    slot: Slot,
+    producerId: number,
+    epoch: number,
+    sequence: number,
+    owner: string,
+  ): boolean {
+    if (!this.#rejected.mayOvertake(slot, producerId, epoch, sequence)) return true;
+    if (this.tableOf(slot).hasBatches(producerId)) return true;
+    // An existing entry is not renewed, so that it expires if its batch is never retried.
+    if (!this.#rejected.has(slot, producerId, epoch))
+      this.onRejected(slot, producerId, epoch, sequence, owner);
+    return false;
+  }
+
+  /** Call after appending a client's idempotent batch. */
+  onAccepted(slot: Slot, producerId: number): void {
+    this.#rejected.delete(slot, producerId);
   }
 
   /** Call after each append, once the table reflects it. Writes a snapshot when one is due. */
@@ -262,19 +302,19 @@ export class ProducerStates implements PartitionFeature {
   onLeadershipGained(slot: Slot): void {
     const preload = this.#logs.hasStoredProducers(slot) || this.#env.image.isTransactional(slot);
     if (this.#logs.endOf(slot) === 0) this.#isLoaded[slot] = 1;
-    else if (preload && this.#running.size < producerLoadsMax / 2) this.#load(slot);
+    else if (preload && this.#running.used < producerLoadsMax / 2) this.#load(slot);
   }
 
   onLeadershipLost(slot: Slot, code: number): void {
     this.#isLoaded[slot] = 0;
     this.#retryAt.delete(slot);
-    if (this.#tables.has(slot)) this.#replaceTable(slot, new ProducerTable());
+    this.#removeTable(slot);
     this.#loader.cancel(slot);
     this.#release(slot, code, code);
   }
 
   onRemoved(slot: Slot, code: number): void {
-    if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.#removeTable(slot);
+    if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.#rejected.clear(slot);
   }
 
   get #expirationMs(): number {
@@ -288,7 +328,7 @@ export class ProducerStates implements PartitionFeature {
       const intervalMs = Math.max(1000, this.#expirationMs * snapshotDelayRatio);
       this.#expireAt = now + Math.min(intervalMs, expiryIntervalMsMax);
       this.#expiring = this.#tables.entries();
-      this.#rejectionCount = 0;
+      this.#rejected.expire(this.#env.wall - this.#expirationMs);
     }
     for (let visited = 0; visited < expiriesPerTick; ) {
       const next = this.#expiring.next();
@@ -299,7 +339,6 @@ export class ProducerStates implements PartitionFeature {
       const [slot, table] = next.value;
       visited += table.count + 100;
       this.#expire(slot, table);
-      this.#rejectionCount += table.rejectionCount;
       this.#snapshotIfDue(slot, table);
       if (table.isEmpty) this.#removeTable(slot);
     }
@@ -320,28 +359,37 @@ export class ProducerStates implements PartitionFeature {
     table.expire(this.#env.wall - this.#expirationMs);
   }
 
-  /** Rejected batches exist only in memory, so they carry over. */
-  #replaceTable(slot: Slot, table: ProducerTable): void {
-    const previous = this.#tables.get(slot);
-    if (previous !== undefined) table.inheritRejections(previous);
-    this.#removeTable(slot);
-    if (!table.isEmpty) this.#addTable(slot, table);
-  }
-
-  #load(slot: Slot): Waiter[] {
-    const waiters = this.#loads.get(slot) ?? [];
-    this.#loads.set(slot, waiters);
+  #load(slot: Slot, owner: string = this.#env.image.slotTopic(slot)?.id ?? nodeOwner): Load {
+    const load: Load = this.#loads.get(slot) ?? { waiters: [], turns: new Map(), startedBy: null };
+    this.#loads.set(slot, load);
+    if (load.startedBy !== null || load.turns.has(owner)) return load;
+    const turn = { slot, load };
+    load.turns.set(owner, turn);
+    this.#queue.add(owner, turn);
     this.#retryAt.delete(slot);
     this.#startLoads();
-    return waiters;
+    return load;
+  }
+
+  #dequeue({ turns }: Load): void {
+    for (const turn of turns.values()) this.#queue.cancel(turn);
+    turns.clear();
   }
 
   #startLoads(): void {
-    for (const slot of this.#loads.keys()) {
-      if (this.#running.size >= producerLoadsMax) return;
+    for (const [owner, turn] of this.#queue.heads()) {
+      if (!this.#running.canCharge(owner, 1)) {
+        // No owner has more room than one without a running load.
+        if (this.#running.heldBy(owner) === 0) return;
+        continue;
+      }
+      const { slot, load } = turn;
+      this.#queue.take(turn);
+      this.#dequeue(load);
       // The partitions of a deleted topic are closed one by one.
-      if (this.#running.has(slot) || this.#env.image.slotTopic(slot) === undefined) continue;
-      this.#running.add(slot);
+      if (this.#env.image.slotTopic(slot) === undefined) continue;
+      load.startedBy = owner;
+      this.#running.charge(owner, 1);
       this.#loader.load(slot, this.#logs.endOf(slot), (table) => {
         this.#onLoaded(slot, table);
         this.#logs.transactions.onChange(slot);
@@ -350,7 +398,7 @@ export class ProducerStates implements PartitionFeature {
   }
 
   #onLoaded(slot: Slot, table: ProducerTable | null): void {
-    assert(this.#running.has(slot), "only a running load completes");
+    assert(typeof this.#loads.get(slot)?.startedBy === "string", "only a running load completes");
     assert(!this.isLoaded(slot), "producer state is loaded once per leadership");
     if (table === null) {
       this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
@@ -359,17 +407,21 @@ export class ProducerStates implements PartitionFeature {
     this.#expire(slot, table);
     // Frequent failovers must not postpone the snapshot forever.
     if (table.bytesSinceSnapshot > 0) table.snapshotDueAt = this.#env.now;
-    this.#replaceTable(slot, table);
+    this.#rejected.deleteIf(slot, (producerId) => table.hasBatches(producerId));
+    if (!table.isEmpty) this.#addTable(slot, table);
     this.#isLoaded[slot] = 1;
     this.#release(slot, ErrorCode.NONE, ErrorCode.NONE);
   }
 
   #release(slot: Slot, idempotentCode: number, plainCode: number): void {
-    const waiters = this.#loads.get(slot);
-    if (waiters === undefined) return;
-    for (const { isIdempotent, then } of waiters) then(isIdempotent ? idempotentCode : plainCode);
+    const load = this.#loads.get(slot);
+    if (load === undefined) return;
+    for (const { isIdempotent, then } of load.waiters)
+      then(isIdempotent ? idempotentCode : plainCode);
     this.#loads.delete(slot);
-    this.#running.delete(slot);
+    this.#dequeue(load);
+    if (load.startedBy === null) return;
+    this.#running.charge(load.startedBy, -1);
     this.#startLoads();
   }
 }

@@ -5,7 +5,6 @@ import {
   batchBytesMax,
   keyedProducersPerPartitionMax,
   batchesPerProducerMax,
-  rejectedProducersMax,
 } from "../../base/limits.ts";
 import { run, Signal } from "../../base/steps.ts";
 import { isNextSequence, ProducerTable } from "./producers.ts";
@@ -86,53 +85,6 @@ describe("partition: idempotent producers", () => {
     table.recordBatch(3, 0, 0, 1, 2, 0, 300);
     expect(table.validate(2, 0, 1, 1).kind).toBe("append");
     expect(table.validate(3, 0, 0, 1).kind).toBe("duplicate");
-  });
-
-  test("an unknown producer's later batches cannot overtake its rejected one", () => {
-    const table = new ProducerTable();
-    table.recordRejection(7, 3, 0, 100);
-    expect(table.validate(7, 3, 1, 1).kind).toBe("awaits-retry");
-    table.recordRejection(7, 3, 0, 110);
-    expect(table.validate(8, 3, 1, 1).kind).toBe("append");
-    expect(table.validate(7, 3, 0, 1).kind).toBe("append");
-    expect(table.snapshot()).toEqual(new ProducerTable().snapshot());
-    table.recordBatch(7, 3, 0, 1, 0, 0, 120);
-    expect(table.validate(7, 3, 1, 1).kind).toBe("append");
-    // A known producer is validated by its sequence, regardless of rejections.
-    table.recordRejection(7, 3, 1, 130);
-    expect(table.validate(7, 3, 2, 1).kind).toBe("out-of-order");
-    expect(table.validate(7, 3, 1, 1).kind).toBe("append");
-  });
-
-  test("the earliest rejected batch must be retried first, whatever the order of rejection", () => {
-    const table = new ProducerTable();
-    const last = 2147483647;
-    for (const sequence of [3, last, 1]) table.recordRejection(7, 0, sequence, 100);
-    const kinds = [last - 1, last, 0, 1, 3].map((first) => table.validate(7, 0, first, 1).kind);
-    expect(kinds).toEqual(["append", "append", "awaits-retry", "awaits-retry", "awaits-retry"]);
-  });
-
-  test("a rejection ends with its producer epoch or when it expires", () => {
-    const table = new ProducerTable();
-    table.recordRejection(7, 0, 0, 100);
-    expect(table.validate(7, 1, 5, 1).kind).toBe("append");
-    table.recordRejection(7, 1, 5, 100);
-    expect(table.validate(7, 0, 1, 1).kind).toBe("append");
-    expect(table.validate(7, 1, 6, 1).kind).toBe("awaits-retry");
-    table.expire(100);
-    expect(table.isEmpty).toBe(false);
-    table.expire(101);
-    expect(table.isEmpty).toBe(true);
-    expect(table.validate(7, 1, 6, 1).kind).toBe("append");
-  });
-
-  test(`beyond ${rejectedProducersMax} rejections, the oldest is evicted`, () => {
-    const table = new ProducerTable();
-    for (let id = 0; id < rejectedProducersMax; id += 1) table.recordRejection(id, 0, 0, id);
-    table.recordRejection(0, 0, 0, rejectedProducersMax);
-    table.recordRejection(rejectedProducersMax, 0, 0, rejectedProducersMax);
-    const kinds = [0, 1, 2, rejectedProducersMax].map((id) => table.validate(id, 0, 1, 1).kind);
-    expect(kinds).toEqual(["awaits-retry", "append", "awaits-retry", "awaits-retry"]);
   });
 
   test("a random table survives a snapshot and restore", () => {

@@ -2,10 +2,7 @@
 // and last five batches, so a retry gets its original offset and a sequence gap is rejected. Each
 // producer has a row (producer_rows.ts) until it expires; only idempotency keys are evicted earlier.
 //
-// An unknown producer may start at any sequence, with one exception. If its first batch got a
-// retriable error, a later in-flight batch must not be appended first, or the retry would be out of
-// order forever. So rejections are tracked too, in memory only: after a restart, clients resend in
-// order.
+// An unknown producer may start at any sequence, with the exception in rejected_batches.ts.
 //
 // Snapshot format, little-endian:
 //
@@ -29,9 +26,8 @@ import {
   keyedProducersPerPartitionMax,
   batchesPerProducerMax,
   producersPerPartitionMax,
-  rejectedProducersMax,
 } from "../../base/limits.ts";
-import { NameMap, NameSet } from "../../base/name_map.ts";
+import { NameSet } from "../../base/name_map.ts";
 import type { Signal, Steps } from "../../base/steps.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
 import { cellBytes, Narrow, noCell, ProducerRows, rowBytes, Wide } from "./producer_rows.ts";
@@ -48,21 +44,11 @@ export type SequenceCheck =
       readonly timestamp: number;
     }
   | { readonly kind: "out-of-order" }
-  /** An earlier batch of this producer was rejected and must be retried first. Retriable. */
-  | { readonly kind: "awaits-retry" }
   | { readonly kind: "fenced" };
 
 const append: SequenceCheck = { kind: "append" };
 const outOfOrder: SequenceCheck = { kind: "out-of-order" };
-const awaitsRetry: SequenceCheck = { kind: "awaits-retry" };
 const fenced: SequenceCheck = { kind: "fenced" };
-
-/** A producer's earliest rejected batch that has not been retried successfully. */
-interface RejectedBatch {
-  readonly epoch: number;
-  readonly firstSequence: number;
-  readonly wall: number;
-}
 
 const sequenceModulus = 2147483648;
 
@@ -97,9 +83,6 @@ export class ProducerTable {
   /** Who is charged for rows, and for how many bytes. Index 0 has the rows that were loaded. */
   readonly #owners = [{ name: nodeOwner, bytes: 0 }];
   #onResize: ((owner: string, bytes: number) => void) | null = null;
-
-  /** By producer id, oldest first. Consulted only for producers without batches. */
-  readonly #rejected = new NameMap<number, RejectedBatch>();
 
   /** Bytes appended to the partition since the last snapshot. May be an overestimate. */
   bytesSinceSnapshot = 0;
@@ -210,13 +193,9 @@ export class ProducerTable {
     return this.#rows.count;
   }
 
-  get rejectionCount(): number {
-    return this.#rejected.size;
-  }
-
-  /** Whether there are no producers, rejected batches or aborted transactions. */
+  /** Whether there are no producers or aborted transactions. */
   get isEmpty(): boolean {
-    return this.count === 0 && this.#rejected.size === 0 && (this.#transactions?.isEmpty ?? true);
+    return this.count === 0 && (this.#transactions?.isEmpty ?? true);
   }
 
   /**
@@ -238,7 +217,7 @@ export class ProducerTable {
     if (epoch > known || (startsAtZero && newest === noCell))
       return firstSequence === 0 ? append : outOfOrder;
     // A producer may be known only from a marker, because retention has removed its batches.
-    if (newest === noCell) return this.#validateUnknown(producerId, epoch, firstSequence);
+    if (newest === noCell) return append;
     for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) {
       if (rows.narrow(batch, Narrow.firstSequence) !== firstSequence) continue;
       if (this.#recordCount(batch) !== count) continue;
@@ -247,39 +226,6 @@ export class ProducerTable {
       return { kind: "duplicate", baseOffset, lastOffset: baseOffset + count - 1, timestamp };
     }
     return isNextSequence(this.#lastSequence(newest), firstSequence) ? append : outOfOrder;
-  }
-
-  #validateUnknown(producerId: number, epoch: number, firstSequence: number): SequenceCheck {
-    const rejected = this.#rejected.get(producerId);
-    if (rejected === undefined || rejected.epoch !== epoch) return append;
-    return isAfter(rejected.firstSequence, firstSequence) ? awaitsRetry : append;
-  }
-
-  /** Records a retriable rejection, keeping the producer's earliest sequence. */
-  recordRejection(
-    producerId: number,
-    epoch: number,
-    firstSequence: number,
-    wall: number,
-    countMax = rejectedProducersMax,
-  ): void {
-    const known = this.#rejected.get(producerId);
-    // Rejections can happen in any order.
-    const isLater = known?.epoch === epoch && isAfter(known.firstSequence, firstSequence);
-    const first = isLater ? known.firstSequence : firstSequence;
-    this.#rejected.delete(producerId);
-    this.#rejected.set(producerId, { epoch, firstSequence: first, wall });
-    if (this.#rejected.size <= countMax) return;
-    for (const oldest of this.#rejected.keys()) {
-      this.#rejected.delete(oldest);
-      return;
-    }
-  }
-
-  /** Copies the rejections in `before` of producers that this table does not know. */
-  inheritRejections(before: ProducerTable): void {
-    for (const [id, { epoch, firstSequence, wall }] of before.#rejected)
-      if (!this.hasBatches(id)) this.recordRejection(id, epoch, firstSequence, wall);
   }
 
   /**
@@ -298,7 +244,6 @@ export class ProducerTable {
   ): void {
     const rows = this.#rows;
     const row = this.#touch(producerId, epoch, wall, owner);
-    if (this.#rejected.size > 0) this.#rejected.delete(producerId);
     let lastKept = row;
     for (let i = 1; i < batchesPerProducerMax && rows.linkOf(lastKept) !== noCell; i += 1)
       lastKept = rows.linkOf(lastKept);
@@ -409,8 +354,6 @@ export class ProducerTable {
       else this.#release(row);
     }
     if (kept.length < rows.count) this.#rows = rows.copy(kept);
-    for (const [id, rejected] of this.#rejected)
-      if (rejected.wall < wall) this.#rejected.delete(id);
   }
 
   get snapshotBytesMax(): number {
@@ -543,7 +486,7 @@ export class ProducerTable {
 }
 
 /** Whether `sequence` is less than half the sequence space ahead of `first`. */
-function isAfter(first: number, sequence: number): boolean {
+export function isSequenceAfter(first: number, sequence: number): boolean {
   const distance = sequenceAdd(sequence, sequenceModulus - first);
   return distance > 0 && distance < sequenceModulus / 2;
 }

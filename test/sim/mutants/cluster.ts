@@ -88,9 +88,9 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a new producer's second batch overtakes its rejected first batch",
     edits: [
       [
-        "src/core/partition/producers.ts",
-        "return this.#validateUnknown(producerId, epoch, firstSequence);",
-        "return append;",
+        "src/core/partition/rejected_batches.ts",
+        "return isSequenceAfter(rejected.sequence, sequence);",
+        "return false;",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,
@@ -122,7 +122,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/broker/api/00_produce.ts",
-        "rejectNotLeader(broker, pending, slot, result); return reserveSequenceOf(broker, slot, summaries, at);",
+        "rejectNotLeader(broker, pending, slot, result); return reserveSequenceOf(broker, pending, slot, summaries, at);",
         "rejectNotLeader(broker, pending, slot, result); return rejectNotLeader(broker, pending, slot, result);",
       ],
     ],

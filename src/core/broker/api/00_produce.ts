@@ -132,7 +132,7 @@ function planPartition(
   if (!validateRequest(pending, topic, replicationFactor, result, records, summaries, at)) {
     // Only an unavailable schema registry makes validation fail with a retriable error.
     if (result.errorCode === ErrorCode.NOT_ENOUGH_REPLICAS)
-      reserveSequenceOf(broker, slot, summaries, at);
+      reserveSequenceOf(broker, pending, slot, summaries, at);
     return;
   }
   if (records === null) return;
@@ -141,7 +141,7 @@ function planPartition(
   } else if (!validateBatch(broker, pending, topic, result, records, summaries, at)) return;
   if (!broker.partitions.isLeader(slot)) {
     rejectNotLeader(broker, pending, slot, result);
-    return reserveSequenceOf(broker, slot, summaries, at);
+    return reserveSequenceOf(broker, pending, slot, summaries, at);
   }
   pending.bytes += records.byteLength + frameOverheadBytes;
   pending.isReplicated ||= !broker.partitions.isLocal(slot);
@@ -160,7 +160,7 @@ function planPartition(
   const copyBytes = records.byteLength + requestElementBytes + 3 * (transactionalId?.length ?? 0);
   if (!broker.partitions.canRetain(null, copyBytes, owner)) {
     reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
-    return reserveSequenceOf(broker, slot, summaries, at);
+    return reserveSequenceOf(broker, pending, slot, summaries, at);
   }
   broker.budgets.replication.charge(owner, copyBytes);
   // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
@@ -170,21 +170,22 @@ function planPartition(
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   const resume = (code: number): void => {
     broker.budgets.replication.charge(owner, -copyBytes);
-    if (pending.isComplete) return reserveSequenceOf(broker, slot, summary, 0);
+    if (pending.isComplete) return reserveSequenceOf(broker, pending, slot, summary, 0);
     result.errorCode = ErrorCode.NONE;
     if (code === ErrorCode.NONE) {
       appendBatch(broker, pending, topic, slot, result, batch, summary, 0);
     } else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER) {
       rejectNotLeader(broker, pending, slot, result);
-      reserveSequenceOf(broker, slot, summary, 0);
+      reserveSequenceOf(broker, pending, slot, summary, 0);
     } else {
       reject(result, ...admissionError(broker, code, pending.version));
-      if (retriableAdmissionErrors.includes(code)) reserveSequenceOf(broker, slot, summary, 0);
+      if (retriableAdmissionErrors.includes(code))
+        reserveSequenceOf(broker, pending, slot, summary, 0);
     }
     pending.completeBatch();
   };
   if (transactionalId === null)
-    return broker.partitions.producers.whenReady(slot, producerId >= 0, resume);
+    return broker.partitions.producers.whenReady(slot, producerId >= 0, owner, resume);
   const mode = pending.version >= addsPartitionSince ? "add" : "verify";
   broker.transactionalBatches.admit(
     slot,
@@ -252,7 +253,8 @@ function appendBatch(
   const inTransaction = isTransactional(summaries, at);
   const waiter = new PendingBatch(broker, pending, result, summaries, at);
   if (producerId >= 0) {
-    const table = broker.partitions.producers.tableOf(slot);
+    const { producers } = broker.partitions;
+    const table = producers.tableOf(slot);
     const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
     const sequence = f64At(summaries, at + BatchSummary.baseSequence);
     const startsAtZero = inTransaction && pending.version >= addsPartitionSince;
@@ -260,12 +262,16 @@ function appendBatch(
       pending.movedProducers += table.count;
       if (pending.movedProducers > movedProducersPerRequestMax) {
         reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, "the request adds too many producers; retry");
-        return reserveSequenceOf(broker, slot, summaries, at);
+        return reserveSequenceOf(broker, pending, slot, summaries, at);
       }
     }
     const outcome = table.validate(producerId, epoch, sequence, count, startsAtZero);
     switch (outcome.kind) {
       case "append":
+        if (!producers.admitSequence(slot, producerId, epoch, sequence, pending.owner)) {
+          const message = "an earlier batch of this producer must be retried first";
+          return reject(result, ErrorCode.KAFKA_STORAGE_ERROR, storageMessage(broker, message));
+        }
         if (inTransaction || !table.isInTransaction(producerId)) break;
         return reject(
           result,
@@ -283,12 +289,6 @@ function appendBatch(
         const code = ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER;
         return rejectIfStillLeader(broker, pending, slot, result, code, message);
       }
-      case "awaits-retry":
-        return reject(
-          result,
-          ErrorCode.KAFKA_STORAGE_ERROR,
-          storageMessage(broker, "an earlier batch of this producer must be retried first"),
-        );
       case "duplicate": {
         const end = (outcome.lastOffset + 1) as Offset; // proof: follows an assigned offset
         const isCommitted = end <= broker.partitions.highWatermarkOf(slot);
@@ -315,7 +315,7 @@ function appendBatch(
     );
   }
   if (!validateCapacity(broker, pending, slot, result, batch, count))
-    return reserveSequenceOf(broker, slot, summaries, at);
+    return reserveSequenceOf(broker, pending, slot, summaries, at);
   const overLimit =
     producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);
   if (overLimit !== null) return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
@@ -337,6 +337,7 @@ function appendBatch(
   );
   if (producerId >= 0) {
     const table = broker.partitions.producers.tableOf(slot);
+    broker.partitions.producers.onAccepted(slot, producerId);
     if (inTransaction) table.transactions.recordBatch(producerId, base, broker.wall);
     table.recordBatch(
       producerId,
@@ -414,7 +415,13 @@ function rejectIfStillLeader(
   });
 }
 
-function reserveSequenceOf(broker: Broker, slot: Slot, summaries: Float64Array, at: number): void {
+function reserveSequenceOf(
+  broker: Broker,
+  pending: PendingProduce,
+  slot: Slot,
+  summaries: Float64Array,
+  at: number,
+): void {
   const producerId = f64At(summaries, at + BatchSummary.producerId);
   const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
   reserveSequence(
@@ -423,6 +430,7 @@ function reserveSequenceOf(broker: Broker, slot: Slot, summaries: Float64Array, 
     producerId,
     epoch,
     f64At(summaries, at + BatchSummary.baseSequence),
+    pending.owner,
   );
 }
 

@@ -9,7 +9,7 @@ import type {
   DescribeProducersResponse,
 } from "../../../../proto/kafka/61_describe_producers.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf, responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
@@ -54,7 +54,7 @@ function handle(
       pending += 1;
       if (denial !== null) describe(denial.code);
       else if (slot === undefined) describe(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
-      else transactions.whenLoaded(slot, describe);
+      else transactions.whenLoaded(slot, describe, ownerOf(call));
     }
   }
   hasWaited = true;

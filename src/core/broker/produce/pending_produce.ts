@@ -233,7 +233,14 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   }
 
   #reject(slot: Slot, code: number): void {
-    reserveSequence(this.#broker, slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
+    reserveSequence(
+      this.#broker,
+      slot,
+      this.#producerId,
+      this.#producerEpoch,
+      this.#baseSequence,
+      this.#pending.owner,
+    );
     if (this.#pending.isComplete) return;
     clearOffsets(this.#result);
     rejectNotLeader(this.#broker, this.#pending, slot, this.#result);
@@ -275,7 +282,8 @@ export function reserveSequence(
   producerId: number,
   epoch: number,
   sequence: number,
+  owner: string,
 ): void {
   if (producerId < 0) return;
-  broker.partitions.producers.onRejected(slot, producerId, epoch, sequence);
+  broker.partitions.producers.onRejected(slot, producerId, epoch, sequence, owner);
 }

@@ -52,6 +52,8 @@ interface PartitionLogs extends ScannedLogs {
 interface Waiter {
   readonly deadline: number;
   readonly isWrite: boolean;
+  /** The client whose turn the load takes, if it is known. */
+  readonly owner: string | undefined;
   readonly then: OnReady;
 }
 
@@ -100,13 +102,13 @@ export class PartitionTransactions implements PartitionFeature {
    * Calls `then` with NONE once `isReady`, synchronously if possible and otherwise in arrival order.
    * Fails like `Partitions.whenOpen`, also if the bump or the load fails or takes too long.
    */
-  whenReady(slot: Slot, then: OnReady): void {
-    this.#wait(slot, true, then);
+  whenReady(slot: Slot, then: OnReady, owner?: string): void {
+    this.#wait(slot, true, then, owner);
   }
 
   /** Like `whenReady`, but does not make the partition transactional. */
-  whenLoaded(slot: Slot, then: OnReady): void {
-    this.#wait(slot, false, then);
+  whenLoaded(slot: Slot, then: OnReady, owner?: string): void {
+    this.#wait(slot, false, then, owner);
   }
 
   /** Like `whenReady`, until the partition is open and `lastStableOf` is known. */
@@ -118,11 +120,13 @@ export class PartitionTransactions implements PartitionFeature {
     });
   }
 
-  #wait(slot: Slot, isWrite: boolean, then: OnReady): void {
+  #wait(slot: Slot, isWrite: boolean, then: OnReady, owner: string | undefined): void {
     if (this.isReady(slot) && !this.#waiters.has(slot)) return then(ErrorCode.NONE);
     this.#logs.whenOpen(slot, (code) => {
       if (code !== ErrorCode.NONE) return then(code);
-      const waiter = { deadline: this.#env.now + openWaitMsMax, isWrite, then };
+      const waiter = { deadline: this.#env.now + openWaitMsMax, isWrite, owner, then };
+      // Only the first waiter is prepared, and its owner may have a long queue of loads.
+      if (this.#waiters.has(slot)) this.#logs.producers.preload(slot, owner);
       const waiters = this.#waiters.get(slot);
       if (waiters !== undefined) return void waiters.push(waiter);
       this.#waiters.set(slot, [waiter]);
@@ -143,12 +147,12 @@ export class PartitionTransactions implements PartitionFeature {
   }
 
   /** Starts what the waiter needs. Returns its result, or null if it must keep waiting. */
-  #prepare(slot: Slot, { deadline, isWrite }: Waiter): number | null {
+  #prepare(slot: Slot, { deadline, isWrite, owner }: Waiter): number | null {
     const { image, now } = this.#env;
     const { producers } = this.#logs;
     if (image.slotTopic(slot) === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
     if (!this.#logs.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
-    if (!producers.preload(slot)) return ErrorCode.KAFKA_STORAGE_ERROR;
+    if (!producers.preload(slot, owner)) return ErrorCode.KAFKA_STORAGE_ERROR;
     if (isWrite && !image.isTransactional(slot)) this.#logs.makeTransactional(slot);
     else if (producers.isLoaded(slot)) return ErrorCode.NONE;
     return now < deadline ? null : ErrorCode.NOT_LEADER_OR_FOLLOWER;
