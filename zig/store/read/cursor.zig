@@ -395,14 +395,26 @@ pub fn CursorType(comptime Store: type) type {
             cursor.base_next = cursor.chunk.?.base;
         }
 
+        /// A chunk that ends after the segment's last frame reads as corrupt, as with `pread`.
+        fn start_mapped_chunk(cursor: *Cursor, mapping: io_layer.Mapping) void {
+            const chunk = &cursor.chunk.?;
+            if (@as(u64, chunk.offset) + chunk.length <= mapping.len) {
+                return cursor.start_chunk(@alignCast(mapping[chunk.offset..][0..chunk.length]));
+            }
+            const rest = mapping[@min(chunk.offset, mapping.len)..];
+            stdx.copy(cursor.scratch[0..rest.len], rest);
+            @memset(cursor.scratch[rest.len..chunk.length], 0);
+            cursor.scratch_used = @max(cursor.scratch_used, chunk.length);
+            cursor.buffered.end = cursor.buffered.start;
+            cursor.start_chunk(cursor.scratch[0..chunk.length]);
+        }
+
         /// The chunk's segment must be pinned.
         fn read_file(cursor: *Cursor) io_layer.Error!void {
             const store = cursor.store;
             const chunk = &cursor.chunk.?;
             assert(cursor.pinned and chunk.length <= cursor.scratch.len);
-            if (cursor.mapped) |entry| {
-                return cursor.start_chunk(@alignCast(entry.mapping.?[chunk.offset..][0..chunk.length]));
-            }
+            if (cursor.mapped) |entry| return cursor.start_mapped_chunk(entry.mapping.?);
             if (chunk.offset >= cursor.buffered.start and chunk.offset + chunk.length <= cursor.buffered.end) {
                 const at = chunk.offset - cursor.buffered.start;
                 return cursor.start_chunk(@alignCast(cursor.scratch[at..][0..chunk.length]));
@@ -413,8 +425,7 @@ pub fn CursorType(comptime Store: type) type {
 
             if (try Store.FdCache.map(store, entry)) |mapping| {
                 cursor.mapped = entry;
-                cursor.start_chunk(@alignCast(mapping[chunk.offset..][0..chunk.length]));
-                return;
+                return cursor.start_mapped_chunk(mapping);
             }
             const length = cursor.lookahead.read_bytes(chunk);
             const in_place = length == chunk.length and length <= cursor.output.len;

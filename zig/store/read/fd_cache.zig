@@ -114,8 +114,9 @@ pub fn FdCacheType(comptime Store: type) type {
 
             if (entry.mapping == null) {
                 // Reading past the end of an externally truncated file would raise SIGBUS.
-                if (try store.io.size(entry.file.?) < segment.bytes) return null;
-                entry.mapping = try store.io.map_read(entry.file.?, segment.bytes);
+                if (try store.io.size(entry.file.?) < segment.used) return null;
+                // The file may end after its last frame, or be truncated there later.
+                entry.mapping = try store.io.map_read(entry.file.?, segment.used);
             }
             return entry.mapping;
         }
