@@ -59,6 +59,8 @@ const handoverDelayMsMax = 1000;
 /** How long shutdown waits for other nodes without progress. A signal often stops them too. */
 const handoverStallMs = { signal: 1000, api: 15_000 };
 const diskSpaceIntervalMs = 5000;
+/** The last segment starts after this: `position_max` in zig/store/limits.zig, less 4 GiB. */
+const logPositionsExhaustedFrom = 2 ** 53 - 2 ** 40 - 2 ** 32;
 
 /**
  * Runs a node until it is stopped and returns the exit code. `started` is from `Bun.nanoseconds`.
@@ -531,6 +533,10 @@ class Node {
     if (isWritable) return this.#log.info("disk-recovered", { dataDir, freeBytes });
     const impact =
       "writes that need this disk fail with KAFKA_STORAGE_ERROR; reads and deletions still work";
+    if (this.#host.node.broker.partitions.disk.written >= logPositionsExhaustedFrom) {
+      const remedy = "the data directory has no log positions left; replace it like a failed disk";
+      return this.#log.error("log-positions-exhausted", { dataDir, impact, remedy });
+    }
     if (freeBytes >= neededBytes) {
       const remedy = "check the directory's permissions, the open file limit and dmesg";
       return this.#log.error("segment-creation-failed", { dataDir, freeBytes, impact, remedy });

@@ -382,7 +382,8 @@ export class Store {
   }
 
   /**
-   * Stages producer state as of offset `at`. It must fit in the credit. `poll` reports failures.
+   * Stages producer state as of offset `at`, or drops it if there is no space: the store can take
+   * credit back, and a leader can load the state from an older snapshot. `poll` reports failures.
    */
   writeProducerSnapshot(stream: number, at: Offset, state: Uint8Array): void {
     const status = this.#library.pyralog_producer_snapshot(
@@ -393,8 +394,7 @@ export class Store {
       state,
       this.#out,
     );
-    const expected = status === Status.ok || status === Status.failed;
-    assert(expected, "a producer snapshot within the credit is accepted");
+    this.#assertWriteStatus(status);
   }
 
   /** Advances the log start offset. Returns false if there is no space. The caller retries. */

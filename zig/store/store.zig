@@ -159,6 +159,8 @@ pub fn StoreType(comptime IO: type) type {
         next_file_id: ?u32,
         /// No next segment could be prepared, usually because the disk is nearly full.
         out_of_space: bool,
+        /// What is left of the credit that the last poll reported.
+        credit_granted: u64,
         /// Stream and payload length of the last frame, repeated in the next frame's header.
         link_stream: u32,
         link_length: u32,
@@ -279,6 +281,7 @@ pub fn StoreType(comptime IO: type) type {
             store.open_file_id = 0;
             store.next_file_id = null;
             store.out_of_space = false;
+            store.credit_granted = 0;
             store.link_stream = 0;
             store.link_length = 0;
             store.staged = .init(0);
@@ -536,11 +539,12 @@ pub fn StoreType(comptime IO: type) type {
             // The caller exits on failure, so report it only after the boot record is updated.
             const is_recorded = store.maintenance.failure_recorded.load(.acquire);
             const failure = if (is_recorded) store.failure.load(.seq_cst) else 0;
+            store.credit_granted = Append.credit(store);
             out.* = .{
                 .written = @floatFromInt(store.written.load(.seq_cst)),
                 .durable = @floatFromInt(store.durable.load(.seq_cst)),
                 .tail = @floatFromInt(store.staged.load(.seq_cst)),
-                .credit = @floatFromInt(Append.credit(store)),
+                .credit = @floatFromInt(store.credit_granted),
                 .disk_state = if (failure != 0) 2 else @intFromBool(store.out_of_space),
                 .completions = count,
                 .more = @intFromBool(store.completions_count > 0),

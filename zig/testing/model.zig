@@ -109,6 +109,10 @@ pub const Model = struct {
     /// 0 disables segment merges.
     merge_bytes_per_s: u32 = 0,
     ring_bytes: f64 = options.log_ring_bytes,
+    /// Limits the active index, so that segments roll early. 0 means no limit.
+    index_bytes: f64 = 0,
+    /// During a burst of appends, what is left of the credit from the poll before it.
+    burst_credit: ?f64 = null,
     /// Reads sealed segments through mmap.
     mapped: bool = false,
     /// If set, this workload generates the appends, trims and truncations.
@@ -166,6 +170,7 @@ pub const Model = struct {
         model.opened = .{};
         var open_options = options;
         open_options.log_ring_bytes = model.ring_bytes;
+        open_options.log_index_bytes = model.index_bytes;
         if (model.scrub_enabled) open_options.scrub_bytes_per_s = 1 << 20;
         if (model.disk.options.seed % 4 >= 2) open_options.initial_file_bytes = segment_bytes / 2;
         open_options.merge_bytes_per_s = model.merge_bytes_per_s;
@@ -351,7 +356,8 @@ pub const Model = struct {
         // The replica workload issues its own trims and truncations.
         const is_replica_op = model.workload != null and choice >= 45 and choice < 53;
         switch (if (is_replica_op or (model.appends_only and other)) 0 else choice) {
-            0...41 => try model.append_one(),
+            0...1 => if (model.index_bytes > 0) try model.append_burst() else try model.append_one(),
+            2...41 => try model.append_one(),
             42...44 => if (try model.pick_stream()) |stream| try model.write_producer_snapshot(stream),
             45...49 => try model.trim_one(),
             50...52 => try model.truncate_one(),
@@ -413,6 +419,33 @@ pub const Model = struct {
         return false;
     }
 
+    /// Uses up the credit of a single poll, as the data thread may.
+    fn append_burst(model: *Model) !void {
+        // The frame that creates a stream is not charged to the credit.
+        for (0..streams_max) |index| _ = try model.open_stream(index) orelse return;
+        model.burst_credit = model.poll_credit();
+        defer model.burst_credit = null;
+
+        while (model.burst_credit.? > 0) {
+            if (model.prng.random().uintLessThan(u8, 8) > 0) {
+                try model.append_one();
+            } else try model.write_producer_snapshot((try model.pick_stream()).?);
+        }
+    }
+
+    fn poll_credit(model: *Model) f64 {
+        var poll: abi.Poll = undefined;
+        return if (model.log().poll(&poll, &.{}) == .ok) poll.credit else 0;
+    }
+
+    /// Charges a frame with a payload of `length` bytes. Returns whether the store must accept it.
+    fn take_credit(model: *Model, length: u32) bool {
+        const cost: f64 = @floatFromInt(Store.Append.cost(length));
+        const credit = model.burst_credit orelse return model.poll_credit() >= cost;
+        model.burst_credit = credit - cost;
+        return credit >= cost;
+    }
+
     fn append_one(model: *Model) !void {
         if (model.workload) |workload| return workload.step(model);
         const random = model.prng.random();
@@ -450,8 +483,7 @@ pub const Model = struct {
         const random = model.prng.random();
         var buffer: [16 << 10]u8 = undefined;
         var appended: abi.AppendResult = undefined;
-        var poll: abi.Poll = undefined;
-        const credit = if (model.log().poll(&poll, &.{}) == .ok) poll.credit else 0;
+        const has_credit = model.take_credit(61 + op.body);
         const status = Store.Append.append(model.log(), .{
             .stream = stream.id,
             .epoch = op.epoch,
@@ -468,11 +500,9 @@ pub const Model = struct {
                 .seed = op.seed,
             }),
         }, &appended);
-        const cost: f64 = @floatFromInt(Store.Append.cost(61 + op.body));
         // The frame that created the stream may have been lost.
         if (model.appends_only and status == .stale) return;
-        // An append within the write credit must be accepted.
-        if (credit >= cost) try testing.expect(status == .ok or model.log().has_failed());
+        if (has_credit) try testing.expect(status == .ok or model.log().has_failed());
         if (!try model.expect_append(status)) return;
         var applied = op;
         applied.log_position = @trunc(appended.log_position);
@@ -491,11 +521,13 @@ pub const Model = struct {
         };
         var buffer: [4096]u8 = undefined;
         var appended: abi.AppendResult = undefined;
+        const has_credit = model.take_credit(16 + op.body);
         const status = Store.Append.producer_snapshot(model.log(), .{
             .stream = op.stream,
             .at = op.base,
             .state = state_of(op, &buffer),
         }, &appended);
+        if (has_credit) try testing.expect(status == .ok or model.log().has_failed());
         if (!try model.expect_append(status)) return;
         var applied = op;
         applied.log_position = @trunc(appended.log_position);

@@ -222,6 +222,11 @@ pub fn MaintenanceType(comptime Store: type) type {
                 store.lock.unlock();
                 return false;
             }
+            const open = &store.segments.segments[store.open_file_id];
+            if (open.first_position + open.bytes > limits.position_max) {
+                store.lock.unlock();
+                return report_no_space(store);
+            }
             const free = store.segments.first_in(.free);
             var file_id = Store.Erasure.find_reusable(store);
             // Only this thread claims free segments, so the result stays valid without the lock.
@@ -259,7 +264,7 @@ pub fn MaintenanceType(comptime Store: type) type {
 
         /// Limits the unsealed segments that recovery must scan, and ensures a free index table.
         /// The tables of the active segment, of the next one, and of all older ones together each
-        /// stay within `index_table_bytes`.
+        /// stay within `index_table_bytes`, except for batches that already had credit.
         fn can_add_segment(store: *Store) bool {
             if (store.segments.count_in(.closed) + 1 >= limits.segments_unsealed_max) return false;
             const generation = store.segments.segments[store.open_file_id].generation;

@@ -21,6 +21,8 @@ fn run(seed: u64, boots: u32, steps: u32) !History {
     model.scrub_enabled = seed % 2 == 1;
     // Batches have up to 12 KiB, so some are larger than this ring.
     if (seed % 3 == 2) model.ring_bytes = 8 << 10;
+    // Three tables of 20 runs each.
+    if (seed % 5 % 2 == 1) model.index_bytes = 3 * 20 * 72;
     model.interleaved = true;
     if (seed >= merge_seed_first) model.merge_bytes_per_s = 1 << 30;
     var history: History = .{};

@@ -786,6 +786,101 @@ test "space: an index table at its limit rejects batches on a full disk, but acc
     try node.append_all(2, 1, 10, 1);
 }
 
+/// Appends small batches to two streams in turn until the credit of one poll is used up.
+fn use_credit(node: *Node) !void {
+    const credit: u64 = @trunc((try node.poll(&.{})).credit);
+    for (0..credit / Store.Append.cost(61 + 10)) |nth| {
+        try testing.expectEqual(.ok, node.append(@intCast(1 + nth % 2), 10, 1));
+    }
+}
+
+test "space: an early roll takes back no credit, although the next file is smaller than the credit" {
+    var node: Node = undefined;
+    try node.init_disk(1 << 30);
+    node.options.log_segment_bytes = 1 << 20;
+    node.options.log_ring_bytes = 1 << 20;
+    node.options.initial_file_bytes = initial_bytes;
+    node.options.log_index_bytes = index_bytes;
+    try testing.expectEqual(.ok, node.open());
+    defer node.deinit();
+
+    for (0..2) |partition| _ = try node.open_stream(@intCast(partition));
+    const store = node.log();
+    for (0..4) |_| {
+        node.run_background();
+        try testing.expect(store.next_file_id != null and (try node.poll(&.{})).credit > 0);
+        try use_credit(&node);
+    }
+    try testing.expect(store.segments.live_count > 2);
+    // The credit stays 0 until the next segment is ready, which wakes the caller.
+    try testing.expectEqual(0, (try node.poll(&.{})).credit);
+    while (store.next_file_id == null) {
+        _ = Store.Writer.step(store);
+        _ = Store.Flusher.step(store);
+        try testing.expectEqual(0, (try node.poll(&.{})).credit);
+        _ = Store.Maintenance.step(store);
+    }
+    try testing.expectEqual(0, store.armed.load(.seq_cst));
+    try testing.expect((try node.poll(&.{})).credit > 0);
+    node.run_background();
+    try node.restart();
+    for ([_]u32{ 1, 2 }) |id| _ = try node.replay(id);
+}
+
+test "space: a table without free entries takes back no credit, and accepts trims" {
+    var node: Node = undefined;
+    try node.init(1 << 30);
+    defer node.deinit();
+
+    for (0..2) |partition| _ = try node.open_stream(@intCast(partition));
+    node.run_background();
+    // Stands in for `index_entries_max`.
+    const tables = node.log().active_index.tables[0..node.log().active_index.tables_count];
+    const entries = tables[0].runs.len;
+    for (tables) |*table| table.runs.len = 50;
+    defer for (tables) |*table| {
+        table.runs.len = entries;
+    };
+
+    try use_credit(&node);
+    var id: u32 = 1;
+    while (node.append(id, 10, 1) == .ok) id = 3 - id;
+    var appended: abi.AppendResult = undefined;
+    try testing.expectEqual(.ok, Store.Append.trim(node.log(), 1, 1, &appended));
+}
+
+test "space: segments that rolled early are read through mmap" {
+    var node: Node = undefined;
+    try node.init_disk(1 << 30);
+    node.options.flags = 1;
+    node.options.log_index_bytes = index_bytes;
+    try testing.expectEqual(.ok, node.open());
+    defer node.deinit();
+
+    for (0..2) |partition| _ = try node.open_stream(@intCast(partition));
+    try alternate(&node, 200);
+    try node.restart();
+    _ = try node.replay(1);
+    var mapped: u32 = 0;
+    for (&node.log().fd_cache.entries) |*entry| mapped += @intFromBool(entry.mapping != null);
+    try testing.expect(mapped >= 3);
+}
+
+test "space: a log that has used up its positions reports a full disk" {
+    var node: Node = undefined;
+    try node.init(1 << 30);
+    defer node.deinit();
+
+    const store = node.log();
+    try testing.expectEqual(null, store.next_file_id);
+    const segment = &store.segments.segments[store.open_file_id];
+    segment.first_position += limits.position_max;
+    defer segment.first_position -= limits.position_max;
+
+    _ = Store.Maintenance.step(store);
+    try testing.expect(store.next_file_id == null and store.out_of_space);
+}
+
 test "space: the ids of deleted streams are reused although the active segment is far from full" {
     var node: Node = undefined;
     try node.init_disk(1 << 30);

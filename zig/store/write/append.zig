@@ -2,8 +2,11 @@
 //!
 //! A frame is accepted only if the ring has space and its file space is already allocated, so an
 //! accepted frame never fails on a full disk. The credit is the number of bytes that the caller can
-//! append without being rejected, unless the segment's index table reaches its size limit before
-//! the next segment is ready.
+//! append after a poll without being rejected. The size limit of an index table never takes it back:
+//! the table exceeds its limit instead, until the next poll.
+//!
+//! State frames use space without being charged. In the partition log, the maintenance thread also
+//! takes credit back when it shrinks a file or rolls a segment with dead batches.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -348,7 +351,7 @@ pub fn AppendType(comptime Store: type) type {
         }
 
         fn result_of(store: *const Store, position: u64) abi.AppendResult {
-            return .{ .log_position = @floatFromInt(position), .credit = @floatFromInt(credit(store)) };
+            return .{ .log_position = @floatFromInt(position), .credit = @floatFromInt(store.credit_granted) };
         }
 
         /// Reserves space for a frame in the ring and in a segment.
@@ -404,6 +407,7 @@ pub fn AppendType(comptime Store: type) type {
                 segment = &store.segments.segments[store.open_file_id];
                 assert(fits(store, segment, bytes, class));
             }
+            if (class == .batch) store.credit_granted -|= bytes;
             const buffer = store.ring.slice(store.ring.head, bytes);
             // Zero the padding. The caller writes everything else.
             @memset(buffer[bytes - 8 ..], 0);
@@ -420,13 +424,22 @@ pub fn AppendType(comptime Store: type) type {
         fn fits(store: *Store, segment: *const segments.Segment, bytes: u32, class: Class) bool {
             const table = &store.active_index.tables[segment.table];
             if (table.is_full()) return false;
+            // The last entry stays free, because recovery accepts no state frame after a full table.
+            if (class == .batch and table.count + 1 == table.runs.len) return false;
             const can_roll = store.next_file_id != null;
-            if (table.has_reached(store.options.index_table_bytes) and (can_roll or class == .batch)) return false;
-            if (can_roll and segment.deletions >= limits.deleted_streams_max) return false;
+            if (can_roll and is_roll_due(store, segment) and store.credit_granted <= next_capacity(store)) return false;
+            const exceeds_credit = class == .batch and bytes > store.credit_granted;
+            if (exceeds_credit and table.has_reached(store.options.index_table_bytes)) return false;
             var available: u64 = segment.available();
             available -|= frame.header_bytes;
             if (class == .batch and !can_roll) available -|= state_reserve(store);
             return bytes <= available;
+        }
+
+        /// Whether the segment should roll although its file has space left.
+        fn is_roll_due(store: *const Store, segment: *const segments.Segment) bool {
+            return store.active_index.tables[segment.table].has_reached(store.options.index_table_bytes) or
+                segment.deletions >= limits.deleted_streams_max;
         }
 
         fn state_reserve(store: *const Store) u32 {
@@ -479,7 +492,6 @@ pub fn AppendType(comptime Store: type) type {
             if (!store.open or store.has_failed()) return 0;
             const segment = &store.segments.segments[store.open_file_id];
             const table = &store.active_index.tables[segment.table];
-            if (store.next_file_id == null and table.has_reached(store.options.index_table_bytes)) return 0;
             const table_rest = @min(
                 table.runs.len - table.count,
                 table.states.len - table.states_count,
@@ -492,12 +504,14 @@ pub fn AppendType(comptime Store: type) type {
             const ring_overhead = state_ring_bytes(store) + store.options.index_interval +
                 rolls_max * (frame.header_bytes + staging_ring.alignment);
             const in_ring = store.ring.free() -| ring_overhead;
-            // A frame that does not fit in this segment goes to the next one.
-            const in_files = if (store.next_file_id != null)
-                @max(rest, next_capacity(store))
-            else
-                rest -| state_reserve(store);
-            return @min(in_ring, in_files);
+            if (store.next_file_id == null) {
+                if (table.has_reached(store.options.index_table_bytes)) return 0;
+                return @min(in_ring, rest -| state_reserve(store));
+            }
+            // A frame that does not fit in this segment goes to the next one. A roll that is due
+            // waits until the next segment can take all of the credit.
+            const in_next = @min(next_capacity(store), table.runs.len * frame.header_bytes);
+            return @min(in_ring, if (is_roll_due(store, segment)) in_next else @max(rest, in_next));
         }
 
         /// Returns the credit that a batch of `length` bytes consumes.

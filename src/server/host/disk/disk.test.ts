@@ -113,6 +113,12 @@ test("server: lookups beyond an owner's limit fail immediately, and owners take 
   expect(at).toBeWithin(failedCount, failedCount + 1000);
 }, 60_000);
 
+test("server: a producer snapshot that the store has no space for is dropped", () => {
+  const slot = openPartition(40);
+  const state = new Uint8Array(16 * 1024 * 1024);
+  expect(() => disk.appendProducerSnapshot(slot, offset(0), state)).not.toThrow();
+});
+
 test("server: a lookup returns only the matching record of a compressed batch", async () => {
   const slot = openPartition(3);
   const records = Array.from({ length: 100 }, (_, at) => ({
