@@ -195,6 +195,32 @@ test("mirror: a fetch after the last record of a batch also returns the next bat
 });
 
 test.each([
+  ["has room", 1e6, [0, 5]],
+  ["has room for less than the batch", 10, [0, 5]],
+  ["has no room", 0, [0]],
+])(
+  "mirror: a batch that waits for the next one is charged (the owner %s)",
+  (_, capacity, bases) => {
+    const cluster = start();
+    const first = batchOf(["a"]);
+    const records = Buffer.concat([first, batchOf(["b"], { baseOffset: 5 })]);
+    append(cluster, convertBatches({ records, abortedTransactions: null }, 0).batches);
+    const node = cluster.node(1);
+    const { responses } = node.node.broker.budgets;
+    responses.capacity = capacity;
+    const charges: number[] = [];
+    const read = node.read.bind(node);
+    node.read = (...args) => {
+      charges.push(responses.used);
+      read(...args);
+    };
+    expect(baseOffsets(fetchPartition(node, 1, { maxBytes: 1 })?.records)).toEqual(bases);
+    expect(charges).toEqual([0, first.byteLength].slice(0, bases.length));
+    expect(responses.used).toBe(0);
+  },
+);
+
+test.each([
   ["kafka-go", 10, -1, { bases: [], waits: [true, true] }],
   ["kafkajs", 11, -1, { bases: [5], waits: [true, true] }],
   ["Java 2.1", 10, 0, { bases: [5], waits: [false, false] }],

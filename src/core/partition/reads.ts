@@ -117,33 +117,61 @@ export class Reads implements PartitionFeature {
 
   /**
    * Like `read`, but continues while the batches may have no record for the client, unless they end
-   * the range. kafkajs and kafka-go advance only by records.
+   * the range or the client has no memory left. kafkajs and kafka-go advance only by records.
    */
   readRecords(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client: Client): void {
+    this.#readRecords(parts, bytesMax, done, client, 0);
+  }
+
+  /** `heldBytes` is the size of the batches that the earlier reads have kept. */
+  #readRecords(
+    parts: readonly ReadPart[],
+    bytesMax: number,
+    done: OnParts,
+    client: Client,
+    heldBytes: number,
+  ): void {
     const onRead: OnParts = (outcomes) => {
       const isStuck = (part: ReadPart, i: number): boolean => {
         const { records, nextOffset } = elementAt(outcomes, i);
         return nextOffset < part.limit && mayLackRecords(records, part.offset);
       };
       if (!parts.some(isStuck)) return done(outcomes.map(withoutEmptyRuns));
+      const { responses } = this.#env.budgets;
+      const owner = clientOwnerOf(client);
       /** Per part, a first batch that has records. Only decompressing it would show their offsets. */
       const heads = parts.map((): Uint8Array => noBytes);
+      let held = heldBytes;
       let widest = bytesMax;
       const next = parts.map((part, i) => {
         if (!isStuck(part, i)) return part;
         const { records, nextOffset } = elementAt(outcomes, i);
         const size = batchBytes(viewOf(records), 0);
-        if (size > batchHeaderBytes) heads[i] = new Uint8Array(records.subarray(0, size));
+        if (size > batchHeaderBytes) {
+          // The first one may exceed both limits, so that no batch is too large to get past.
+          const room = responses.roomFor(owner);
+          if (held === 0 ? room === 0 : size > Math.min(room, bytesMax - held)) return part;
+          heads[i] = new Uint8Array(records.subarray(0, size));
+          responses.charge(owner, size);
+          held += size;
+        }
         // A long run of empty batches takes few reads, however small the client's limit is.
         const doubled = Math.min(2 * records.byteLength, emptyBatchBytesMax);
         widest = Math.max(widest, doubled);
         return { ...part, offset: nextOffset, bytesMax: Math.max(part.bytesMax, doubled) };
       });
-      const prepend: OnParts = (rest) =>
-        done(rest.map((outcome, i) => withHead(elementAt(heads, i), outcome)));
-      this.readRecords(next, widest, prepend, client);
+      if (next.every((part, i) => part === parts[i])) return done(outcomes.map(withoutEmptyRuns));
+      this.#readRecords(next, widest, this.#prepending(heads, owner, done), client, held);
     };
     this.read(parts, bytesMax, onRead, client);
+  }
+
+  /** Also releases the charge for `heads`. A closure in the caller would keep its outcomes alive. */
+  #prepending(heads: readonly Uint8Array[], owner: string, done: OnParts): OnParts {
+    return (rest) => {
+      for (const { byteLength } of heads) this.#env.budgets.responses.charge(owner, -byteLength);
+      done(rest.map((outcome, i) => withHead(elementAt(heads, i), outcome)));
+    };
   }
 
   /** Like `read`, for one part. The records are valid until the caller's next wait. */
