@@ -133,6 +133,22 @@ test("read_committed: evicted aborts are read from the log, by any node and afte
   expect(leader.node.broker.partitions.transactions.scans.readBytes).toBeGreaterThan(0);
 });
 
+test("read_committed: open transactions count toward the size of a scan", () => {
+  const cluster = startCluster();
+  const node = cluster.node(1);
+  const { transactions } = node.node.broker.partitions;
+  transactions.scans.limits = { aborted: 2, scans: 1, readBytes: 1e6 };
+  const producers = Array.from({ length: 8 }, (_, i) => new TestProducer(cluster, 1, `p${i}`));
+  for (const producer of producers) producer.produce();
+  for (const [i, producer] of producers.entries()) producer.end(i % 3 === 1 ? "commit" : "abort");
+  beginFetch(node, 0)();
+  expect(transactions.stableRange(slotOf(cluster, "t"), 0)).toMatchObject({
+    to: 2,
+    aborted: [{ firstOffset: 0 }],
+  });
+  expect(readCommitted(node)).toEqual([1, 4, 7]);
+});
+
 test("read_committed: a snapshot does not reopen a transaction whose marker was deleted", () => {
   const cluster = startCluster();
   const { producers } = cluster.node(1).node.broker.partitions;

@@ -1,8 +1,8 @@
 // Finds aborted transactions that the leader's index has evicted, by reading the log ahead of the
 // consumer. A scan can start at any offset: a batch's outcome is the next marker of its producer.
 //
-// A scan that has found its share of aborted transactions is *full*. It only follows the open ones to
-// their markers, and the consumer continues with a new scan.
+// A scan that holds its share of open and aborted transactions is *full*. It only follows the open
+// ones to their markers, and the consumer continues with a new scan.
 
 import { viewOf } from "../../../base/arrays.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
@@ -13,6 +13,7 @@ import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   batchAttributes,
   batchBaseOffset,
+  batchEndOffset,
   batchesOf,
   batchProducerId,
 } from "../../../wire/batch.ts";
@@ -43,7 +44,7 @@ interface Scan {
 const poolBytesPerScan = 500_000;
 
 export class AbortScans {
-  /** Aborted transactions per index, scans per node, and bytes per read. Simulations lower them. */
+  /** Transactions per index, scans per node, and bytes per read. Simulations lower them. */
   limits = { aborted: abortedPerPartitionMax, scans: abortScansMax, readBytes: 4 * 1024 * 1024 };
   /** Total since this process started. */
   readBytes = 0;
@@ -126,12 +127,13 @@ export class AbortScans {
     if ((batchAttributes(view, 0) & Attribute.transactional) === 0) return;
     const base = batchBaseOffset(view, 0);
     const marker = readMarker(batch, 0);
-    if (marker !== null) {
-      scan.index.recordMarker(marker, base);
-      if (scan.index.aborted.length >= this.limits.aborted)
-        scan.fullAt = Math.min(scan.fullAt, base + 1);
-    } else if (base < scan.fullAt)
-      scan.index.recordBatch(batchProducerId(view, 0), base, this.#env.wall);
+    const { index } = scan;
+    if (marker !== null) return index.recordMarker(marker, base);
+    if (base >= scan.fullAt) return;
+    index.recordBatch(batchProducerId(view, 0), base, this.#env.wall);
+    // A marker never adds to this sum.
+    if (index.open.size + index.aborted.length >= this.limits.aborted)
+      scan.fullAt = batchEndOffset(view, 0);
   }
 }
 
