@@ -451,6 +451,7 @@ class Node {
     this.#host.peers?.close();
     this.#chunks.close();
     this.#host.remote?.close();
+    this.#host.stopReads();
     this.#directory.close(true);
     await this.#host.tracer?.stop();
     await this.#log.last("stopped");

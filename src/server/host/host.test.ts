@@ -63,3 +63,67 @@ test("server: offsets that a non-member commits in a transaction are audited", (
   `;
   expect(Bun.spawnSync([process.execPath, "-e", committing]).stdout.toString()).toBe("1\n");
 });
+
+/** Runs `body` on a host whose reads take 1 ms each. Read 5 leads to read 4, and so on down to 1. */
+function readsPerTurn(body: string): unknown {
+  const reading = `
+    ${preamble}
+    let [clock, soon, turn] = [0, [], []];
+    host.defer = (run) => soon.push(run);
+    host.readSlices = new host.readSlices.constructor(host, () => clock);
+    const connect = (owner) => host.addConnection({ owner });
+    const connections = new Map();
+    const read = (request, connection) => {
+      connections.set(request, connection);
+      host.read(request, [{ slot: 0, offset: 0 }], 1, connection);
+    };
+    const start = (...reads) => host.input({ kind: "start", reads });
+    host.disk.read = (request) => {
+      clock += 1;
+      host.input({ kind: "read-done", request, parts: [{ status: "ok", records: [1] }] });
+    };
+    host.node.step = ({ kind, reads, request, parts }) => {
+      if (kind === "start") for (const each of reads) read(...each);
+      if (kind !== "read-done") return;
+      const [{ status, records }] = parts;
+      turn.push(records.length > 0 ? request : status);
+      if (records.length > 0 && request % 10 > 1) read(request - 1, connections.get(request));
+    };
+    ${body}
+    const turns = [];
+    for (let i = 0; i < 100; i += 1) {
+      if (turn.length > 0) turns.push(turn.splice(0));
+      for (const run of soon.splice(0)) run();
+    }
+    console.log(JSON.stringify(turns));
+  `;
+  const child = Bun.spawnSync([process.execPath, "-e", reading]);
+  expect(child.stderr.toString()).toBe("");
+  return JSON.parse(child.stdout.toString());
+}
+
+test.each([
+  ["the node's loop", "start([5, 0]);", [[5, 4], [3, 2], [1]]],
+  ["the node's first reads", "start([11, 0], [21, 0], [31, 0]);", [[11, 21], [31]]],
+  [
+    "a client's loop",
+    "start([5, connect('a')]);",
+    [
+      [5, 4, 3],
+      [2, 1],
+    ],
+  ],
+  [
+    "not a client's first reads",
+    "start([3, 0]); const a = connect('a'); start([11, a], [21, a], [31, a]);",
+    [[3, 2, 11, 21, 31], [1]],
+  ],
+  [
+    "until a disconnect",
+    "const id = connect('a'); start([5, id]); host.removeConnection({ id });",
+    [[5, 4, 3], ["ok"]],
+  ],
+  ["until the store closes", "start([5, 0]); host.stopReads();", [[5, 4]]],
+])("server: reads that complete at once continue in later turns (%s)", (_, body, turns) => {
+  expect(readsPerTurn(body)).toEqual(turns);
+});

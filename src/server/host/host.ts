@@ -3,7 +3,11 @@
 //
 // Effects run during a step and never re-enter it. An immediate result is queued as the next input.
 // Responses are encoded immediately and written at the end of the event.
+//
+// A read from the staging ring completes at once, so a loop of reads would never leave the thread.
+// The node's own reads, and those that follow from another read's result, therefore run in time slices.
 
+import { noBytes } from "../../base/arrays.ts";
 import { Activity, countActivity, newActivityCounters } from "../process/stall_detector.ts";
 import { nativeCrc32c } from "../../storage/storage.ts";
 import type { ChunkTask } from "../../contracts/host/chunk_tasks.ts";
@@ -105,6 +109,7 @@ interface QueuedRead {
   readonly parts: readonly ReadPart[];
   readonly bytesMax: number;
   readonly reader: Reader | undefined;
+  readonly isSliced: boolean;
 }
 
 /** Counters that are read when metrics are scraped. */
@@ -129,6 +134,8 @@ export class Host implements Effects {
   readonly abandoned: AbandonedRequests;
   readonly sockets = new SocketTable(this);
   slices = new TimeSlices(this);
+  /** Separate from `slices`, so that a client's requests do not wait behind its reads. */
+  readSlices = new TimeSlices(this);
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
@@ -161,6 +168,9 @@ export class Host implements Effects {
   /** Reads requested by steps and not yet started. */
   readonly #reads: QueuedRead[] = [];
   #isStepping = false;
+  /** Whether a read has completed since the outermost `input` began. */
+  #hasRead = false;
+  #canRead = true;
   #stalledMs = 0;
   #dirty: ClientConnection[] = [];
   #waiting: Pick<ClientConnection, "resume">[] = [];
@@ -233,10 +243,15 @@ export class Host implements Effects {
     const queue = this.#queue;
     const isQueued = this.#isStepping || queue.length > 0;
     if (isQueued) queue.push(input);
-    if (this.#isStepping) return;
+    if (!this.#isStepping) this.#drain(isQueued ? null : input);
+  }
+
+  #drain(first: Input | null): void {
+    const queue = this.#queue;
     this.#isStepping = true;
+    this.#hasRead = false;
     try {
-      if (!isQueued) this.#step(input);
+      if (first !== null) this.#step(first);
       // Most steps queue nothing, and `shift` is slow even then.
       while (queue.length > 0 || this.#reads.length > 0) {
         const next = queue.shift();
@@ -254,6 +269,7 @@ export class Host implements Effects {
   #step(input: Input): void {
     countActivity(this.activity, Activity.work);
     this.counters.steps += 1;
+    if (input.kind === "read-done") this.#hasRead = true;
     this.node.step(input, this);
     if (input.kind === "metadata") this.remote?.onMetadata(input.batches);
   }
@@ -273,7 +289,31 @@ export class Host implements Effects {
    */
   #readNext(): void {
     const next = this.#reads.shift();
-    if (next !== undefined) this.disk.read(next.request, next.parts, next.bytesMax, next.reader);
+    if (next === undefined || !this.#canRead) return;
+    const owner = next.reader?.owner ?? nodeOwner;
+    if (next.isSliced && !this.readSlices.tryStart(owner, true)) this.#waitForSlice(owner, next);
+    else this.disk.read(next.request, next.parts, next.bytesMax, next.reader);
+  }
+
+  #waitForSlice(owner: string, read: QueuedRead): void {
+    this.readSlices.wait(owner, () => {
+      if (!this.#canRead) return;
+      if (read.reader?.isConnected() === false) {
+        // An empty result, because the partition would retry a failure on its other replicas.
+        const parts = read.parts.map(
+          ({ offset }) => ({ status: "ok", records: noBytes, nextOffset: offset }) as const,
+        );
+        this.#queue.push({ kind: "read-done", request: read.request, parts });
+      } else this.#reads.push(read);
+      this.wake();
+      this.#drain(null);
+      this.flush();
+    });
+  }
+
+  /** Call before the store closes. Reads that have not started never complete. */
+  stopReads(): void {
+    this.#canRead = false;
   }
 
   /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
@@ -403,7 +443,8 @@ export class Host implements Effects {
             responses: this.budgets.responses,
             isConnected: () => this.#connections.has(connection),
           };
-    this.#reads.push({ request, parts, bytesMax: limit, reader });
+    const isSliced = reader === undefined || this.#hasRead;
+    this.#reads.push({ request, parts, bytesMax: limit, reader, isSliced });
   }
 
   /**
