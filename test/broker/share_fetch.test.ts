@@ -172,6 +172,18 @@ test("share fetch: partitions take turns, and a forgotten one is left out", () =
   expect<unknown>([next({ forgottenTopicsData }), next({})]).toEqual([1, 1]);
 });
 
+test("share fetch: a renewal that forgets partitions ends the session's waiting fetch", () => {
+  const worker = new Worker(startQueue(), "a");
+  const topics = worker.topics([], [0, 1, 2]);
+  worker.fetch({ topics });
+  const parked = worker.startFetch({ ...longPoll, topics: [] });
+  const renewal = { isRenewAck: true, maxWaitMs: 0, minBytes: 0, maxBytes: 0, maxRecords: 0 };
+  expect([worker.fetch({ ...renewal, topics: [] }).errorCode, parked()]).toEqual([0, undefined]);
+  const forgottenTopicsData = [{ topicId: topics[0]?.topicId, partitions: [0, 1, 2] }];
+  expect(worker.fetch({ ...renewal, topics: [], forgottenTopicsData }).errorCode).toBe(0);
+  expect(parked()?.errorCode).toBe(0);
+});
+
 test("share fetch: a session's first records are from one partition", () => {
   const cluster = startQueue();
   for (const index of [0, 1, 2]) enqueue(cluster, 10, index);

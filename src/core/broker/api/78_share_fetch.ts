@@ -37,6 +37,8 @@ function handle(broker: Broker, call: FetchCall): void {
   const session = enterSession(broker, call, validate(request));
   if ("errorCode" in session) return reject(broker, call, session);
   const isClosing = request.shareSessionEpoch === ShareSessionEpoch.close;
+  // A waiting fetch would keep the forgotten partitions after their charge has ended.
+  if (request.forgottenTopicsData.length > 0) session.cancelFetch?.();
   // A closing session is not charged, and lasts until its acknowledgments are applied.
   for (const { topicId, partitions } of isClosing ? [] : request.topics)
     for (const { partitionIndex } of partitions) session.add(topicId, partitionIndex);
