@@ -207,6 +207,26 @@ test("server: a response waits for room in the send buffer", async () => {
   expect(await result).toEqual(response(1));
 });
 
+test("server: other requests take time slices, and their unsent responses are charged", async () => {
+  const body = { statesFilter: [], typesFilter: [] };
+  const groups = new Array(100).fill({ groupId: "g".repeat(20_000) });
+  const listed = complete(apis.ListGroups.response.root.spec, apis.ListGroups.versions[1], {
+    groups,
+  });
+  const results = [0, 1, 2, 3].map(() =>
+    client.requests.send(target, { api: "ListGroups", caller, body }),
+  );
+  await arrived(4);
+  const reply = spyOn(server.data.ownerOf("request"), "reply").mockReturnValue(false);
+  for (const each of server.received) each.complete({ kind: "response", body: listed });
+  await until("all responses wait", () => reply.mock.calls.length >= 4);
+  expect(server.slices.waits).toBeGreaterThan(0);
+  expect(server.responses.used).toBeWithin(2_000_000, server.responses.capacity);
+  reply.mockRestore();
+  const kinds = (await Promise.all(results)).map(({ kind }) => kind);
+  expect([kinds[0], kinds[3], server.responses.used]).toEqual(["response", "busy", 0]);
+});
+
 test("server: a full request channel neither blocks nor delays replication", async () => {
   const bytes = new Uint8Array(1024 * 1024);
   let queued = 0;

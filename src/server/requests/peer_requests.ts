@@ -37,6 +37,9 @@ const sendRetryMs = 5;
 /** Copying this many bytes of records takes a large part of a time slice. */
 const slicedBytesMin = 512 * 1024;
 
+/** APIs besides Fetch that change nothing, so that their response can be dropped. */
+const readApis = /Describe|List|OffsetFetch/;
+
 type Envelope = MessageOf<typeof PeerRequest>;
 
 interface PendingRequest {
@@ -183,7 +186,8 @@ export class PeerRequests implements PeerSink {
     if (api === undefined || !isKafkaApi(api.name) || !hasVersion(api.request, version))
       return this.#fail(from, id, "unreachable");
     const body = decodeMessage(api.request, version, envelope.body);
-    if (isRejected(body) || this.handler === null) return this.#fail(from, id, "unreachable");
+    const { handler } = this;
+    if (isRejected(body) || handler === null) return this.#fail(from, id, "unreachable");
     const { serving } = this.#stateOf(from);
     const controller = new AbortController();
     serving.set(id, controller);
@@ -191,33 +195,49 @@ export class PeerRequests implements PeerSink {
     const owner = ownerOf(caller);
     let chargedBytes = 0;
     let recordBytes = 0;
-    const result = await this.handler.submit<RequestName>({
-      api: api.name,
-      version,
-      body: body as RequestBody<RequestName>, // proof: decoded with the table of that API
-      caller,
-      signal: controller.signal,
-      expectedEnd: envelope.expectedEnd,
-      atMostOnce: envelope.atMostOnce,
-      admitRecords: (bytes) => {
-        // The records and their frame. The largest batch must be readable.
-        const charge = Math.min(2 * bytes, Math.floor(this.#responses.capacity / 2));
-        if (!this.#responses.makeRoom(owner, charge)) return false;
-        this.#responses.charge(owner, (chargedBytes = charge));
-        recordBytes = bytes;
-        return true;
-      },
-    });
+    const isDataPath = api.name === "Produce" || api.name === "Fetch";
+    // One read from the socket can carry thousands of small requests with large responses.
+    if (!isDataPath && !this.#slices.tryStart(owner, true)) await this.#waitForSlice(owner);
+    const isAdmitted = isDataPath || this.#responses.makeRoom(owner, 1);
+    let result: RequestResult = { kind: "busy" };
+    if (isAdmitted)
+      result = await handler.submit<RequestName>({
+        api: api.name,
+        version,
+        body: body as RequestBody<RequestName>, // proof: decoded with the table of that API
+        caller,
+        signal: controller.signal,
+        expectedEnd: envelope.expectedEnd,
+        atMostOnce: envelope.atMostOnce,
+        admitRecords: (bytes) => {
+          // The records and their frame. The largest batch must be readable.
+          const charge = Math.min(2 * bytes, Math.floor(this.#responses.capacity / 2));
+          if (!this.#responses.makeRoom(owner, charge)) return false;
+          this.#responses.charge(owner, (chargedBytes = charge));
+          recordBytes = bytes;
+          return true;
+        },
+      });
     // One read from the socket can carry enough fetches to fill the whole response pool.
     if (recordBytes >= slicedBytesMin && !this.#slices.tryStart(owner, true))
-      await new Promise<void>((resolve) => void this.#slices.wait(owner, resolve));
-    const frame = responseFrameOf(api, version, id, result, recordBytes);
+      await this.#waitForSlice(owner);
+    let frame = responseFrameOf(api, version, id, result, recordBytes);
     // Another user's responses may have filled the buffer. A restarted peer reuses IDs, so a result
     // for a closed connection must not be sent.
-    while (!controller.signal.aborted && !this.#transport.reply(from, frame))
+    while (!controller.signal.aborted && !this.#transport.reply(from, frame)) {
+      if (chargedBytes === 0) {
+        if (readApis.test(api.name) && !this.#responses.makeRoom(owner, frame.byteLength))
+          [result, frame] = [{ kind: "busy" }, failureFrameOf(id, "busy")];
+        this.#responses.charge(owner, (chargedBytes = frame.buffer.byteLength));
+      }
       await Bun.sleep(sendRetryMs);
+    }
     if (serving.get(id) === controller) serving.delete(id);
     this.#responses.charge(owner, -chargedBytes);
+  }
+
+  #waitForSlice(owner: string): Promise<void> {
+    return new Promise((resolve) => void this.#slices.wait(owner, resolve));
   }
 
   #fail(to: NodeId, id: number, reason: FailureReason): void {
