@@ -450,6 +450,12 @@ export const attacks = {
     15,
     http2Requests(100, { ...rpc("guest", "GetMetadata"), ...integerHeaders }, envelope("")),
   ),
+  "invalid gRPC authorities": send(
+    "grpc",
+    null,
+    15,
+    http2Requests(100, { ...rpc("guest", "GetMetadata"), ":authority": "a:b" }, envelope("")),
+  ),
   "integer names in queries": send(
     "http",
     null,

@@ -158,16 +158,23 @@ test("[system] http: curl calls a method with JSON, and plain gRPC is pointed to
   expect((await call("Delete", "{}"))[1]).toBe("404");
 });
 
-test("grpc: an integer name in headers or trailers closes the connection", async () => {
+test("grpc: an invalid authority, or an integer name in headers or trailers, closes the connection", async () => {
   const call = {
     ":method": "POST",
     ":path": "/pyralog.v1.PyralogService/GetMetadata",
     "content-type": "application/grpc",
   };
-  for (const headers of [{ 999: "1" }, { 999: "1", expect: "other" }, {}]) {
+  for (const headers of [
+    { 999: "1" },
+    { 999: "1", expect: "other" },
+    {},
+    { ":authority": "a:b" },
+  ]) {
     const session = connect(`http://${grpcAddress(node)}`).on("error", () => {});
     const stream = session.request({ ...call, ...headers }, { waitForTrailers: true });
-    stream.on("wantTrailers", () => stream.sendTrailers(999 in headers ? {} : { 999: "1" }));
+    stream.on("wantTrailers", () =>
+      stream.sendTrailers(Object.keys(headers).length > 0 ? {} : { 999: "1" }),
+    );
     stream.on("error", () => {}).resume();
     stream.end(new Uint8Array(5));
     await until("the connection is closed", () => session.destroyed);

@@ -153,7 +153,11 @@ export class GrpcListener {
       this.#active -= 1;
     });
     try {
-      const call = universalRequestFromNodeRequest(request, response, undefined, undefined);
+      const call = callOf(request, response);
+      if (call === null) {
+        this.#gateway.countRejection("gRPC call with an invalid URL or header", "");
+        return request.stream.session?.destroy();
+      }
       const address = request.socket.remoteAddress ?? "";
       const { localPort = 0, remotePort: port = 0 } = request.socket;
       const socket = this.#gateway.sockets.identify(localPort, { address, port }, null);
@@ -207,11 +211,22 @@ export class GrpcListener {
       }
       await universalResponseToNodeResponse({ ...head, body: charged() }, response);
     } catch (error) {
+      // Otherwise the call would stay open, and may not be charged.
+      response.stream.destroy();
       // The client disconnected.
       if (ConnectError.from(error).code === Code.Aborted) return;
       const stack = error instanceof Error ? (error.stack ?? error.message) : String(error);
       this.#gateway.log.error("grpc-bug", { path: request.url, stack });
     }
+  }
+}
+
+/** Null if the authority, the path or a header is invalid. */
+function callOf(request: Http2ServerRequest, response: Http2ServerResponse) {
+  try {
+    return universalRequestFromNodeRequest(request, response, undefined, undefined);
+  } catch {
+    return null;
   }
 }
 
