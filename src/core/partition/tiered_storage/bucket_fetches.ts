@@ -23,7 +23,7 @@ interface BucketRead {
   readonly owner: string;
   /** Identifies the content, which compaction or a truncation may replace. */
   readonly chunk: RemoteChunk | undefined;
-  /** An estimate until the read has finished. */
+  /** An estimate until the read has finished. At least `#readBytesMin` until it is released. */
   bytes: number;
   outcome: ReadOutcome | null;
   /** Monotonic ms. Infinite while the read is in flight. */
@@ -53,7 +53,7 @@ interface BucketFetch extends BucketRequest {
 }
 
 /** Bounds the number of tiny reads. */
-const readsMax = 512;
+export const readsMax = 512;
 const overshootMax = 1.25;
 /** A kept result may make room for another read after the first time, and expires after the second. */
 const keepMs = { min: 3_000, max: 30_000 };
@@ -130,6 +130,11 @@ export class BucketFetches {
 
   get #sizes() {
     return cacheSizesOf(this.#env.settings.remote?.cacheBytes ?? Infinity);
+  }
+
+  get #readBytesMin(): number {
+    const { fetchBytes } = this.#sizes;
+    return fetchBytes === Infinity ? 0 : Math.ceil(fetchBytes / readsMax);
   }
 
   get #keptBytes(): number {
@@ -228,7 +233,7 @@ export class BucketFetches {
     const storedBytes = this.#chunkOf(part)?.bytes ?? 0;
     // Without a bucket, every read fails at once.
     if (fetchBytes === Infinity) return 0;
-    return Math.ceil(Math.max(fetchBytes / readsMax, Math.min(bytes, storedBytes, fetchBytes / 2)));
+    return Math.ceil(Math.max(this.#readBytesMin, Math.min(bytes, storedBytes, fetchBytes / 2)));
   }
 
   /** Kept results may take half of the memory for as long as they last, unless a smaller owner waits. */
@@ -240,8 +245,9 @@ export class BucketFetches {
       const isLarger = remoteCache.heldBy(read.owner) > remoteCache.heldBy(owner) + bytes;
       if (isLarger && read.outcome !== null) this.#release(read);
     }
+    const joinedBytes = this.#bytes - this.#keptBytes;
     for (const read of this.#kept) {
-      if (this.#bytes + bytes <= fetchBytes || this.#keptBytes <= fetchBytes / 2) break;
+      if (this.#bytes + bytes <= fetchBytes || this.#bytes - joinedBytes <= fetchBytes / 2) break;
       if (this.#env.now - read.finishedAt >= keepMs.min) this.#release(read);
     }
     return this.#bytes + bytes <= fetchBytes;
@@ -279,7 +285,7 @@ export class BucketFetches {
     read.isCopy = isKept ? hasRoom : complete.length < read.fetches.size;
     read.outcome = read.isCopy ? { ...outcome, records: new Uint8Array(records) } : outcome;
     read.finishedAt = this.#env.now;
-    this.#resize(read, records.byteLength);
+    this.#resize(read, Math.max(this.#readBytesMin, records.byteLength));
     if (status === "ok") this.#lastBytes.set(slot, records.byteLength);
     if (isKept && (status !== "ok" || !hasRoom)) this.#release(read);
     for (const job of complete) this.#respond(job);

@@ -1,0 +1,66 @@
+import { expect, test } from "bun:test";
+import { Budget } from "../../../base/budget.ts";
+import { offset, slot } from "../../../base/ids.ts";
+import { waitFor } from "../../../base/steps.ts";
+import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
+import type { Environment } from "../environment.ts";
+import { BucketFetches, readsMax } from "./bucket_fetches.ts";
+
+const partitionCount = 1000;
+
+/** A consumer of many partitions, whose every read returns one tiny batch. */
+function startConsumer() {
+  const cacheBytes = 48 * 1024 * 1024;
+  const log = { chunks: [{ end: 1e9, bytes: 1000 }] };
+  const env = {
+    now: 0,
+    settings: { remote: { cacheBytes } },
+    budgets: { remoteCache: new Budget(cacheBytes) },
+    image: { configs: { brokerNumber: () => 500 }, remoteLogOf: () => log, slotTopic: () => {} },
+  };
+  const pending: (() => void)[] = [];
+  const read = (part: ReadPart) =>
+    waitFor<ReadOutcome>((done) => {
+      const outcome = { status: "ok", records: new Uint8Array(69), nextOffset: part.offset + 1 };
+      pending.push(() => done(outcome as ReadOutcome));
+    });
+  const fetches = new BucketFetches(env as unknown as Environment, read, () => {});
+  /** Returns the partitions that had records. */
+  const fetch = (indexes: readonly number[], from: number, isSlow = false): number[] => {
+    const limits = { offset: offset(from), limit: offset(1e9), bytesMax: 1, canDefer: true };
+    let served: number[] = [];
+    fetches.start({
+      parts: indexes.map((index) => ({ slot: slot(index), ...limits })),
+      bytesMax: 5e7,
+      connection: 1,
+      owner: "a",
+      done: (outcomes) => (served = indexes.filter((_, i) => outcomes[i] !== undefined)),
+    });
+    env.now += 500;
+    if (isSlow) fetches.tick();
+    while (pending.length > 0) pending.shift()?.();
+    fetches.tick();
+    return served;
+  };
+  const all = Array.from({ length: partitionCount }, (_, index) => index);
+  return { all, fetch, isUsing: (index: number) => fetches.isUsing(slot(index)) };
+}
+
+test("bucket fetches: tiny results that no fetch takes count toward the number of reads", () => {
+  const { all, fetch, isUsing } = startConsumer();
+  for (let at = 0; at < partitionCount; at += 200) fetch(all.slice(at, at + 200), 0, true);
+  expect(all.filter(isUsing).length).toBeWithin(1, readsMax + 1);
+});
+
+test.each([false, true])(
+  "bucket fetches: a replay reaches every partition (slow: %p)",
+  (isSlow) => {
+    const { all, fetch } = startConsumer();
+    let unread = all;
+    for (let i = 0; i < 8 && unread.length > 0; i += 1) {
+      const served = fetch(unread, 0, isSlow);
+      unread = unread.filter((index) => !served.includes(index));
+    }
+    expect(unread).toEqual([]);
+  },
+);
