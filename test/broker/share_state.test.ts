@@ -326,3 +326,23 @@ test("dead letters: the topic needs its prefix, and can be created automatically
   expect(lettersOf(cluster)).toHaveLength(1);
   expect(audit.mock.calls).toMatchObject([["admin-change", {}, { createdTopic: "dlq.t" }]]);
 });
+
+test("dead letters: the creation of the topic is audited even if the partition is dropped meanwhile", () => {
+  const cluster = startQueue(copies);
+  configure(cluster, { "errors.deadletterqueue.auto.create.topics.enable": "true" }, 4, "");
+  enqueue(cluster, 1);
+  const worker = new Worker(cluster, "a");
+  worker.take();
+  const { broker } = worker.node.node;
+  const effects: Effects = worker.node;
+  const audit = spyOn(effects, "recordAudit");
+  const propose = broker.propose.bind(broker);
+  broker.propose = (command, done) => {
+    propose(command, done);
+    if (command.kind !== "create-topics") return;
+    for (const each of [...broker.shares.loaded.all()]) each.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  };
+  worker.settle(0, 0, "reject");
+  cluster.tick(1500, 250);
+  expect(audit.mock.calls).toMatchObject([["admin-change", {}, { createdTopic: "dlq.t" }]]);
+});

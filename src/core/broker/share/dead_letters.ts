@@ -8,7 +8,6 @@ import { Callbacks } from "../../../base/callbacks.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { FairQueue } from "../../../base/fair_queue.ts";
-import type { OutcomeOf } from "../../../contracts/host/commands.ts";
 import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
 import { deadLettersPerBatchMax } from "../../../base/limits.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
@@ -159,22 +158,25 @@ export class DeadLetters {
       const layout = { partitions: -1, replicationFactor: -1, assignments: [] };
       const topics = [{ name, ...layout, configs, internal: false }];
       const command = { kind: "create-topics", topics, validateOnly: false } as const;
-      const outcome = yield* waitFor<OutcomeOf<typeof command>>((done) =>
-        this.#host.propose(command, done),
+      // The write ends after the wait if its partition was dropped, but the topic is still created.
+      yield* waitFor((done) =>
+        this.#host.propose(command, (outcome) => {
+          const { code } = (outcome.kind === "rejected" ? outcome.result : outcome.topics[0]) ?? {};
+          const isInDoubt = code === ErrorCode.REQUEST_TIMED_OUT;
+          if (code === ErrorCode.NONE || isInDoubt)
+            this.#host.effects.recordAudit(
+              "admin-change",
+              { principal: owner, clientAddress: "" },
+              {
+                api: "ShareAcknowledge",
+                group,
+                createdTopic: name,
+                ...(isInDoubt && { result: "REQUEST_TIMED_OUT" }),
+              },
+            );
+          done(outcome);
+        }),
       );
-      const { code } = (outcome.kind === "rejected" ? outcome.result : outcome.topics[0]) ?? {};
-      const isInDoubt = code === ErrorCode.REQUEST_TIMED_OUT;
-      if (code === ErrorCode.NONE || isInDoubt)
-        this.#host.effects.recordAudit(
-          "admin-change",
-          { principal: owner, clientAddress: "" },
-          {
-            api: "ShareAcknowledge",
-            group,
-            createdTopic: name,
-            ...(isInDoubt && { result: "REQUEST_TIMED_OUT" }),
-          },
-        );
     }
     const topic = image.topicByName(name);
     if (topic === undefined)
