@@ -4,13 +4,16 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { lookupsPerOwnerMax } from "../../src/base/limits.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
+import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
+import { abortedEntryBytes } from "../../src/core/broker/fetch/fetches.ts";
+import { abortedPerPartition } from "../../src/core/broker/share/share_fetches.ts";
 import { rangesPerTurnMax } from "../../src/core/broker/share/share_host.ts";
 import { shareOffsetReset } from "../../src/core/metadata/configs/group_configs.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
 import { idOf } from "./group_requests.ts";
-import { acquiredIn, enqueue, progressOf, startQueue, Worker } from "./share_requests.ts";
-import { begin } from "./transaction_requests.ts";
+import { acquiredIn, earliest, enqueue, progressOf, startQueue, Worker } from "./share_requests.ts";
+import { begin, TestProducer } from "./transaction_requests.ts";
 
 const { accept, release, renew } = AcknowledgeType;
 const byDuration = { "share.auto.offset.reset": "by_duration:PT1H" };
@@ -189,4 +192,65 @@ test("share limits: describing a group does not measure the size of each stored 
   visits.mockRestore();
   expect(progress).toMatchObject({ lag: 200, retried: 200 });
   expect(count).toBeLessThan(100);
+});
+
+/** Each partition has an open transaction at offset 0, and `count` aborted ones after it. */
+function startWithAborts(count: number, partitions: number[]) {
+  const cluster = startQueue({ ...earliest, "share.isolation.level": "read_committed" });
+  const [open, aborting] = [new TestProducer(cluster, 2, "open"), new TestProducer(cluster, 2)];
+  for (const partition of partitions) open.produce(partition);
+  for (let i = 0; i < count; i += 1) {
+    for (const partition of partitions) aborting.produce(partition);
+    aborting.end("abort");
+  }
+  const worker = new Worker(cluster, "a");
+  const poll = worker.startFetch({ topics: worker.topics([], partitions), maxWaitMs: 20_000 });
+  cluster.tick(100);
+  return { open, worker, poll, broker: worker.node.node.broker };
+}
+
+test.each([true, false])(
+  "share limits: aborted transactions are charged during a read, and the first list always fits (room: %p)",
+  (hasRoom) => {
+    const { open, worker, poll, broker } = startWithAborts(20, [0, 1]);
+    const { responses } = broker.budgets;
+    spyOn(responses, "canCharge").mockReturnValue(hasRoom);
+    const before = responses.used;
+    open.end("commit");
+    expect(acquiredIn(worker.await(poll))).toBe("0-0");
+    // Both partitions have unread aborted transactions after these.
+    const aborting = new TestProducer(worker.node.cluster, 2);
+    for (let i = 0; i < 20; i += 1) {
+      for (const partition of [0, 1]) aborting.produce(partition);
+      aborting.end("abort");
+    }
+    const reads = spyOn(broker.partitions.reads, "read");
+    const idle = responses.used;
+    worker.node.heldReads = [];
+    const next = worker.startFetch({ topics: [] });
+    expect(reads.mock.calls[0]?.[0]).toHaveLength(hasRoom ? 2 : 1);
+    expect(responses.used - idle).toBeGreaterThanOrEqual(20 * abortedEntryBytes);
+    worker.node.releaseReads();
+    expect(acquiredIn(worker.await(next))).toBe("0-0");
+    worker.node.disconnect(worker.connection);
+    worker.node.tick(100);
+    expect(responses.used).toBeLessThanOrEqual(before);
+  },
+);
+
+test("share limits: a woken fetch with many aborted transactions waits for its turn on a busy node", () => {
+  const { open, worker, poll, broker } = startWithAborts(16 * abortedPerPartition, [0, 1]);
+  const run = broker.deferred.run.bind(broker.deferred);
+  const busy = spyOn(broker.deferred, "run").mockImplementation((call, partitions, work) => {
+    run(call, deferredPartitionsPerTick, () => {});
+    run(call, partitions, work);
+  });
+  open.end("commit");
+  expect(poll()).toBeUndefined();
+  const estimate = busy.mock.calls[0]?.[1] ?? 0;
+  busy.mockRestore();
+  const charges = spyOn(broker.deferred, "charge");
+  expect(acquiredIn(worker.await(poll))).toBe("0-0");
+  // Both partitions count, although the first one woke the fetch.
+  expect(estimate + (charges.mock.calls[0]?.[0] ?? 0)).toBe(2 * (1 + 16));
 });

@@ -35,6 +35,11 @@ export class DeferredWork {
     this.#runOrQueue(call, partitions + resumePartitions, work);
   }
 
+  /** Running work calls this if it has grown by that many partitions while it waited. */
+  charge(partitions: number): void {
+    this.#allowance -= partitions;
+  }
+
   #runOrQueue(call: Call, partitions: number, work: () => void): void {
     if (this.#allowance > 0) {
       this.#allowance -= partitions;

@@ -63,9 +63,9 @@ export const immediateVisitsMax = 1000;
 export const freeWakesMax = 8;
 
 /** The charge for an entry in a list of aborted transactions. The lists share the entries. */
-const abortedEntryBytes = 16;
+export const abortedEntryBytes = 16;
 /** A list of this length is covered by the request's charge for the partition. */
-const unchargedAbortedMax = 16;
+export const unchargedAbortedMax = 16;
 
 export class Fetches {
   readonly #broker: FetchHost;

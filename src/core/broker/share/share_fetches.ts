@@ -3,6 +3,7 @@
 // A fetch reads from the lowest available offset of its partitions, and completes as soon as it has
 // acquired anything. A partition has one read in flight per group, because a second would return the same
 // records. Whenever it may have records again, its waiting fetches run in arrival order.
+// On a busy node, the costly ones wait for their owner's turn (deferred_work.ts).
 //
 // A fetch uses a partition's state only after the coordinator has confirmed it to that session. A group
 // is reset only while it has no members, so no session acquires from a state that was reset.
@@ -11,13 +12,14 @@ import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import { fetchBytesMax, fetchWaitMsMax } from "../../../base/limits.ts";
+import { fetchBytesMax, fetchWaitMsMax, retryIntervalMs } from "../../../base/limits.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode } from "../../../contracts/log/share.ts";
 import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import { Delivery } from "../../partition/partition.ts";
+import { abortedEntryBytes, freeWakesMax, unchargedAbortedMax } from "../fetch/fetches.ts";
 import { type Acquisition, acquireRead, type PlannedRead } from "./acquisition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
@@ -39,12 +41,15 @@ interface Job {
   readonly call: Call<ShareFetchRequest>;
   readonly session: ShareSession;
   readonly parts: readonly FetchedPartition[];
-  readonly deadline: number;
+  deadline: number;
   readonly bytesMax: number;
   readonly watched: Map<LoadedPartition, SessionPartition>;
   /** Null once it has been called. */
   done: ((parts: readonly FetchedPartition[], hasWaited: boolean) => void) | null;
   isReading: boolean;
+  /** It has been woken, and waits for its owner's turn. */
+  isQueued: boolean;
+  wakeCount: number;
   hasWaited: boolean;
   /** Bytes that must be committed before min_bytes can be reached. */
   missingBytes: number;
@@ -72,6 +77,8 @@ const trustMs = 2000;
  * A fetch completes empty once it has visited this many. A read counts as 100.
  */
 const skipCostMax = 200_000;
+/** Skipping this many aborted transactions counts like visiting a partition. */
+export const abortedPerPartition = 4;
 
 export class ShareFetches {
   /** Records acquired since this node started, and how many of those were redeliveries. */
@@ -120,13 +127,15 @@ export class ShareFetches {
       watched: new Map(),
       done,
       isReading: false,
+      isQueued: false,
+      wakeCount: 0,
       hasWaited: false,
       missingBytes: 0,
       skipCost: 0,
     };
     session.cancelFetch?.();
     session.cancelFetch = () => this.#complete(job);
-    session.resumeFetch = () => this.#advance(job);
+    session.resumeFetch = () => this.#resume(job);
     const jobs = this.#byConnection.get(call.connection) ?? new Set();
     this.#byConnection.set(call.connection, jobs.add(job));
     if (session.isClosed || job.bytesMax <= 0) this.#complete(job);
@@ -134,7 +143,7 @@ export class ShareFetches {
   }
 
   tick(): void {
-    this.#deadlines.advance(this.#host.now, (job) => this.#advance(job));
+    this.#deadlines.advance(this.#host.now, (job) => this.#resume(job));
     this.#handOvers.advance(this.#host.now, (loaded) => loaded.markChanged());
   }
 
@@ -181,7 +190,7 @@ export class ShareFetches {
       const isConfirming = (): boolean => job.watched.get(loaded)?.confirmation === "pending";
       if (!isConfirming() && !this.#advanced.has(job)) {
         this.#advanced.add(job);
-        this.#advance(job);
+        this.#resume(job);
       }
       // The confirmation changes the partition again, which continues this loop.
       if (job.done !== null && isConfirming())
@@ -197,7 +206,7 @@ export class ShareFetches {
     if (this.#outdated.size === 0) return false;
     const jobs = [...this.#outdated];
     this.#outdated.clear();
-    for (const job of jobs) this.#advance(job);
+    for (const job of jobs) this.#resume(job);
     return true;
   }
 
@@ -209,6 +218,35 @@ export class ShareFetches {
     return end - (state?.nextOffset(rules) ?? Infinity);
   }
 
+  /** Advances a fetch that has waited, now or in its owner's turn. */
+  #resume(job: Job): void {
+    if (job.done === null || job.isReading || job.isQueued) return;
+    job.isQueued = true;
+    job.wakeCount += 1;
+    const { deferred } = this.#host;
+    const cost = this.#costOf(job);
+    const advance = (): void => {
+      job.isQueued = false;
+      // The other partitions of a transaction commit after the one that woke the fetch.
+      deferred.charge(Math.max(0, this.#costOf(job) - cost));
+      this.#advance(job);
+    };
+    if (job.wakeCount <= freeWakesMax) deferred.run(job.call, cost, advance);
+    else deferred.runRepeated(job.call, cost, advance);
+  }
+
+  /** Estimates the work of a read, in partitions. Each aborted transaction has an unread marker. */
+  #costOf({ parts, watched }: Job): number {
+    const { transactions } = this.#host.partitions;
+    let abortedCount = 0;
+    for (const loaded of watched.keys()) {
+      if (loaded.state === null || !loaded.rules.isReadCommitted) continue;
+      const { length } = transactions.recentlyAbortedOf(loaded.slot);
+      if (length > 0) abortedCount += Math.max(0, Math.min(length, this.#readableCount(loaded)));
+    }
+    return parts.length + Math.floor(abortedCount / abortedPerPartition);
+  }
+
   /** Starts a read, parks the fetch or completes it. `canRead` is false if a read just gave nothing. */
   #advance(job: Job, canRead = true): void {
     if (job.done === null || job.isReading) return;
@@ -218,6 +256,7 @@ export class ShareFetches {
     /** A response without records would be premature. */
     let isPending = false;
     let wanted = Math.max(1, maxRecords);
+    let abortedBytes = 0;
     for (const part of job.parts) {
       const loaded = this.#resolve(job, part);
       if (loaded === null) continue;
@@ -228,14 +267,31 @@ export class ShareFetches {
         this.#confirm(job, source, loaded);
       isPending ||= isBusy || source.confirmation === "pending";
       if (planned === null) continue;
-      if (source.confirmation === "done") reads.push({ ...planned, part, loaded });
       wanted -= planned.read.limit - planned.read.offset;
+      if (source.confirmation !== "done") continue;
+      const { length } = planned.aborted;
+      const bytes = length > unchargedAbortedMax ? length * abortedEntryBytes : 0;
+      if (this.#canHoldAborted(job, abortedBytes, bytes)) {
+        abortedBytes += bytes;
+        reads.push({ ...planned, part, loaded });
+      } else {
+        // The remaining partitions are left to the next read, so the fetch must not wait long.
+        wanted = 0;
+        job.deadline = Math.min(job.deadline, this.#host.now + retryIntervalMs);
+      }
     }
-    if (reads.length > 0) return maxRecords > 0 ? this.#read(job, reads) : this.#complete(job);
+    if (reads.length > 0)
+      return maxRecords > 0 ? this.#read(job, reads, abortedBytes) : this.#complete(job);
     const isLate = this.#host.now >= job.deadline;
     if ((isLate && !isPending) || this.#mustReroute(job)) return this.#complete(job);
     job.hasWaited = true;
     this.#deadlines.set(job, job.deadline);
+  }
+
+  /** The first list of aborted transactions always fits, so that a consumer makes progress. */
+  #canHoldAborted({ call }: Job, heldBytes: number, bytes: number): boolean {
+    if (heldBytes === 0 || bytes === 0) return true;
+    return this.#host.budgets.responses.canCharge(ownerOf(call), heldBytes + bytes);
   }
 
   /**
@@ -332,11 +388,15 @@ export class ShareFetches {
     return { read, aborted: range.aborted };
   }
 
-  #read(job: Job, reads: readonly Read[]): void {
+  #read(job: Job, reads: readonly Read[], abortedBytes: number): void {
+    const { responses } = this.#host.budgets;
+    const owner = ownerOf(job.call);
+    responses.charge(owner, abortedBytes);
     job.isReading = true;
     job.missingBytes = 0;
     for (const { loaded } of reads) this.#reading.add(loaded);
     const onRead = (outcomes: readonly ReadOutcome[]): void => {
+      responses.charge(owner, -abortedBytes);
       job.isReading = false;
       for (const { loaded } of reads) {
         this.#reading.delete(loaded);
@@ -361,7 +421,7 @@ export class ShareFetches {
     const isAll = reads.every(({ read }, i) => elementAt(outcomes, i).nextOffset >= read.limit);
     if (isAll && total < Math.min(minBytes, job.bytesMax) && now < job.deadline) {
       job.missingBytes += Math.min(minBytes, job.bytesMax) - total;
-      return this.#advance(job, job.missingBytes <= 0);
+      return this.#continue(job);
     }
     const isExact = shareAcquireMode === AcquireMode.recordLimit;
     const delivery = new Delivery(job.session.member, maxRecords, isExact);
@@ -399,7 +459,13 @@ export class ShareFetches {
     // An empty read was deferred or had no memory. The next is started by a wake-up or the next fetch.
     const isEmpty = outcomes.every(({ status, records }) => status === "ok" && !records.byteLength);
     if (isEmpty) job.missingBytes += 1;
-    this.#advance(job, job.missingBytes <= 0);
+    this.#continue(job);
+  }
+
+  /** Follows a read that delivered nothing. */
+  #continue(job: Job): void {
+    if (job.missingBytes > 0) this.#advance(job, false);
+    else this.#resume(job);
   }
 
   #complete(job: Job): void {
