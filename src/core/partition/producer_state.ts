@@ -36,7 +36,7 @@ import type { PartitionFeature } from "./features.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
 import { cellBytes, rowBytes } from "./producer_rows.ts";
 import { ProducerTable } from "./producers.ts";
-import { RejectedBatches } from "./rejected_batches.ts";
+import { clientBackoffMsMax, RejectedBatches } from "./rejected_batches.ts";
 
 interface PartitionLogs {
   readonly transactions: { onChange(slot: Slot): void };
@@ -84,8 +84,6 @@ const topicReserve = 1 / 16;
 const poolBytesPerAborted = 256;
 /** A smaller table is not worth pruning. */
 const replayedProducersMin = 1000;
-/** A failed load counts as blocking until clients have had this long to retry. */
-const clientBackoffMsMax = 3000;
 
 export class ProducerStates implements PartitionFeature {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
@@ -161,6 +159,7 @@ export class ProducerStates implements PartitionFeature {
   /** The partitions whose state is being loaded, or has just failed to load. */
   *blockedSlots(): Iterable<Slot> {
     yield* this.#loads.keys();
+    // A failed load blocks until its clients have had time to retry.
     for (const [slot, retryAt] of this.#retryAt)
       if (this.#env.now < retryAt + clientBackoffMsMax) yield slot;
   }
@@ -264,9 +263,7 @@ export class ProducerStates implements PartitionFeature {
   ): boolean {
     if (!this.#rejected.mayOvertake(slot, producerId, epoch, sequence)) return true;
     if (this.tableOf(slot).hasBatches(producerId)) return true;
-    // An existing entry is not renewed, so that it expires if its batch is never retried.
-    if (!this.#rejected.has(slot, producerId, epoch))
-      this.onRejected(slot, producerId, epoch, sequence, owner);
+    this.#rejected.recordOvertaking(slot, producerId, epoch, sequence, this.#env.wall, owner);
     return false;
   }
 

@@ -23,6 +23,21 @@ describe("partition: rejected batches", () => {
     expect([rejected.size, rejected.mayOvertake(first, 7, 3, 1)]).toEqual([0, false]);
   });
 
+  test("retries of more producers than there are entries all succeed, in order", () => {
+    const rejected = create(100);
+    for (let id = 1000; id <= 1100; id += 1) rejected.record(first, id, 0, 3, 1, "a");
+    let waiting = Array.from({ length: 300 }, (_, id) => id);
+    for (let wall = 10_000; wall < 15_000; wall += 1000)
+      waiting = waiting.filter((id) => {
+        const mustWait = rejected.mayOvertake(first, id, 0, 7);
+        if (mustWait) rejected.recordOvertaking(first, id, 0, 7, wall, "a");
+        expect(rejected.mayOvertake(first, id, 0, 8)).toBe(true);
+        if (!mustWait) rejected.delete(first, id);
+        return mustWait;
+      });
+    expect(waiting).toEqual([]);
+  });
+
   test("the earliest one must be retried first, whatever the order of rejection", () => {
     const rejected = create();
     const last = 2147483647;

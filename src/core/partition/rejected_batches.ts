@@ -5,7 +5,7 @@
 // in memory only: after a restart, clients resend in order.
 //
 // The node keeps a bounded number, and the owner with the most loses its oldest. That partition then
-// rejects an unknown producer once, unless it starts at sequence 0:
+// rejects an unknown producer until it has an entry, unless it starts at sequence 0:
 //
 //   1. Batch 5 is rejected, and its entry is evicted.
 //   2. Batch 6 was in flight. It has no entry, so it is rejected and recorded, and batch 7 waits for it.
@@ -29,6 +29,8 @@ interface RejectedBatch {
 
 /** An entry takes up to about 1 KB, so all of them take about half of the pool's size. */
 const poolBytesPerEntry = 2048;
+/** A client has retried a rejected request after this long. */
+export const clientBackoffMsMax = 3000;
 
 export class RejectedBatches {
   readonly #poolBytes: () => number;
@@ -40,6 +42,10 @@ export class RejectedBatches {
   #evictedWall = new Float64Array(0);
   /** Entries from before this Unix ms have expired. */
   #expiredBefore = 0;
+  /** Unix ms of the last rejection. */
+  #wall = 0;
+  /** Owners that have lost an entry before its retry was due, and the Unix ms until which they wait. */
+  readonly #crowdedUntil = new Map<string, number>();
 
   /** The size of the `producers` pool determines the number of entries. */
   constructor(poolBytes: () => number) {
@@ -54,16 +60,31 @@ export class RejectedBatches {
     this.#evictedWall = ensureCapacity(this.#evictedWall, count);
   }
 
-  has(slot: Slot, producerId: number, epoch: number): boolean {
-    return this.#bySlot.get(slot)?.get(producerId)?.epoch === epoch;
-  }
-
   /** Whether a batch of a producer without known batches must wait for the retry of an earlier one. */
   mayOvertake(slot: Slot, producerId: number, epoch: number, sequence: number): boolean {
     const rejected = this.#bySlot.get(slot)?.get(producerId);
     if (rejected?.epoch === epoch) return isSequenceAfter(rejected.sequence, sequence);
     const evictedWall = f64At(this.#evictedWall, slot);
     return sequence !== 0 && evictedWall > 0 && evictedWall >= this.#expiredBefore;
+  }
+
+  /**
+   * Records a rejection that `mayOvertake` caused. An existing entry is not renewed, so that it expires
+   * if its batch is never retried. If more producers retry than there are entries, the recorded ones go
+   * first. Otherwise each retry would evict the entry that the next one needs.
+   */
+  recordOvertaking(
+    slot: Slot,
+    producerId: number,
+    epoch: number,
+    sequence: number,
+    wall: number,
+    owner: string,
+  ): void {
+    if (this.#bySlot.get(slot)?.get(producerId)?.epoch === epoch) return;
+    const isFull = this.#entries.used >= this.#entries.capacity;
+    if (isFull && wall < (this.#crowdedUntil.get(owner) ?? 0)) this.#evictedWall[slot] = wall;
+    else this.record(slot, producerId, epoch, sequence, wall, owner);
   }
 
   /** Records a rejection, keeping the producer's earliest sequence. */
@@ -79,7 +100,10 @@ export class RejectedBatches {
     // Rejections can happen in any order.
     const isLater = known?.epoch === epoch && isSequenceAfter(known.sequence, sequence);
     this.delete(slot, producerId);
+    this.#wall = wall;
     const claim = this.#entries.claim(owner, () => {
+      if (this.#wall < wall + clientBackoffMsMax)
+        this.#crowdedUntil.set(owner, this.#wall + clientBackoffMsMax);
       this.#evictedWall[slot] = Math.max(f64At(this.#evictedWall, slot), wall);
       this.delete(slot, producerId);
     });
@@ -113,6 +137,7 @@ export class RejectedBatches {
   /** Forgets the rejections from before `wall`. */
   expire(wall: number): void {
     this.#expiredBefore = wall;
+    this.#crowdedUntil.clear();
     for (const slot of this.#bySlot.keys()) this.deleteIf(slot, (_, at) => at < wall);
   }
 }
