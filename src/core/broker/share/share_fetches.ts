@@ -236,13 +236,19 @@ export class ShareFetches {
   }
 
   /** Estimates the work of a read, in partitions. Each aborted transaction has an unread marker. */
-  #costOf({ parts, watched }: Job): number {
+  #costOf({ parts, call }: Job): number {
     const { transactions } = this.#host.partitions;
     let abortedCount = 0;
-    for (const loaded of watched.keys()) {
-      if (loaded.state === null || !loaded.rules.isReadCommitted) continue;
-      const { length } = transactions.recentlyAbortedOf(loaded.slot);
-      if (length > 0) abortedCount += Math.max(0, Math.min(length, this.#readableCount(loaded)));
+    let wanted = Math.max(1, call.request.maxRecords);
+    for (const {
+      source: { loaded },
+    } of parts) {
+      if (!loaded?.state || loaded.isDropped || !loaded.rules.isReadCommitted) continue;
+      const readable = Math.max(0, this.#readableCount(loaded));
+      abortedCount += Math.min(transactions.recentlyAbortedOf(loaded.slot).length, readable);
+      wanted -= readable;
+      // `#advance` stops planning here too.
+      if (wanted <= 0) break;
     }
     return parts.length + Math.floor(abortedCount / abortedPerPartition);
   }
