@@ -77,7 +77,7 @@ export class PeerRequests implements PeerSink {
     this.#transport = listener.addChannel("request", this);
   }
 
-  /** Sends a Kafka request to a peer. Requests to one peer reach its handlers in call order. */
+  /** Sends a Kafka request to a peer. Produce requests to one peer reach its handler in call order. */
   send<N extends RequestName>(node: NodeId, request: ApiRequest<N>): Promise<RequestResult<N>> {
     assert(isKafkaApi(request.api), "only Kafka APIs have a wire format");
     const api: AnyApi = apis[request.api];
@@ -198,7 +198,7 @@ export class PeerRequests implements PeerSink {
     const isDataPath = api.name === "Produce" || api.name === "Fetch";
     // One read from the socket can carry thousands of small requests with large responses.
     if (!isDataPath && !this.#slices.tryStart(owner, true)) await this.#waitForSlice(owner);
-    const isAdmitted = isDataPath || this.#responses.makeRoom(owner, 1);
+    const isAdmitted = !readApis.test(api.name) || this.#responses.makeRoom(owner, 1);
     let result: RequestResult = { kind: "busy" };
     if (isAdmitted)
       result = await handler.submit<RequestName>({
