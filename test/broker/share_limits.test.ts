@@ -160,6 +160,22 @@ test("share limits: a session stays charged for the forgotten partitions in whic
   expect(responses.heldBy("User:first")).toBe(bytes);
 });
 
+test("share limits: the state of one user's groups leaves room for the fetches of others", () => {
+  const cluster = startQueue();
+  const topicsWith = createWide(cluster, 100, 1);
+  const { node } = new Worker(cluster, "a");
+  const { responses } = node.node.broker.budgets;
+  responses.capacity = 1_000_000;
+  usersOf(node)("User:first");
+  for (let i = 0; i < 8; i += 1) {
+    const worker = new Worker(cluster, "a", 0, `group-${i}`);
+    worker.startFetch({ topics: topicsWith() });
+    cluster.tick(500, 10);
+    node.disconnect(worker.connection);
+  }
+  expect(responses.heldBy("User:first")).toBeWithin(600_000, 700_000);
+});
+
 test("share limits: a replaced session and a forgotten partition stop waiting for a load", () => {
   const cluster = startQueue(byDuration);
   enqueue(cluster, 1);

@@ -2,7 +2,7 @@
 // state is a cache with locks, so it can be evicted. That costs redeliveries but loses no record.
 
 import { NameMap } from "../../../base/name_map.ts";
-import type { Claim } from "../../../base/budget.ts";
+import { Budget, type Claim } from "../../../base/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
@@ -14,6 +14,8 @@ const idleMs = 5 * 60_000;
 /** Estimates of the heap that a partition and each of its ranges take. */
 const partitionBytes = 2048;
 const rangeBytes = 128;
+/** State stays for minutes, and fetches do not evict it, so it must leave them a part of the pool. */
+const poolFractionMax = 2 / 3;
 /** The ranges whose locks one tick checks for an owner. The save of a partition counts as 50. */
 const rangesPerTickMax = 20_000;
 /** A coordinator that is loading or busy gets an owner's retries after a backoff, and this far apart. */
@@ -28,7 +30,9 @@ export class LoadedPartitions implements Pacing {
   readonly #host: ShareHost;
   readonly #bySlot = new Map<Slot, Map<string, LoadedPartition>>();
   readonly #byGroup = new NameMap<string, Set<LoadedPartition>>();
-  readonly #claims = new Map<LoadedPartition, Claim>();
+  readonly #claims = new Map<LoadedPartition, readonly Claim[]>();
+  /** The part of `responses` that the state holds. */
+  readonly #memory = new Budget(0);
   readonly #timers = new Deadlines<LoadedPartition>();
   /** The listeners also evict between steps, when no response can be sent. */
   readonly #evicted = new Set<LoadedPartition>();
@@ -69,7 +73,9 @@ export class LoadedPartitions implements Pacing {
       (this.#byGroup.get(group) ?? new Set<LoadedPartition>()).add(partition),
     );
     const evict = (): void => void this.#evicted.add(partition);
-    this.#claims.set(partition, this.#host.budgets.responses.claim(owner, evict));
+    const { responses } = this.#host.budgets;
+    this.#memory.capacity = poolFractionMax * responses.capacity;
+    this.#claims.set(partition, [this.#memory.claim(owner, evict), responses.claim(owner, evict)]);
     partition.load();
     return partition;
   }
@@ -115,7 +121,7 @@ export class LoadedPartitions implements Pacing {
       const bytes = partitionBytes + 2 * group.length + rangeBytes * (state?.rangeCount ?? 0);
       if (state !== null)
         this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));
-      this.#claims.get(partition)?.resize(bytes);
+      for (const claim of this.#claims.get(partition) ?? []) claim.resize(bytes);
       this.#dropEvicted();
       partition.flush();
       then(partition);
@@ -146,10 +152,10 @@ export class LoadedPartitions implements Pacing {
 
   readonly #onChange = (partition: LoadedPartition): void => {
     this.#changed.add(partition);
-    const claim = this.#claims.get(partition);
-    if (!partition.isDropped || claim === undefined) return;
+    const claims = this.#claims.get(partition);
+    if (!partition.isDropped || claims === undefined) return;
     const { group, slot } = partition;
-    claim.resize(0);
+    for (const claim of claims) claim.resize(0);
     this.#claims.delete(partition);
     this.#timers.cancel(partition);
     this.#turns.get(partition.owner)?.waiting.delete(partition);
