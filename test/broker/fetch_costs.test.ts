@@ -134,3 +134,24 @@ test("read_committed: a follower caches a bounded number of aborted transactions
   cluster.tick(retryIntervalMs);
   expect([cachedAt(16), cachedAt(0), cachedAt(0)]).toEqual([2, 0, 10]);
 });
+
+test("read_committed: a follower sends one request per partition at a time, and owners take turns", () => {
+  const cluster = withAborts(3, 20);
+  const node = cluster.node((leaderOf(cluster, "t").machine.id % 3) + 1);
+  const { broker } = node.node;
+  cluster.tick(100);
+  const send = spyOn(broker.partitions.peers, "send");
+  const requested = () =>
+    send.mock.calls.flatMap(([, each]) => (each.kind === "stable-request" ? [+each.from] : []));
+  const find = (from: number, principal: string) => {
+    const client = { connection: 1, principal, clientAddress: "127.0.0.1" };
+    broker.partitions.transactions.stableRange(slotOf(cluster, "t"), from, undefined, client);
+  };
+  broker.begin(node);
+  for (let from = 30; from > 5; from -= 1) find(from, "User:greedy");
+  find(0, "User:other");
+  broker.end();
+  expect(requested()).toEqual([30]);
+  cluster.tick(10);
+  expect(requested()).toEqual([30, 29, 0]);
+});

@@ -354,7 +354,7 @@ export class Fetches {
     const from = part.fetchOffset;
     const range =
       job.call.request.isolationLevel === IsolationLevel.read_committed
-        ? transactions.stableRange(slot, from)
+        ? transactions.stableRange(slot, from, undefined, job.call)
         : {
             from,
             to: part.highWatermark,

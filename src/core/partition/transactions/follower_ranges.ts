@@ -1,10 +1,14 @@
 // A follower keeps no transaction state, and may store only part of the log. To serve read_committed
 // it requests stable ranges from the leader. A range stays true unless an unclean election
 // truncates the log, so a late response is otherwise harmless.
+//
+// A response can list thousands of aborted transactions, so a partition has one request in flight, and
+// the owners of its fetches take turns.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { followerFetchIdleMs, retryIntervalMs } from "../../../base/limits.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
@@ -15,8 +19,9 @@ interface Followed {
   readonly target: number;
   /** Oldest first. */
   readonly ranges: StableRange[];
-  /** When each outstanding request was sent, by start offset. */
-  readonly requests: Map<number, number>;
+  request: { readonly from: number; readonly leader: NodeId; readonly sentAt: number } | null;
+  /** The start offsets to request next, by owner, in the order of their turns. No list is empty. */
+  readonly queued: NameMap<string, number[]>;
   /** The highest values that a leader has reported, or -1. */
   lastStable: number;
   highWatermark: number;
@@ -26,6 +31,8 @@ interface Followed {
 
 /** A partition needs one for each consumer position. */
 const rangesPerPartitionMax = 8;
+/** A waiting fetch that finds its owner's queue full tries again after the next response. */
+const queuedPerOwnerMax = 8;
 /** The node caches one aborted transaction for this many bytes of the `producers` pool's size. */
 const poolBytesPerAborted = 256;
 
@@ -50,20 +57,42 @@ export class FollowerRanges {
   }
 
   /** The range is empty while a request is in flight. The response wakes waiting fetches. */
-  find(slot: Slot, from: number, highWatermark: Offset): StableRange {
-    const { now, image } = this.#env;
+  find(slot: Slot, from: number, highWatermark: Offset, owner: string): StableRange {
+    const { now } = this.#env;
     const followed = this.#get(slot) ?? this.#follow(slot);
     followed.readAt = now;
-    const range = followed.ranges.findLast((each) => each.from <= from && from < each.to);
+    const range = rangeAt(followed, from);
     const mayHaveMore = from < followed.lastStable || highWatermark > followed.highWatermark;
     const isStale = now - followed.receivedAt >= retryIntervalMs;
-    if ((isStale || (range === undefined && mayHaveMore)) && !followed.requests.has(from)) {
-      followed.requests.set(from, now);
-      this.#peers.send(image.leaderOf(slot), { kind: "stable-request", slot, from: offset(from) });
+    if (isStale || (range === undefined && mayHaveMore)) {
+      const queue = followed.queued.get(owner) ?? [];
+      const isPending = followed.request?.from === from || queue.includes(from);
+      if (!isPending && queue.length < queuedPerOwnerMax)
+        followed.queued.set(owner, [...queue, from]);
+      this.#requestNext(slot, followed);
     }
     const lastStable = this.lastStableOf(slot, highWatermark);
     const to = Math.min(range?.to ?? from, lastStable);
     return { from, to, lastStable, aborted: overlapping(range?.aborted ?? [], from, to) };
+  }
+
+  #requestNext(slot: Slot, followed: Followed): void {
+    const { now, image } = this.#env;
+    const { queued } = followed;
+    const leader = image.leaderOf(slot);
+    const isStale = now - followed.receivedAt >= retryIntervalMs;
+    // A request to a former leader does not delay the next one.
+    while (followed.request?.leader !== leader) {
+      const [next] = queued;
+      if (next === undefined) return;
+      const [owner, queue] = next;
+      const from = elementAt(queue, 0);
+      queued.delete(owner);
+      if (queue.length > 1) queued.set(owner, queue.slice(1));
+      if (!isStale && rangeAt(followed, from) !== undefined) continue;
+      followed.request = { from, leader, sentAt: now };
+      this.#peers.send(leader, { kind: "stable-request", slot, from: offset(from) });
+    }
   }
 
   remove(slot: Slot): void {
@@ -106,7 +135,8 @@ export class FollowerRanges {
     const followed = {
       target: this.#env.image.targetOf(slot),
       ranges: [],
-      requests: new Map(),
+      request: null,
+      queued: new NameMap<string, number[]>(),
       lastStable: -1,
       highWatermark: -1,
       receivedAt: -Infinity,
@@ -123,23 +153,29 @@ export class FollowerRanges {
     const followed = this.#get(slot);
     // The request stays outstanding, so that it is not repeated at once.
     if (followed === undefined || lastStable < followed.lastStable) return;
-    followed.requests.delete(from);
+    if (followed.request?.from === from) followed.request = null;
     followed.lastStable = lastStable;
     followed.highWatermark = Math.max(followed.highWatermark, highWatermark);
     followed.receivedAt = this.#env.now;
     if (from < to) this.#add(followed, range);
+    this.#requestNext(slot, followed);
     this.#wake(slot);
   }
 
   /** A fetch that still needs a lost response repeats the request when it is woken. */
   tick(): void {
     const { now } = this.#env;
-    for (const [slot, { requests, readAt }] of this.#followed) {
+    for (const [slot, followed] of this.#followed) {
+      const { request, readAt } = followed;
       if (now - readAt >= followerFetchIdleMs) this.remove(slot);
-      const count = requests.size;
-      for (const [from, sentAt] of requests)
-        if (now - sentAt >= retryIntervalMs) requests.delete(from);
-      if (requests.size < count) this.#wake(slot);
+      else if (request !== null && now - request.sentAt >= retryIntervalMs) {
+        followed.request = null;
+        this.#wake(slot);
+      }
     }
   }
+}
+
+function rangeAt({ ranges }: Followed, at: number): StableRange | undefined {
+  return ranges.findLast(({ from, to }) => from <= at && at < to);
 }

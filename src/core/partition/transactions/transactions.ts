@@ -17,9 +17,11 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { keyedProducerIdMin, type NodeId, type Offset, type Slot } from "../../../base/ids.ts";
 import { openWaitMsMax } from "../../../base/limits.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import { batchProducerId } from "../../../wire/batch.ts";
 import { type Marker, readMarker } from "../../../wire/markers.ts";
 import type { MessageOf } from "../peer_messages.ts";
+import type { Client } from "../client_lookups.ts";
 import type { Environment } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
@@ -261,15 +263,21 @@ export class PartitionTransactions implements PartitionFeature {
   /**
    * Returns how far a read_committed reader at offset `at` may read and what it must skip. The range
    * may end before the LSO; `target` says how much the caller wants. Returns null while the leader is
-   * loading or scanning, and wakes waiting fetches afterward. Source: KIP-98.
+   * loading or scanning, and wakes waiting fetches afterward. On a follower, `client` takes its turn
+   * to request the range from the leader. Source: KIP-98.
    */
-  stableRange(slot: Slot, at: number, target?: number): StableRange | null {
+  stableRange(slot: Slot, at: number, target?: number, client?: Client): StableRange | null {
     const from = Math.max(at, this.#startOf(slot));
     const lastStable = this.lastStableOf(slot);
     const range = { from, to: lastStable, lastStable, aborted: [] };
     if (!this.#env.image.isTransactional(slot)) return range;
     if (!this.#logs.isOpen(slot))
-      return this.#follower.find(slot, from, this.#logs.highWatermarkOf(slot));
+      return this.#follower.find(
+        slot,
+        from,
+        this.#logs.highWatermarkOf(slot),
+        client === undefined ? "" : ownerOf(client),
+      );
     if (lastStable < 0) return null;
     if (from >= lastStable) return range;
     const { aborted, abortedFrom } = this.#indexOf(slot);
