@@ -31,6 +31,7 @@ import { ClusterHealth } from "./health/cluster_health.ts";
 import { NodeHealth } from "./health/node_health.ts";
 import { PeerProbes } from "./health/peer_probes.ts";
 import { LeaderProbes } from "./leader_probes.ts";
+import { OtherLeaders } from "./other_leaders.ts";
 import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { Handover } from "./rebalance/handover.ts";
@@ -109,6 +110,7 @@ export class Broker implements Environment, PartitionListener {
     new PeerProbes(this, this.partitions.peers),
   );
   readonly availability: Availability = new Availability(this);
+  readonly otherLeaders: OtherLeaders = new OtherLeaders(this);
   readonly health: NodeHealth = new NodeHealth(this);
   readonly clusterHealth: ClusterHealth = new ClusterHealth(this);
   readonly rebalancer: Rebalancer = new Rebalancer(this, this.partitions);
@@ -180,6 +182,7 @@ export class Broker implements Environment, PartitionListener {
         this.shares.onConnectionClosed(input.connection);
         this.clientLookups.onConnectionClosed(input.connection);
         for (const request of this.expiring) request.onConnectionClosed?.(input.connection);
+        this.leaderProbes.onConnectionClosed(input.connection);
         this.deferred.onConnectionClosed(input.connection);
         this.fetches.onConnectionClosed(input.connection);
         return this.partitions.reads.onConnectionClosed(input.connection);
@@ -262,6 +265,7 @@ export class Broker implements Environment, PartitionListener {
     });
     assert(error === null, "committed metadata can be decoded");
     this.partitions.reserveSlots();
+    this.otherLeaders.onMetadataChange();
     this.leaderProbes.onMetadataChange();
   }
 

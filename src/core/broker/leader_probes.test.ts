@@ -19,7 +19,7 @@ class Fixture {
 
   requestMetadata(): void {
     const leaders = () => new Map(this.currentLeaders.map((node) => [node, slot]));
-    this.leaders.confirm(leaders, () => (this.responses += 1));
+    this.leaders.confirm(1, leaders, () => (this.responses += 1));
   }
 
   pong(from: NodeId, request: number): void {

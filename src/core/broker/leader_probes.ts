@@ -25,6 +25,9 @@ export class LeaderProbes implements PartitionFeature {
   readonly #peers: Peers;
   /** One function for each waiting response, which checks its leaders again. */
   readonly #waiting = new Set<() => void>();
+  /** The functions that end the waits of each connection. */
+  // plain: the node assigns connection ids
+  readonly #byConnection = new Map<number, Set<() => void>>();
   readonly #unreachable = new Set<NodeId>();
 
   constructor(env: Pick<Environment, "now">, peers: Peers) {
@@ -34,9 +37,9 @@ export class LeaderProbes implements PartitionFeature {
 
   /**
    * Calls `respond` once every leader has responded to a new ping or timed out. `leaders` returns those
-   * that the response would name now, each with one of its partitions.
+   * that the response would name now, each with one of its partitions. A disconnect ends the wait.
    */
-  confirm(leaders: () => ReadonlyMap<NodeId, Slot>, respond: () => void): void {
+  confirm(connection: number, leaders: () => ReadonlyMap<NodeId, Slot>, respond: () => void): void {
     const [pinged, responded] = [new Set<NodeId>(), new Set<NodeId>()];
     const advance = (): void => {
       const isOverdue = this.#env.now - request.startedAt >= leaderPingMsMax;
@@ -50,10 +53,16 @@ export class LeaderProbes implements PartitionFeature {
         if (!this.#unreachable.has(leader)) isConfirmed = false;
       }
       if (!isConfirmed) return;
-      request.end();
-      this.#waiting.delete(advance);
+      end();
       respond();
     };
+    const ends = this.#byConnection.get(connection) ?? new Set();
+    const end = (): void => {
+      request.end();
+      this.#waiting.delete(advance);
+      if (ends.delete(end) && ends.size === 0) this.#byConnection.delete(connection);
+    };
+    this.#byConnection.set(connection, ends.add(end));
     const request = this.#peers.requests.open({
       responses: ["pong"],
       // A connection may have come up since the last tick.
@@ -69,6 +78,10 @@ export class LeaderProbes implements PartitionFeature {
     });
     this.#waiting.add(advance);
     request.send();
+  }
+
+  onConnectionClosed(connection: number): void {
+    for (const end of this.#byConnection.get(connection) ?? []) end();
   }
 
   onMetadataChange(): void {

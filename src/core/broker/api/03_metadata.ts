@@ -124,16 +124,17 @@ function confirmLeaders(
   call: MetadataCall,
   failed: ReadonlyMap<string, number>,
 ): void {
-  const { availability, image } = broker;
+  const { otherLeaders } = broker;
   let known: { version: number; leaders: ReadonlyMap<NodeId, Slot> } | undefined;
-  // Every tick calls this while a leader is silent, and it may visit all partitions.
+  // Every tick calls this while a leader is silent, and a request may name many topics.
   const leaders = () => {
-    if (image.isLoadingSnapshot) return otherLeaders(broker, call);
-    const version = image.index + availability.version;
-    if (known?.version !== version) known = { version, leaders: otherLeaders(broker, call) };
+    if (isForAllTopics(call)) return otherLeaders.ofAllTopics();
+    const { version } = otherLeaders;
+    if (known?.version !== version)
+      known = { version, leaders: otherLeaders.of(requestedTopics(broker, call)) };
     return known.leaders;
   };
-  broker.leaderProbes.confirm(leaders, () =>
+  broker.leaderProbes.confirm(call.connection, leaders, () =>
     broker.deferred.run(call, partitionCountOf(broker, call), () => respond(broker, call, failed)),
   );
 }
@@ -144,25 +145,6 @@ function partitionCountOf(broker: Broker, call: MetadataCall): number {
   let count = call.request.topics?.length ?? 0;
   for (const { slots } of new NameSet(requestedTopics(broker, call))) count += slots.length;
   return count;
-}
-
-/** The other nodes that the response lists as leaders, each with one partition that it leads. */
-function otherLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, Slot> {
-  const { image } = broker;
-  const statuses = broker.availability.statuses();
-  const found = new Map<NodeId, Slot>();
-  for (const topic of isForAllTopics(call)
-    ? image.topics()
-    : new NameSet(requestedTopics(broker, call))) {
-    for (const each of topic.slots) {
-      if (found.size === image.nodeCount - 1) return found;
-      const slot = each as Slot; // proof: the image stores only valid slots
-      const leader = image.leaderOf(slot);
-      if (broker.partitions.isLeader(slot) || found.has(leader)) continue;
-      if (statuses.leaderOf(slot) !== null) found.set(leader, slot);
-    }
-  }
-  return found;
 }
 
 function requestedTopics({ image }: Broker, { request }: MetadataCall): readonly Topic[] {
