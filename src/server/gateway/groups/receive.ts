@@ -303,6 +303,7 @@ export class Receive {
     from: number,
     to: number,
   ) {
+    const { gateway, owner } = this.#session;
     const found = new NameSet<number>();
     for (const batch of batches) {
       const first = Math.max(from, batchBaseOffset(viewOf(batch), 0));
@@ -314,9 +315,11 @@ export class Receive {
         return { found, end: first, failedEnd: first };
       const task = { kind: "page", batch, from: first, countMax, bytesMax } as const;
       const heldBytes = fetchBytes + batch.length + page.size;
+      // Each of hundreds of ranges parses its batch from the start.
+      const slice = first > batchBaseOffset(viewOf(batch), 0) ? gateway.nextSlice(owner) : null;
+      if (slice !== null) await this.#session.holdUntil(heldBytes, slice);
       const part =
-        tryInline(task) ??
-        (await this.#session.holdUntil(heldBytes, runOnWorker(task, this.#session.owner)));
+        tryInline(task) ?? (await this.#session.holdUntil(heldBytes, runOnWorker(task, owner)));
       if (typeof part === "string") return { found, end: first, failedEnd: end };
       const cursor = new RecordCursor(part.batch, part.batch.subarray(batchHeaderBytes));
       const before = found.size;
