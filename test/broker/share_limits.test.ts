@@ -1,8 +1,10 @@
 // The work that one share group request can cause, and the client that is charged for it.
 
 import { expect, spyOn, test } from "bun:test";
+import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { lookupsPerOwnerMax } from "../../src/base/limits.ts";
+import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { abortedEntryBytes } from "../../src/core/broker/fetch/fetches.ts";
@@ -174,6 +176,35 @@ test("share limits: the state of one user's groups leaves room for the fetches o
     node.disconnect(worker.connection);
   }
   expect(responses.heldBy("User:first")).toBeWithin(600_000, 700_000);
+});
+
+test("share limits: state that the node has resumed is charged to the first client that uses it", () => {
+  const cluster = startQueue();
+  enqueue(cluster, 10);
+  const worker = new Worker(cluster, "a", 0, "g");
+  const { shares, image } = worker.node.node.broker;
+  const slot = image.topicById(idOf(worker.node, "t"))?.slots[0];
+  assert(slot !== undefined, "the topic exists");
+  spyOn(shares.loaded, "tick").mockImplementationOnce(
+    () => void shares.loaded.open("g", slot, nodeOwner),
+  );
+  cluster.tick(500, 10);
+  expect(shares.loaded.find("g", slot)?.owner).toBe(nodeOwner);
+  usersOf(worker.node)("User:first");
+  expect(acquiredIn(worker.fetch())).toBe("0-9");
+  expect(shares.loaded.find("g", slot)?.owner).toBe("User:first");
+});
+
+test("share limits: a woken fetch is charged for the ranges of its partitions", () => {
+  const { worker, topicsWith, acknowledging } = startFragmented();
+  const types = Array.from({ length: recordCount }, (_, i) => (i % 2 === 0 ? renew : accept));
+  worker.await(
+    worker.start("ShareAcknowledge", { topics: acknowledging(...types), isRenewAck: true }),
+  );
+  const poll = worker.startFetch({ topics: topicsWith(), maxWaitMs: 100 });
+  const run = spyOn(worker.node.node.broker.deferred, "run");
+  worker.await(poll);
+  expect(run.mock.calls.at(-1)?.[1]).toBeGreaterThan((partitionCount * recordCount) / 100);
 });
 
 test("share limits: a replaced session and a forgotten partition stop waiting for a load", () => {

@@ -6,6 +6,7 @@ import { Budget, type Claim } from "../../../base/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import { LoadedPartition, type Pacing } from "./loaded_partition.ts";
 import type { ShareHost } from "./share_host.ts";
 
@@ -61,7 +62,10 @@ export class LoadedPartitions implements Pacing {
   /** Starts the load if necessary. It may fail at once, so the result may be dropped. */
   open(group: string, slot: Slot, owner: string, stateId = ""): LoadedPartition {
     const known = this.find(group, slot);
-    if (known !== undefined) return known;
+    // State that the node has resumed for its dead letters has no locks. Its client must pay for those.
+    if (known?.owner === nodeOwner && owner !== nodeOwner)
+      known.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    else if (known !== undefined) return known;
     const key = { group, slot, owner, stateId };
     const partition = new LoadedPartition(this.#host, key, this.#onChange, this);
     this.#bySlot.set(

@@ -79,6 +79,8 @@ const trustMs = 2000;
 const skipCostMax = 200_000;
 /** Skipping this many aborted transactions counts like visiting a partition. */
 export const abortedPerPartition = 4;
+/** The same for the ranges of delivery state. */
+const rangesPerPartition = 100;
 
 export class ShareFetches {
   /** Records acquired since this node started, and how many of those were redeliveries. */
@@ -239,18 +241,30 @@ export class ShareFetches {
   #costOf({ parts, call }: Job): number {
     const { transactions } = this.#host.partitions;
     let abortedCount = 0;
+    let rangeCount = 0;
     let wanted = Math.max(1, call.request.maxRecords);
     for (const {
       source: { loaded },
     } of parts) {
-      if (!loaded?.state || loaded.isDropped || !loaded.rules.isReadCommitted) continue;
+      if (!loaded?.state) continue;
+      rangeCount += loaded.state.rangeCount;
+      if (!loaded.rules.isReadCommitted) continue;
+      const { length } = transactions.recentlyAbortedOf(loaded.slot);
+      // Finding the next offset visits the ranges, which is the work that may have to wait.
+      if (loaded.state.rangeCount > rangesPerPartition) {
+        abortedCount += length;
+        continue;
+      }
       const readable = Math.max(0, this.#readableCount(loaded));
-      abortedCount += Math.min(transactions.recentlyAbortedOf(loaded.slot).length, readable);
+      abortedCount += Math.min(length, readable);
       wanted -= readable;
       // `#advance` stops planning here too.
       if (wanted <= 0) break;
     }
-    return parts.length + Math.floor(abortedCount / abortedPerPartition);
+    return (
+      parts.length +
+      Math.floor(abortedCount / abortedPerPartition + rangeCount / rangesPerPartition)
+    );
   }
 
   /** Starts a read, parks the fetch or completes it. `canRead` is false if a read just gave nothing. */
