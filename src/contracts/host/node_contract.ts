@@ -8,7 +8,7 @@ import type { RecentActivity } from "../operations/recent_activity.ts";
 import type { BatchRejection } from "../log/batch_summary.ts";
 import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
 import type { Command, Outcome } from "./commands.ts";
-import type { BatchOutcome } from "../log/replica_batch.ts";
+import type { BatchOutcome, ReadPurpose } from "../log/replica_batch.ts";
 import type {
   LeaderEpoch,
   MemberId,
@@ -363,7 +363,14 @@ export interface ReplicaEffects {
    * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
    * least one. Completed by `batch-read`.
    */
-  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
+  readBatches(
+    request: number,
+    slot: Slot,
+    at: Offset,
+    limit: Offset,
+    bytesMax: number,
+    purpose: ReadPurpose,
+  ): void;
 }
 
 export interface Effects {

@@ -18,3 +18,6 @@ export interface ReplicaBatch {
 export type BatchOutcome =
   | { readonly kind: "ok"; readonly replica: ReplicaBatch }
   | { readonly kind: "absent" | "corrupt" | "failed" };
+
+/** A "fetch" serves another node's `read` message, and fails if it waits too long for the disk. */
+export type ReadPurpose = "fetch" | "repair";

@@ -12,7 +12,7 @@ import {
 } from "../../base/ids.ts";
 import { creditRequiredMax, sealsPerCommandMax } from "../../base/limits.ts";
 import type { Command } from "../../contracts/host/commands.ts";
-import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
+import type { ReplicaBatch, ReadPurpose } from "../../contracts/log/replica_batch.ts";
 import {
   batchBaseOffset,
   batchCrc,
@@ -111,8 +111,15 @@ export class ReplicationHost implements ReplicationEffects {
     this.#env.effects.disk.replicas.readBatch(request, slot, epoch, base);
   }
 
-  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
-    this.#env.effects.disk.replicas.readBatches(request, slot, at, limit, bytesMax);
+  readBatches(
+    request: number,
+    slot: Slot,
+    at: Offset,
+    limit: Offset,
+    bytesMax: number,
+    purpose: ReadPurpose,
+  ): void {
+    this.#env.effects.disk.replicas.readBatches(request, slot, at, limit, bytesMax, purpose);
   }
 
   *splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch> {

@@ -2,7 +2,7 @@
 // calls back during the same step.
 
 import type { Gap } from "../../contracts/log/epochs.ts";
-import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
+import type { ReplicaBatch, ReadPurpose } from "../../contracts/log/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
 import type { PeerMessage } from "./messages.ts";
 
@@ -86,7 +86,14 @@ export interface ReplicationEffects {
    * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
    * least one. Completed by `onBatchRead`.
    */
-  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
+  readBatches(
+    request: number,
+    slot: Slot,
+    at: Offset,
+    limit: Offset,
+    bytesMax: number,
+    purpose: ReadPurpose,
+  ): void;
   /** Splits the result of `readBatches` into single batches. */
   splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch>;
   /** Discards orphans: batches at or above `from` that belong to `epoch` or an older one. */

@@ -63,7 +63,7 @@ export class MemberReads {
     }
     if (this.transfers.has(transferKey(from, message))) return null;
     const request = this.member.startRead({ kind: "batch-request", from, message });
-    effects.readBatches(request, slot, base, end, bytesMax);
+    effects.readBatches(request, slot, base, end, bytesMax, "repair");
     return request;
   }
 
@@ -136,7 +136,7 @@ export class MemberReads {
     assert(owner !== undefined, "an offset below the high watermark has an owner");
     const id = this.member.startRead({ kind: "read", from, message, epoch: owner.epoch });
     const end = owner.end < 0 ? Number.MAX_SAFE_INTEGER : owner.end;
-    effects.readBatches(id, slot, at, offset(Math.min(end, committed)), message.bytesMax);
+    effects.readBatches(id, slot, at, offset(Math.min(end, committed)), message.bytesMax, "fetch");
   }
 
   /** Returns null if the response needs a disk read. */

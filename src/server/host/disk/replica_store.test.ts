@@ -1,6 +1,6 @@
 // Appends, reads, digests and truncation of replica batches on a real store, including restarts.
 
-import { afterAll, afterEach, beforeEach, expect, test } from "bun:test";
+import { afterAll, afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -11,10 +11,12 @@ import {
   type Offset,
   partitionIndex,
   type Slot,
+  slot as slotOf,
   type LogPosition,
   type TopicId,
 } from "../../../base/ids.ts";
-import { Directory, resolveLibrary } from "../../../storage/storage.ts";
+import { peerRequestMsMax } from "../../../base/limits.ts";
+import { Directory, resolveLibrary, Status } from "../../../storage/storage.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import type { BatchOutcome } from "../../../contracts/log/replica_batch.ts";
 import type { ReplicaStore } from "./replica_store.ts";
@@ -190,7 +192,7 @@ test("replica store: out-of-order batches are readable, and a digest lists them 
 test("replica store: a range read stops at a gap, and a read of the gap is absent", async () => {
   for (const base of [0, 1, 2, 5, 6]) store(e1, base);
   const run = (from: number) => (id: number) =>
-    replicas.readBatches(id, slot, offset(from), offset(100), 10_000);
+    replicas.readBatches(id, slot, offset(from), offset(100), 10_000, "fetch");
   const first = await awaitRead(run(1));
   expect(first).toMatchObject({ kind: "ok", replica: { base: 1, count: 2 } });
   expect(await awaitRead(run(3))).toEqual({ kind: "absent" });
@@ -213,7 +215,7 @@ test("replica store: truncation survives a restart, and a later epoch reuses the
     replicas.truncate(slot, e2, offset(2));
   }
   const run = await awaitRead((id) =>
-    replicas.readBatches(id, slot, offset(0), offset(100), 10_000),
+    replicas.readBatches(id, slot, offset(0), offset(100), 10_000, "fetch"),
   );
   expect(run).toMatchObject({ kind: "ok", replica: { base: 0, count: 3 } });
 });
@@ -224,7 +226,8 @@ test("replica store: an orphaned batch that spans the truncation offset stays hi
   disk.trim(slot, offset(5));
   const position = store(e3, 5, 2);
   await until(() => durable >= position);
-  const run = (id: number): void => replicas.readBatches(id, slot, offset(5), offset(100), 1000);
+  const run = (id: number): void =>
+    replicas.readBatches(id, slot, offset(5), offset(100), 1000, "fetch");
   for (const boot of [1, 2]) {
     expect(await awaitRead(run)).toMatchObject({ kind: "ok", replica: { base: 5, count: 2 } });
     if (boot === 1) restart();
@@ -241,7 +244,8 @@ test("replica store: appends and reads fail while a truncation waits for disk sp
   const batch = batchOf("next", 1);
   const append = (): LogPosition | null =>
     replicas.append(slot, e2, offset(1), 1, offset(0), true, batch);
-  const run = (id: number): void => replicas.readBatches(id, slot, offset(1), offset(9), 1000);
+  const run = (id: number): void =>
+    replicas.readBatches(id, slot, offset(1), offset(9), 1000, "fetch");
   expect(append()).toBeNull();
   expect(await awaitRead(run)).toEqual({ kind: "failed" });
   log.truncate = truncate;
@@ -293,4 +297,56 @@ test("replica store: a digest fails instead of omitting the batches of an unread
   expect(await digestOf(e1)).toMatchObject({ isFailed: true });
   renameSync(join(folder, oldest), join(log, oldest));
   expect(await basesOf(e1)).toEqual(bases);
+});
+
+/** Runs `enqueue` while no reader slot is free. Returns the submitted offsets, -1 for a digest. */
+function submissionOrder(enqueue: (elapse: (ms: number) => void) => void): number[] {
+  const order: number[] = [];
+  let [isBusy, now] = [true, 0];
+  const submit = (at: number): number => {
+    if (isBusy) return Status.busy;
+    order.push(at);
+    return Status.ok;
+  };
+  directory.log.replicaReadAsync = (_id, _stream, _epoch, at) => submit(at);
+  directory.log.digestAsync = () => submit(-1);
+  const clock = spyOn(performance, "now").mockImplementation(() => now);
+  try {
+    enqueue((ms) => void (now += ms));
+    isBusy = false;
+    while (replicas.submitQueued());
+  } finally {
+    clock.mockRestore();
+  }
+  return order;
+}
+
+test("replica store: a seal, repair and other partitions do not wait for a backlog of fetches", () => {
+  const other = slotOf(1);
+  disk.open(other, topic, partitionIndex(1));
+  const end = offset(1000);
+  const order = submissionOrder(() => {
+    for (let at = 0; at < 100; at += 1)
+      replicas.readBatches(++request, slot, offset(at), end, 1, "fetch");
+    replicas.readBatches(++request, other, offset(500), end, 1, "fetch");
+    replicas.readDigest(++request, slot, e1, offset(0), end, "fsync");
+    replicas.readBatch(++request, slot, e1, offset(600));
+    replicas.readBatches(++request, slot, offset(700), end, 1, "repair");
+  });
+  expect(order.slice(0, 6)).toEqual([-1, 0, 600, 500, 700, 1]);
+  expect(order).toHaveLength(104);
+});
+
+test("replica store: only a fetch expires in the queue, and it is not reported absent", async () => {
+  const expired = ++request;
+  const order = submissionOrder((elapse) => {
+    replicas.readBatches(expired, slot, offset(1), offset(9), 1, "fetch");
+    replicas.readBatches(++request, slot, offset(2), offset(9), 1, "repair");
+    elapse(peerRequestMsMax);
+    replicas.readBatches(++request, slot, offset(3), offset(9), 1, "fetch");
+    elapse(1);
+  });
+  expect(order).toEqual([2, 3]);
+  await new Promise((resolve) => setImmediate(resolve));
+  expect(outcomes.get(expired)).toEqual({ kind: "failed" });
 });

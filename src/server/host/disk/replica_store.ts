@@ -4,8 +4,15 @@
 //
 // Results arrive as inputs, never during the call that requested them. A batch that might exist is
 // never reported as absent. If the store is full, the call fails and the sender retries.
+//
+// A node that reads for a client tries several replicas and cancels none of those reads, so its window
+// does not limit them. They have their own queue, in which they expire.
 
-import type { ReplicaBatch, BatchOutcome } from "../../../contracts/log/replica_batch.ts";
+import type {
+  ReplicaBatch,
+  BatchOutcome,
+  ReadPurpose,
+} from "../../../contracts/log/replica_batch.ts";
 import {
   type LeaderEpoch,
   offset,
@@ -13,7 +20,8 @@ import {
   type Slot,
   type LogPosition,
 } from "../../../base/ids.ts";
-import { diskRequestsQueuedMax } from "../../../base/limits.ts";
+import { FairQueue } from "../../../base/fair_queue.ts";
+import { diskRequestsQueuedMax, peerRequestMsMax } from "../../../base/limits.ts";
 import { type Completion, Status, type Store } from "../../../storage/storage.ts";
 import { batchBaseOffset, batchCrc, batchHeaderBytes } from "../../../wire/batch.ts";
 import type { Input } from "../../../contracts/host/node_contract.ts";
@@ -50,6 +58,12 @@ interface ReadQuery {
 
 type Query = DigestQuery | ReadQuery;
 
+interface QueuedFetch {
+  readonly query: ReadQuery;
+  /** When the requester stops waiting, by `performance.now()`. */
+  readonly deadline: number;
+}
+
 interface Truncation {
   readonly slot: Slot;
   readonly epoch: LeaderEpoch;
@@ -61,8 +75,11 @@ export class ReplicaStore {
   readonly #streams: Streams;
   readonly #input: (input: Input) => void;
   readonly #inFlight = new Map<number, Query>();
-  /** Queries waiting for a free reader slot. */
+  /** Queries of seals, epoch recovery and repair that wait for a free reader slot. */
   readonly #queued: Query[] = [];
+  /** By stream. Together they alternate with `#queued`, however many streams there are. */
+  readonly #fetches = new FairQueue<number, QueuedFetch>();
+  #isFetchTurn = false;
   /** Truncations waiting for disk space, in order. Their partitions reject appends and reads. */
   #truncations: Truncation[] = [];
   #nextId = 1;
@@ -145,10 +162,18 @@ export class ReplicaStore {
    * Reads consecutive batches, starting with the one that contains `at`, which may exceed
    * `bytesMax`.
    */
-  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
+  readBatches(
+    request: number,
+    slot: Slot,
+    at: Offset,
+    limit: Offset,
+    bytesMax: number,
+    purpose: ReadPurpose,
+  ): void {
     const stream = this.#streams.of(slot);
     const query = { kind: "read", request, stream, epoch: 0, at, limit, bytesMax } as const;
     if (this.hasPendingTruncation(slot)) this.#fail(query);
+    else if (purpose === "fetch") this.#enqueueFetch(query);
     else this.#enqueue(query);
   }
 
@@ -165,9 +190,28 @@ export class ReplicaStore {
   /** Returns false if no query is queued or no reader slot is free. */
   submitQueued(): boolean {
     const [query] = this.#queued;
+    const fetch = this.#nextFetch();
+    if (fetch !== undefined && (this.#isFetchTurn || query === undefined)) {
+      if (!this.#trySubmit(fetch.query)) return false;
+      this.#fetches.take(fetch);
+      this.#isFetchTurn = false;
+      return true;
+    }
     if (query === undefined || !this.#trySubmit(query)) return false;
     this.#queued.shift();
+    this.#isFetchTurn = true;
     return true;
+  }
+
+  /** Fails the expired fetches before the one that it returns. */
+  #nextFetch(): QueuedFetch | undefined {
+    let fetch = this.#fetches.first;
+    while (fetch !== undefined && fetch.deadline < performance.now()) {
+      this.#fetches.cancel(fetch);
+      this.#fail(fetch.query);
+      fetch = this.#fetches.first;
+    }
+    return fetch;
   }
 
   complete(completion: Completion): void {
@@ -205,6 +249,12 @@ export class ReplicaStore {
     else this.#fail(query);
   }
 
+  #enqueueFetch(query: ReadQuery): void {
+    if (this.#queued.length + this.#fetches.size === 0 && this.#trySubmit(query)) return;
+    if (this.#fetches.size >= diskRequestsQueuedMax) return this.#fail(query);
+    this.#fetches.add(query.stream, { query, deadline: performance.now() + peerRequestMsMax });
+  }
+
   /** Returns false if all reader slots are busy. */
   #trySubmit(query: Query): boolean {
     const id = this.#nextId;
@@ -228,8 +278,8 @@ export class ReplicaStore {
   }
 
   /**
-   * Fails the query asynchronously: the partition is gone, the store is closing, the queue is full
-   * or the disk returned an error.
+   * Fails the query asynchronously: the partition is gone, the store is closing, the queue is full,
+   * the fetch expired or the disk returned an error.
    */
   #fail(query: Query): void {
     setImmediate(() => {
