@@ -3,6 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { slot as slotOf } from "../../src/base/ids.ts";
 import { lookupsPerOwnerMax } from "../../src/base/limits.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
@@ -183,8 +184,9 @@ test("share limits: state that the node has resumed is charged to the first clie
   enqueue(cluster, 10);
   const worker = new Worker(cluster, "a", 0, "g");
   const { shares, image } = worker.node.node.broker;
-  const slot = image.topicById(idOf(worker.node, "t"))?.slots[0];
-  assert(slot !== undefined, "the topic exists");
+  const first = image.topicById(idOf(worker.node, "t"))?.slots[0];
+  assert(first !== undefined, "the topic exists");
+  const slot = slotOf(first);
   spyOn(shares.loaded, "tick").mockImplementationOnce(
     () => void shares.loaded.open("g", slot, nodeOwner),
   );
