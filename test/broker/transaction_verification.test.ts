@@ -196,3 +196,19 @@ test("verification: a malformed peer message is logged and dropped", () => {
   broker.end();
   expect(node.logs.at(-1)).toEqual({ level: "error", event: "peer-message-malformed" });
 });
+
+test("verification: it is not resent if the coordinator lacks memory, and retries are not logged", () => {
+  const { cluster, producer, partition } = startWithOtherLeader(2);
+  const { budgets } = producer.coordinator.node.broker;
+  const { capacity } = budgets.transactions;
+  budgets.transactions.capacity = 0;
+  const { wall } = cluster;
+  for (let i = 0; i < 3; i += 1)
+    expect(producer.produce(partition)).toBe(ErrorCode.NOT_ENOUGH_REPLICAS);
+  expect(cluster.wall - wall).toBeLessThan(1000);
+  expect(
+    producer.coordinator.logs.filter(({ event }) => event === "transaction-rejected"),
+  ).toHaveLength(1);
+  budgets.transactions.capacity = capacity;
+  expect(producer.produce(partition)).toBe(0);
+});

@@ -37,7 +37,7 @@ import {
   type TransactionEvent,
   TransactionShard,
 } from "./transaction/shard.ts";
-import { Verifier } from "./transaction/verifier.ts";
+import { noMemoryCode, Verifier } from "./transaction/verifier.ts";
 
 export type { Job } from "./runtime/background_work.ts";
 export {
@@ -133,20 +133,23 @@ export class Transactions extends CoordinatorRuntime<
   /**
    * Adds existing partitions to a transaction that this node coordinates, or only checks them.
    * `done` receives one code per partition; TRANSACTION_ABORTABLE means that it was never added.
+   * `codeIfFull` is the code if the transaction has no memory for them.
    */
   addPartitions(
     producer: OwnedProducer,
     partitions: readonly TopicPartition[],
     verifyOnly: boolean,
     done: (codes: number[], stateOffset: number) => void,
+    codeIfFull: number = ErrorCode.COORDINATOR_NOT_AVAILABLE,
   ): void {
     const request: Request = {
       id: producer.transactionalId,
       owner: producer.owner || null,
-      plan: (shard, operation) =>
-        verifyOnly
-          ? shard.validate(producer)
-          : shard.addPartitions(operation, producer, partitions),
+      plan: (shard, operation) => {
+        if (verifyOnly) return shard.validate(producer);
+        const result = shard.addPartitions(operation, producer, partitions);
+        return result === ErrorCode.COORDINATOR_NOT_AVAILABLE ? codeIfFull : result;
+      },
       done: (code, transaction, stateOffset = 0) =>
         done(
           partitions.map((each) =>
@@ -168,7 +171,8 @@ export class Transactions extends CoordinatorRuntime<
    * for transactions. On NONE, `then` must append the batch before it returns.
    *
    * Errors: TRANSACTION_ABORTABLE, INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING,
-   * CONCURRENT_TRANSACTIONS, COORDINATOR_NOT_AVAILABLE (after 5 s), NOT_LEADER_OR_FOLLOWER.
+   * CONCURRENT_TRANSACTIONS, COORDINATOR_NOT_AVAILABLE (after 5 s, or at once if the coordinator lacks
+   * memory), NOT_LEADER_OR_FOLLOWER.
    */
   verify(
     slot: Slot,
@@ -339,6 +343,6 @@ export class Transactions extends CoordinatorRuntime<
         );
       partitions.push({ topic: topic.name, partition });
     }
-    this.addPartitions(message, partitions, message.verifyOnly, respond);
+    this.addPartitions(message, partitions, message.verifyOnly, respond, noMemoryCode);
   }
 }

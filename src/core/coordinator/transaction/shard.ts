@@ -67,6 +67,7 @@ const sweepIntervalMsMax = 3_600_000;
 const sweepIdsPerTick = 1000;
 /** A client can make all its transactions time out at once. This is about 1,000 small ones. */
 const timeoutBytesPerTick = 256 * 1024;
+const rejectionLogIntervalMs = 1000;
 const noPartitions: Transaction["partitions"] = new NameMap();
 
 type State = Transaction["state"];
@@ -129,6 +130,8 @@ export class TransactionShard {
   /** When the next scan for expired ids starts, in monotonic ms. */
   #nextSweep = 0;
   #sweep: Iterator<[string, Transaction]> | null = null;
+  /** By remedy, in monotonic ms. */
+  readonly #rejectionLoggedAt = new NameMap<string, number>();
 
   constructor(host: ShardHost) {
     this.#host = host;
@@ -203,7 +206,7 @@ export class TransactionShard {
     if (!this.#host.memory.admit(operation.owner, id, idBytes(id), true)) {
       const remedy =
         "the client has used up its memory for transactional ids; reuse them, lower transactional.id.expiration.ms or raise server.memory_limit";
-      operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
+      this.#logRejection(operation, id, remedy);
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     }
     if (producerId === null) return "needs-producer-id";
@@ -253,12 +256,12 @@ export class TransactionShard {
       growth += partitionBytes * ids.size + (current.partitions.has(topic) ? 0 : topicBytes(topic));
     if (transactionBytes(id, current) + growth > transactionBytesMax) {
       const remedy = "the transaction has too many partitions; split it";
-      operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
+      this.#logRejection(operation, id, remedy);
       return ErrorCode.POLICY_VIOLATION;
     }
     if (!this.#host.memory.admit(operation.owner, id, growth, false)) {
       const remedy = 'ongoing transactions have used up their memory; check "pyralog txn list"';
-      operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
+      this.#logRejection(operation, id, remedy);
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     }
     const partitions = new NameMap(current.partitions);
@@ -356,6 +359,12 @@ export class TransactionShard {
       if (isIdle && operation.wall - transaction.updatedAt >= expirationMs)
         operation.records.push({ id, value: null });
     }
+  }
+
+  #logRejection({ now, events }: Operation, id: string, remedy: string): void {
+    if (now < (this.#rejectionLoggedAt.get(remedy) ?? -Infinity) + rejectionLogIntervalMs) return;
+    this.#rejectionLoggedAt.set(remedy, now);
+    events.push({ event: "transaction-rejected", transactionalId: id, remedy });
   }
 
   #prepare(

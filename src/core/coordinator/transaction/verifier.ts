@@ -14,6 +14,13 @@ import type { OwnedProducer } from "./shard.ts";
 /** Long enough to hide a coordinator failover from the producer. */
 const verificationTimeoutMs = 5000;
 
+/**
+ * The coordinator has no memory for the partitions. The producer retries instead of the leader, because
+ * its requests take turns with those of other owners. A leader of 0.2.0 passes this code on to it,
+ * and reserves the batch's sequence number, which it does for only a few retriable codes.
+ */
+export const noMemoryCode = ErrorCode.KAFKA_STORAGE_ERROR;
+
 const retriableCodes = new Set<number>([
   ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
   ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -93,6 +100,7 @@ export class Verifier {
           !this.#order.admit("verification", producer.producerId, stateOffset);
         if (isStale || retriableCodes.has(elementAt(codes, 0)))
           request.resendAt = this.#host.now + retryBackoffMs;
+        else if (codes.includes(noMemoryCode)) fail();
         else finish((index) => elementAt(codes, index));
       },
       onFailure: fail,
