@@ -303,3 +303,27 @@ test("share limits: a woken fetch with many aborted transactions waits for its t
   // Both partitions count, although the first one woke the fetch.
   expect(estimate + (charges.mock.calls[0]?.[0] ?? 0)).toBe(2 * (1 + 16));
 });
+
+test("share fetch: without memory for its records, it waits and costs them no delivery", () => {
+  const cluster = startQueue();
+  enqueue(cluster, 3);
+  const worker = new Worker(cluster, "a");
+  const { node } = worker;
+  const createCall = node.createCall.bind(node);
+  let hasRoom = false;
+  node.createCall = (...args) => ({ ...createCall(...args), reserveRecords: () => hasRoom });
+  const expired = worker.startFetch({ maxWaitMs: 0 });
+  cluster.tick(1000, 10);
+  const reads = spyOn(node.node.broker.partitions.reads, "read");
+  cluster.tick(4500, 10);
+  expect([expired()?.errorCode, acquiredIn(expired()), reads.mock.calls.length]).toEqual([
+    0,
+    "",
+    0,
+  ]);
+  const waiting = worker.startFetch({ maxWaitMs: 0, shareSessionEpoch: 0 });
+  cluster.tick(500, 10);
+  expect(waiting()).toBeUndefined();
+  hasRoom = true;
+  expect(acquiredIn(worker.await(waiting))).toBe("0-2");
+});

@@ -93,6 +93,8 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   readonly atMostOnce?: boolean;
   /** Produce only. The gateway sets it, because it alone derives producer ids from idempotency keys. */
   readonly allowsKeyedProducers?: boolean;
+  /** Reserves memory for the records that a ShareFetch is about to acquire. If false, it waits. */
+  readonly reserveRecords?: ((bytes: number) => boolean) | undefined;
   /** Fetch and ShareFetch only: the most that the client's quota allows. With 0, the response is empty. */
   readonly quotaBytes?: number;
   /** The client's login, if this node has checked it. It ends when its user is deleted or its token expires. */

@@ -311,8 +311,9 @@ export class Session implements Endpoint, Cluster {
     api: N,
     body: RequestBody<N>,
     signal?: AbortSignal,
+    memory: Pick<ApiRequest, "acquired"> = {},
   ): Promise<ResponseBody<N>> {
-    const request = { api, body, caller: this.caller, ...(signal && { signal }) };
+    const request = { api, body, caller: this.caller, ...(signal && { signal }), ...memory };
     return this.#admit(request, (router) => router.requestAt(node, validate(request))).then(
       (response) => this.#retainResult(response),
     );

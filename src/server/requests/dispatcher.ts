@@ -145,6 +145,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       expectedEnd: request.expectedEnd ?? none,
       atMostOnce: request.atMostOnce ?? false,
       allowsKeyedProducers: true,
+      reserveRecords: request.acquired?.reserve,
       receivedMs: performance.now(),
     });
     this.#host.flush();

@@ -19,6 +19,7 @@ import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
 import type { TimeSlices } from "../access/time_slices.ts";
 import type { PeerTransport, PeerSink } from "../peers/peers.ts";
+import { AcquiredRecords } from "./acquired_records.ts";
 import {
   admitResult,
   type ApiRequest,
@@ -195,6 +196,7 @@ export class PeerRequests implements PeerSink {
     const owner = ownerOf(caller);
     let chargedBytes = 0;
     let recordBytes = 0;
+    const acquired = api.name === "ShareFetch" && new AcquiredRecords(this.#responses, owner);
     const isDataPath = api.name === "Produce" || api.name === "Fetch";
     // One read from the socket can carry thousands of small requests with large responses.
     if (!isDataPath && !this.#slices.tryStart(owner, true)) await this.#waitForSlice(owner);
@@ -209,6 +211,7 @@ export class PeerRequests implements PeerSink {
         signal: controller.signal,
         expectedEnd: envelope.expectedEnd,
         atMostOnce: envelope.atMostOnce,
+        ...(acquired && { acquired }),
         admitRecords: (bytes) => {
           // The records and their frame. The largest batch must be readable.
           const charge = Math.min(2 * bytes, Math.floor(this.#responses.capacity / 2));
@@ -234,6 +237,7 @@ export class PeerRequests implements PeerSink {
     }
     if (serving.get(id) === controller) serving.delete(id);
     this.#responses.charge(owner, -chargedBytes);
+    if (acquired) acquired.resize(0);
   }
 
   #waitForSlice(owner: string): Promise<void> {

@@ -1,6 +1,7 @@
-import { expect, test } from "bun:test";
+import { expect, mock, test } from "bun:test";
 import { Budget } from "../../base/budget.ts";
-import { bodyBytesOf } from "./request.ts";
+import { AcquiredRecords, rejectionsMax } from "./acquired_records.ts";
+import { admitResult, bodyBytesOf } from "./request.ts";
 
 test("requests: a body is charged by its elements and strings, up to an eighth of the pool", () => {
   const bytesOf = (api: string, body: object) =>
@@ -11,4 +12,25 @@ test("requests: a body is charged by its elements and strings, up to an eighth o
   expect(bytesOf("Fetch", fetchOf(500))).toBeGreaterThan(100_000);
   expect(bytesOf("Fetch", fetchOf(50_000))).toBe(1e6);
   expect(bytesOf("DescribeGroups", { groups: ["g".repeat(30_000)] })).toBeGreaterThan(60_000);
+});
+
+test("requests: acquired records are charged, and only an owner's first large batch fits after a wait", () => {
+  const pool = new Budget(8e6);
+  pool.charge("a", 5e6);
+  const onWait = mock();
+  const [first, second] = [new AcquiredRecords(pool, "a", onWait), new AcquiredRecords(pool, "a")];
+  for (let i = 0; i < rejectionsMax; i += 1)
+    expect([first.reserve(4e6), second.reserve(4e6)]).toEqual([false, false]);
+  expect(onWait).toHaveBeenCalledTimes(rejectionsMax);
+  expect([first.reserve(4e6), second.reserve(4e6), second.reserve(1000)]).toEqual([
+    true,
+    false,
+    true,
+  ]);
+  first.resize(0);
+  expect(second.reserve(4e6)).toBe(true);
+  const body = { responses: [{ partitions: [{ records: new Uint8Array(100) }] }] };
+  const request = { api: "ShareFetch", acquired: second, admitRecords: () => false };
+  const result = admitResult(request as never, { kind: "response", body } as never);
+  expect([result.kind, pool.used]).toEqual(["response", 5e6 + 100]);
 });

@@ -8,6 +8,7 @@ import type { GatewayApis } from "../../core/node/node.ts";
 import { type ApiName, apis } from "../../wire/apis.ts";
 import type { Identity } from "../access/auth/identity.ts";
 import { recordBytesOf } from "../access/quotas/record_bytes.ts";
+import type { AcquiredRecords } from "./acquired_records.ts";
 
 type Apis = GatewayApis & {
   [N in ApiName]: { request: RequestOf<(typeof apis)[N]>; response: ResponseOf<(typeof apis)[N]> };
@@ -35,15 +36,19 @@ export interface ApiRequest<N extends RequestName = RequestName> {
   readonly atMostOnce?: boolean;
   /** Called with the size of a Fetch response's records. If it returns false, the result is `busy`. */
   readonly admitRecords?: (bytes: number) => boolean;
+  /** Is charged for the records of a ShareFetch response. */
+  readonly acquired?: AcquiredRecords;
 }
 
-/** Applies `admitRecords` to a result, before anything keeps or copies its records. */
+/** Applies `admitRecords` and `acquired` to a result, before anything keeps or copies its records. */
 export function admitResult(
-  { api, admitRecords }: ApiRequest,
+  { api, admitRecords, acquired }: ApiRequest,
   result: RequestResult,
 ): RequestResult {
-  if (api !== "Fetch" || result.kind !== "response") return result;
-  const bytes = recordBytesOf((result.body as ResponseBody<"Fetch">).responses); // proof: the API
+  if ((api !== "Fetch" && api !== "ShareFetch") || result.kind !== "response") return result;
+  const bytes = recordBytesOf((result.body as ResponseBody<"Fetch">).responses); // proof: both have the fields that are read
+  acquired?.resize(bytes);
+  if (api === "ShareFetch") return result;
   return bytes === 0 || admitRecords?.(bytes) !== false ? result : { kind: "busy" };
 }
 

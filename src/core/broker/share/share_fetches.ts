@@ -55,6 +55,9 @@ interface Job {
   missingBytes: number;
   /** The cost of its reads that found nothing to deliver. */
   skipCost: number;
+  /** The size of its last read while there is no memory for that, and when it stops waiting for it. */
+  refusedBytes: number;
+  readonly roomDeadline: number;
 }
 
 interface Read extends PlannedRead {
@@ -72,6 +75,8 @@ const handOverMs = 100;
 /** A fetch of more partitions than this may notice a reset of its group's offsets `trustMs` late. */
 const alwaysConfirmedMax = 32;
 const trustMs = 2000;
+/** A fetch that has no memory for its records completes empty at this age. */
+const roomWaitMs = 5000;
 /**
  * A read of only markers or aborted records is followed by another, which visits all partitions again.
  * A fetch completes empty once it has visited this many. A read counts as 100.
@@ -134,6 +139,8 @@ export class ShareFetches {
       hasWaited: false,
       missingBytes: 0,
       skipCost: 0,
+      refusedBytes: 0,
+      roomDeadline: this.#host.now + roomWaitMs,
     };
     session.cancelFetch?.();
     session.cancelFetch = () => this.#complete(job);
@@ -271,6 +278,7 @@ export class ShareFetches {
   #advance(job: Job, canRead = true): void {
     if (job.done === null || job.isReading) return;
     if (!this.#isAuthorized(job)) return this.#complete(job);
+    if (job.refusedBytes > 0 && !this.#reserve(job, job.refusedBytes)) return;
     const { maxRecords } = job.call.request;
     const reads: Read[] = [];
     /** A response without records would be premature. */
@@ -306,6 +314,17 @@ export class ShareFetches {
     if ((isLate && !isPending) || this.#mustReroute(job)) return this.#complete(job);
     job.hasWaited = true;
     this.#deadlines.set(job, job.deadline);
+  }
+
+  /** Returns false if the fetch has no memory for `bytes` of records. It then waits, or has completed. */
+  #reserve(job: Job, bytes: number): boolean {
+    const { now } = this.#host;
+    job.refusedBytes = job.call.reserveRecords?.(bytes) === false ? bytes : 0;
+    if (job.refusedBytes === 0) return true;
+    job.hasWaited = true;
+    if (now >= job.roomDeadline) this.#complete(job);
+    else this.#deadlines.set(job, now + retryIntervalMs);
+    return false;
   }
 
   /** The first list of aborted transactions always fits, so that a consumer makes progress. */
@@ -443,6 +462,7 @@ export class ShareFetches {
       job.missingBytes += Math.min(minBytes, job.bytesMax) - total;
       return this.#continue(job);
     }
+    if (!this.#reserve(job, total)) return;
     const isExact = shareAcquireMode === AcquireMode.recordLimit;
     const delivery = new Delivery(job.session.member, maxRecords, isExact);
     let room = job.bytesMax;

@@ -28,6 +28,7 @@ import {
   RecordCursor,
 } from "../../../wire/batch.ts";
 import { recordBytesOf } from "../../access/quotas/record_bytes.ts";
+import { AcquiredRecords, shareFetchBytes } from "../../requests/acquired_records.ts";
 import { runOnWorker, tryInline } from "../../validation/task_scheduler.ts";
 import { FetchMemory } from "../fetch_memory.ts";
 import { Page, type Receipts } from "../page.ts";
@@ -47,7 +48,6 @@ export interface Received {
   readonly expiresAt: number;
 }
 
-const fetchBytes = 256 * 1024;
 const backoffMs = 50;
 /** The most offsets to acquire beyond `maxRecords`, to get past those that compaction has removed. */
 const surplusMax = 1024;
@@ -72,6 +72,8 @@ export class Receive {
   readonly #holder = crypto.getRandomValues(new Uint8Array(8)).toHex();
   readonly #abort = new AbortController();
   readonly #memory: FetchMemory;
+  /** Outlasts `stop`, because a worker may still be decoding the records. */
+  readonly #acquired: AcquiredRecords;
   /** Whether a leader has served a partition in this round, and the last failure. */
   #isServed = false;
   #failure: Problem | null = null;
@@ -85,6 +87,9 @@ export class Receive {
     this.#topicName = topicName;
     const claim = session.hold("responses", () => this.stop());
     this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner, claim);
+    this.#acquired = new AcquiredRecords(session.gateway.budgets.responses, session.owner, () =>
+      this.#memory.reset(),
+    );
     session.gateway.polls.add(this.#abort);
   }
 
@@ -111,7 +116,12 @@ export class Receive {
       for (const [leader, partitions] of leaders)
         for (let surplus = 0; ; surplus = Math.min(surplusMax, 4 * this.#gapCount)) {
           if (this.#abort.signal.aborted) throw shuttingDown();
-          const received = await this.#acquire(leader, topic, partitions, maxRecords + surplus);
+          const received = await this.#acquire(
+            leader,
+            topic,
+            partitions,
+            maxRecords + surplus,
+          ).finally(() => this.#acquired.resize(0));
           if (received !== null) return received;
           if (this.#gapCount === 0) break;
           if (performance.now() - start >= Math.max(waitMs, retryMsMax)) throw busy();
@@ -176,7 +186,7 @@ export class Receive {
       shareSessionEpoch: ShareSessionEpoch.sessionless,
       maxWaitMs,
       minBytes: 1,
-      maxBytes: Math.max(1, Math.min(fetchBytes, this.#session.throttle.fetchBytesMax)),
+      maxBytes: Math.max(1, Math.min(shareFetchBytes, this.#session.throttle.fetchBytesMax)),
       maxRecords,
       batchSize: maxRecords,
       shareAcquireMode: AcquireMode.recordLimit,
@@ -217,11 +227,11 @@ export class Receive {
     const session = this.#session;
     this.#gapCount = 0;
     this.#memory.reset();
-    if (!this.#memory.admit(fetchBytes) && !(await this.#memory.waitForRoom())) throw busy();
+    if (!this.#memory.admit(shareFetchBytes) && !(await this.#memory.waitForRoom())) throw busy();
     const sentAt = Date.now();
     const request = this.#request(topic, partitions, maxRecords, 0);
     const response = await session
-      .requestAt(leader, "ShareFetch", request, this.#abort.signal)
+      .requestAt(leader, "ShareFetch", request, this.#abort.signal, { acquired: this.#acquired })
       .catch((error: unknown) => {
         if (!(error instanceof Problem) || error.slug !== "not-leader") throw error;
         this.#failure = error;
@@ -314,7 +324,7 @@ export class Receive {
       if (countMax === 0 || bytesMax <= 0 || page.headerCount >= decodedHeadersMax)
         return { found, end: first, failedEnd: first };
       const task = { kind: "page", batch, from: first, countMax, bytesMax } as const;
-      const heldBytes = fetchBytes + batch.length + page.size;
+      const heldBytes = shareFetchBytes + page.size;
       // Each of hundreds of ranges parses its batch from the start.
       const slice = first > batchBaseOffset(viewOf(batch), 0) ? gateway.nextSlice(owner) : null;
       if (slice !== null) await this.#session.holdUntil(heldBytes, slice);
