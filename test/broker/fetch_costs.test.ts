@@ -154,4 +154,11 @@ test("read_committed: a follower sends one request per partition at a time, and 
   expect(requested()).toEqual([30]);
   cluster.tick(10);
   expect(requested()).toEqual([30, 29, 0]);
+  // The tail does not wait for older offsets.
+  cluster.tick(100);
+  send.mockClear();
+  broker.begin(node);
+  for (const from of [1, 2, 40]) find(from, "User:other");
+  broker.end();
+  expect(requested()).toEqual([1, 40]);
 });

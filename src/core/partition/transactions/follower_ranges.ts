@@ -2,8 +2,9 @@
 // it requests stable ranges from the leader. A range stays true unless an unclean election
 // truncates the log, so a late response is otherwise harmless.
 //
-// A response can list thousands of aborted transactions, so a partition has one request in flight, and
-// the owners of its fetches take turns.
+// A response can list thousands of aborted transactions, so a partition has one request in flight for
+// its tail and one for older offsets, and the owners of its fetches take turns. The two are separate
+// because the leader does not respond while it scans for old aborted transactions.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
@@ -14,14 +15,19 @@ import type { Environment } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { overlapping, type StableRange } from "./transaction_index.ts";
 
+interface Lane {
+  request: { readonly from: number; readonly leader: NodeId; readonly sentAt: number } | null;
+  /** The start offsets to request next, by owner, in the order of their turns. No list is empty. */
+  readonly queued: NameMap<string, number[]>;
+}
+
 interface Followed {
   /** The unsealed epoch when the first request was sent. */
   readonly target: number;
   /** Oldest first. */
   readonly ranges: StableRange[];
-  request: { readonly from: number; readonly leader: NodeId; readonly sentAt: number } | null;
-  /** The start offsets to request next, by owner, in the order of their turns. No list is empty. */
-  readonly queued: NameMap<string, number[]>;
+  readonly tail: Lane;
+  readonly older: Lane;
   /** The highest values that a leader has reported, or -1. */
   lastStable: number;
   highWatermark: number;
@@ -65,24 +71,25 @@ export class FollowerRanges {
     const mayHaveMore = from < followed.lastStable || highWatermark > followed.highWatermark;
     const isStale = now - followed.receivedAt >= retryIntervalMs;
     if (isStale || (range === undefined && mayHaveMore)) {
-      const queue = followed.queued.get(owner) ?? [];
-      const isPending = followed.request?.from === from || queue.includes(from);
-      if (!isPending && queue.length < queuedPerOwnerMax)
-        followed.queued.set(owner, [...queue, from]);
-      this.#requestNext(slot, followed);
+      const tailStart = followed.lastStable < 0 ? highWatermark : followed.lastStable;
+      const lane = from >= tailStart ? followed.tail : followed.older;
+      const queue = lane.queued.get(owner) ?? [];
+      const isPending = lane.request?.from === from || queue.includes(from);
+      if (!isPending && queue.length < queuedPerOwnerMax) lane.queued.set(owner, [...queue, from]);
+      this.#requestNext(slot, followed, lane);
     }
     const lastStable = this.lastStableOf(slot, highWatermark);
     const to = Math.min(range?.to ?? from, lastStable);
     return { from, to, lastStable, aborted: overlapping(range?.aborted ?? [], from, to) };
   }
 
-  #requestNext(slot: Slot, followed: Followed): void {
+  #requestNext(slot: Slot, followed: Followed, lane: Lane): void {
     const { now, image } = this.#env;
-    const { queued } = followed;
+    const { queued } = lane;
     const leader = image.leaderOf(slot);
     const isStale = now - followed.receivedAt >= retryIntervalMs;
     // A request to a former leader does not delay the next one.
-    while (followed.request?.leader !== leader) {
+    while (lane.request?.leader !== leader) {
       const [next] = queued;
       if (next === undefined) return;
       const [owner, queue] = next;
@@ -90,7 +97,7 @@ export class FollowerRanges {
       queued.delete(owner);
       if (queue.length > 1) queued.set(owner, queue.slice(1));
       if (!isStale && rangeAt(followed, from) !== undefined) continue;
-      followed.request = { from, leader, sentAt: now };
+      lane.request = { from, leader, sentAt: now };
       this.#peers.send(leader, { kind: "stable-request", slot, from: offset(from) });
     }
   }
@@ -135,8 +142,8 @@ export class FollowerRanges {
     const followed = {
       target: this.#env.image.targetOf(slot),
       ranges: [],
-      request: null,
-      queued: new NameMap<string, number[]>(),
+      tail: createLane(),
+      older: createLane(),
       lastStable: -1,
       highWatermark: -1,
       receivedAt: -Infinity,
@@ -153,12 +160,14 @@ export class FollowerRanges {
     const followed = this.#get(slot);
     // The request stays outstanding, so that it is not repeated at once.
     if (followed === undefined || lastStable < followed.lastStable) return;
-    if (followed.request?.from === from) followed.request = null;
     followed.lastStable = lastStable;
     followed.highWatermark = Math.max(followed.highWatermark, highWatermark);
     followed.receivedAt = this.#env.now;
     if (from < to) this.#add(followed, range);
-    this.#requestNext(slot, followed);
+    for (const lane of [followed.tail, followed.older]) {
+      if (lane.request?.from === from) lane.request = null;
+      this.#requestNext(slot, followed, lane);
+    }
     this.#wake(slot);
   }
 
@@ -166,14 +175,21 @@ export class FollowerRanges {
   tick(): void {
     const { now } = this.#env;
     for (const [slot, followed] of this.#followed) {
-      const { request, readAt } = followed;
-      if (now - readAt >= followerFetchIdleMs) this.remove(slot);
-      else if (request !== null && now - request.sentAt >= retryIntervalMs) {
-        followed.request = null;
+      if (now - followed.readAt >= followerFetchIdleMs) {
+        this.remove(slot);
+        continue;
+      }
+      for (const lane of [followed.tail, followed.older]) {
+        if (lane.request === null || now - lane.request.sentAt < retryIntervalMs) continue;
+        lane.request = null;
         this.#wake(slot);
       }
     }
   }
+}
+
+function createLane(): Lane {
+  return { request: null, queued: new NameMap() };
 }
 
 function rangeAt({ ranges }: Followed, at: number): StableRange | undefined {
