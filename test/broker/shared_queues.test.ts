@@ -208,6 +208,24 @@ test("produce: a disconnect releases the entries of a waiting request, and its b
   expect(leader.node.broker.expiring.size).toBe(0);
 });
 
+test("audit: a change that needs no proposal is rejected too while the log is behind", () => {
+  const node = withTopic();
+  node.auditBacklogOf = () => auditBacklogBytesMax + 1;
+  const topics = [{ name: "t", partitions: [{ partitionIndex: 0, offset: 0 }] }];
+  const configs = [{ name: "root", configOperation: 0, value: "INFO" }];
+  const resources = [{ resourceType: 8, resourceName: "1", configs }];
+  const calls = [
+    sendAs(node, "flood", "DeleteRecords", { topics, timeoutMs: 0 }),
+    sendAs(node, "flood", "IncrementalAlterConfigs", { resources, validateOnly: false }),
+  ];
+  node.runUntilIdle();
+  const throttled = { errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED };
+  expect(calls.map((call) => node.responseTo(call))).toMatchObject([
+    { topics: [{ partitions: [throttled] }] },
+    { responses: [throttled] },
+  ]);
+});
+
 test("audit: only the owner whose changes the log has not written is rejected", () => {
   const node = withTopic();
   node.auditBacklogOf = ({ principal }) =>

@@ -3,6 +3,7 @@
 // neither hide a change nor pass for one.
 
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
+import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { NameMap, NameSet } from "../../base/name_map.ts";
 import type { ApiName, apis } from "../../wire/apis.ts";
@@ -92,18 +93,28 @@ const splitters: Splitters = {
     response.errorCode === ErrorCode.NONE
       ? response.responses.map(({ topicName, errorCode }) => [{ groupId, topicName }, errorCode])
       : [[{ groupId }, response.errorCode]],
-  OffsetCommit: ({ groupId, topics }, response) =>
-    topics.flatMap(({ name, topicId, partitions }, t) => {
-      const results = partitions.map(({ partitionIndex, committedOffset }, p) => ({
-        partition: { partitionIndex, committedOffset },
-        errorCode: response.topics[t]?.partitions[p]?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR,
-      }));
+  OffsetCommit: ({ groupId, topics }, response) => {
+    const byTopic = NameMap.groupBy(topics.entries(), ([, { name, topicId }]) => name || topicId);
+    return [...byTopic.values()].flatMap((entries) => {
+      const [, { name, topicId }] = elementAt(entries, 0);
+      const results = entries.flatMap(([t, { partitions }]) =>
+        partitions.map(({ partitionIndex, committedOffset }, p) => ({
+          partition: { partitionIndex, committedOffset },
+          errorCode: response.topics[t]?.partitions[p]?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR,
+        })),
+      );
+      // The last entry of a repeated partition takes effect.
       return byResult(results, (each) => ({
         groupId,
         ...(name === "" ? { topicId } : { name }),
-        partitions: each.map(({ partition }) => partition),
+        partitions: [
+          ...new NameMap(
+            each.map(({ partition }) => [partition.partitionIndex, partition]),
+          ).values(),
+        ],
       }));
-    }),
+    });
+  },
   WriteTxnMarkers: (request, { markers }) =>
     markers.flatMap(({ producerId, topics }, i) =>
       topics.flatMap(({ name, partitions }) =>

@@ -128,6 +128,22 @@ test("audit: members' commits are not resets, a series is recorded once, and a f
   expect([commit(1000, "a", -1), commit(1000, "c", -1)]).toEqual([0, 1]);
 });
 
+test("audit: a reset has each partition once, and its rate limit counts lines", () => {
+  const { lines, audit } = setUp();
+  const commit = (connection: number, partitionOf: (i: number) => number) => {
+    const topics = Array.from({ length: 5000 }, (_, i) => ({
+      name: "t",
+      partitions: [{ partitionIndex: partitionOf(i), committedOffset: i, errorCode: 0 }],
+    }));
+    const request = { groupId: "g", generationIdOrMemberEpoch: -1, topics };
+    audit.recordCommit({ ...alice, connection, request }, { topics });
+  };
+  commit(0, () => 0);
+  expect(lines.splice(0)).toMatchObject([{ request: expect.stringContaining(":4999}]") }]);
+  for (let connection = 1; connection < 20; connection += 1) commit(connection, (i) => i);
+  expect(lines.length).toBeWithin(600, 800);
+});
+
 test("audit: escapes, a long group ID and repeated changes do not multiply a request", () => {
   const { lines, audit } = setUp();
   const groupId = "\u0001".repeat(1024);

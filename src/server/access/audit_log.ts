@@ -89,10 +89,9 @@ export class AuditLog {
     });
   }
 
-  #admit(event: AuditEvent, { principal, clientAddress }: Caller): boolean {
+  #admit(event: AuditEvent, caller: Caller): boolean {
     if (event === "admin-change") return true;
-    // A client that has not logged in can claim a new name each time.
-    const source = `${event} ${clientAddress} ${event === "authentication-failed" ? "" : principal}`;
+    const source = sourceOf(event, caller);
     if (this.#limiter.delayMs(source) > 0 || this.#limiter.delayMs(event) > 0) return false;
     this.#limiter.charge(source, 1, rates[event].source);
     this.#limiter.charge(event, 1, rates[event].node);
@@ -156,9 +155,15 @@ export class AuditLog {
     // No flood hides that a principal has begun to reset the offsets of a group.
     const isFirst = this.#startsSeries(`${call.principal} ${groupId}`);
     if (!isFirst && !this.#admit("offsets-reset", call)) return this.#suppress("offsets-reset");
+    let count = 0;
     for (const [code, changes] of changesByResult("OffsetCommit", call.request, response))
-      for (const line of mayTakeEffect(code) ? linesOf(changes) : [])
+      for (const line of mayTakeEffect(code) ? linesOf(changes) : []) {
         this.#write("offsets-reset", call, { api, result: resultOf(code), ...line });
+        count += 1;
+      }
+    // `#admit` has charged for one line.
+    const { source } = rates["offsets-reset"];
+    if (count > 1) this.#limiter.charge(sourceOf("offsets-reset", call), count - 1, source);
   }
 
   #startsSeries(committer: string): boolean {
@@ -193,6 +198,11 @@ export class AuditLog {
     this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
     this.suppressedCount += 1;
   }
+}
+
+function sourceOf(event: AuditEvent, { principal, clientAddress }: Caller): string {
+  // A client that has not logged in can claim a new name each time.
+  return `${event} ${clientAddress} ${event === "authentication-failed" ? "" : principal}`;
 }
 
 /** A change that timed out may still commit. */

@@ -134,7 +134,12 @@ function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
         target: trimTargetOf(broker, slot),
       });
   }
-  if (trims.length === 0) return respond(broker, call, jobs);
+  if (trims.length === 0) {
+    // Success is audited even if it changes nothing.
+    const code = broker.access.checkAuditBacklog(call)?.code ?? ErrorCode.NONE;
+    for (const job of jobs) if (job.code === ErrorCode.NONE) job.code = code;
+    return respond(broker, call, jobs);
+  }
   broker.clientProposals.propose(call, { kind: "trim", trims }, (outcome) => {
     if (outcome.kind === "rejected") {
       for (const job of jobs) if (job.code === ErrorCode.NONE) job.code = outcome.result.code;

@@ -61,7 +61,8 @@ export function alter(
     if (isLogger && replace) return invalid("Use IncrementalAlterConfigs to change log levels");
     const denial = checkConfigAccess(broker.access, call, resource);
     if (denial !== null) return denial;
-    if (isLogger) return alterLoggers(broker, resource, validateOnly);
+    if (isLogger)
+      return broker.access.checkAuditBacklog(call) ?? alterLoggers(broker, resource, validateOnly);
     const change = toChange(resource, replace);
     if (typeof change === "string") return invalid(change);
     const throttled = validateOnly ? null : broker.clientProposals.admitChange(change);
