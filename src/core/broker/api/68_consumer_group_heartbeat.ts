@@ -55,10 +55,12 @@ function* validateRegex(
   login: symbol | undefined,
 ) {
   const result = yield* filterByRegex(regex, []);
-  if (login !== undefined && loginOf(broker, call) !== login)
+  // A forwarded request has no identity.
+  const isDeleted = login !== undefined && loginOf(broker, call) !== login;
+  if (isDeleted || call.identity?.isValid() === false)
     broker.reply(
       call,
-      heartbeatError(ErrorCode.GROUP_AUTHORIZATION_FAILED, "The user was deleted."),
+      heartbeatError(ErrorCode.GROUP_AUTHORIZATION_FAILED, "The login has ended."),
     );
   else if (broker.access.admit(call))
     execute(broker, call, typeof result === "string" ? result : undefined);
