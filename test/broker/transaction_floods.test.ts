@@ -62,10 +62,18 @@ test("transaction floods: requests that wait for the controller are charged afte
     errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE,
   });
   expect(replication.used).toBeWithin(1_000_000, replication.capacity);
+  // Another owner's request still waits for the controller, instead of failing.
+  const other = { ...call, connection: 2, principal: "User:other" };
+  coordinator.step({ kind: "request", call: other });
+  coordinator.runUntilIdle();
+  expect(coordinator.responseTo(other)).toBeUndefined();
   const held = [...propose.mock.calls];
   propose.mockRestore();
   for (const proposal of held) coordinator.propose(...proposal);
   coordinator.runUntilIdle();
+  expect(coordinator.responseTo(other)).toMatchObject({
+    errorCode: ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+  });
   expect(replication.used).toBe(0);
 });
 

@@ -121,12 +121,7 @@ export class Transactions extends CoordinatorRuntime<
   }
 
   /** Runs a producer's request on the shard of its transactional id. */
-  submit(
-    id: string,
-    plan: Request["plan"],
-    done: Request["done"],
-    owner: string | null = null,
-  ): void {
+  submit(id: string, plan: Request["plan"], done: Request["done"], owner: string): void {
     this.#attempt({ id, owner, plan, done }, null, true);
   }
 

@@ -5,6 +5,7 @@
 // INVALID_TXN_STATE (there is no transaction, or it had the opposite outcome).
 
 import type { EndTxnRequest, EndTxnResponse } from "../../../../proto/kafka/26_end_txn.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { none } from "../../../base/ids.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -28,6 +29,7 @@ function handle(broker: Broker, call: Call<EndTxnRequest, EndTxnResponse>): void
         producerId: transaction?.producerId ?? none,
         producerEpoch: transaction?.producerEpoch ?? none,
       }),
+    ownerOf(call),
   );
 }
 
