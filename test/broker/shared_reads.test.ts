@@ -11,6 +11,7 @@ import { buildBatch } from "../../src/wire/records.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { createTopic, fetchRequest, produceRequest, withTopic } from "./data_requests.ts";
 import { Tiered } from "./tiered_fixture.ts";
+import { leaderOf, slotOf } from "./transaction_requests.ts";
 
 const partitionCount = 200;
 const value = new Uint8Array(10_000);
@@ -127,6 +128,29 @@ test.each([
   runAll(node, held);
   expect([held.length, batchCountOf(node, other)]).toEqual([window + 1, 1]);
   expect(node.node.broker.budgets.responses.used).toBe(0);
+});
+
+test("reads: a read from a peer counts with the stored batches after max.message.bytes is lowered", () => {
+  const cluster = new ScriptedCluster(5, { strategy: "per_record_coordinator" });
+  const limit = (bytes: number) => ({ name: "max.message.bytes", value: `${bytes}` });
+  createTopic(cluster.node(1), "t", 1, [limit(3_000_000)]);
+  const node = leaderOf(cluster, "t");
+  const batch = buildBatch([{ key: null, value: new Uint8Array(2 ** 21), timestamp: node.wall }]);
+  node.request("Produce", 9, produceRequest(batch));
+  const configs = [{ ...limit(1000), configOperation: 0 }];
+  const resources = [{ resourceType: 2, resourceName: "t", configs }];
+  node.request("IncrementalAlterConfigs", 1, { resources, validateOnly: false });
+  cluster.tick(100);
+  expect(cluster.image.topicByName("t")?.maxMessageBytes).toBe(1000);
+  const { peers, reads } = node.node.broker.partitions;
+  reads.recent.drop(slotOf(cluster, "t"));
+  const first = sendAs(node, "flood", "Fetch", fetchRequest(0), 1);
+  cluster.tick(10);
+  expect([batchCountOf(node, first), reads.peerBytes]).toEqual([1, batch.byteLength]);
+  spyOn(peers, "send").mockImplementation(() => {});
+  for (const i of range(lookupsPerOwnerMax)) sendAs(node, "flood", "Fetch", fetchRequest(0), 2 + i);
+  node.runUntilIdle();
+  expect(peers.requests.countOf("read-response")).toBe(lookupsPerOwnerMax / 4);
 });
 
 test("reads: owners take turns at the bucket, and a disconnect drops a waiting fetch", () => {

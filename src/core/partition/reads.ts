@@ -66,6 +66,8 @@ export class Reads implements PartitionFeature {
   readonly #bucket: BucketFetches;
   /** Clients' reads from chunks and peers. */
   readonly #clientReads: ClientLookups;
+  /** By topic, the largest batch that a peer has returned. It may exceed `max.message.bytes`. */
+  readonly #peerBatchBytesMax = new WeakMap<object, number>();
   readonly #highWatermarkOf: (slot: Slot) => Offset;
 
   /** `wake` makes the partition's waiting fetches run again. */
@@ -261,12 +263,17 @@ export class Reads implements PartitionFeature {
       });
     if (client === undefined) return read();
     const topic = image.slotTopic(part.slot);
-    const bytes = this.#isCompacted(part)
-      ? this.prefix.bytesAt(part.slot, part.offset)
-      : (topic?.maxMessageBytes ?? 0);
+    const chunkBytes = this.#isCompacted(part) ? this.prefix.bytesAt(part.slot, part.offset) : null;
+    const peerBatchBytesMax = this.#peerBatchBytesMax;
     const fail = (): void => results.add([[index, empty("failed", part)]]);
     this.#clientReads.add(client, {
-      weight: Math.min(lookupWeightMax, Math.max(1, Math.round(bytes / bytesPerWeight))),
+      // The reads before this one may return larger batches while it waits.
+      get weight() {
+        if (topic === undefined) return 1;
+        const bytes =
+          chunkBytes ?? Math.max(topic.maxMessageBytes, peerBatchBytesMax.get(topic) ?? 0);
+        return Math.min(lookupWeightMax, Math.max(1, Math.round(bytes / bytesPerWeight)));
+      },
       fail,
       start: (release) => {
         // Another topic may have the slot by now.
@@ -438,7 +445,7 @@ export class Reads implements PartitionFeature {
             at < base + count &&
             !this.#isTruncated(slot, result.epoch, base + count)
           ) {
-            this.peerBytes += batch.byteLength;
+            this.#recordPeerRead(slot, batch);
             return finish({ status: "ok", records: batch, nextOffset: offset(base + count) });
           }
         }
@@ -448,6 +455,14 @@ export class Reads implements PartitionFeature {
       onFailure: () => done(empty("failed", part)),
     });
     request.send();
+  }
+
+  #recordPeerRead(slot: Slot, batches: Uint8Array): void {
+    this.peerBytes += batches.byteLength;
+    const topic = this.#env.image.slotTopic(slot);
+    if (topic === undefined || batches.byteLength < bytesPerWeight) return;
+    const known = this.#peerBatchBytesMax.get(topic) ?? 0;
+    this.#peerBatchBytesMax.set(topic, Math.max(known, batchBytes(viewOf(batches), 0)));
   }
 
   /** A replica that has yet to learn of an unclean election still serves what that truncated. */
