@@ -19,6 +19,7 @@ import { Stripes } from "../../src/core/metadata/placement/stripes.ts";
 import { ProducerTable } from "../../src/core/partition/producers.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
+import { allow } from "../access/probes.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { create } from "./admin_requests.ts";
 import {
@@ -151,16 +152,14 @@ test("configs: a client cannot start epochs without a limit", () => {
   expect([set(name, "1"), set(name, "2")]).toEqual([0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
 });
 
-/** Starts a node that allows 100 partitions. */
-function startSmallNode(): ScriptedNode {
-  const node = startNode();
+function limitTo100Partitions(node: ScriptedNode): ScriptedNode {
   const memory = { ...planMemory(2 ** 30), limit: 1_000_000 };
   Object.assign(node.node.broker.image.settings, { memory });
   return node;
 }
 
 test("configs: a large topic can start only a few epochs beyond the partition limit", () => {
-  const node = startSmallNode();
+  const node = limitTo100Partitions(startNode());
   const { image } = node.node.broker;
   createTopic(node, "t", 40);
   let changeCount = 0;
@@ -187,8 +186,44 @@ test("configs: a large topic can start only a few epochs beyond the partition li
   expect(image.sealedEpochCount).toBe(0);
 });
 
+test.each([
+  ["within", 1, 256],
+  ["beyond", 40, 3],
+])(
+  "configs: only an administrator adds to many sealed epochs (%s the partition limit)",
+  (_, partitionCount, countMax) => {
+    const authorization = {
+      mode: "on",
+      superUsers: ["User:ANONYMOUS"],
+      allowsUnprotected: false,
+    } as const;
+    const node = startNode({}, { authorization });
+    const { image } = node.node.broker;
+    if (partitionCount > 1) limitTo100Partitions(node);
+    createTopic(node, "t", partitionCount);
+    node.cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "t")] });
+    let changeCount = 0;
+    const change = (user: string): number | undefined => {
+      node.tick(partitionCount > 1 ? excessEpochChangeIntervalMs : epochChangeIntervalMs);
+      for (let index = 0; index < partitionCount; index += 1)
+        produceBatch(node, batchOf(["a"]), { index });
+      const strategy = changeCount % 2 === 0 ? "per_record_hybrid" : "per_partition";
+      const request = setConfig("pyralog.copyset.strategy", strategy);
+      const call = sendAs(node, user, "IncrementalAlterConfigs", request);
+      node.tick(100);
+      const code = node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode;
+      if (code === ErrorCode.NONE) changeCount += 1;
+      return code;
+    };
+    for (let i = 0; i < countMax; i += 1) expect(change("tenant")).toBe(ErrorCode.NONE);
+    expect(change("tenant")).toBe(ErrorCode.POLICY_VIOLATION);
+    expect(image.sealedEpochCount).toBe(partitionCount * countMax);
+    expect(change("ANONYMOUS")).toBe(ErrorCode.NONE);
+  },
+);
+
 test("topics: only the owner that keeps creating and deleting partitions is throttled", () => {
-  const node = startSmallNode();
+  const node = limitTo100Partitions(startNode());
   const recreate = (user: string, numPartitions: number): number | undefined => {
     const topic = { name: user, numPartitions, replicationFactor: 1, assignments: [], configs: [] };
     const call = sendAs(node, user, "CreateTopics", { topics: [topic], validateOnly: false });

@@ -3,12 +3,14 @@
 
 import { Budget } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { slot as slotOf } from "../../base/ids.ts";
 import {
   auditBacklogBytesMax,
   partitionsPerCommandMax,
   proposalsMax,
   requestElementBytes,
 } from "../../base/limits.ts";
+import { clusterResource } from "../../contracts/access/acls.ts";
 import type {
   Command,
   CommandResult,
@@ -63,6 +65,12 @@ export const epochChangeIntervalMs = 600_000;
  */
 export const excessEpochChangesMax = 3;
 export const excessEpochChangeIntervalMs = 86_400_000;
+/**
+ * Once a partition has this many sealed epochs, normally or with such an excess, a change of its topic
+ * needs Alter on the cluster. That permission can start any number of epochs by moving leaders.
+ */
+const sealedEpochsMax = 256;
+const excessSealedEpochsMax = 3;
 /** A change of these starts an epoch in each partition, which stays in the metadata with its records. */
 const epochConfigs = [
   "min.insync.replicas",
@@ -150,7 +158,7 @@ export class ClientProposals {
   }
 
   /** Counts a config change that starts new epochs. Returns an error if there have been too many. */
-  admitChange(change: ConfigChange): CommandResult | null {
+  admitChange(call: Call, change: ConfigChange): CommandResult | null {
     const { resource, name, replace, operations } = change;
     const { image, now } = this.#env;
     const topic = resource === "topic" ? image.topicByName(name) : undefined;
@@ -171,6 +179,14 @@ export class ClientProposals {
     if (config === undefined) return null;
     const epochCount = image.sealedEpochCount + (topic?.slots.length ?? image.partitionCount);
     const isExcess = epochCount > partitionLimitOf(image);
+    const sealedMax = isExcess ? excessSealedEpochsMax : sealedEpochsMax;
+    if (
+      !image.authorizer.isAllowed(call, "Alter", "Cluster", clusterResource) &&
+      topic?.slots.some((each) => image.sealedEpochCountOf(slotOf(each)) >= sealedMax) === true
+    ) {
+      const message = `${config} cannot change while a partition of ${name} has records of ${sealedMax} or more old leader epochs; delete old records, or make the change as a user with Alter on the cluster`;
+      return { code: ErrorCode.POLICY_VIOLATION, message };
+    }
     const allowance = isExcess ? this.#excessEpochChanges : this.#epochChanges;
     const { countMax, intervalMs } = allowance;
     const refilledAt = Math.max(now, allowance.refilledAt.get(subject) ?? 0) + intervalMs;

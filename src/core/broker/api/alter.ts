@@ -2,9 +2,9 @@
 // resources go to the controller in one command.
 //
 // Errors per resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, REQUEST_TIMED_OUT,
-// POLICY_VIOLATION (too many configs), THROTTLING_QUOTA_EXCEEDED (too many changes), INVALID_CONFIG,
-// and INVALID_REQUEST (duplicate resource or key, null value, bad resource or operation, invalid or
-// read-only broker config).
+// POLICY_VIOLATION (too many configs or epochs), THROTTLING_QUOTA_EXCEEDED (too many changes),
+// INVALID_CONFIG, and INVALID_REQUEST (duplicate resource or key, null value, bad resource or
+// operation, invalid or read-only broker config).
 
 import type { ConfigChange, CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
@@ -65,7 +65,7 @@ export function alter(
       return broker.access.checkAuditBacklog(call) ?? alterLoggers(broker, resource, validateOnly);
     const change = toChange(resource, replace);
     if (typeof change === "string") return invalid(change);
-    const throttled = validateOnly ? null : broker.clientProposals.admitChange(change);
+    const throttled = validateOnly ? null : broker.clientProposals.admitChange(call, change);
     if (throttled === null) changes.push(change);
     return throttled;
   });

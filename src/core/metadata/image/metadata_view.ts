@@ -207,6 +207,9 @@ export abstract class MetadataView {
   get sealedEpochCount(): number {
     return this.partitionTable.sealedCount;
   }
+  sealedEpochCountOf(slot: Slot): number {
+    return this.partitionTable.sealedCountOf(slot);
+  }
   /** Memory used by the partition table. */
   get partitionBytes(): number {
     return this.partitionTable.bytes;

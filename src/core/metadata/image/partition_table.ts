@@ -332,6 +332,13 @@ export class PartitionTable {
     return false;
   }
 
+  sealedCountOf(at: Slot): number {
+    let count = 0;
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
+      count += 1;
+    return count;
+  }
+
   /** Whether the current epoch is open and has the desired placement. */
   isOpenAsDesired(at: Slot): boolean {
     return this.isOpen(at) && this.#targetPlacement[at] === this.#desired[at];
