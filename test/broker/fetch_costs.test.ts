@@ -2,9 +2,13 @@
 
 import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
-import { retryIntervalMs } from "../../src/base/limits.ts";
+import { elementAt } from "../../src/base/arrays.ts";
+import { type NodeId, offset, type Slot } from "../../src/base/ids.ts";
+import { peerRequestMsMax, retryIntervalMs } from "../../src/base/limits.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { freeWakesMax, immediateVisitsMax } from "../../src/core/broker/fetch/fetches.ts";
+import type { PeerChannel } from "../../src/core/partition/peer_channel.ts";
+import { FollowerRanges } from "../../src/core/partition/transactions/follower_ranges.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { batchOf, fetchRequest, produceBatch, withTopic } from "./data_requests.ts";
 import { leaderOf, slotOf, startCluster, TestProducer } from "./transaction_requests.ts";
@@ -161,4 +165,84 @@ test("read_committed: a follower sends one request per partition at a time, and 
   for (const from of [1, 2, 40]) find(from, "User:other");
   broker.end();
   expect(requested()).toEqual([1, 40]);
+});
+
+test.each(["responds", "is unreachable", "deletes the topic"])(
+  "read_committed: an owner has few requests for older offsets in flight (the leader %s)",
+  (fate) => {
+    const cluster = startCluster(3);
+    const count = 30;
+    cluster.createTopic("wide", count);
+    const slots = Array.from({ length: count }, (_, i) => slotOf(cluster, "wide", i));
+    const node = cluster.node(1);
+    const { broker } = node.node;
+    const remote = slots.filter((slot) => !cluster.image.isLedBy(slot, broker.settings.nodeId));
+    const sent: Slot[] = [];
+    const peers = { send: (_: NodeId, { slot }: { slot: Slot }) => void sent.push(slot) };
+    const ranges = new FollowerRanges(broker, peers as unknown as PeerChannel, () => {});
+    const find = (slot: Slot, from: number, owner: string) =>
+      ranges.find(slot, from, offset(10), owner);
+    const [first, last] = [elementAt(remote, 0), elementAt(remote, remote.length - 1)];
+    for (const slot of [...remote, ...remote]) find(slot, 0, "greedy");
+    expect(sent).toEqual(remote.slice(0, 8));
+    // Neither the tail nor another owner waits, even for a partition that the first one wants.
+    find(first, 10, "greedy");
+    find(last, 1, "other");
+    expect(sent.splice(8)).toEqual([first, last]);
+    const respond = (slot: Slot, from: number) =>
+      ranges.onResponse(cluster.image.leaderOf(slot), {
+        kind: "stable-response",
+        slot,
+        highWatermark: offset(10),
+        range: { from, to: 10, lastStable: 10, aborted: [] },
+      });
+    respond(last, 1);
+    if (fate === "responds") for (const slot of sent) respond(slot, 0);
+    else if (fate === "is unreachable") {
+      // The leader may be scanning, so the same requests are repeated first.
+      cluster.tick(retryIntervalMs);
+      ranges.tick();
+      expect(sent.splice(8)).toEqual(remote.slice(0, 8));
+      for (let i = 0; i < 3; i += 1) {
+        cluster.tick(peerRequestMsMax, 100);
+        ranges.tick();
+      }
+    } else {
+      node.request("DeleteTopics", 3, { topics: [], topicNames: ["wide"], timeoutMs: 1000 });
+      cluster.tick(100);
+      for (const slot of remote) ranges.remove(slot);
+    }
+    expect(sent.splice(0)).toEqual(fate === "deletes the topic" ? remote.slice(0, 8) : remote);
+    // The whole window is free again.
+    cluster.createTopic("next", 9);
+    for (let i = 0; i < 9; i += 1) find(slotOf(cluster, "next", i), 0, "greedy");
+    expect(sent).toHaveLength(8);
+  },
+);
+
+test("read_committed: a follower serves more partitions than the leader keeps scans for", () => {
+  const cluster = startCluster(3);
+  cluster.node(1).request("CreatePartitions", 2, {
+    topics: [{ name: "t", count: 60, assignments: null }],
+    timeoutMs: 1000,
+    validateOnly: false,
+  });
+  cluster.tick(100);
+  const node = cluster.node(1);
+  const indexes = Array.from({ length: 60 }, (_, i) => i).filter(
+    (index) => leaderOf(cluster, "t", index) !== node,
+  );
+  for (const each of cluster.nodes.values())
+    Object.assign(each.node.broker.partitions.transactions.scans.limits, { aborted: 1, scans: 8 });
+  const producer = new TestProducer(cluster, 2);
+  for (let i = 0; i < 3; i += 1) {
+    for (const index of indexes) expect(producer.produce(index)).toBe(0);
+    expect(producer.end("abort")).toBe(0);
+  }
+  cluster.tick(500);
+  const responses = indexes.map((index) =>
+    poll(node, 10 + index, { index, isolationLevel: 1, rackId: "remote" }),
+  );
+  cluster.tick(2000, 50);
+  for (const response of responses) expect(response()?.records?.byteLength).toBeGreaterThan(0);
 });

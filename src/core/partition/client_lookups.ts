@@ -1,5 +1,6 @@
-// Shares timestamp lookups, or reads of single batches, among owners. Each owner has a window of them
-// in flight, and its others wait here, so the queue of a disk or worker holds one window per owner.
+// Shares timestamp lookups, or reads of single batches or stable ranges, among owners. Each owner has a
+// window of them in flight, and its others wait here, so the queue of a disk, worker or peer holds one
+// window per owner.
 
 import { Budget } from "../../base/budget.ts";
 import { diskRequestsQueuedMax, lookupQueueMsMax, lookupsPerOwnerMax } from "../../base/limits.ts";
@@ -14,7 +15,7 @@ export type Client = Pick<Call, "connection" | "principal" | "clientAddress">;
 export const lookupWeightMax = lookupsPerOwnerMax / 8;
 
 interface Lookup {
-  /** How much of the window it takes. Default: 1. */
+  /** How much of the window it takes, read when it starts. Default: 1. */
   readonly weight?: number;
   /** Must call `release` once, when the lookup has ended. */
   start(release: () => void): void;

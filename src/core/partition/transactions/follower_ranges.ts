@@ -5,20 +5,39 @@
 // A response can list thousands of aborted transactions, so a partition has one request in flight for
 // its tail and one for older offsets, and the owners of its fetches take turns. The two are separate
 // because the leader does not respond while it scans for old aborted transactions.
+//
+// The tail gets each aborted transaction once, but a client can request older offsets again and again,
+// in any number of partitions. Those requests first wait for room in their owner's window.
 
 import { elementAt } from "../../../base/arrays.ts";
+import { FairQueue } from "../../../base/fair_queue.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
-import { followerFetchIdleMs, retryIntervalMs } from "../../../base/limits.ts";
+import { followerFetchIdleMs, peerRequestMsMax, retryIntervalMs } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
+import { ClientLookups, lookupWeightMax } from "../client_lookups.ts";
 import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { overlapping, type StableRange } from "./transaction_index.ts";
 
+interface Request {
+  readonly from: number;
+  readonly owner: string;
+  /**
+   * Until then, it keeps its place in the window and is resent. If it waited for the owner's other
+   * partitions instead, their scans would evict the one that it has started on the leader.
+   */
+  readonly resendUntil: number;
+  /** Must be called once, when the request has ended or is dropped. */
+  readonly end: () => void;
+}
+
 interface Lane {
-  request: { readonly from: number; readonly leader: NodeId; readonly sentAt: number } | null;
-  /** The start offsets to request next, by owner, in the order of their turns. No list is empty. */
-  readonly queued: NameMap<string, number[]>;
+  request: (Request & { readonly leader: NodeId; readonly sentAt: number }) | null;
+  /** The requests that wait only for this lane, by owner. */
+  readonly queued: FairQueue<string, Request>;
+  /** The start offsets of each owner's requests that have not ended. No list is empty. */
+  readonly pending: NameMap<string, readonly number[]>;
 }
 
 interface Followed {
@@ -37,8 +56,8 @@ interface Followed {
 
 /** A partition needs one for each consumer position. */
 const rangesPerPartitionMax = 8;
-/** A waiting fetch that finds its owner's queue full tries again after the next response. */
-const queuedPerOwnerMax = 8;
+/** In one lane. A waiting fetch that finds no room tries again after the next response. */
+const pendingPerOwnerMax = 8;
 /** The node caches one aborted transaction for this many bytes of the `producers` pool's size. */
 const poolBytesPerAborted = 256;
 
@@ -46,6 +65,7 @@ export class FollowerRanges {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #wake: (slot: Slot) => void;
+  readonly #windows: ClientLookups;
   readonly #followed = new Map<Slot, Followed>();
   /** The ranges that have aborted transactions, oldest first, and the total of those. */
   readonly #cached = new Map<StableRange, Followed>();
@@ -55,6 +75,7 @@ export class FollowerRanges {
     this.#env = env;
     this.#peers = peers;
     this.#wake = wake;
+    this.#windows = new ClientLookups(env);
   }
 
   /** -1 until the leader has responded. */
@@ -73,9 +94,7 @@ export class FollowerRanges {
     if (isStale || (range === undefined && mayHaveMore)) {
       const tailStart = followed.lastStable < 0 ? highWatermark : followed.lastStable;
       const lane = from >= tailStart ? followed.tail : followed.older;
-      const queue = lane.queued.get(owner) ?? [];
-      const isPending = lane.request?.from === from || queue.includes(from);
-      if (!isPending && queue.length < queuedPerOwnerMax) lane.queued.set(owner, [...queue, from]);
+      if (lane.request?.from !== from) this.#enqueue(slot, followed, lane, from, owner);
       this.#requestNext(slot, followed, lane);
     }
     const lastStable = this.lastStableOf(slot, highWatermark);
@@ -83,28 +102,66 @@ export class FollowerRanges {
     return { from, to, lastStable, aborted: overlapping(range?.aborted ?? [], from, to) };
   }
 
+  #enqueue(slot: Slot, followed: Followed, lane: Lane, from: number, owner: string): void {
+    const { pending } = lane;
+    const offsets = pending.get(owner) ?? [];
+    if (offsets.includes(from) || offsets.length >= pendingPerOwnerMax) return;
+    pending.set(owner, [...offsets, from]);
+    const forget = (): void => {
+      const others = pending.get(owner)?.filter((each) => each !== from) ?? [];
+      if (others.length > 0) pending.set(owner, others);
+      else pending.delete(owner);
+    };
+    if (lane === followed.tail)
+      return lane.queued.add(owner, { from, owner, resendUntil: 0, end: forget });
+    // The fetches of all the owner's connections share a request, so none of them cancels it.
+    this.#windows.addFor(owner, 0, {
+      weight: lookupWeightMax,
+      fail: forget,
+      start: (release) => {
+        if (this.#followed.get(slot) !== followed) return release();
+        const end = (): void => {
+          forget();
+          release();
+        };
+        lane.queued.add(owner, { from, owner, resendUntil: this.#env.now + peerRequestMsMax, end });
+        this.#requestNext(slot, followed, lane);
+      },
+    });
+  }
+
+  /** Ending a request can start another one in any lane, including this one. */
   #requestNext(slot: Slot, followed: Followed, lane: Lane): void {
     const { now, image } = this.#env;
-    const { queued } = lane;
+    // The partitions of a deleted topic are removed one after another.
+    if (image.slotTopic(slot) === undefined) return;
     const leader = image.leaderOf(slot);
     const isStale = now - followed.receivedAt >= retryIntervalMs;
     // A request to a former leader does not delay the next one.
-    while (lane.request?.leader !== leader) {
-      const [next] = queued;
+    if (lane.queued.size > 0 && lane.request?.leader !== leader) endRequest(lane);
+    while (lane.request === null) {
+      const next = lane.queued.first;
       if (next === undefined) return;
-      const [owner, queue] = next;
-      const from = elementAt(queue, 0);
-      queued.delete(owner);
-      if (queue.length > 1) queued.set(owner, queue.slice(1));
-      if (!isStale && rangeAt(followed, from) !== undefined) continue;
-      lane.request = { from, leader, sentAt: now };
-      this.#peers.send(leader, { kind: "stable-request", slot, from: offset(from) });
+      lane.queued.take(next);
+      if (!isStale && rangeAt(followed, next.from) !== undefined) next.end();
+      else {
+        lane.request = { ...next, leader, sentAt: now };
+        this.#peers.send(leader, { kind: "stable-request", slot, from: offset(next.from) });
+      }
     }
   }
 
   remove(slot: Slot): void {
-    for (const range of this.#followed.get(slot)?.ranges ?? []) this.#release(range);
+    const followed = this.#followed.get(slot);
+    if (followed === undefined) return;
     this.#followed.delete(slot);
+    for (const range of followed.ranges) this.#release(range);
+    const { older } = followed;
+    endRequest(older);
+    for (const [, request] of older.queued.heads()) {
+      older.queued.take(request);
+      request.end();
+    }
   }
 
   /** The new range always stays, because a fetch is waiting for it. */
@@ -165,7 +222,7 @@ export class FollowerRanges {
     followed.receivedAt = this.#env.now;
     if (from < to) this.#add(followed, range);
     for (const lane of [followed.tail, followed.older]) {
-      if (lane.request?.from === from) lane.request = null;
+      if (lane.request?.from === from) endRequest(lane);
       this.#requestNext(slot, followed, lane);
     }
     this.#wake(slot);
@@ -180,8 +237,12 @@ export class FollowerRanges {
         continue;
       }
       for (const lane of [followed.tail, followed.older]) {
-        if (lane.request === null || now - lane.request.sentAt < retryIntervalMs) continue;
+        const { request } = lane;
+        if (request === null || now - request.sentAt < retryIntervalMs) continue;
         lane.request = null;
+        if (now < request.resendUntil) lane.queued.add(request.owner, request);
+        else request.end();
+        this.#requestNext(slot, followed, lane);
         this.#wake(slot);
       }
     }
@@ -189,7 +250,13 @@ export class FollowerRanges {
 }
 
 function createLane(): Lane {
-  return { request: null, queued: new NameMap() };
+  return { request: null, queued: new FairQueue(), pending: new NameMap() };
+}
+
+function endRequest(lane: Lane): void {
+  const { request } = lane;
+  lane.request = null;
+  request?.end();
 }
 
 function rangeAt({ ranges }: Followed, at: number): StableRange | undefined {
