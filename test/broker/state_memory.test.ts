@@ -5,13 +5,15 @@ import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts";
 import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
+import type { TxnOffsetCommitResponse } from "../../proto/kafka/28_txn_offset_commit.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { groupBytesMax } from "../../src/base/limits.ts";
 import type { PoolName } from "../../src/contracts/host/memory_plan.ts";
 import { ShardMemory } from "../../src/core/coordinator/runtime/shard_memory.ts";
 import { sampleGroups } from "../../src/server/observability/group_sampler.ts";
-import type { ApiName } from "../../src/wire/apis.ts";
+import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
+import { complete } from "../differential/session.ts";
 import { batchOf, produceRequest } from "./data_requests.ts";
 import {
   codeOf,
@@ -21,6 +23,7 @@ import {
   syncRequest,
   roundTripRequest,
 } from "./group_requests.ts";
+import { TestProducer } from "./transaction_requests.ts";
 
 const kafka = { "offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1" };
 
@@ -106,6 +109,23 @@ test.each([
     expect(add(node, "other", 1)).toBe(0);
   },
 );
+
+test("memory: a transactional offset commit charges its producer to the client", () => {
+  const node = start();
+  const pool = poolOf(node, "producers", 10_000);
+  const commit = (user: string, i: number) => {
+    const { identity } = new TestProducer(node.cluster, 2, `${user}-${i}`);
+    const topics = [{ name: "t", partitions: [{}] }];
+    const { spec } = apis.TxnOffsetCommit.request.root;
+    const request = complete(spec, 5, { ...identity, groupId: "g", topics });
+    const call = sendAs(node, user, "TxnOffsetCommit", 5, request);
+    return node.responseTo<TxnOffsetCommitResponse>(call)?.topics[0]?.partitions[0]?.errorCode;
+  };
+  const count = countUntilRejected((i) => commit("hog", i));
+  expect(commit("hog", count + 1)).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
+  expect(pool.heldBy("User:hog") / pool.capacity).toBeWithin(0.6, 0.76);
+  expect([commit("other", 0), produceFirst(node, "other", "other", 0)]).toEqual([0, 0]);
+});
 
 test("memory: a topic's excess of producers leaves room for the same user's other topics", () => {
   const node = start();

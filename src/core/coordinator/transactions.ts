@@ -186,7 +186,10 @@ export class Transactions extends CoordinatorRuntime<
     this.#verifier.start(shard, slot, producer, verifyOnly, then);
   }
 
-  /** Like `verify`, for a group's shard. On NONE, an operation started by `then` runs at once. */
+  /**
+   * Like `verify`, for a group's shard. On NONE, an operation started by `then` runs at once. A new
+   * producer whose owner has no room in the `producers` pool gets COORDINATOR_NOT_AVAILABLE.
+   */
   verifyGroup(
     groupId: string,
     producer: OwnedProducer,
@@ -201,6 +204,8 @@ export class Transactions extends CoordinatorRuntime<
       code === ErrorCode.NONE ? next() : then(coordinatorCode(code));
     const onVerified = (): void => {
       if (!log.isCaughtUp) return then(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+      if (partitions.producers.admit(log.slot, producerId, producer.owner) !== null)
+        return then(ErrorCode.COORDINATOR_NOT_AVAILABLE);
       then(partitions.transactions.checkEpoch(log.slot, producerId, producerEpoch));
     };
     const onReady = (): void => {

@@ -414,6 +414,7 @@ export function replayHeader(
   header: DataView,
   wall: number,
   base = batchBaseOffset(header, 0),
+  owner?: string,
 ): void {
   const timestamp = batchMaxTimestamp(header, 0);
   if ((batchAttributes(header, 0) & Attribute.transactional) !== 0) {
@@ -433,5 +434,6 @@ export function replayHeader(
     base,
     timestamp,
     isAppendTime ? Math.min(timestamp, wall) : wall,
+    owner,
   );
 }

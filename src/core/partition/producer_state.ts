@@ -226,10 +226,14 @@ export class ProducerStates implements PartitionFeature {
     if (table.has(producerId)) return null;
     const { image, budgets, wall } = this.#env;
     const topic = image.slotTopic(slot);
-    const reserve = topicReserve * ((topic && this.#topicBytes.get(topic.id)) ?? 0);
+    // Every user commits offsets to the same topic, so only a client's own producers count there.
+    const isShared = topic?.internal === true;
+    const topicBytes = topic === undefined || isShared ? 0 : (this.#topicBytes.get(topic.id) ?? 0);
+    const reserve = topicReserve * topicBytes;
     // The last eighth of a partition is for the clients that have not filled it.
     const free = this.limits.partition - table.count;
-    const isFull = free <= 0 || (free <= this.limits.partition / 8 && table.isDominatedBy(owner));
+    const isFull =
+      (free <= 0 && !isShared) || (free <= this.limits.partition / 8 && table.isDominatedBy(owner));
     if (!isFull && canAddState(budgets.producers, owner, rowBytes + cellBytes + reserve))
       return null;
     if (producerId >= keyedProducerIdMin && table.evictKey(wall)) {

@@ -212,7 +212,8 @@ export class PartitionTransactions implements PartitionFeature {
 
   /**
    * Appends a marker or a coordinator's transactional batch, without checking its sequence, and returns
-   * its offset. Requires `isReady` and `Partitions.checkAppend`.
+   * its offset. Requires `isReady` and `Partitions.checkAppend`. `owner` is charged for the batch and
+   * for a new producer.
    */
   append(
     slot: Slot,
@@ -244,7 +245,7 @@ export class PartitionTransactions implements PartitionFeature {
     const hasRoom = markerRoomOf(budgets.producers) > 0;
     const isKnown = !isMarker || table.has(producerId);
     if (isKnown || (hasRoom && producers.admit(slot, producerId, markerOwner) === null))
-      replayHeader(table, view, wall, base);
+      replayHeader(table, view, wall, base, owner);
     index.prune(image.tailStartOf(slot), Math.min(this.scans.limits.aborted, producers.abortedMax));
     producers.onAppended(slot, batch.byteLength);
     return base;
