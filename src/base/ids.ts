@@ -19,7 +19,10 @@ export type ProducerId = Branded<number, "ProducerId">;
  * until the process restarts, and are never sent to another node.
  */
 export type Slot = Branded<number, "Slot">;
-/** The position just after a frame in the node's log. The disk reports progress in these. */
+/**
+ * The position just after a frame in the node's log. The disk reports progress in these. Large
+ * positions are rounded but keep their order, so a difference between two is only an estimate.
+ */
 export type LogPosition = Branded<number, "LogPosition">;
 /** Position in the metadata log, starting at 1. Zero means that nothing has been applied. */
 export type MetadataIndex = Branded<number, "MetadataIndex">;
@@ -85,9 +88,18 @@ export function slot(value: number): Slot {
 }
 
 export function toLogPosition(value: number): LogPosition {
-  assert(Number.isSafeInteger(value), "log position is a safe integer");
+  assert(Number.isInteger(value), "log position is an integer");
   assert(value >= 0, "log position is not negative");
   return value as LogPosition; // proof: the two lines above
+}
+
+/**
+ * Maps a position below 2^58 to a safe integer for a node's registration, without reversing the
+ * order of two positions. Those near 2^53 and above advance by one for every 4 KiB.
+ */
+export function toRegisteredPosition(position: number): number {
+  const exactMax = 2 ** 53 - 2 ** 46;
+  return position <= exactMax ? position : exactMax + Math.floor((position - exactMax) / 4096);
 }
 
 export function metadataIndex(value: number): MetadataIndex {

@@ -8,7 +8,7 @@ import { parseAddress } from "../base/address.ts";
 import { elementAt, noBytes } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
 import type { ChunkTask } from "../contracts/host/chunk_tasks.ts";
-import { nodeId, type NodeId, none, type Slot } from "../base/ids.ts";
+import { nodeId, type NodeId, none, type Slot, toRegisteredPosition } from "../base/ids.ts";
 import { featureLevelMax } from "../core/metadata/metadata.ts";
 import type { Completion, Directory } from "../storage/storage.ts";
 import { ChunkWorkers } from "./background/chunks/chunk_workers.ts";
@@ -59,8 +59,6 @@ const handoverDelayMsMax = 1000;
 /** How long shutdown waits for other nodes without progress. A signal often stops them too. */
 const handoverStallMs = { signal: 1000, api: 15_000 };
 const diskSpaceIntervalMs = 5000;
-/** The last segment starts after this: `position_max` in zig/store/limits.zig, less 4 GiB. */
-const logPositionsExhaustedFrom = 2 ** 53 - 2 ** 40 - 2 ** 32;
 
 /**
  * Runs a node until it is stopped and returns the exit code. `started` is from `Bun.nanoseconds`.
@@ -210,7 +208,7 @@ class Node {
         featureLevelMax,
         diskId: opened.diskId,
         bootCount: opened.bootCount,
-        logPosition: opened.logTail,
+        logPosition: toRegisteredPosition(opened.logTail),
       },
       host,
       log,
@@ -528,13 +526,14 @@ class Node {
   async #logDiskState(isWritable: boolean): Promise<void> {
     this.#reserveSpaceForLog(isWritable);
     const dataDir = resolve(this.#config.server.data_dir);
-    const neededBytes = this.#directory.log.stats()["space_required"] ?? 0;
+    const stats = this.#directory.log.stats();
+    const neededBytes = stats["space_required"] ?? 0;
     const { freeBytes } = await diskSpaceOf(dataDir);
     // Recycling a segment also ends the condition, so `freeBytes` may still be small.
     if (isWritable) return this.#log.info("disk-recovered", { dataDir, freeBytes });
     const impact =
       "writes that need this disk fail with KAFKA_STORAGE_ERROR; reads and deletions still work";
-    if (this.#host.node.broker.partitions.disk.written >= logPositionsExhaustedFrom) {
+    if (stats["positions_exhausted"] === 1) {
       const remedy = "the data directory has no log positions left; replace it like a failed disk";
       return this.#log.error("log-positions-exhausted", { dataDir, impact, remedy });
     }

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x784e32cd;
+export const abiHash = 0x441bd2e8;
 
 export const Status = {
   ok: 0,
@@ -180,7 +180,8 @@ export const layouts = {
     merge_freed_bytes: 256,
     merge_remaining_bytes: 264,
     erasure_overdue_seconds: 272,
-    size: 280,
+    positions_exhausted: 280,
+    size: 288,
   },
   Snapshot: {
     index: 0,

@@ -116,7 +116,7 @@ export class Store {
   readonly readSlots: number;
   readonly #library: Library;
   /** Above every real log position. Appends to a failed store get the positions after it. */
-  #neverDurable = 2 ** 52;
+  #neverDurable = 2 ** 60;
   readonly #out = new Uint8Array(new ArrayBuffer(layoutBytesMax));
   readonly #view = new DataView(this.#out.buffer);
   readonly #completions = new Uint8Array(
@@ -347,7 +347,7 @@ export class Store {
     );
     // The next poll reports the failure; until then nothing may count as durable.
     if (status !== Status.failed) return this.#stagedPosition(status);
-    this.#neverDurable += 1;
+    this.#neverDurable += 256; // the next number that a double can hold
     return toLogPosition(this.#neverDurable);
   }
 

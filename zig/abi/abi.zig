@@ -2,8 +2,9 @@
 //! the tables at the end of this file.
 //!
 //! Handles are table indexes, so a stale handle returns a status instead of crashing. Integers
-//! wider than 32 bits are passed as f64 and must be below 2^53. The caller owns every buffer, and
-//! none is retained after the call. The `_async` calls complete through `store_poll`.
+//! wider than 32 bits are passed as f64 and must be below 2^53, except for the log positions in
+//! results. The caller owns every buffer, and none is retained after the call. The `_async` calls
+//! complete through `store_poll`.
 
 const std = @import("std");
 const assert = std.debug.assert;

@@ -1,4 +1,5 @@
 //! Structs shared with TypeScript. They have no padding, and wide integers are f64 below 2^53.
+//! Log positions are the exception: see `position_max` in store/limits.zig.
 
 pub const OpenOptions = extern struct {
     log_segment_bytes: f64,
@@ -192,6 +193,8 @@ pub const Stats = extern struct {
     merge_remaining_bytes: f64 = 0,
     /// The time since the earliest erasure deadline that is not met yet, or 0.
     erasure_overdue_seconds: f64 = 0,
+    /// 1 if the log can never add another segment.
+    positions_exhausted: f64 = 0,
 };
 
 /// An entry returned by `stream_list`.

@@ -16,9 +16,13 @@ pub const tail_window_bytes: u32 = payload_bytes_max + (2 << 20);
 /// Segments that one store can hold at a time: 256 TiB of segments of 256 MiB. The table takes
 /// memory only for the segments that exist.
 pub const segments_max: u32 = 1 << 20;
-/// The log adds no segment that starts after this position. Positions cross the ABI as `f64`, and
-/// the margin is for the segments that recovery opens.
-pub const position_max: u64 = (1 << 53) - (1 << 40);
+/// The log adds no segment that starts after this position or has a higher generation. The margins
+/// are for the segments that recovery opens.
+///
+/// Positions cross the ABI as `f64`, which rounds them by at most 16 below 2^58. The caller only
+/// compares the ends of frames, and those are at least a frame header apart, so they keep their order.
+pub const position_max: u64 = (1 << 58) - (1 << 40);
+pub const generation_max: u32 = (1 << 32) - (1 << 20);
 /// Entries in one segment index. Determines how many bits of a link address an entry.
 pub const index_entries_max: u32 = 1 << 20;
 /// Segments without an index file. Recovery scans the frame headers of each.

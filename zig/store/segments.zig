@@ -172,6 +172,12 @@ pub const Segment = struct {
         return segment.first_position + if (segment.is_merged()) segment.merged_span else offset;
     }
 
+    /// Whether no log position or generation is left for a segment after this one.
+    pub fn is_last_possible(segment: *const Segment) bool {
+        return segment.first_position + segment.bytes > limits.position_max or
+            segment.generation >= limits.generation_max;
+    }
+
     pub fn end_position(segment: *const Segment) u64 {
         return segment.first_position + segment.used;
     }

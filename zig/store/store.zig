@@ -582,6 +582,7 @@ pub fn StoreType(comptime IO: type) type {
             out.streams = store.streams.live_count;
             out.read_queue = store.reader.queue_count;
             out.torn_bytes = @floatFromInt(store.torn_bytes);
+            out.positions_exhausted = @intFromBool(store.segments.segments[store.open_file_id].is_last_possible());
             inline for (@typeInfo(Counters).@"struct".field_names) |name| {
                 @field(out, name) = @floatFromInt(@field(store.counters, name).load(.monotonic));
             }

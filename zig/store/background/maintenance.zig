@@ -222,8 +222,7 @@ pub fn MaintenanceType(comptime Store: type) type {
                 store.lock.unlock();
                 return false;
             }
-            const open = &store.segments.segments[store.open_file_id];
-            if (open.first_position + open.bytes > limits.position_max) {
+            if (store.segments.segments[store.open_file_id].is_last_possible()) {
                 store.lock.unlock();
                 return report_no_space(store);
             }

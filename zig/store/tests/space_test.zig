@@ -867,18 +867,35 @@ test "space: segments that rolled early are read through mmap" {
 }
 
 test "space: a log that has used up its positions reports a full disk" {
-    var node: Node = undefined;
-    try node.init(1 << 30);
-    defer node.deinit();
+    for ([_]struct { u64, u32, bool }{
+        .{ 1 << 57, 1 << 31, false },
+        .{ limits.position_max, 1, true },
+        .{ 0, limits.generation_max, true },
+    }) |case| {
+        var node: Node = undefined;
+        try node.init(1 << 30);
+        defer node.deinit();
 
-    const store = node.log();
-    try testing.expectEqual(null, store.next_file_id);
-    const segment = &store.segments.segments[store.open_file_id];
-    segment.first_position += limits.position_max;
-    defer segment.first_position -= limits.position_max;
+        const store = node.log();
+        try testing.expectEqual(null, store.next_file_id);
+        const segment = &store.segments.segments[store.open_file_id];
+        const original = segment.*;
+        defer segment.* = original;
 
-    _ = Store.Maintenance.step(store);
-    try testing.expect(store.next_file_id == null and store.out_of_space);
+        segment.first_position, segment.generation, const is_exhausted = case;
+        _ = Store.Maintenance.step(store);
+        try testing.expectEqual(is_exhausted, store.next_file_id == null);
+        try testing.expectEqual(is_exhausted, store.out_of_space);
+        try testing.expectEqual(is_exhausted, (try node.stats()).positions_exhausted == 1);
+    }
+}
+
+test "space: the ends of two frames keep their order as f64, up to the highest position" {
+    var end: u64 = limits.position_max + (1 << 39);
+    for (0..64) |_| {
+        try testing.expect(@as(f64, @floatFromInt(end)) < @as(f64, @floatFromInt(end + frame.header_bytes)));
+        end += 8;
+    }
 }
 
 test "space: the ids of deleted streams are reused although the active segment is far from full" {

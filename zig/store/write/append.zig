@@ -255,7 +255,7 @@ pub fn AppendType(comptime Store: type) type {
             var appended: abi.AppendResult = undefined;
             stage_state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
             store.stats.marks += 1;
-            return @trunc(appended.log_position);
+            return claim.segment.end_position();
         }
 
         fn check_writable(store: *Store) ?Status {
