@@ -37,7 +37,12 @@ test {
     _ = @import("codec/snappy_fuzz.zig");
     _ = @import("os/stdx.zig");
     _ = @import("os/sockets.zig");
+    _ = @import("store/tests/early_roll_test.zig");
+    _ = @import("store/tests/full_disk_test.zig");
+    _ = @import("store/tests/read_cost_test.zig");
+    _ = @import("store/tests/retention_test.zig");
     _ = @import("store/tests/space_test.zig");
+    _ = @import("store/tests/state_test.zig");
     _ = @import("store/tests/store_test.zig");
     _ = @import("store/streams.zig");
     _ = @import("store/tests/stress_test.zig");

@@ -1,0 +1,113 @@
+//! Bounds on the I/O and memory that reads and lookups use.
+
+const std = @import("std");
+const testing = std.testing;
+const batches = @import("../../testing/batches.zig");
+const limits = @import("../limits.zig");
+const memory = @import("../../os/memory.zig");
+const Node = @import("node.zig").Node;
+
+test "read cost: a lookup of the maximum timestamp reads a few runs, wherever the maximum is" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    const untimed = try node.open_stream(0);
+    try node.append_all(untimed, 500, 1500, -1);
+    const rising = try node.open_stream(1);
+    try node.append_all(rising, 1, 1500, std.math.maxInt(i64));
+    for (1..500) |n| try node.append_all(rising, 1, 1500, @intCast(1_000_000 + 1000 * n));
+    const run_bytes = 1700;
+
+    const first = try node.find_max_timestamp(untimed, 500);
+    try testing.expectEqual(0, first.offset);
+    try testing.expect(first.bytes <= run_bytes);
+    try testing.expectEqual(0, (try node.find_max_timestamp(rising, 500)).offset);
+
+    try node.trim(rising, 1);
+    for ([_]i64{ 2, 300, 500, 300 }) |limit| {
+        const served = try node.find_max_timestamp(rising, limit);
+        try testing.expectEqual(limit - 1, served.offset);
+        try testing.expect(served.steps <= 80 and served.step_bytes_max <= run_bytes);
+    }
+    try testing.expectEqual(1, (try node.find_max_timestamp(rising, 500)).steps);
+    try testing.expectEqual(null, (try node.find_max_timestamp(rising, 1)).offset);
+
+    // Only batches without a timestamp remain.
+    try node.append_all(rising, 100, 1500, -1);
+    try node.trim(rising, 500);
+    try testing.expectEqual(500, (try node.find_max_timestamp(rising, 600)).offset);
+    try testing.expectEqual(1, (try node.find_max_timestamp(rising, 600)).steps);
+}
+
+test "read cost: a lookup that the indexes cannot narrow reads at most one slot in each step" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    const id = try node.open_stream(0);
+    try node.append_all(id, 500, 1500, -5);
+    try node.append_all(id, 1, 1500, 7);
+    try node.restart();
+    try node.submit(.lookup, id, 501, .timestamp, -3);
+    const served = try node.serve();
+    try testing.expectEqual(500, served.offset);
+    try testing.expect(served.bytes > 10 * node.options.read_slot_bytes);
+    try testing.expect(served.step_bytes_max <= node.options.read_slot_bytes);
+}
+
+test "read cost: reading headers uses no more scratch space than a slot (active and sealed indexes)" {
+    const slot_bytes = 256 << 10;
+    const node = try Node.start(.{ .log_segment_bytes = 1 << 20, .read_slot_bytes = slot_bytes });
+    defer node.destroy();
+
+    const id = try node.open_stream(0);
+    for ([_]u32{ 500, 1500 }) |count| {
+        try node.append_all(id, count, 1500, 1);
+        if (count > 500) try node.restart();
+        try node.submit(.headers, id, 500, .timestamp, 0);
+        try testing.expect((try node.serve()).bytes > 2 * slot_bytes);
+        const beyond_slot = node.log().reader.scratch[slot_bytes..][0..4096];
+        try testing.expect(std.mem.allEqual(u8, beyond_slot, 0));
+    }
+}
+
+test "read cost: the buffers for large batches do not stay resident" {
+    // Elsewhere, freed pages can keep their content.
+    if (@import("builtin").os.tag != .linux) return error.SkipZigTest;
+    const node = try Node.start(.{ .log_segment_bytes = 8 << 20, .log_ring_bytes = 8 << 20 });
+    defer node.destroy();
+
+    const buffer = try memory.reserve(u8, 4 << 20);
+    defer memory.release(u8, buffer);
+
+    const id = try node.open_stream(0);
+    node.run_background();
+    try testing.expectEqual(.ok, Node.append_batch(node.log(), id, 0, batches.batch(buffer, .{ .body = 3 << 20 })));
+    const at = limits.buffer_resident_bytes + (256 << 10);
+    // From the ring, and then from the file.
+    for (0..2) |_| {
+        node.run_background();
+        const store = node.log();
+        try testing.expectEqual(0, (try node.find_max_timestamp(id, 1)).offset);
+        try testing.expect(std.mem.allEqual(u8, store.reader.scratch[at..][0..64], 0));
+        node.run_background();
+        try testing.expect(!std.mem.allEqual(u8, store.reader.big[at..][0..64], 0));
+        store.maintenance.scan_buffer[at] = 1;
+        node.idle();
+        try testing.expect(std.mem.allEqual(u8, store.reader.big[at..][0..64], 0));
+        try testing.expectEqual(0, store.maintenance.scan_buffer[at]);
+        try node.restart();
+    }
+}
+
+test "read cost: small interleaved batches share reads, in sealed and active segments" {
+    const node = try Node.start(Node.growing);
+    defer node.destroy();
+
+    const ids = [_]u32{ try node.open_stream(0), try node.open_stream(1), try node.open_stream(2) };
+    for (0..2000) |_| for (ids) |id| {
+        while (node.append(id, 150, 1) == .full) node.run_background();
+    };
+    node.run_background();
+    try node.restart();
+    for (ids) |id| try testing.expect(try node.replay(id) < 100);
+}
