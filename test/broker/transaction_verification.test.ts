@@ -123,6 +123,14 @@ test("verification: requests get retriable errors until the coordinators' topics
   expect(topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.NOT_COORDINATOR);
 });
 
+test("verification: an offset commit cannot join the transaction of another transactional ID", () => {
+  const cluster = startCluster();
+  const [victim, other] = [new TestProducer(cluster, 2), new TestProducer(cluster, 2, "other")];
+  expect([victim.commitOffset(1), victim.commitOffset(2)]).toEqual([0, 0]);
+  Object.assign(other.identity, { ...victim.identity, transactionalId: "other" });
+  expect(other.commitOffset(3)).toBe(ErrorCode.INVALID_PRODUCER_ID_MAPPING);
+});
+
 test("verification: an offset commit is rejected if its shard was unloaded meanwhile", () => {
   const cluster = startCluster();
   const producer = new TestProducer(cluster, 2);

@@ -208,11 +208,8 @@ export class Transactions extends CoordinatorRuntime<
         return then(ErrorCode.COORDINATOR_NOT_AVAILABLE);
       then(partitions.transactions.checkEpoch(log.slot, producerId, producerEpoch));
     };
-    const onReady = (): void => {
-      if (partitions.transactions.hasOpenTransaction(log.slot, producerId, producerEpoch))
-        onVerified();
-      else this.verify(log.slot, producer, mode, onSuccess(onVerified));
-    };
+    // Even if the producer has an open transaction here, because all users share the partition.
+    const onReady = (): void => this.verify(log.slot, producer, mode, onSuccess(onVerified));
     const onLoaded = (): void => partitions.transactions.whenReady(log.slot, onSuccess(onReady));
     if (log.isCaughtUp) onLoaded();
     else groups.execute(groupId, () => null, onSuccess(onLoaded));
