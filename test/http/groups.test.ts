@@ -1,6 +1,9 @@
 // The consumer group routes, with real Kafka consumers as members.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { ConsumerProtocolAssignment } from "../../proto/records/consumer_protocol.ts";
+import { partitionIndex } from "../../src/base/ids.ts";
+import { encodeVersioned } from "../../src/wire/codec.ts";
 import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
 import { Session } from "../differential/session.ts";
@@ -146,5 +149,43 @@ test("groups: a poll cannot join for an unreadable topic, and a regex cannot mat
   } finally {
     session.close();
     await secured.server.dispose();
+  }
+});
+
+test("http: an invented assignment is charged for its topic names, and has no lag", async () => {
+  const small = await startHttp({
+    node: { "server.memory_limit": "512MB" },
+    kafka: { "group.initial.rebalance.delay.ms": 0 },
+  });
+  const session = new Session({ name: "pyralog", address: small.server.address });
+  const lagOf = async (groupId: string, topic: string, length: number) => {
+    // This waits until the group's coordinator has loaded.
+    await get(`${small.base()}/v1/groups/${groupId}`);
+    const protocols = [{ name: "range", metadata: new Uint8Array(10) }];
+    const join = {
+      groupId,
+      sessionTimeoutMs: 60_000,
+      rebalanceTimeoutMs: 60_000,
+      protocolType: "consumer",
+      protocols,
+    };
+    const { generationId, memberId } = await session.query("JoinGroup", 3, join);
+    const partitions = Array.from({ length }, (_, i) => partitionIndex(i));
+    const fields = { assignedPartitions: [{ topic, partitions }], userData: null };
+    const assignment = encodeVersioned(ConsumerProtocolAssignment, 0, fields);
+    const assignments = [{ memberId, assignment }];
+    await session.query("SyncGroup", 1, { groupId, generationId, memberId, assignments });
+    return get(`${small.base()}/v1/groups/${groupId}/lag`);
+  };
+  try {
+    await send(`${small.base()}/v1/topics`, "POST", { name: "t", partitions: 2 });
+    await until("the coordinator exists", async () => {
+      return (await session.query("FindCoordinator", 3, { key: "short" })).errorCode === 0;
+    });
+    expect((await lagOf("short", "t", 100_000)).body.items).toHaveLength(2);
+    expect((await lagOf("long", "a".repeat(249), 100_000)).status).toBe(503);
+  } finally {
+    session.close();
+    await small.server.dispose();
   }
 });

@@ -214,6 +214,11 @@ export class Session implements Endpoint, Cluster {
     return throwIfDenied(this.gateway.describeTopic(this.caller, name)) ?? undefined;
   }
 
+  /** Returns undefined also for a topic that the caller may not describe. */
+  findVisibleTopic(name: string): Topic | undefined {
+    return this.isAllowed("Describe", "Topic", name) ? this.findTopic(name) : undefined;
+  }
+
   /** Throws `unknown-topic` if the topic does not exist. */
   topic(name: string): Topic {
     const topic = this.findTopic(name);

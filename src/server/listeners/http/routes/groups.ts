@@ -50,6 +50,7 @@ import {
   type GroupDescription,
   type GroupSummary,
   listGroups,
+  type PartitionId,
 } from "../../../../admin/admin.ts";
 
 const groupListing = Type.Object({
@@ -167,9 +168,26 @@ const offsetsSchema = Type.Array(
 async function describe(session: Session, group: string): Promise<GroupDescription> {
   await awaitCoordinator(session, group);
   const found = await describeGroup(session, group);
-  const count = found.members.reduce((sum, { assigned }) => sum + assigned.length, 0);
-  session.reserve(count * gatewayElementBytes);
+  let bytes = 0;
+  for (const { assigned } of found.members)
+    for (const { topic } of assigned) bytes += gatewayElementBytes + topic.length;
+  session.reserve(bytes);
   return found;
+}
+
+/** The leader of a classic group can assign anything, and the lag of each entry takes work. */
+function withExistingPartitions(session: Session, group: GroupDescription): GroupDescription {
+  const counts = new NameMap<string, number>();
+  const exists = ({ topic, partition }: PartitionId): boolean => {
+    const count = counts.get(topic) ?? session.findVisibleTopic(topic)?.slots.length ?? 0;
+    counts.set(topic, count);
+    return partition >= 0 && partition < count;
+  };
+  const members = group.members.map((each) => ({
+    ...each,
+    assigned: each.assigned.filter(exists),
+  }));
+  return { ...group, members };
 }
 
 function toItem({ topic, partition, offset, end, lag }: GroupLag): Static<typeof partitionLag> {
@@ -184,7 +202,7 @@ async function describeLag(session: Session, group: string, offsets: readonly Co
 async function explain(session: Session, group: string): Promise<Static<typeof lagReport>> {
   const { partitions, ...report } = await explainLag(
     session,
-    await describe(session, group),
+    withExistingPartitions(session, await describe(session, group)),
     (all) => listEndOffsets(session, all),
   );
   const items = partitions.map((each) => ({

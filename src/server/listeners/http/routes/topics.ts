@@ -186,9 +186,7 @@ export async function listEndOffsets(
 ): Promise<Map<string, number | null>> {
   const result = new NameMap<string, number | null>();
   for (const name of new NameSet(partitions.map(({ topic }) => topic))) {
-    const topic = session.isAllowed("Describe", "Topic", name)
-      ? session.findTopic(name)
-      : undefined;
+    const topic = session.findVisibleTopic(name);
     if (topic === undefined) continue;
     session.reserve(topic.slots.length * (gatewayElementBytes + name.length));
     const online = await listOnlinePartitions(session, topic);
