@@ -91,6 +91,8 @@ export const scramSaltBytesMax = 256;
 export const passwordCharsMin = 8;
 /** Decompressed size of one batch. Any batch that Kafka accepts uncompressed by default fits. */
 export const decompressedBatchBytesMax = 128 * 1024 * 1024;
+/** The same for a new batch. Compaction may have to store its records uncompressed, after a header. */
+export const newDecompressedBytesMax = batchBytesMax - 61;
 /** Decompressed size of one Produce request; its remaining compressed batches are rejected. */
 export const decompressedRequestBytesMax = 1024 * 1024 * 1024;
 /** Records in one batch. The cleaner maps a batch's keys at once, in about 60 bytes each. */

@@ -76,8 +76,6 @@ export type CleanerTask =
       readonly aborted: readonly AbortedRange[];
       /** Indexed by `Codec`. */
       readonly compressionLevels: readonly number[];
-      /** The pass fails if compressing a batch again makes it both larger than this and much larger. */
-      readonly grownBytesMax: number;
     }
   /** Maps each key to its highest offset. A batch is mapped completely or not at all. */
   | { readonly kind: "map"; readonly batches: Uint8Array }

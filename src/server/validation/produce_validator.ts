@@ -20,6 +20,7 @@ import { noTopicId } from "../../base/ids.ts";
 import {
   decompressedBatchBytesMax,
   decompressedRequestBytesMax,
+  newDecompressedBytesMax,
   requestBytesMax,
   requestElementBytes,
 } from "../../base/limits.ts";
@@ -115,7 +116,7 @@ const rejections = {
   },
   "too-large": {
     code: ErrorCode.MESSAGE_TOO_LARGE,
-    message: `the batch decompresses to more than server.memory_limit allows, at most ${decompressedBatchBytesMax / mebibyte} MiB; send smaller batches`,
+    message: `the batch decompresses to more than server.memory_limit allows, at most ${Math.round(newDecompressedBytesMax / mebibyte)} MiB; send smaller batches`,
   },
   "over-budget": {
     code: ErrorCode.MESSAGE_TOO_LARGE,

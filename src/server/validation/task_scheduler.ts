@@ -7,9 +7,9 @@ import { Codec } from "../../contracts/log/batch_summary.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
 import {
   batchWorkersMax,
-  decompressedBatchBytesMax,
   inlineBatchBytesMax,
   inlineBytesPerTurnMax,
+  newDecompressedBytesMax,
 } from "../../base/limits.ts";
 import { batchCodec } from "../../wire/batch.ts";
 import { ExitCode } from "../process/exit.ts";
@@ -56,7 +56,7 @@ function createPool(memoryBytes: number): WorkerPool<BatchTask, unknown> {
     workersMax,
     // A task can take seconds, which another owner should not have to wait for.
     workersPerOwnerMax: Math.max(1, workersMax - 1),
-    setup: Math.min(decompressedBatchBytesMax, Math.floor(memoryBytes / workersMax)),
+    setup: Math.min(newDecompressedBytesMax, Math.floor(memoryBytes / workersMax)),
     // Posting a view would clone the whole buffer that it belongs to.
     prepare: (task) => ({ ...task, batch: new Uint8Array(task.batch) }),
     onFailure({ message }) {

@@ -20,7 +20,6 @@ import { retryIntervalMs } from "../../../base/limits.ts";
 import { run, type Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import type { AbortedRange, ChunkId, ChunkResultOf } from "../../../contracts/host/chunk_tasks.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
-import { largestRequestOf } from "../../../contracts/host/memory_plan.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import {
@@ -47,10 +46,6 @@ import { absorbedCount, joinedCount } from "./chunk_joins.ts";
 import { ChunkOffers } from "./chunk_offers.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { addTombstones } from "./tombstones.ts";
-
-/** Compressing a batch again may enlarge it to this multiple of max.message.bytes, or of 1 MiB. */
-const grownBatchRatio = 4;
-const mebibyte = 1024 * 1024;
 
 /** What all passes of a node share. */
 export interface PassHost {
@@ -236,7 +231,6 @@ export class Pass {
 
   *#begin(mapBytesMax: number): Steps<JobError> {
     const { topic, limit, expired, aborted } = this.plan;
-    const { memory } = this.#host.env.settings;
     const begun = yield* this.#host.chunks.io.run({
       kind: "begin-pass",
       pass: this.#id,
@@ -245,10 +239,6 @@ export class Pass {
       expiredBelow: expired.at(-1)?.end ?? 0,
       aborted,
       compressionLevels: Object.values(Codec).map((codec) => topic.compressionLevel(codec)),
-      grownBytesMax: Math.min(
-        grownBatchRatio * Math.max(topic.maxMessageBytes, mebibyte),
-        memory === undefined ? Infinity : largestRequestOf(memory),
-      ),
     });
     return begun.kind === "error" ? begun.message : null;
   }

@@ -9,6 +9,7 @@ import { elementAt, noBytes, u8At, viewOf } from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
 import type { ChunkQuery, ChunkResult, ChunkTask } from "../../../contracts/host/chunk_tasks.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
+import { batchBytesMax, newDecompressedBytesMax } from "../../../base/limits.ts";
 import { library, resolveLibrary } from "../../../storage/storage.ts";
 import {
   batchBaseOffset,
@@ -47,7 +48,6 @@ const beginPass: Extract<ChunkTask, { kind: "begin-pass" }> = {
   expiredBelow: 0,
   aborted: [],
   compressionLevels: [0, -1, 0, 9, 3],
-  grownBytesMax: 4e6,
 };
 let directory: string;
 let tasks: ChunkTasks;
@@ -436,28 +436,27 @@ test("cleaner: a negative zstd level does not enlarge a batch", () => {
   expect(output.length).toBeLessThan(2 * batch.length);
 });
 
-test("cleaner: a batch may grow within its limit, and ends the pass beyond it", () => {
+test("cleaner: a batch that grows severalfold loses its old value, and the pass continues", () => {
   // The repetitions are too far apart for the cleaner's window.
-  const value = Buffer.alloc(9e6, Buffer.concat([randomBytes(50_000), Buffer.alloc(2_200_000)]));
-  const params = { [constants.ZSTD_c_windowLog]: 23 };
-  const batches = superseding(value, Codec.zstd, (of) => zstdCompressSync(of, { params }));
-  expect(clean([batches]).output.length).toBeGreaterThan(2 * batches.length);
-  run({ ...beginPass, grownBytesMax: batches.length });
-  run({ kind: "map", pass: 1, batches });
-  expect(tasks.run({ kind: "filter", pass: 1, batches })).toMatchObject({
-    status: "failed",
-    message: expect.stringContaining("would grow"),
-  });
-  expect(tasks.run({ kind: "finish-chunk", pass: 1, chunk, producers }).kind).toBe("error");
+  const value = Buffer.alloc(18e6, Buffer.concat([randomBytes(900_000), Buffer.alloc(1_300_000)]));
+  const params = { [constants.ZSTD_c_windowLog]: 23, [constants.ZSTD_c_hashLog]: 22 };
+  const batch = superseding(value, Codec.zstd, (of) => zstdCompressSync(of, { params }));
+  const { output } = clean([batch, single(2, "a", "old"), single(3, "a", null)]);
+  expect(batch.length).toBeLessThan(1e6);
+  expect(output.length).toBeGreaterThan(6e6);
+  expect([batchCodec(output), decode(output).map(({ offset }) => offset)]).toEqual([
+    Codec.zstd,
+    [1, 3],
+  ]);
 });
 
-test("cleaner: a batch above the limit may grow slightly", () => {
-  const value = Buffer.concat([randomBytes(500_000), Buffer.from(randomBytes(50_000).toHex())]);
-  const batch = superseding(Buffer.concat([value, value.subarray(-70_000)]), Codec.gzip, (of) =>
-    compressRecords(of, Codec.gzip, 6),
-  );
-  const { output } = clean([batch], { grownBytesMax: 0, compressionLevels: [0, 1, 0, 9, 3] });
-  expect([decode(output).length, output.length > batch.length]).toEqual([1, true]);
+test("cleaner: a large batch never exceeds the size of its records", () => {
+  const value = randomBytes(5e6);
+  const batch = superseding(value, Codec.gzip, (of) => compressRecords(of, Codec.gzip, 1));
+  const { output } = clean([batch]);
+  expect(output.length).toBe(buildBatch([{ ...record("k", null), value }]).length);
+  expect(value.equals(decode(output)[0]?.value ?? noBytes)).toBe(true);
+  expect(batchHeaderBytes + newDecompressedBytesMax).toBe(batchBytesMax);
 });
 
 test.each([

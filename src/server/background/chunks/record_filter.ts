@@ -39,9 +39,6 @@ const supersededOffsetsMax = 2 ** 25;
 /** A key map for a larger batch may exceed its limit in only one pass at a time. */
 const oversizedKeysMin = 2 ** 17;
 
-/** A batch of any size may grow by this factor, because its producer may have used a higher level. */
-const growthRatioMax = 1.25;
-
 /** More survivors than this get a fast level, because all passes share a thread. */
 const slowLevelBytesMax = 4 * 1024 * 1024;
 
@@ -186,29 +183,33 @@ export class RecordFilter {
     if (fields.count === 0) return null;
     if (fields.count === cursor.count) return { batch, isReadable: true };
     const survivors = survivorBytes.subarray(0, size);
-    const codec = batchCodec(batch);
-    const level = levelOf(codec, elementAt(this.#options.compressionLevels, codec), size);
-    const section = compressRecords(survivors, codec, level);
-    this.#checkGrowth(batch, batchHeaderBytes + section.length);
+    const { section, codec } = this.#compress(survivors, batchCodec(batch));
+    // Only a batch that an earlier version accepted can have so many survivors.
+    if (batchHeaderBytes + section.length > batchBytesMax)
+      throw new ChunkFailure(
+        "failed",
+        `the batch at offset ${base} would exceed ${batchBytesMax} bytes when it is compressed again; remove it with "pyralog topic trim"`,
+      );
     const rebuilt = replaceRecords(batch, section, codec, { ...fields, checksum: nativeCrc32c });
     if (codec !== Codec.none) verifyRoundTrip(rebuilt, survivors);
     return { batch: rebuilt, isReadable: true };
   }
 
   /**
-   * Keeping the original batch instead would be unsafe:
+   * The producer may have compressed far better, so a batch can grow. A large one never exceeds the
+   * size of its records, which Produce limits to what a node can store and serve. Keeping the original
+   * batch instead would be unsafe:
    *
    * 1. This pass keeps a value, although a later tombstone supersedes it.
    * 2. The next pass does not map that tombstone again, and finds nothing to remove from the batch.
    * 3. The tombstone expires, and the value is visible again.
    */
-  #checkGrowth(batch: Uint8Array, bytes: number): void {
-    const allowed = Math.max(this.#options.grownBytesMax, growthRatioMax * batch.length);
-    if (bytes <= Math.min(allowed, batchBytesMax)) return;
-    throw new ChunkFailure(
-      "failed",
-      `the batch at offset ${batchBaseOffset(viewOf(batch), 0)} would grow from ${batch.length} to ${bytes} bytes when it is compressed again; raise max.message.bytes, or remove it with "pyralog topic trim"`,
-    );
+  #compress(survivors: Uint8Array, codec: number): { section: Uint8Array; codec: number } {
+    const size = survivors.length;
+    const level = levelOf(codec, elementAt(this.#options.compressionLevels, codec), size);
+    const section = compressRecords(survivors, codec, level);
+    if (section.length <= Math.max(size, slowLevelBytesMax)) return { section, codec };
+    return { section: survivors, codec: Codec.none };
   }
 
   #isAborted(header: DataView): boolean {
