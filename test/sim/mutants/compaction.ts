@@ -174,7 +174,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
         "expiredOf(prefix.tombstones, retentionMs - (wall - prefix.cleanedAt),",
       ],
     ],
-    test: ["test/broker/compaction.test.ts", "a jump of the wall clock"],
+    test: ["test/broker/compaction_scheduling.test.ts", "a jump of the wall clock"],
     violation: /Received: "2:b"/,
   },
   {
@@ -183,7 +183,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     edits: [
       ["src/core/partition/compaction/read_lease.ts", "return leaseMs > 0 &&", "return false &&"],
     ],
-    test: ["test/broker/compaction.test.ts", "stops serving a key"],
+    test: ["test/broker/compaction_faults.test.ts", "stops serving a key"],
     violation: /Expected: 56\nReceived: 0/,
   },
   {
@@ -196,7 +196,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
         "false",
       ],
     ],
-    test: ["test/broker/compaction.test.ts", "a compacted offset as out of range"],
+    test: ["test/broker/compaction_faults.test.ts", "a compacted offset as out of range"],
     violation: /Expected: 56\nReceived: 1\n/,
   },
   {
@@ -206,7 +206,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
       [cleaner, "|| prefix.cleanedTo > image.logStartOf(slot)", ""],
       [pass, "cleanedTo: 0, cleanedAt", "cleanedAt"],
     ],
-    test: ["test/broker/compaction.test.ts", "interrupted after any step"],
+    test: ["test/broker/compaction_steps.test.ts", "interrupted after any step"],
     violation: /error: expect\(received\)/,
   },
   {
@@ -214,7 +214,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     description:
       'a step drops a record in favor of one that is only in the tail, at durability "os"',
     edits: [[pass, "isSynced(env, slot) && !env.image.isUploading(slot)", "true"]],
-    test: ["test/broker/compaction.test.ts", "every step is a complete table"],
+    test: ["test/broker/compaction_steps.test.ts", "every step is a complete table"],
     violation: /error: expect\(received\)/,
   },
 ];

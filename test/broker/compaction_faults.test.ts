@@ -1,0 +1,157 @@
+// Compaction with failed, lagging and corrupt replicas.
+
+import { describe, expect, spyOn, test } from "bun:test";
+import { elementAt } from "../../src/base/arrays.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { fetchPartition } from "./data_requests.ts";
+import { slot, Table, filesOf, steppedTable } from "./compaction_fixture.ts";
+
+describe("compaction: faults", () => {
+  for (const strategy of copysetStrategies)
+    test(`a replica that missed a tombstone does not bring the key back (${strategy})`, () => {
+      const table = new Table({ "delete.retention.ms": "0" }, 4, { strategy });
+      table.write("a=1 b=1");
+      table.wait();
+      const { id } = elementAt(
+        table.followers.filter((node) => filesOf(node).length > 0),
+        0,
+      ).machine;
+      table.cluster.kill(id);
+      table.cluster.fence(id);
+      table.write("a b=2");
+      table.wait(3000);
+      expect([table.read(), table.read(table.cluster.restart(id))]).toEqual(["3:b", "3:b"]);
+    });
+
+  test("a replica with stale metadata stops serving a key before its tombstone expires", () => {
+    const table = new Table({ "delete.retention.ms": "0" }, 3);
+    table.write("a=1 b=1");
+    table.wait();
+    const stale = table.freezeFollowerMetadata();
+    table.write("a b=2");
+    table.wait(3000);
+    expect(table.read()).toBe("3:b");
+    expect(table.awaitFetchError(stale)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+  });
+
+  test("a replica with stale metadata does not report a compacted offset as out of range", () => {
+    const table = new Table({ "min.compaction.lag.ms": "1000" }, 3);
+    table.write("a=1 a=2");
+    table.wait();
+    const stale = table.freezeFollowerMetadata();
+    stale.store.lose(slot, 2);
+    table.wait(3000);
+    expect(table.read()).toBe("1:a");
+    expect(table.awaitFetchError(stale)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+  });
+
+  test("a corrupt chunk is read from another replica and replaced", () => {
+    const table = new Table({}, 3);
+    table.write("a=1 a=2");
+    table.wait();
+    const intact = structuredClone(filesOf(table.leader));
+    const corrupt = (node: ScriptedNode) => elementAt(filesOf(node), 0).fill(7, 30, 40);
+    corrupt(table.leader);
+    expect(table.read()).toBe("1:a");
+    table.wait();
+    expect(filesOf(table.leader)).toEqual(intact);
+
+    // Only the scrubber reads this one.
+    const follower = elementAt(table.followers, 0);
+    corrupt(follower);
+    table.wait(70_000);
+    expect(filesOf(follower)).toEqual(intact);
+
+    for (const node of table.cluster.nodes.values()) corrupt(node);
+    expect(fetchPartition(table.leader, 0)?.errorCode).toBe(ErrorCode.CORRUPT_MESSAGE);
+    table.write("b=1");
+    table.wait();
+    expect(table.prefix.end).toBe(2);
+  });
+
+  test("the scrubber begins with another file after a restart", () => {
+    const table = steppedTable();
+    const firstFiles = new Set<unknown>();
+    for (let i = 0; i < 5; i += 1) {
+      const node = table.cluster.restart(table.leader.settings.nodeId);
+      const tasks = spyOn(node.node.broker.partitions.chunks.io, "run");
+      table.wait(61_000);
+      const first = tasks.mock.calls.map(([task]) => task).find(({ kind }) => kind === "verify");
+      expect(first).toBeDefined();
+      firstFiles.add(JSON.stringify(first));
+    }
+    expect(firstFiles.size).toBeGreaterThan(1);
+  });
+
+  test.each(["before", "after"])(
+    "a failed read that a pull overtakes does not discard the new file (started %s the loss was known)",
+    (start) => {
+      const table = new Table({}, 3);
+      table.write("a=1 a=2");
+      table.wait();
+      const { leader } = table;
+      leader.machine.drive.chunks.files.clear();
+      if (start === "after") table.read();
+      leader.heldReads = [];
+      fetchPartition(leader, 0);
+      const lateFailure = elementAt(leader.heldReads, 0)();
+      leader.heldReads = null;
+      expect(filesOf(leader)).toHaveLength(0);
+      table.read();
+      table.wait();
+      expect(filesOf(leader)).toHaveLength(1);
+      leader.step(lateFailure);
+      expect(leader.logs.filter(({ event }) => event === "chunk-unreadable")).toHaveLength(1);
+    },
+  );
+
+  test("a replica keeps replaced data until it has the new chunk, unless it cannot write that", () => {
+    const table = new Table({}, 3);
+    const follower = elementAt(table.followers, 0);
+    const { id, drive } = follower.machine;
+    const stored = () => ({
+      chunks: filesOf(follower).length,
+      batches: follower.store.streamOf(slot).batches.length,
+    });
+    table.write("a=1");
+    table.wait();
+    // The second round shows that a successful write restores the protection.
+    for (const round of [1, 2]) {
+      table.write("a=2");
+      for (const peer of table.cluster.nodes.keys()) table.cluster.partition(id, peer);
+      table.wait(15_000);
+      expect([table.prefix.end, stored()]).toEqual([round + 1, { chunks: 1, batches: 1 }]);
+
+      drive.chunks.isFull = true;
+      table.cluster.heal();
+      table.wait(15_000);
+      expect(stored()).toEqual({ chunks: 0, batches: 0 });
+      expect(table.cluster.image.gaps.find(slot, id)).toBeDefined();
+      expect(table.read(follower)).toBe(`${round}:a`);
+
+      drive.chunks.isFull = false;
+      table.wait(5000);
+      expect(filesOf(follower)).toEqual(filesOf(table.leader));
+      expect(table.cluster.image.gaps.find(slot, id)).toBeUndefined();
+    }
+  });
+
+  test("passes that fail on full replicas are reported, and leave no files behind", () => {
+    const table = new Table({}, 3);
+    const { cleaner } = table.leader.node.broker.partitions;
+    for (const { machine } of table.followers) machine.drive.chunks.isFull = true;
+    table.write("a=1 a=2");
+    table.wait(40_000);
+    expect(cleaner.stats.failedPasses).toBe(3);
+    expect(cleaner.describe(slot)?.error).toContain("too few replicas");
+    expect([table.read(), filesOf(table.leader).length]).toEqual(["0:a 1:a", 1]);
+    elementAt(table.followers, 0).machine.drive.chunks.isFull = false;
+    table.wait(15_000);
+    expect([table.read(), cleaner.backlog()]).toEqual([
+      "1:a",
+      { dirtyBytes: 0, uncleanablePartitions: 0 },
+    ]);
+  });
+});
