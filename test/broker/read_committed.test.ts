@@ -1,10 +1,11 @@
 // The partition side of transactions: admission, the last stable offset and aborted transactions.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { elementAt, viewOf } from "../../src/base/arrays.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { abortedPerPartitionMax } from "../../src/base/limits.ts";
+import { ProducerLoader } from "../../src/core/partition/producer_loader.ts";
 import { ProducerTable } from "../../src/core/partition/producers.ts";
 import { batchBaseOffset, batchEndOffset, batchesOf } from "../../src/wire/batch.ts";
 import { BatchFilter, buildMarker, readMarker } from "../../src/wire/markers.ts";
@@ -169,6 +170,44 @@ test("read_committed: a snapshot does not reopen a transaction whose marker was 
   open.end("abort");
   expect([listOffset(cluster.node(1)), readCommitted(cluster.node(1), 3)]).toEqual([6, [3]]);
 });
+
+test.each([1, Infinity])(
+  "read_committed: running loads share a bound on aborted transactions (snapshot every %d bytes)",
+  (bytes) => {
+    const cluster = startCluster();
+    cluster.node(1).node.broker.partitions.producers.snapshotInterval = { bytes, times: 0 };
+    const producer = new TestProducer(cluster, 2);
+    for (let i = 0; i < 20; i += 1) {
+      for (const partition of [1, 2]) producer.produce(partition);
+      write(producer, "abort");
+    }
+    write(producer, "commit");
+    const counts: number[] = [];
+    const load = Reflect.get(ProducerLoader.prototype, "load");
+    const spy = spyOn(ProducerLoader.prototype, "load").mockImplementation(function (
+      this: ProducerLoader,
+      slot,
+      limit,
+      done,
+    ) {
+      cluster.node(1).node.broker.budgets.producers.capacity = 15 * 512;
+      load.call(this, slot, limit, (table) => {
+        if (table?.abortedCount) counts.push(table.abortedCount);
+        done(table);
+      });
+    });
+    try {
+      cluster.restart(1).tick(100);
+    } finally {
+      spy.mockRestore();
+    }
+    // A load ends as soon as it has a current snapshot. Replays run side by side, so each keeps less.
+    expect(counts).toHaveLength(3);
+    for (const count of counts) expect(count).toBeWithin(1, bytes === 1 ? 16 : 15);
+    cluster.node(1).node.broker.budgets.producers.capacity = 2 ** 24;
+    expect(readCommitted(cluster.node(1))).toEqual([40]);
+  },
+);
 
 test("read_committed: nothing is served while a marker may be unreadable, until it is deleted", () => {
   const cluster = startCluster();

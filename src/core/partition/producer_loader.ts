@@ -11,7 +11,7 @@ import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { copysetAt } from "../../contracts/log/copyset.ts";
 import type { PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { retryIntervalMs } from "../../base/limits.ts";
+import { abortedPerPartitionMax, producerLoadsMax, retryIntervalMs } from "../../base/limits.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -56,6 +56,7 @@ interface Load {
   readonly epochs: PartitionEpochs;
   readonly done: (load: Load | null) => void;
   phase: "snapshot" | "prefix" | "headers";
+  /** Only kept by a load that needs no headers. */
   snapshot: MessageOf<"producer-snapshot"> | null;
   /** The state after all batches below `replayedTo`. */
   table: ProducerTable;
@@ -70,6 +71,9 @@ interface Load {
   /** Headers with a producer id at or above `replayedTo`, by base offset. */
   readonly headers: Map<number, DataView>;
 }
+
+/** The aborted transactions of all running loads take at most about a quarter of the pool's size. */
+const poolBytesPerLoadedAborted = 512;
 
 export class ProducerLoader implements PartitionFeature {
   readonly #env: Environment;
@@ -203,14 +207,16 @@ export class ProducerLoader implements PartitionFeature {
           because: "unknown format",
         });
       } else {
-        load.snapshot = {
-          kind: "producer-snapshot",
-          slot,
-          epoch,
-          at,
-          state: new Uint8Array(state),
-        };
-        load.table = table;
+        if (load.needsHeaders) load.table = table;
+        else
+          load.snapshot = {
+            kind: "producer-snapshot",
+            slot,
+            epoch,
+            at,
+            state: new Uint8Array(state),
+          };
+        this.#pruneAborted(load);
         load.replayedTo = at;
         load.contiguousTo = at;
       }
@@ -384,8 +390,18 @@ export class ProducerLoader implements PartitionFeature {
       }
       replayHeader(load.table, header, this.#env.wall);
     }
-    load.table.pruneAborted(this.#env.image.tailStartOf(load.slot));
+    this.#pruneAborted(load);
     load.replayedTo = to;
+  }
+
+  /** A load keeps its equal share, or what the others have left. `AbortScans` finds the rest. */
+  #pruneAborted(load: Load): void {
+    if (load.table.abortedCount === 0) return;
+    const total = this.#env.budgets.producers.capacity / poolBytesPerLoadedAborted;
+    let room = total;
+    for (const other of this.#loads.values()) if (other !== load) room -= other.table.abortedCount;
+    const countMax = Math.min(abortedPerPartitionMax, Math.max(1, room, total / producerLoadsMax));
+    load.table.pruneAborted(this.#env.image.tailStartOf(load.slot), Math.floor(countMax));
   }
 
   #finish(load: Load, isOk: boolean): void {

@@ -193,6 +193,10 @@ export class ProducerTable {
     return this.#rows.count;
   }
 
+  get abortedCount(): number {
+    return this.#transactions?.aborted.length ?? 0;
+  }
+
   /** Whether there are no producers or aborted transactions. */
   get isEmpty(): boolean {
     return this.count === 0 && (this.#transactions?.isEmpty ?? true);
