@@ -1,6 +1,7 @@
 // Topic configs and producers cannot make uploads take unbounded memory or create objects at will.
 
 import { describe, expect, test } from "bun:test";
+import { keysPerPage } from "../sim/bucket.ts";
 import { batchOf, produceBatch, produceRequest } from "./data_requests.ts";
 import { Tiered } from "./tiered_fixture.ts";
 
@@ -26,6 +27,64 @@ describe("tiered storage: limits", () => {
       puts.pop()?.();
     }
     expect([log.wait().objects.length, uploads.used]).toEqual([3, 0]);
+  });
+
+  test("producer tables are charged, and built one at a time if they exceed the pool", () => {
+    const log = new Tiered(settings).create({ "segment.ms": "1" }, "t", 3);
+    const { leader, cluster } = log;
+    const { uploads } = leader.node.broker.budgets;
+    const write = (from: number, to: number): void => {
+      for (let producerId = from; producerId < to; producerId += 1) {
+        const batch = batchOf(
+          ["v"],
+          { producerId, producerEpoch: 0, baseSequence: 0 },
+          cluster.wall,
+        );
+        for (const index of [0, 1, 2]) leader.send("Produce", 9, produceRequest(batch, { index }));
+        leader.runUntilIdle();
+      }
+    };
+    log.wait();
+    // The pool admits all three uploads, but has no room for a table.
+    uploads.canCharge = () => true;
+    uploads.capacity = 220_000;
+    const run = leader.runRemoteTask.bind(leader);
+    const puts: (() => void)[] = [];
+    leader.runRemoteTask = (request, task) =>
+      task.kind === "put" ? void puts.push(() => run(request, task)) : run(request, task);
+    // The first round replays its tables from the log, and the second loads them from the bucket.
+    for (const [from, to] of [
+      [0, 1000],
+      [1000, 1001],
+    ] as const) {
+      write(from, to);
+      for (let i = 0; i < 3; i += 1) {
+        log.wait();
+        expect([puts.length, uploads.used > 220_000]).toEqual([1, true]);
+        puts.pop()?.();
+      }
+    }
+    expect([log.wait().objects.length, uploads.used]).toEqual([6, 0]);
+  });
+
+  test("cleanup deletes a window of keys before it lists more", () => {
+    const fanout = 10;
+    const log = new Tiered({ manifests: { entriesMax: 3, fanout } }).create().write(1).wait();
+    const { bucket, image } = log.cluster;
+    const live = log.objects;
+    const prefix = `chunks/${image.clusterId}/${"B".repeat(22)}/0/`;
+    for (let i = 0; i < 1000; i += 1) bucket.objects.set(`${prefix}0-${i}-0`, new Uint8Array(1));
+    // Every page before a deletion is still in memory.
+    let [pages, pagesMax] = [0, 0];
+    const keys = bucket.keys.bind(bucket);
+    bucket.keys = (listed) => {
+      if (listed === `chunks/${image.clusterId}/`) pagesMax = Math.max(pagesMax, (pages += 1));
+      return keys(listed);
+    };
+    bucket.onChange = () => (pages = 0);
+    for (let i = 0; i < 100 && log.objects.length > live.length; i += 1) log.wait(50);
+    expect(log.objects).toEqual(live);
+    expect(pagesMax).toBe(fanout ** 2 / keysPerPage);
   });
 
   test.each([

@@ -7,7 +7,7 @@ import type { Clock } from "./clock.ts";
 import type { SimRandom } from "./random.ts";
 import { fail } from "./violation.ts";
 
-const keysPerPage = 20;
+export const keysPerPage = 20;
 const lateMsMax = 1500;
 
 export class SimBucket {

@@ -123,6 +123,7 @@ export class Upload {
       this.#host.logs.producers.pruneReplayed(this.#slot, producers);
       const error = yield* this.#append(read.runs);
       if (error !== null) return error;
+      yield* this.memory.chargeProducers(producers.snapshotBytesMax);
     }
     producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
     return yield* this.#put(next, producers.snapshot());
@@ -171,7 +172,7 @@ export class Upload {
     if (message === undefined && (status === "absent" || status === "corrupt"))
       return new ProducerTable();
     const snapshot = new Uint8Array(bytes);
-    if (this.memory.chargeIfLarge(snapshot.byteLength)) yield* this.memory.takeTurn();
+    yield* this.memory.chargeProducers(snapshot.byteLength);
     const table = yield* ProducerTable.load(snapshot, at, this.#host.ticked);
     return table ?? message ?? "the producer snapshot cannot be read";
   }
