@@ -95,7 +95,7 @@ export const decompressedBatchBytesMax = 128 * 1024 * 1024;
 export const newDecompressedBytesMax = batchBytesMax - 61;
 /** Decompressed size of one Produce request; its remaining compressed batches are rejected. */
 export const decompressedRequestBytesMax = 1024 * 1024 * 1024;
-/** Records in one batch. The cleaner maps a batch's keys at once, in about 60 bytes each. */
+/** Records in one batch. Bounds the passes that the cleaner needs for its keys. */
 export const batchRecordsMax = 2 ** 20;
 /** Bytes that the data thread decompresses itself, per batch and per event loop turn. */
 export const inlineBatchBytesMax = 1024 * 1024;

@@ -288,7 +288,7 @@ test("delete records: nothing is deleted if the login ends while the request wai
   expect(node.responseTo(call)).toMatchObject({ topics: [{ partitions: [{ errorCode }] }] });
 });
 
-test("produce: a batch has no more keys than the cleaner can map (batchRecordsMax)", () => {
+test("produce: a batch has a bounded number of records (batchRecordsMax)", () => {
   const node = withTopic();
   const errorOf = (count: number) => {
     const batch = batchOf(["a"]);

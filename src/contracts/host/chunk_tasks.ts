@@ -68,6 +68,8 @@ export type CleanerTask =
       readonly kind: "begin-pass";
       /** Memory for the key map (log.cleaner.dedupe.buffer.size). */
       readonly mapBytesMax: number;
+      /** Keys below this offset are not mapped. It may be inside a batch. */
+      readonly mapFrom: number;
       /** Upper bound on the number of records that will be mapped. */
       readonly recordsMax: number;
       /** Tombstones and control batches below this offset are removed. */
@@ -77,7 +79,7 @@ export type CleanerTask =
       /** Indexed by `Codec`. */
       readonly compressionLevels: readonly number[];
     }
-  /** Maps each key to its highest offset. A batch is mapped completely or not at all. */
+  /** Maps each key to its highest offset. Only the first batch can be mapped in part. */
   | { readonly kind: "map"; readonly batches: Uint8Array }
   /** Checks whether `filter` would remove a record. */
   | { readonly kind: "scan"; readonly batches: Uint8Array }
@@ -101,10 +103,12 @@ export type ChunkResult =
   | { readonly kind: "list"; readonly chunks: readonly ChunkName[] }
   | { readonly kind: "read"; readonly bytes: Uint8Array }
   | { readonly kind: "verify" | "import" | "delete" | "check-space" | "begin-pass" | "end-pass" }
-  /** Fewer bytes than were passed mean that the map is full. A pass's first batch always fits. */
+  /** Fewer bytes than were passed mean that the map is full. The first batch always counts. */
   | {
       readonly kind: "map";
       readonly mappedBytes: number;
+      /** The first offset that is not mapped, if the map filled up inside the first batch. */
+      readonly fullAt: number | null;
       /** The range of the tombstones and control batches that the pass has mapped so far. */
       readonly tombstones: { readonly start: number; readonly end: number };
     }

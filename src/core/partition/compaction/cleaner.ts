@@ -83,6 +83,8 @@ const smallMapShare = 1 / 32;
 /** The rest of the memory pool is for buffers, and for the tables that a key map has outgrown. */
 const mapPoolShare = 0.75;
 const bytesPerKey = 30;
+/** A pass holds each aborted transaction of its range on the data thread and on the worker. */
+const bytesPerAborted = 256;
 
 /** The pause between rounds while there is work. log.cleaner.backoff.ms applies when there is none. */
 const busyBackoffMs = 2_000;
@@ -369,20 +371,24 @@ export class Cleaner implements PartitionFeature, PassHost {
 
   /** Queues the partition instead if the lane for its key map is full. */
   *#runPass(led: Led, plan: PassPlan): Steps<JobError> {
-    const { image, settings, wall } = this.env;
+    const { image, budgets, wall } = this.env;
     const { slot, topic, tail } = led;
-    const bytes = Math.min(
-      image.configs.brokerNumber("log.cleaner.dedupe.buffer.size"),
-      (settings.memory?.pools.cleaner ?? Infinity) * mapPoolShare,
-    );
-    const smallBytes = bytes * smallMapShare;
-    const largeBytes = (bytes - smallPassesMax * smallBytes) / this.#threads;
+    const poolBytes = budgets.cleaner.capacity * mapPoolShare;
+    const abortedBytes = plan.aborted.length * bytesPerAborted;
+    const mapBytesOf = (share: number): number =>
+      Math.min(
+        share * image.configs.brokerNumber("log.cleaner.dedupe.buffer.size"),
+        Math.max((share * poolBytes) / 2, share * poolBytes - abortedBytes),
+      );
+    const smallBytes = mapBytesOf(smallMapShare);
+    const largeBytes = mapBytesOf((1 - smallPassesMax * smallMapShare) / this.#threads);
     const fitsSmall = (plan.limit - dirtyStartOf(this.env, slot) + 1) * bytesPerKey <= smallBytes;
     // A full map means more passes, which cost little while the prefix is small.
     const { chunks, isRemote } = image.prefixOf(slot);
     const isSmall = !isRemote && totalBytes(chunks) <= this.limits.chunkBytes;
-    const lane =
-      fitsSmall || (isSmall && !this.#hasCapacity(this.#large)) ? this.#small : this.#large;
+    const prefersSmall = fitsSmall || (isSmall && !this.#hasCapacity(this.#large));
+    const hasFewAborted = abortedBytes <= (smallMapShare * poolBytes) / 2;
+    const lane = prefersSmall && (hasFewAborted || topic.internal) ? this.#small : this.#large;
     // The coordinators' topics must not wait behind the passes that a client causes.
     const isExtra = topic.internal && lane === this.#small && lane.running.size === smallPassesMax;
     if (!this.#hasCapacity(lane) && !isExtra) {
@@ -556,7 +562,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     const stable = transactions.stableRange(slot, tail.start, limit);
     if (stable === null) return null;
     limit = Math.min(limit, stable.to);
-    const { aborted } = stable;
+    const aborted = stable.aborted.filter(({ firstOffset }) => firstOffset < limit);
     return { slot, topic, limit, dirtyBytes: bytesBelow(limit), expired, aborted, erasesFirst };
   }
 

@@ -1,6 +1,7 @@
 // One compaction pass of one partition, on its leader (ADR 82):
 //
-// 1. Map each key of the cleanable tail to its last offset. A full map ends the range early.
+// 1. Map each key of the cleanable tail to its last offset. A full map ends the range early,
+//    even inside a batch. That batch joins the prefix, and the next pass maps the rest of it.
 // 2. Extend the prefix with the records of that range that survive.
 // 3. Rewrite the older chunks that lose a record, join the small ones, and keep the others.
 //
@@ -118,6 +119,8 @@ export class Pass {
   /** Keys are mapped in [mappedFrom, mappedTo). */
   readonly #mappedFrom: number;
   #mappedTo: number;
+  /** `#mappedTo`, or the end of the batch that it is inside of. */
+  #mappedBatchesTo: number;
   #isMapFull = false;
   /** Offsets from here on are in the tail, as of the draft. */
   #tailStart: number;
@@ -145,6 +148,7 @@ export class Pass {
     this.#tailStart = this.#isDownload ? this.#parent.end : image.tailStartOf(plan.slot);
     this.#mappedFrom = dirtyStartOf(host.env, plan.slot);
     this.#mappedTo = this.#mappedFrom;
+    this.#mappedBatchesTo = this.#mappedFrom;
     const dirtyBytes = this.#isDownload ? this.#downloadBytes : plan.dirtyBytes;
     this.#expectedBytes = totalBytes(this.#parent.chunks) + 2 * dirtyBytes;
   }
@@ -235,6 +239,7 @@ export class Pass {
       kind: "begin-pass",
       pass: this.#id,
       mapBytesMax,
+      mapFrom: this.#mappedFrom,
       recordsMax: limit - this.#mappedFrom,
       expiredBelow: expired.at(-1)?.end ?? 0,
       aborted,
@@ -261,7 +266,7 @@ export class Pass {
       if (error !== null) return error;
       if (this.#mappedTo <= this.#tailStart) return filteredFrom;
       filteredFrom = this.#absorbedFrom;
-      error = yield* this.#write(filteredFrom, this.#mappedTo, isTailSafe);
+      error = yield* this.#write(filteredFrom, this.#mappedBatchesTo, isTailSafe);
       if (error !== null) return error;
       // A power loss at durability "os" may have taken a record that replaced another.
       if (this.#mappedBytes !== 0 && !isSynced(env, slot)) return "the log changed during the pass";
@@ -277,7 +282,7 @@ export class Pass {
     const isOneStep = this.#isOneStep;
     let error = yield* this.#mapKeys(this.#downloadBytes);
     if (error !== null) return error;
-    const end = isOneStep ? this.plan.limit : this.#mappedTo;
+    const end = isOneStep ? this.plan.limit : this.#mappedBatchesTo;
     if (end <= this.#tailStart) return Infinity;
     const from = this.#absorbedFrom;
     error = yield* this.#write(from, end, !isOneStep);
@@ -308,8 +313,9 @@ export class Pass {
       if (isTail) this.#mappedBytes += result.mappedBytes;
       Object.assign(this.#tombstones, result.tombstones);
       const firstUnmapped = bases.get(result.mappedBytes);
-      this.#mappedTo = firstUnmapped ?? read.nextOffset;
-      this.#isMapFull = firstUnmapped !== undefined;
+      this.#mappedBatchesTo = firstUnmapped ?? read.nextOffset;
+      this.#mappedTo = result.fullAt ?? this.#mappedBatchesTo;
+      this.#isMapFull = firstUnmapped !== undefined || result.fullAt !== null;
     }
     return null;
   }

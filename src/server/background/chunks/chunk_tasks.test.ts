@@ -44,6 +44,7 @@ const beginPass: Extract<ChunkTask, { kind: "begin-pass" }> = {
   kind: "begin-pass",
   pass: 1,
   mapBytesMax: 1e6,
+  mapFrom: 0,
   recordsMax: 1e4,
   expiredBelow: 0,
   aborted: [],
@@ -370,13 +371,19 @@ test("chunk workers: batches that take long to decompress do not hold up other t
   }
 });
 
-test("cleaner: only one pass at a time has a key map far above its limit", () => {
-  const batches = buildBatch(Array(140_000).fill(record("a", "")));
-  for (const pass of [1, 2, 3]) run({ ...beginPass, pass });
-  run({ kind: "map", pass: 1, batches });
-  expect(() => run({ kind: "map", pass: 2, batches })).toThrow("until another pass ends");
-  run({ kind: "end-pass", pass: 1 });
-  expect(run({ kind: "map", pass: 3, batches }).mappedBytes).toBe(batches.length);
+test("cleaner: a first batch with more keys than the map holds is mapped in parts", () => {
+  const large = buildBatch(Array.from({ length: 5000 }, (_, i) => record(`${i}`, null)));
+  const batches = concat([large, single(5000, "a", "v")]);
+  const results = [0, 2000, 4000].map((mapFrom) => {
+    run({ ...beginPass, mapFrom, mapBytesMax: 60_024 });
+    const { mappedBytes, fullAt, tombstones } = run({ kind: "map", pass: 1, batches });
+    return [mappedBytes, fullAt, tombstones.start, tombstones.end];
+  });
+  expect(results).toEqual([
+    [large.length, 2000, 0, 2000],
+    [large.length, 4000, 2000, 4000],
+    [batches.length, null, 4000, 5000],
+  ]);
 });
 
 /** A few kilobytes that decompress to 32 MiB. */

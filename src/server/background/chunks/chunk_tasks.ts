@@ -87,9 +87,7 @@ export class ChunkTasks {
         });
         break;
       case "map":
-        return yield* this.#continuePass(task.pass, (pass) =>
-          mapBatches(pass, task.batches, this.#hasOversizedMap),
-        );
+        return yield* this.#continuePass(task.pass, (pass) => mapBatches(pass, task.batches));
       case "scan":
         return yield* this.#continuePass(task.pass, (pass) => scanBatches(pass, task.batches));
       case "filter":
@@ -122,9 +120,6 @@ export class ChunkTasks {
       throw error;
     }
   }
-
-  readonly #hasOversizedMap = (): boolean =>
-    this.#passes.values().some(({ records }) => records.isOversized);
 
   #list(): ChunkName[] {
     const names = this.#files.list().toSorted();
@@ -160,18 +155,19 @@ function outputFileOf(pass: number): string {
   return `cleaner-${pass}${temporarySuffix}`;
 }
 
-function* mapBatches(
-  { records }: Pass,
-  batches: Uint8Array,
-  hasOversizedMap: () => boolean,
-): TaskSteps {
+function* mapBatches({ records }: Pass, batches: Uint8Array): TaskSteps {
   let mappedBytes = 0;
   for (const batch of batchesOf(batches)) {
-    if (!records.map(batch, hasOversizedMap)) break;
+    if (!records.map(batch)) break;
     mappedBytes += batch.length;
     yield;
   }
-  return { kind: "map", mappedBytes, tombstones: { ...records.tombstones } };
+  return {
+    kind: "map",
+    mappedBytes,
+    fullAt: records.fullAt,
+    tombstones: { ...records.tombstones },
+  };
 }
 
 function* scanBatches({ records }: Pass, batches: Uint8Array): TaskSteps {

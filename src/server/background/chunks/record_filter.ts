@@ -33,11 +33,18 @@ interface RetainedBatch {
   readonly isReadable: boolean;
 }
 
+interface CollectedKeys {
+  readonly count: number;
+  readonly restAt: number | null;
+}
+
+const noKeys: CollectedKeys = { count: 0, restAt: null };
+
 /** Takes 4 MiB. The keys at later offsets are looked up in the map. */
 const supersededOffsetsMax = 2 ** 25;
 
-/** A key map for a larger batch may exceed its limit in only one pass at a time. */
-const oversizedKeysMin = 2 ** 17;
+/** Takes 30 KB. A pass makes progress however little memory it gets. */
+const firstBatchKeysMin = 1024;
 
 /** More survivors than this get a fast level, because all passes share a thread. */
 const slowLevelBytesMax = 4 * 1024 * 1024;
@@ -54,8 +61,8 @@ export function releaseFilterBuffers(): void {
 }
 
 export class RecordFilter {
-  /** The key map exceeds its limit by megabytes, because of its first batch. */
-  isOversized = false;
+  /** The first offset that is not mapped, if the map filled up inside its first batch. */
+  fullAt: number | null = null;
   /** The range of the mapped tombstones and control batches. */
   readonly tombstones = { start: Infinity, end: 0 };
   readonly #options: PassOptions;
@@ -75,31 +82,32 @@ export class RecordFilter {
     this.#aborted = NameMap.groupBy(aborted, (range) => range.producerId);
   }
 
-  /** Maps the keys of the next batch. Returns false, and maps none, if they might not all fit. */
-  map(batch: Uint8Array, hasOversizedMap: () => boolean): boolean {
+  /**
+   * Maps the keys of the next batch. Returns false, and maps none, if they might not all fit. Of the
+   * first batch it maps as many as fit, or the partition could never be cleaned beyond it.
+   */
+  map(batch: Uint8Array): boolean {
+    if (this.fullAt !== null) return false;
     const header = verifiedHeader(batch);
     const base = batchBaseOffset(header, 0);
     if (isControl(header)) this.#addTombstones(base, base);
     if (isControl(header) || this.#isAborted(header)) return true;
     const records = decompressRecords(batch, decompressedBatchBytesMax);
     if (typeof records === "string") return true;
-    const count = this.#collectKeys(new RecordCursor(batch, records), header);
-    // The first batch always fits. Otherwise the partition could never be cleaned beyond it.
-    const { recordsMax, mapBytesMax } = this.#options;
+    const { mapFrom, recordsMax, mapBytesMax } = this.#options;
     const capacity = Math.min(recordsMax, keyMapCapacity(mapBytesMax));
-    if (this.#keys === null && count > Math.max(capacity, oversizedKeysMin)) {
-      if (hasOversizedMap())
-        throw new ChunkFailure(
-          "failed",
-          `the ${count} keys of the batch at offset ${base} do not fit in memory until another pass ends`,
-        );
-      this.isOversized = true;
-    }
+    const countMax = Math.max(capacity, firstBatchKeysMin);
+    const { count, restAt } = this.#collectKeys(new RecordCursor(batch, records), header, countMax);
+    if (restAt !== null && this.#keys !== null) return false;
+    this.fullAt = restAt;
     this.#keys ??= new KeyMap(Math.max(count, capacity));
     if (!this.#keys.reserve(count)) return false;
     const { first, last } = this.#batchTombstones;
     if (count > 0 && first >= 0) this.#addTombstones(base + first, base + last);
-    this.#superseded ??= new OffsetSet(base, Math.min(recordsMax, supersededOffsetsMax));
+    this.#superseded ??= new OffsetSet(
+      Math.max(base, mapFrom),
+      Math.min(recordsMax, supersededOffsetsMax),
+    );
     const found = batchKeys;
     for (let at = 0; at < 3 * count; at += 3) {
       const offset = base + i32At(found, at + 2);
@@ -113,15 +121,25 @@ export class RecordFilter {
     this.tombstones.end = last + 1;
   }
 
-  /** Returns the number of keys. A malformed batch has none, because it must supersede nothing. */
-  #collectKeys(cursor: RecordCursor, header: DataView): number {
+  /**
+   * Collects up to `countMax` keys from `mapFrom` on. `restAt` is the offset of the next one. A
+   * malformed batch has no keys, because it must supersede nothing.
+   */
+  #collectKeys(cursor: RecordCursor, header: DataView, countMax: number): CollectedKeys {
+    const base = batchBaseOffset(header, 0);
+    const deltaMin = this.#options.mapFrom - base;
     const deltaMax = batchLastOffsetDelta(header, 0);
     const tombstones = { first: -1, last: -1 };
     this.#batchTombstones = tombstones;
     let at = 0;
+    let restAt: number | null = null;
     for (let previous = -1; cursor.next(); previous = cursor.offsetDelta) {
-      if (cursor.offsetDelta <= previous || cursor.offsetDelta > deltaMax) return 0;
-      if (!cursor.hasKey) continue;
+      if (cursor.offsetDelta <= previous || cursor.offsetDelta > deltaMax) return noKeys;
+      if (!cursor.hasKey || cursor.offsetDelta < deltaMin) continue;
+      if (at === 3 * countMax) {
+        restAt ??= base + cursor.offsetDelta;
+        continue;
+      }
       if (!cursor.hasValue) {
         if (tombstones.first < 0) tombstones.first = cursor.offsetDelta;
         tombstones.last = cursor.offsetDelta;
@@ -132,7 +150,7 @@ export class RecordFilter {
       batchKeys[at + 2] = cursor.offsetDelta;
       at += 3;
     }
-    return cursor.isMalformed ? 0 : at / 3;
+    return cursor.isMalformed ? noKeys : { count: at / 3, restAt };
   }
 
   /** Returns what remains of a batch: the same array if that is all of it, and null if nothing. */
