@@ -1,6 +1,6 @@
 // The envelope of a request from one node to another, and of its response.
 
-import { bool, bytes, int8, int16, int64, message, offset, string } from "../schema.ts";
+import { bool, bytes, int8, int16, int32, int64, message, offset, string } from "../schema.ts";
 
 export const PeerRequestKind = {
   request: 0,
@@ -30,5 +30,10 @@ export const PeerRequest = message("PeerRequest", {
     /** A Kafka request or response without its header. */
     body: bytes,
     traceparent: string.tag(0),
+    /**
+     * ShareFetch only. In a request, the size of the records that the caller has room for, or 0 for any.
+     * In a `busy` failure, the larger size that the leader has found and not acquired.
+     */
+    recordBytes: int32.tag(1),
   },
 });

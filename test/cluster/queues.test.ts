@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
+import { shareFetchBytes } from "../../src/server/requests/acquired_records.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
@@ -266,6 +267,26 @@ test(
       if (job.deliveryCount >= 3) inFlight.push((await counts()).inFlight);
     }
     expect([inFlight, others]).toEqual([[1, 1, 1], Array.from({ length: 200 }, () => 1)]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: a large batch is delivered once through any node",
+  async () => {
+    const { receive } = await createQueue("bulky");
+    const producer = client.producer({ compression: "none" });
+    const value = "x".repeat(3 * shareFetchBytes);
+    for (const node of cluster.servers.keys()) {
+      await producer.send({ topic: "bulky", partition: 0, value });
+      const [record] = await receive(node, { waitMs: 30_000 });
+      expect([record.offset, record.value.length, record.deliveryCount]).toEqual([
+        node - 1,
+        value.length,
+        1,
+      ]);
+    }
+    await producer.close();
   },
   timeoutMs,
 );

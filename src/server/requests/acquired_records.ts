@@ -1,5 +1,6 @@
 // The response memory of one ShareFetch from the gateway or a peer. Dropping acquired records would
 // cost them a delivery attempt, so the leader reserves room first, and a response is never refused.
+// A node that forwards the fetch sends the size that it has reserved, and the leader stays within that.
 
 import type { Budget } from "../../base/budget.ts";
 import { NameMap } from "../../base/name_map.ts";
@@ -29,8 +30,13 @@ export class AcquiredRecords {
     largeCounts.set(budget, this.#largeCounts);
   }
 
+  /** The size of the records that the fetch may return without a further `reserve`. */
+  get reservedBytes(): number {
+    return Math.max(shareFetchBytes, this.#bytes);
+  }
+
   /** See `Call.reserveRecords`. */
-  readonly reserve = (bytes: number): boolean => {
+  reserve(bytes: number): boolean {
     this.resize(0);
     if (this.#fits(bytes)) {
       this.resize(bytes);
@@ -39,7 +45,7 @@ export class AcquiredRecords {
     this.#rejectionCount += 1;
     this.#onWait();
     return false;
-  };
+  }
 
   #fits(bytes: number): boolean {
     if (bytes <= shareFetchBytes) return true;
@@ -56,5 +62,29 @@ export class AcquiredRecords {
     else this.#largeCounts.set(this.#owner, count);
     this.#budget.charge(this.#owner, bytes - this.#bytes);
     this.#bytes = bytes;
+  }
+}
+
+/** The leader's side of a ShareFetch from a peer. */
+export class ForwardedRecords extends AcquiredRecords {
+  /** The size of the records that the peer has no room for, or 0. */
+  declinedBytes = 0;
+  /** Ends the fetch, which has acquired nothing if it is declined. */
+  readonly signal: AbortSignal;
+  readonly #declined = new AbortController();
+  readonly #bytesMax: number;
+
+  /** `bytesMax` is what the peer has reserved, or 0 if it accepts any size. */
+  constructor(budget: Budget, owner: string, bytesMax: number, canceled: AbortSignal) {
+    super(budget, owner);
+    this.#bytesMax = bytesMax > 0 ? bytesMax : Infinity;
+    this.signal = AbortSignal.any([canceled, this.#declined.signal]);
+  }
+
+  override reserve(bytes: number): boolean {
+    if (bytes <= this.#bytesMax) return super.reserve(bytes);
+    this.declinedBytes = bytes;
+    this.#declined.abort();
+    return false;
   }
 }

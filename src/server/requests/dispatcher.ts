@@ -145,7 +145,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       expectedEnd: request.expectedEnd ?? none,
       atMostOnce: request.atMostOnce ?? false,
       allowsKeyedProducers: true,
-      reserveRecords: request.acquired?.reserve,
+      reserveRecords: request.acquired?.reserve.bind(request.acquired),
       receivedMs: performance.now(),
     });
     this.#host.flush();

@@ -11,6 +11,7 @@ import { apis } from "../../wire/apis.ts";
 import { defaultOf } from "../../wire/layout.ts";
 import { PeerTransport } from "../peers/peers.ts";
 import { TimeSlices } from "../access/time_slices.ts";
+import { AcquiredRecords } from "./acquired_records.ts";
 import { PeerRequests } from "./peer_requests.ts";
 import type { ApiRequest, RequestBody, RequestName, RequestResult } from "./request.ts";
 
@@ -253,4 +254,43 @@ test("server: a response is confirmed only after the peer has read it", async ()
   // What the client does when it learns that the server was fenced.
   client.requests.onDisconnect(target);
   expect(await result).toEqual(response(1));
+});
+
+test("server: a forwarded ShareFetch acquires a large batch only after both nodes have room", async () => {
+  const { request, response: table, versions } = apis.ShareFetch;
+  const body = complete(request.root.spec, versions[1], {}) as RequestBody<"ShareFetch">;
+  const records = new Uint8Array(3_000_000);
+  const responses = [{ partitions: [{ records }] }];
+  const fetched = { kind: "response", body: complete(table.root.spec, versions[1], { responses }) };
+  let acquiredCount = 0;
+  server.requests.handler = {
+    submit: async ({ acquired, signal }) => {
+      if (acquired?.reserve(records.length)) acquiredCount += 1;
+      return (signal?.aborted ? { kind: "canceled" } : fetched) as never;
+    },
+  };
+  let waitCount = 0;
+  const fetches = [0, 1, 2].map(() => {
+    const acquired = new AcquiredRecords(client.responses, "a", () => (waitCount += 1));
+    return client.requests
+      .send(target, { api: "ShareFetch", caller, body, acquired })
+      .then(({ kind }) => ({ kind, acquired }));
+  });
+  const first = await Promise.race(fetches);
+  await until("the others wait", () => waitCount >= 2);
+  expect([first.kind, acquiredCount, client.responses.used]).toEqual([
+    "response",
+    1,
+    records.length,
+  ]);
+  for (const each of fetches) void each.then(({ acquired }) => acquired.resize(0));
+  expect((await Promise.all(fetches)).map(({ kind }) => kind)).toEqual(Array(3).fill("response"));
+  expect([acquiredCount, client.responses.used, server.responses.used]).toEqual([3, 0, 0]);
+
+  const holder = new AcquiredRecords(client.responses, "a");
+  holder.resize(records.length);
+  using _ = spyOn(Bun, "sleep").mockResolvedValue(undefined);
+  const acquired = new AcquiredRecords(client.responses, "a");
+  const result = await client.requests.send(target, { api: "ShareFetch", caller, body, acquired });
+  expect([result.kind, acquiredCount]).toEqual(["busy", 3]);
 });

@@ -3,7 +3,8 @@
 // of replication. Requests are multiplexed by ID and may complete in any order.
 //
 // A response returns on the connection that carried its request. When that connection closes, the
-// caller fails its pending requests and the receiver cancels them. Nothing is retried here.
+// caller fails its pending requests and the receiver cancels them. Only a ShareFetch that the leader has
+// declined for the size of its records is sent again here.
 
 import { PeerRequest, PeerRequestKind as Kind } from "../../../proto/records/peer_request.ts";
 import type { MessageOf } from "../../../proto/schema.ts";
@@ -11,7 +12,12 @@ import { Budget } from "../../base/budget.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import { assert } from "../../base/assert.ts";
 import { type NodeId, none } from "../../base/ids.ts";
-import { peerFrameBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
+import {
+  peerFrameBytesMax,
+  peerPingsMissedMax,
+  peerRequestsMax,
+  retryIntervalMs,
+} from "../../base/limits.ts";
 import { type AnyApi, apiOf, apis } from "../../wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
@@ -19,7 +25,7 @@ import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
 import type { TimeSlices } from "../access/time_slices.ts";
 import type { PeerTransport, PeerSink } from "../peers/peers.ts";
-import { AcquiredRecords } from "./acquired_records.ts";
+import { type AcquiredRecords, ForwardedRecords } from "./acquired_records.ts";
 import {
   admitResult,
   type ApiRequest,
@@ -38,6 +44,9 @@ const sendRetryMs = 5;
 /** Copying this many bytes of records takes a large part of a time slice. */
 const slicedBytesMin = 512 * 1024;
 
+/** How often a ShareFetch checks for room for its records before it fails as `busy`. */
+const roomChecksMax = 50;
+
 /** APIs besides Fetch that change nothing, so that their response can be dropped. */
 const readApis = /Describe|List|OffsetFetch/;
 
@@ -46,7 +55,8 @@ type Envelope = MessageOf<typeof PeerRequest>;
 interface PendingRequest {
   readonly api: AnyApi;
   readonly version: number;
-  readonly complete: (result: RequestResult) => void;
+  /** See `recordBytes` in the envelope. */
+  readonly complete: (result: RequestResult, recordBytes?: number) => void;
 }
 
 class PeerState {
@@ -80,6 +90,37 @@ export class PeerRequests implements PeerSink {
 
   /** Sends a Kafka request to a peer. Produce requests to one peer reach its handler in call order. */
   send<N extends RequestName>(node: NodeId, request: ApiRequest<N>): Promise<RequestResult<N>> {
+    const { acquired } = request;
+    return acquired === undefined
+      ? this.#send(node, request)
+      : this.#acquire(node, request, acquired);
+  }
+
+  /** Repeats a ShareFetch once this node has room for the records that the leader has found. */
+  async #acquire<N extends RequestName>(
+    node: NodeId,
+    request: ApiRequest<N>,
+    acquired: AcquiredRecords,
+  ): Promise<RequestResult<N>> {
+    let neededBytes = 0;
+    for (let i = 0; i < roomChecksMax; i += 1) {
+      if (request.signal?.aborted) return { kind: "canceled" };
+      if (!acquired.reserve(neededBytes)) {
+        await Bun.sleep(retryIntervalMs);
+        continue;
+      }
+      neededBytes = 0;
+      const result = await this.#send(node, request, (bytes) => (neededBytes = bytes));
+      if (neededBytes <= 0) return result;
+    }
+    return { kind: "busy" };
+  }
+
+  #send<N extends RequestName>(
+    node: NodeId,
+    request: ApiRequest<N>,
+    onDeclined?: (recordBytes: number) => void,
+  ): Promise<RequestResult<N>> {
     assert(isKafkaApi(request.api), "only Kafka APIs have a wire format");
     const api: AnyApi = apis[request.api];
     const { signal, version = api.versions[1], expectedEnd = none, atMostOnce = false } = request;
@@ -97,11 +138,13 @@ export class PeerRequests implements PeerSink {
         ...request.caller,
         body,
         traceparent: request.caller.traceparent ?? "",
+        recordBytes: request.acquired?.reservedBytes ?? 0,
       });
       if (frame.byteLength > peerFrameBytesMax) return resolve({ kind: "too-large" });
       if (!shares.canCharge(owner, 1) || !this.#transport.send(node, [frame]))
         return resolve({ kind: "busy" });
-      const complete = (result: RequestResult): void => {
+      const complete = (result: RequestResult, recordBytes = 0): void => {
+        if (recordBytes > 0) onDeclined?.(recordBytes);
         if (pending.delete(id)) shares.charge(owner, -1);
         signal?.removeEventListener("abort", cancel);
         resolve(admitResult(request, result) as RequestResult<N>); // proof: decoded with the table of N
@@ -176,7 +219,7 @@ export class PeerRequests implements PeerSink {
         state.missedPings = 0;
         if (envelope.kind === Kind.pong) state.isConfirming = false;
         const request = state.pending.get(envelope.id);
-        return request?.complete(resultOf(request, envelope));
+        return request?.complete(resultOf(request, envelope), envelope.recordBytes);
       }
     }
   }
@@ -196,7 +239,10 @@ export class PeerRequests implements PeerSink {
     const owner = ownerOf(caller);
     let chargedBytes = 0;
     let recordBytes = 0;
-    const acquired = api.name === "ShareFetch" && new AcquiredRecords(this.#responses, owner);
+    const acquired =
+      api.name === "ShareFetch"
+        ? new ForwardedRecords(this.#responses, owner, envelope.recordBytes, controller.signal)
+        : null;
     const isDataPath = api.name === "Produce" || api.name === "Fetch";
     // One read from the socket can carry thousands of small requests with large responses.
     if (!isDataPath && !this.#slices.tryStart(owner, true)) await this.#waitForSlice(owner);
@@ -208,7 +254,7 @@ export class PeerRequests implements PeerSink {
         version,
         body: body as RequestBody<RequestName>, // proof: decoded with the table of that API
         caller,
-        signal: controller.signal,
+        signal: acquired?.signal ?? controller.signal,
         expectedEnd: envelope.expectedEnd,
         atMostOnce: envelope.atMostOnce,
         ...(acquired && { acquired }),
@@ -224,7 +270,9 @@ export class PeerRequests implements PeerSink {
     // One read from the socket can carry enough fetches to fill the whole response pool.
     if (recordBytes >= slicedBytesMin && !this.#slices.tryStart(owner, true))
       await this.#waitForSlice(owner);
-    let frame = responseFrameOf(api, version, id, result, recordBytes);
+    let frame = acquired?.declinedBytes
+      ? failureFrameOf(id, "busy", acquired.declinedBytes)
+      : responseFrameOf(api, version, id, result, recordBytes);
     // Another user's responses may have filled the buffer. A restarted peer reuses IDs, so a result
     // for a closed connection must not be sent.
     while (!controller.signal.aborted && !this.#transport.reply(from, frame)) {
@@ -270,14 +318,16 @@ const emptyEnvelope: Omit<Envelope, "kind" | "id"> = {
   atMostOnce: false,
   body: new Uint8Array(0),
   traceparent: "",
+  recordBytes: 0,
 };
 
 function frameOf(kind: number, id: number, fields: Partial<Envelope> = {}): Uint8Array {
   return encode(PeerRequest, 0, { ...emptyEnvelope, kind, id, ...fields }, fields.body?.length);
 }
 
-function failureFrameOf(id: number, reason: FailureReason): Uint8Array {
-  return frameOf(Kind.failure, id, { body: Uint8Array.of(failureReasons.indexOf(reason)) });
+function failureFrameOf(id: number, reason: FailureReason, recordBytes = 0): Uint8Array {
+  const body = Uint8Array.of(failureReasons.indexOf(reason));
+  return frameOf(Kind.failure, id, { body, recordBytes });
 }
 
 function responseFrameOf(
