@@ -3,8 +3,8 @@
 import { expect, spyOn, test } from "bun:test";
 import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { slot as slotOf } from "../../src/base/ids.ts";
-import { lookupsPerOwnerMax } from "../../src/base/limits.ts";
+import { offset, slot as slotOf } from "../../src/base/ids.ts";
+import { abortedPerPartitionMax, lookupsPerOwnerMax } from "../../src/base/limits.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
@@ -15,7 +15,15 @@ import { shareOffsetReset } from "../../src/core/metadata/configs/group_configs.
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
 import { idOf } from "./group_requests.ts";
-import { acquiredIn, earliest, enqueue, progressOf, startQueue, Worker } from "./share_requests.ts";
+import {
+  acquiredIn,
+  configure,
+  earliest,
+  enqueue,
+  progressOf,
+  startQueue,
+  Worker,
+} from "./share_requests.ts";
 import { begin, TestProducer } from "./transaction_requests.ts";
 
 const { accept, release, renew } = AcknowledgeType;
@@ -326,4 +334,49 @@ test("share fetch: without memory for its records, it waits and costs them no de
   expect(waiting()).toBeUndefined();
   hasRoom = true;
   expect(acquiredIn(worker.await(waiting))).toBe("0-2");
+});
+
+/** Partitions 0 and 1 each have a record, and a full list of aborted transactions. */
+function startWithFullLists() {
+  const configs = { ...earliest, "share.isolation.level": "read_committed" };
+  const cluster = startQueue(configs);
+  configure(cluster, configs, 32, "h");
+  for (const partition of [0, 1]) enqueue(cluster, 1, partition);
+  const node = cluster.node(1);
+  const { partitions, budgets } = node.node.broker;
+  const aborted = Array(abortedPerPartitionMax).fill({
+    producerId: 7,
+    firstOffset: 0,
+    lastOffset: 0,
+  });
+  spyOn(partitions.transactions, "stableRange").mockImplementation((_, from) => ({
+    from,
+    to: offset(1),
+    lastStable: offset(1),
+    aborted,
+  }));
+  const workers = ["g", "h"].map((group) => new Worker(cluster, "a", 0, group));
+  for (const worker of workers) worker.fetch({ topics: worker.topics([], [0, 1]), maxRecords: 0 });
+  node.heldReads = [];
+  return { node, workers, responses: budgets.responses, reads: spyOn(partitions.reads, "read") };
+}
+
+test("share limits: one read holds the aborted transactions of one full list", () => {
+  const { node, workers, reads } = startWithFullLists();
+  for (const worker of workers) worker.startFetch({ topics: [] });
+  expect(reads.mock.calls.map(([parts]) => parts.length)).toEqual([1, 1]);
+  node.releaseReads();
+  for (const worker of workers) expect(acquiredIn(worker.fetch({ topics: [] }))).toBe("0-0");
+});
+
+test("share limits: an owner without room has one read with aborted transactions at a time", () => {
+  const { node, workers, responses, reads } = startWithFullLists();
+  spyOn(responses, "canCharge").mockImplementation(
+    (_, bytes) => bytes < abortedPerPartitionMax * abortedEntryBytes,
+  );
+  const polls = workers.map((worker) => worker.startFetch({ topics: [], maxWaitMs: 1000 }));
+  expect(reads).toHaveBeenCalledTimes(1);
+  node.releaseReads();
+  node.cluster.tick(200, 10);
+  expect(polls.map((poll) => acquiredIn(poll()))).toEqual(["0-0", "0-0"]);
 });

@@ -1,4 +1,4 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { offset, slot } from "../../../base/ids.ts";
 import { shareLocksMax } from "../../../base/limits.ts";
 import { RecordState } from "../../../contracts/log/share.ts";
@@ -35,4 +35,35 @@ test("acquisition: a fragmented partition delivers its lowest available records 
   expect(acquire(100, 100)).toHaveLength(1);
   expect(acquire(shareLocksMax, shareLocksMax)).toEqual([]);
   expect(acquire(shareLocksMax, 0)).toHaveLength(1);
+});
+
+test("acquisition: a run of aborted batches is finished in one change", () => {
+  const state = new SharePartition({ startOffset: 0, runs: [], deadCount: 0 }, rules, 0);
+  const batches = Array.from({ length: 100 }, (_, at) => {
+    const producer = { producerId: 7, producerEpoch: 0, baseSequence: 0, attributes: 16 };
+    const batch = buildBatch([{ key: null, value: null, timestamp: 0 }], at === 50 ? {} : producer);
+    new DataView(batch.buffer, batch.byteOffset).setBigInt64(0, BigInt(at));
+    return batch;
+  });
+  const read = { slot: slot(0), offset: offset(0), limit: offset(100), bytesMax: 1 };
+  const aborted = [{ producerId: 7, firstOffset: 0, lastOffset: 100 }];
+  const outcome = {
+    status: "ok",
+    records: Buffer.concat(batches),
+    nextOffset: read.limit,
+  } as const;
+  const skips = spyOn(state, "skip");
+  const { ranges } = acquireRead(
+    state,
+    { read, aborted },
+    outcome,
+    new Delivery("a", 9, true),
+    rules,
+    0,
+  );
+  expect(ranges).toEqual([{ firstOffset: 50, lastOffset: 50, deliveryCount: 1 }]);
+  expect(skips.mock.calls).toEqual([
+    [0, 50],
+    [51, 100],
+  ]);
 });

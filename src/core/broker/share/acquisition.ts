@@ -43,6 +43,7 @@ export function acquireRead(
   rules: DeliveryRules,
   now: number,
 ): Acquisition {
+  if (delivery.room <= 0) return { records: noBytes, ranges: [] };
   // Records that were put back during the read hold no lock. Passing them would add ranges without bound.
   if (state.rangeCount > shareLocksMax && state.nextOffset(rules) < from)
     return { records: noBytes, ranges: [] };
@@ -54,20 +55,21 @@ export function acquireRead(
     aborted.toSorted((a, b) => b.lastOffset - a.lastOffset),
     ({ producerId }) => producerId,
   );
-  let next: number = from;
-  let hasRoom = delivery.room > 0;
+  // Compaction leaves gaps between batches. A run without records is skipped in one change.
+  let [skipFrom, skipTo]: [number, number] = [from, from];
+  let hasRoom = true;
   for (let at = 0; hasRoom && at < records.byteLength; at += batchBytes(view, at)) {
     const base = batchBaseOffset(view, at);
     const to = batchEndOffset(view, at);
-    const hasRecords = isDeliverable(view, at, pending);
-    // Compaction leaves gaps between batches.
-    state.skip(next, hasRecords ? base : to);
-    next = to;
-    if (!hasRecords) continue;
+    skipTo = to;
+    if (!isDeliverable(view, at, pending)) continue;
+    state.skip(skipFrom, base);
+    skipFrom = to;
     const before = delivery.count;
     hasRoom = state.acquire(Math.max(base, from), to, delivery, rules, now, ranges);
     if (delivery.count > before) [start, end] = [Math.min(start, at), at + batchBytes(view, at)];
   }
+  state.skip(skipFrom, skipTo);
   return { records: end === 0 ? noBytes : records.subarray(start, end), ranges };
 }
 
@@ -80,7 +82,8 @@ function isDeliverable(
   if ((attributes & Attribute.control) !== 0 || batchRecordsCount(view, at) === 0) return false;
   if ((attributes & Attribute.transactional) === 0) return true;
   const base = batchBaseOffset(view, at);
-  const own = aborted.get(batchProducerId(view, at)) ?? [];
+  const own = aborted.get(batchProducerId(view, at));
+  if (own === undefined) return true;
   while ((own.at(-1)?.lastOffset ?? Infinity) < base) own.pop();
   return (own.at(-1)?.firstOffset ?? Infinity) > base;
 }

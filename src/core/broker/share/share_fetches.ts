@@ -9,10 +9,16 @@
 // is reset only while it has no members, so no session acquires from a state that was reset.
 
 import { elementAt, viewOf } from "../../../base/arrays.ts";
+import { Budget } from "../../../base/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import { fetchBytesMax, fetchWaitMsMax, retryIntervalMs } from "../../../base/limits.ts";
+import {
+  abortedPerPartitionMax,
+  fetchBytesMax,
+  fetchWaitMsMax,
+  retryIntervalMs,
+} from "../../../base/limits.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode } from "../../../contracts/log/share.ts";
@@ -86,6 +92,8 @@ const skipCostMax = 200_000;
 export const abortedPerPartition = 4;
 /** The same for the ranges of delivery state. */
 const rangesPerPartition = 100;
+/** Lists that wait for a read become old garbage, which stays long after their charge has ended. */
+const abortedBytesPerReadMax = abortedPerPartitionMax * abortedEntryBytes;
 
 export class ShareFetches {
   /** Records acquired since this node started, and how many of those were redeliveries. */
@@ -103,6 +111,8 @@ export class ShareFetches {
   /** The fetches that have seen all changes of this round of `onChange` calls. */
   readonly #advanced = new Set<Job>();
   readonly #reading = new Set<LoadedPartition>();
+  /** The part of `responses` that the aborted transactions of reads hold. */
+  readonly #aborted = new Budget(0);
   /** From each partition's last read. */
   readonly #bytesPerOffset = new WeakMap<LoadedPartition, number>();
   readonly #bytesMax: number;
@@ -327,10 +337,13 @@ export class ShareFetches {
     return false;
   }
 
-  /** The first list of aborted transactions always fits, so that a consumer makes progress. */
+  /** An owner's only list of aborted transactions always fits, so that its consumers make progress. */
   #canHoldAborted({ call }: Job, heldBytes: number, bytes: number): boolean {
-    if (heldBytes === 0 || bytes === 0) return true;
-    return this.#host.budgets.responses.canCharge(ownerOf(call), heldBytes + bytes);
+    if (bytes === 0) return true;
+    if (heldBytes > 0 && heldBytes + bytes > abortedBytesPerReadMax) return false;
+    const owner = ownerOf(call);
+    if (heldBytes === 0 && this.#aborted.heldBy(owner) === 0) return true;
+    return this.#host.budgets.responses.canCharge(owner, heldBytes + bytes);
   }
 
   /**
@@ -430,12 +443,12 @@ export class ShareFetches {
   #read(job: Job, reads: readonly Read[], abortedBytes: number): void {
     const { responses } = this.#host.budgets;
     const owner = ownerOf(job.call);
-    responses.charge(owner, abortedBytes);
+    for (const budget of [responses, this.#aborted]) budget.charge(owner, abortedBytes);
     job.isReading = true;
     job.missingBytes = 0;
     for (const { loaded } of reads) this.#reading.add(loaded);
     const onRead = (outcomes: readonly ReadOutcome[]): void => {
-      responses.charge(owner, -abortedBytes);
+      for (const budget of [responses, this.#aborted]) budget.charge(owner, -abortedBytes);
       job.isReading = false;
       for (const { loaded } of reads) {
         this.#reading.delete(loaded);

@@ -29,7 +29,10 @@ export function overlapping(
   to: number,
 ): AbortedRange[] {
   const first = aborted.findLastIndex(({ lastOffset }) => lastOffset < from) + 1;
-  return aborted.slice(first).filter(({ firstOffset }) => firstOffset < to);
+  const rest = aborted.slice(first);
+  const hasBegun = ({ firstOffset }: AbortedRange): boolean => firstOffset < to;
+  // A filter grows its result in steps, which leaves several times its size as garbage.
+  return rest.every(hasBegun) ? rest : rest.filter(hasBegun);
 }
 
 export class TransactionIndex {
