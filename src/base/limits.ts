@@ -121,7 +121,7 @@ export const pendingMembersPerGroupMax = 10_000;
 /** Estimated memory of one group's members. A rebalance or a timeout visits all of them in one step. */
 export const classicGroupBytesMax = 16 * 1024 * 1024;
 export const consumerGroupBytesMax = 64 * 1024 * 1024;
-/** The same with its committed and pending offsets. A deletion removes all of them in one step. */
+/** The same with its committed and pending offsets. A scan visits all of them in one step. */
 export const groupBytesMax = 96 * 1024 * 1024;
 /** Distinct topic names that the members of a KIP-848 group subscribe to. */
 export const groupTopicsMax = 50_000;
@@ -133,6 +133,8 @@ export const embeddedElementsMax = 300_000;
 export const joinProtocolsMax = 32;
 /** Characters in a protocol type or name, which a group keeps after its members have left. */
 export const protocolNameMax = 255;
+/** Records that one step of a deletion, reset or expiration writes. See `recordWeight`. */
+export const groupRecordsPerStep = 5000;
 /** Committed offsets that the expiration scan visits per tick. */
 export const retentionOffsetsPerTick = 10_000;
 /** Partitions that one command may add (Kafka: 10,000 per CreateTopics or CreatePartitions). */

@@ -21,7 +21,7 @@
 import { NameMap } from "../../base/name_map.ts";
 import { assert, assertNever } from "../../base/assert.ts";
 import type { PartitionIndex, TopicId } from "../../base/ids.ts";
-import { retentionOffsetsPerTick } from "../../base/limits.ts";
+import { groupRecordsPerStep, retentionOffsetsPerTick } from "../../base/limits.ts";
 import type { Random } from "../../base/random.ts";
 import type { Marker } from "../../wire/markers.ts";
 import { Deadlines } from "../../base/deadlines.ts";
@@ -66,7 +66,13 @@ import {
   updateSubscribed,
   resetSessionTimer,
 } from "./group/rebalance.ts";
-import type { CommittedOffset, GroupMetadata, GroupRecord } from "./group/records.ts";
+import {
+  type CommittedOffset,
+  type GroupMetadata,
+  type GroupRecord,
+  recordsPerStepOf,
+  recordWeight,
+} from "./group/records.ts";
 import { DeletedTopics } from "./group/deleted_topics.ts";
 import { PendingOffsets } from "./group/pending_offsets.ts";
 import { metadataBytes, offsetBytes } from "./group/memory.ts";
@@ -128,6 +134,7 @@ export type {
   GroupMetadata,
   GroupRecord,
 } from "./group/records.ts";
+export { recordCost, recordWeight } from "./group/records.ts";
 export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
 export { Operation, Waiter } from "./group/operation.ts";
 export { planShareHeartbeat } from "./share/membership.ts";
@@ -146,7 +153,9 @@ export class Shard {
   /** When the next scan for expired offsets starts, in monotonic ms. */
   #nextSweep = Number.POSITIVE_INFINITY;
   /** The groups that the current scan has not visited yet. */
-  #sweep: Iterator<Group> | null = null;
+  #sweep: Iterator<Group, undefined> | null = null;
+  /** The group at which the scan has stopped, and its memory before that step's tombstones. */
+  #unswept: { readonly group: Group; readonly bytes: number } | null = null;
 
   constructor(settings: GroupSettings, random: Random, subscribedTopics: SubscribedTopics) {
     this.#state = {
@@ -375,11 +384,15 @@ export class Shard {
     return describeGroup(this.#state, groupId);
   }
 
-  /** Deletes an empty group. Returns an error code. */
-  delete(operation: Operation, groupId: string): number {
+  /** Deletes an empty group. Returns an error code, or null if it needs over `countMax` records. */
+  delete(
+    operation: Operation,
+    groupId: string,
+    countMax = recordsPerStepOf(groupId),
+  ): number | null {
     assert(this.#isLoaded, "shard must be loaded");
-    if (this.shares.byId.has(groupId)) return this.shares.delete(operation, groupId);
-    return planDelete(this.#state, operation, groupId);
+    if (this.shares.byId.has(groupId)) return this.shares.delete(operation, groupId, countMax);
+    return planDelete(this.#state, operation, groupId, countMax);
   }
 
   /** Starts to remove the topic's offsets and share state, in operations of its own. */
@@ -414,8 +427,8 @@ export class Shard {
   /** Expires offsets in a bounded number of groups. The next call continues the scan. */
   sweep(operation: Operation): void {
     if (this.#sweep === null) {
+      if (!this.shares.sweep(operation)) return;
       this.#sweep = this.#state.groups.values();
-      this.shares.sweep(operation);
       this.#nextSweep = operation.now + this.#state.settings.retentionCheckMs;
     }
     this.#continueSweep(operation, this.#sweep);
@@ -519,20 +532,33 @@ export class Shard {
     }
   }
 
-  #continueSweep(operation: Operation, groups: Iterator<Group>): void {
+  #continueSweep(operation: Operation, groups: Iterator<Group, undefined>): void {
     let visited = 0;
-    while (visited < retentionOffsetsPerTick) {
-      const next = groups.next();
-      if (next.done === true) {
+    let room = groupRecordsPerStep - operation.records.length;
+    while (visited < retentionOffsetsPerTick && room > 0) {
+      const group = this.#takeUnswept() ?? groups.next().value;
+      if (group === undefined) {
         this.#sweep = null;
         return;
       }
-      const group = next.value;
       for (const partitions of group.offsets.values()) visited += partitions.size;
       visited += 1;
-      const hasNoOffsets = expireOffsets(this.#state, operation, group);
+      const [weight, before] = [recordWeight(group.id), operation.records.length];
+      const hasNoOffsets = expireOffsets(this.#state, operation, group, Math.ceil(room / weight));
+      room -= weight * (operation.records.length - before);
       if (hasNoOffsets && group.isEmpty() && group.pending.size === 0)
         removeGroup(this.#state, operation, group);
+      else if (room <= 0)
+        this.#unswept = { group, bytes: this.#state.settings.memory.bytesOf(group.id) };
     }
+  }
+
+  /** A group that has not shrunk, as on a full disk, is left to the next scan. */
+  #takeUnswept(): Group | null {
+    if (this.#unswept === null) return null;
+    const { group, bytes } = this.#unswept;
+    this.#unswept = null;
+    const hasShrunk = this.#state.settings.memory.bytesOf(group.id) < bytes;
+    return hasShrunk && this.#state.groups.get(group.id) === group ? group : null;
   }
 }

@@ -9,9 +9,9 @@ import type {
 } from "../../../../proto/kafka/42_delete_groups.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { NameSet } from "../../../base/name_map.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { changeGroups, type GroupChange } from "../group_steps.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 
 type Result = DeleteGroupsResponse["results"][number];
@@ -30,6 +30,7 @@ function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResp
     broker.replyInDoubt(call, response, { ...response, results: audited });
   });
   const throttled = broker.access.checkAuditBacklog(call);
+  const changes: GroupChange[] = [];
   for (const [at, groupId] of ids.entries()) {
     const denial = broker.access.check(call, "Group", groupId) ?? throttled;
     if (denial !== null) {
@@ -37,21 +38,20 @@ function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResp
       finishOne();
       continue;
     }
-    broker.groups.execute(
+    changes.push({
       groupId,
-      (shard, operation) => shard.delete(operation, groupId),
-      (code, result, planned) => {
-        if (planned === ErrorCode.NONE) inDoubt.add(groupId);
-        results[at] = {
-          groupId,
-          errorCode: result ?? code,
-          errorMessage: messageOf(groupId, result ?? code),
-        };
+      step: (shard, operation, countMax) => shard.delete(operation, groupId, countMax),
+      done(code, isInDoubt) {
+        // A group that has only offsets ends with the last of them, which an earlier step may delete.
+        const isGone = isInDoubt && code === ErrorCode.GROUP_ID_NOT_FOUND;
+        const errorCode = isGone ? ErrorCode.NONE : code;
+        if (isInDoubt && !isGone) inDoubt.add(groupId);
+        results[at] = { groupId, errorCode, errorMessage: messageOf(groupId, errorCode) };
         finishOne();
       },
-      ownerOf(call),
-    );
+    });
   }
+  changeGroups(broker, call, changes);
 }
 
 function messageOf(groupId: string, code: number): string | null {

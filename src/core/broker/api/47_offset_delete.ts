@@ -8,11 +8,12 @@ import type {
   OffsetDeleteRequest,
   OffsetDeleteResponse,
 } from "../../../../proto/kafka/47_offset_delete.ts";
+import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
+import { changeGroups, type GroupChange } from "../group_steps.ts";
 import { PartitionSet } from "./partition_set.ts";
 
 type DeleteCall = Call<OffsetDeleteRequest, OffsetDeleteResponse>;
@@ -37,27 +38,47 @@ function handle(broker: Broker, call: DeleteCall): void {
       .map((each) => each.partitionIndex)
       .filter((partition, p) => errors[t]?.[p] === null && seen.add(name, partition)),
   }));
-  broker.groups.execute(
+  /** By topic, as far as the steps have come. */
+  const codes: number[] = [];
+  const responseOf = (errorCode: number, topicCodes: readonly number[]) => ({
+    errorCode,
+    throttleTimeMs: 0,
+    topics: (errorCode === ErrorCode.NONE ? topics : []).map((topic, t) => ({
+      name: topic.name,
+      partitions: topic.partitions.map(({ partitionIndex }, p) => ({
+        partitionIndex,
+        errorCode: errors[t]?.[p] ?? topicCodes[t] ?? ErrorCode.NONE,
+      })),
+    })),
+  });
+  let next = 0;
+  const change: GroupChange = {
     groupId,
-    (shard, operation) => shard.deleteOffsets(operation, { groupId, topics: existing }),
-    (code, result, inDoubt) => {
-      const responseOf = (errorCode: number, codes: readonly number[] = []) => ({
-        errorCode,
-        throttleTimeMs: 0,
-        topics: (errorCode === ErrorCode.NONE ? topics : []).map((topic, t) => ({
-          name: topic.name,
-          partitions: topic.partitions.map(({ partitionIndex }, p) => ({
-            partitionIndex,
-            errorCode: errors[t]?.[p] ?? codes[t] ?? ErrorCode.NONE,
-          })),
-        })),
-      });
-      const response = responseOf(result?.code ?? code, result?.codes);
-      if (inDoubt === null) return broker.reply(call, response);
-      broker.replyInDoubt(call, response, responseOf(inDoubt.code, inDoubt.codes.map(codeInDoubt)));
+    step(shard, operation, countMax) {
+      const first = next;
+      const taken: typeof existing = [];
+      for (let room = countMax; room > 0 && next < existing.length; ) {
+        const { name, partitions } = elementAt(existing, next);
+        taken.push({ name, partitions: partitions.slice(0, room) });
+        room -= partitions.splice(0, room).length;
+        if (partitions.length === 0) next += 1;
+      }
+      const result = shard.deleteOffsets(operation, { groupId, topics: taken });
+      // A group that has only offsets ends with the last of them, which an earlier step may delete.
+      if (result.code === ErrorCode.GROUP_ID_NOT_FOUND && codes.length > 0) return ErrorCode.NONE;
+      for (const [i, code] of result.codes.entries()) codes[first + i] ||= code;
+      return result.code === ErrorCode.NONE && next < existing.length ? null : result.code;
     },
-    ownerOf(call),
-  );
+    done(code, isInDoubt) {
+      if (!isInDoubt) return broker.reply(call, responseOf(code, codes));
+      const audited = responseOf(
+        ErrorCode.NONE,
+        topics.map((_, t) => codeInDoubt(codes[t] ?? ErrorCode.NONE)),
+      );
+      broker.replyInDoubt(call, responseOf(code, codes), audited);
+    },
+  };
+  changeGroups(broker, call, [change]);
 }
 
 export const offsetDelete = defineHandler<OffsetDeleteRequest, OffsetDeleteResponse>(

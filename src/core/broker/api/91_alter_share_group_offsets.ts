@@ -9,29 +9,28 @@ import type {
   AlterShareGroupOffsetsResponse as Response,
 } from "../../../../proto/kafka/91_alter_share_group_offsets.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, noTopicId } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { none, noTopicId, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { planReset } from "../../coordinator/coordinator.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
-import { partitionKey } from "../share/share_sessions.ts";
+import { changeGroups, type GroupChange } from "../group_steps.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { groupId, topics } = call.request;
-  const offsets = new NameMap<string, Parameters<typeof planReset>[3][number]>();
+  const offsets = new Map<Slot, Parameters<typeof planReset>[3][number]>();
   const responses = topics.map(({ topicName, partitions }) => {
     const denial = broker.access.check(call, "Topic", topicName);
     const topic = denial === null ? broker.image.topicByName(topicName) : undefined;
     const topicId = topic?.id ?? noTopicId;
+    const errorMessage = denial?.message ?? null;
     const results = partitions.map(({ partitionIndex: partition, startOffset }) => {
-      const result = { partitionIndex: partition, errorMessage: denial?.message ?? null };
-      if (topic?.slotOf(partition) === undefined)
-        return { ...result, errorCode: denial?.code ?? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION };
-      if (startOffset < none) return { ...result, errorCode: ErrorCode.INVALID_REQUEST };
-      offsets.set(partitionKey(topicId, partition), { topicId, partition, startOffset });
-      return { ...result, errorCode: ErrorCode.NONE };
+      const slot = topic?.slotOf(partition);
+      let errorCode: number = ErrorCode.NONE;
+      if (slot === undefined) errorCode = denial?.code ?? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
+      else if (startOffset < none) errorCode = ErrorCode.INVALID_REQUEST;
+      else offsets.set(slot, { topicId, partition, startOffset });
+      return { partitionIndex: partition, errorCode, errorMessage };
     });
     return { topicName, topicId, partitions: results };
   });
@@ -42,12 +41,16 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   });
   const code = checkGroupId(broker, groupId);
   if (code !== ErrorCode.NONE) return broker.reply(call, responseOf(code));
-  broker.groups.execute(
+  const remaining = [...offsets.values()];
+  const change: GroupChange = {
     groupId,
-    ({ shares }, operation) => planReset(shares, operation, groupId, [...offsets.values()]),
-    (failure, result, inDoubt) => {
-      const response = responseOf(result ?? failure);
-      if (inDoubt !== ErrorCode.NONE) return broker.reply(call, response);
+    step({ shares }, operation, countMax) {
+      const result = planReset(shares, operation, groupId, remaining.splice(0, countMax));
+      return result === ErrorCode.NONE && remaining.length > 0 ? null : result;
+    },
+    done(result, isInDoubt) {
+      const response = responseOf(result);
+      if (!isInDoubt) return broker.reply(call, response);
       const audited = responses.map((topic) => ({
         ...topic,
         partitions: topic.partitions.map((each) => ({
@@ -55,10 +58,10 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
           errorCode: codeInDoubt(each.errorCode),
         })),
       }));
-      broker.replyInDoubt(call, response, { ...responseOf(inDoubt), responses: audited });
+      broker.replyInDoubt(call, response, { ...responseOf(ErrorCode.NONE), responses: audited });
     },
-    ownerOf(call),
-  );
+  };
+  changeGroups(broker, call, [change]);
 }
 
 export const alterShareGroupOffsets = defineHandler<Request, Response>(

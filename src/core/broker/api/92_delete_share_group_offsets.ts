@@ -11,9 +11,9 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { NameSet } from "../../../base/name_map.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
+import { changeGroups, type GroupChange } from "../group_steps.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
@@ -36,28 +36,31 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   });
   const invalid = checkGroupId(broker, groupId);
   if (invalid !== ErrorCode.NONE) return broker.reply(call, responseOf(invalid));
-  broker.groups.execute(
+  /** Set by the first step. */
+  let responses: Response["responses"] | null = null;
+  const change: GroupChange = {
     groupId,
-    ({ shares }, operation) => {
+    step({ shares }, operation, countMax) {
       const code = shares.checkEmpty(groupId);
-      const responses = (code === ErrorCode.NONE ? topics : []).map((topic) =>
-        shares.deleteTopic(operation, groupId, topic.topicId)
+      if (code !== ErrorCode.NONE) return code;
+      responses ??= topics.map((topic) =>
+        shares.hasTopic(groupId, topic.topicId)
           ? { ...topic, errorCode: ErrorCode.NONE, errorMessage: null }
           : { ...topic, topicId: noTopicId },
       );
-      return { code, responses };
+      for (const { topicId } of responses)
+        if (!shares.deleteTopic(operation, groupId, topicId, countMax)) return null;
+      return code;
     },
-    (code, result, inDoubt) => {
-      const response = responseOf(result?.code ?? code, result?.responses);
-      if (inDoubt === null) return broker.reply(call, response);
-      const audited = inDoubt.responses.map((each) => ({
-        ...each,
-        errorCode: codeInDoubt(each.errorCode),
-      }));
-      broker.replyInDoubt(call, response, responseOf(inDoubt.code, audited));
+    done(code, isInDoubt) {
+      const results = responses ?? [];
+      const response = responseOf(code, code === ErrorCode.NONE ? results : []);
+      if (!isInDoubt) return broker.reply(call, response);
+      const audited = results.map((each) => ({ ...each, errorCode: codeInDoubt(each.errorCode) }));
+      broker.replyInDoubt(call, response, responseOf(ErrorCode.NONE, audited));
     },
-    ownerOf(call),
-  );
+  };
+  changeGroups(broker, call, [change]);
 }
 
 export const deleteShareGroupOffsets = defineHandler<Request, Response>(

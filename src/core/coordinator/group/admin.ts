@@ -8,7 +8,7 @@ import {
   type Member,
   noBytes,
 } from "./group.ts";
-import { removeOffsets } from "./offsets.ts";
+import { tombstonesOf } from "./offsets.ts";
 import { removeIfUnused, type ShardState } from "./state.ts";
 import type { Operation } from "./operation.ts";
 import type { ConsumerGroupState } from "../consumer/consumer_group.ts";
@@ -79,12 +79,20 @@ function describeMember(group: Group, member: Member, isStable: boolean): Descri
   };
 }
 
-/** Deletes an empty group and its offsets. Returns an error code. */
-export function planDelete(state: ShardState, operation: Operation, groupId: string): number {
+/** Deletes an empty group and its offsets. Returns an error code, or null after `countMax` offsets. */
+export function planDelete(
+  state: ShardState,
+  operation: Operation,
+  groupId: string,
+  countMax: number,
+): number | null {
   const group = state.groups.get(groupId);
   if (group === undefined) return ErrorCode.GROUP_ID_NOT_FOUND;
   if (!group.isEmpty()) return ErrorCode.NON_EMPTY_GROUP;
-  removeOffsets(state, group, operation.records);
+  for (const record of tombstonesOf(state, group)) {
+    if (operation.records.length >= countMax) return null;
+    operation.records.push(record);
+  }
   removeGroup(state, operation, group);
   return ErrorCode.NONE;
 }

@@ -2,18 +2,22 @@
 // all topics that were deleted before it began. Until then, the topic ID of an offset keeps a new
 // topic with the same name from using it.
 
-import { noTopicId, type TopicId } from "../../../base/ids.ts";
+import { noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
 import { NameSet } from "../../../base/name_map.ts";
 import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import type { Job } from "../runtime/background_work.ts";
 import type { ShareGroups } from "../share/share_groups.ts";
 import type { Operation } from "./operation.ts";
-import type { GroupRecord } from "./records.ts";
+import { type GroupRecord, recordCost, recordsPerStepOf, recordWeight } from "./records.ts";
 import type { ShardState } from "./state.ts";
 
-/** The job costs of checking one entry and of writing one tombstone. */
+/** The job cost of checking one entry. */
 const visitCost = 4;
-const tombstoneCost = 100;
+
+interface OffsetKey {
+  readonly topic: string;
+  readonly partition: PartitionIndex;
+}
 
 interface Deleted {
   readonly names: Set<string>;
@@ -43,56 +47,61 @@ export class DeletedTopics {
   *#scan({ names, ids }: Deleted): Job {
     this.#next = null;
     const { groups, pendingOffsets } = this.#state;
-    yield tombstoneCost;
+    yield recordCost;
     // A transaction that commits during the scan moves its offsets to a group, so these come first.
-    for (const group of pendingOffsets.groupIds()) {
-      const pending = [...pendingOffsets.ofGroup(group)];
-      const records = pending
-        .filter(({ value }) => ids.has(value.topicId))
-        .map(
-          ({ topic, partition }): GroupRecord => ({
-            kind: "offset-tombstone",
-            group,
-            topic,
-            partition,
-          }),
-        );
-      yield visitCost * pending.length + this.#write(records);
-    }
-    for (const { id: group, offsets } of groups.values()) {
-      for (const [topic, partitions] of offsets) {
-        if (!names.has(topic)) continue;
-        const records: GroupRecord[] = [];
-        for (const [partition, { topicId }] of partitions)
-          if (topicId === noTopicId || ids.has(topicId))
-            records.push({ kind: "offset-tombstone", group, topic, partition });
-        yield visitCost * partitions.size + this.#write(records);
-      }
+    for (const group of pendingOffsets.groupIds())
+      yield* this.#remove(group, pendingOffsets.ofGroup(group), (record) =>
+        ids.has(record.value.topicId) ? record : null,
+      );
+    for (const { id, offsets } of groups.values()) {
+      for (const [topic, partitions] of offsets)
+        if (names.has(topic))
+          yield* this.#remove(id, partitions, ([partition, { topicId }]) =>
+            topicId === noTopicId || ids.has(topicId) ? { topic, partition } : null,
+          );
       yield visitCost * (1 + offsets.size);
     }
-    for (const { id, partitions } of this.#shares.byId.values()) {
+    const shares = this.#shares;
+    for (const { id, partitions } of shares.byId.values()) {
       for (const topicId of partitions.keys())
-        if (ids.has(topicId))
-          yield this.#execute((operation) => this.#shares.deleteTopic(operation, id, topicId));
+        while (ids.has(topicId) && shares.hasTopic(id, topicId))
+          yield this.#execute(id, (operation) =>
+            shares.deleteTopic(operation, id, topicId, recordsPerStepOf(id)),
+          );
       yield visitCost * (1 + partitions.size);
     }
   }
 
-  #write(records: readonly GroupRecord[]): number {
+  /** Deletes the offsets that `select` returns, each in the step that has selected it. */
+  *#remove<T>(group: string, entries: Iterable<T>, select: (entry: T) => OffsetKey | null): Job {
+    const records: GroupRecord[] = [];
+    const countMax = recordsPerStepOf(group);
+    let visited = 0;
+    for (const entry of entries) {
+      visited += 1;
+      const key = select(entry);
+      if (key === null) continue;
+      records.push({ kind: "offset-tombstone", group, topic: key.topic, partition: key.partition });
+      if (records.length === countMax) yield this.#write(group, records.splice(0));
+    }
+    yield visitCost * visited + this.#write(group, records);
+  }
+
+  #write(group: string, records: readonly GroupRecord[]): number {
     if (records.length === 0) return 0;
-    return this.#execute((operation) => {
+    return this.#execute(group, (operation) => {
       for (const record of records) operation.records.push(record);
     });
   }
 
   /** Returns the cost. */
-  #execute(plan: (operation: Operation) => void): number {
+  #execute(group: string, plan: (operation: Operation) => void): number {
     let count = 0;
     this.#state.settings.execute((operation) => {
       plan(operation);
       count = operation.records.length;
     }, null);
     // An operation appends a batch, which costs as much as several records.
-    return tombstoneCost * (count + 10);
+    return recordCost * (count * recordWeight(group) + 10);
   }
 }

@@ -26,7 +26,7 @@ export function groupBytes(id: string): number {
 /** The empty tables of a KIP-848 group, in addition to `groupBytes`. */
 export const consumerTablesBytes = 8 * entryBytes;
 
-/** Includes the group ID, which each offset's tombstone repeats when all are deleted in one step. */
+/** Includes the group ID, which each offset's record repeats. */
 export function offsetBytes(
   group: string,
   topic: string,

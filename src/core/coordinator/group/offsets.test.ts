@@ -206,7 +206,7 @@ test("coordinator: an invalid OffsetDelete gets Kafka's error code", () => {
   expect(deleteOffset(empty)).toEqual({ code: 0, codes: [0] });
 });
 
-function deleteGroup(fixture: ShardFixture, groupId = "g"): number {
+function deleteGroup(fixture: ShardFixture, groupId = "g") {
   return fixture.run((operation) => fixture.shard.delete(operation, groupId));
 }
 
@@ -336,9 +336,8 @@ test("coordinator: the expiration scan is spread over several ticks", () => {
   fixture.now += fixture.settings.retentionCheckMs;
   const left = (): number => fixture.shard.list(new Set()).length;
   fixture.tick();
-  expect(left()).toBe(20);
-  fixture.tick();
-  fixture.tick();
+  expect(left()).toBe(25);
+  for (let i = 0; i < 5; i += 1) fixture.tick();
   expect(left()).toBe(0);
 });
 

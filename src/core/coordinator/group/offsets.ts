@@ -188,32 +188,38 @@ export function planOffsetDelete(
   return { code: ErrorCode.NONE, codes };
 }
 
-/** Adds a tombstone for each of the group's offsets. */
-export function removeOffsets(state: ShardState, group: Group, records: GroupRecord[]): void {
+/** Yields a tombstone for each of the group's offsets. */
+export function* tombstonesOf(state: ShardState, group: Group): Generator<GroupRecord> {
   for (const { topic, partition } of state.pendingOffsets.ofGroup(group.id))
-    records.push(tombstone(group, topic, partition));
-  for (const [topic, partitions] of group.offsets) {
-    for (const partition of partitions.keys()) records.push(tombstone(group, topic, partition));
-  }
+    yield tombstone(group, topic, partition);
+  for (const [topic, partitions] of group.offsets)
+    for (const partition of partitions.keys()) yield tombstone(group, topic, partition);
 }
 
 /**
- * Adds tombstones for expired offsets. Returns true if no offsets will remain.
+ * Adds tombstones for at most `countMax` expired offsets. Returns true if no offsets will remain.
  *
  * A group keeps its offsets while it has members, and retention starts when it becomes empty.
  * Retention starts at the commit instead for standalone consumers, and for topics that a stable
  * consumer group no longer subscribes to.
  */
-export function expireOffsets(state: ShardState, operation: Operation, group: Group): boolean {
+export function expireOffsets(
+  state: ShardState,
+  operation: Operation,
+  group: Group,
+  countMax: number,
+): boolean {
   // A tombstone would also delete the pending offset of its partition.
   if (state.pendingOffsets.hasGroup(group.id)) return false;
   if (group.offsets.size === 0) return true;
   const since = retentionStart(group);
   if (since === "never") return false;
   let hasRemaining = false;
+  const lengthMax = operation.records.length + countMax;
   for (const [topic, partitions] of group.offsets) {
     const isSubscribed = group.isSubscribedTo(topic);
     for (const [partition, committed] of partitions) {
+      if (operation.records.length === lengthMax) return false;
       const start = since === "commit" ? committed.commitTimestamp : group.stateTimestamp;
       const end =
         committed.expireTimestamp === -1

@@ -2,6 +2,7 @@
 // Kafka's format, where a tombstone deletes its key.
 
 import type { LeaderEpoch, None, Offset, PartitionIndex, TopicId } from "../../../base/ids.ts";
+import { groupRecordsPerStep } from "../../../base/limits.ts";
 import type { ConsumerRecord } from "../consumer/records.ts";
 import type { ShareRecord } from "../share/records.ts";
 
@@ -64,6 +65,18 @@ export type GroupRecord =
     }
   | { readonly kind: "group-metadata"; readonly group: string; readonly value: GroupMetadata }
   | { readonly kind: "group-tombstone"; readonly group: string };
+
+/** The job cost of writing one record. */
+export const recordCost = 100;
+
+/** How many records one of this group counts as, because each repeats the group ID. */
+export function recordWeight(group: string): number {
+  return 1 + Math.floor(group.length / 256);
+}
+
+export function recordsPerStepOf(group: string): number {
+  return Math.ceil(groupRecordsPerStep / recordWeight(group));
+}
 
 /** An upper bound on the encoded size of a record: a UTF-16 code unit takes at most 3 bytes. */
 export function recordBytes(

@@ -74,12 +74,15 @@ export class BackgroundWork {
       },
       run: (owner, job) => this.#runNow(this.#add({ owner, job, slot })),
       hasJobs: (owner) => this.#queues.has(owner),
-      reserve: (owner, cost) => {
-        const reserved = this.#reserved.get(owner) ?? 0;
-        this.#reserved.set(owner, reserved + cost);
-        return tickMs * Math.floor(reserved / workPerTick);
-      },
+      reserve: (owner, cost) => this.reserve(owner, cost),
     };
+  }
+
+  /** See `ShardWork.reserve`. */
+  reserve(owner: string, cost: number): number {
+    const reserved = this.#reserved.get(owner) ?? 0;
+    this.#reserved.set(owner, reserved + cost);
+    return tickMs * Math.floor(reserved / workPerTick);
   }
 
   /**

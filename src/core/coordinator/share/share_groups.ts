@@ -11,7 +11,7 @@ import { NameMap } from "../../../base/name_map.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { groupsPerShardMax } from "../../../base/limits.ts";
+import { groupRecordsPerStep, groupsPerShardMax } from "../../../base/limits.ts";
 import { isArchiving } from "../../../contracts/log/share.ts";
 import { withTopicNames } from "../consumer/cluster_view.ts";
 import { Assignment } from "../consumer/assignment.ts";
@@ -137,29 +137,39 @@ export class ShareGroups {
     return group.members.size === 0 ? ErrorCode.NONE : ErrorCode.NON_EMPTY_GROUP;
   }
 
-  /** Deletes an empty group and its delivery state. Returns an error code. */
-  delete(operation: Operation, id: string): number {
+  /** Deletes an empty group and its delivery state. Returns an error code, or null if some remains. */
+  delete(operation: Operation, id: string, countMax: number): number | null {
     const code = this.checkEmpty(id);
     if (code !== ErrorCode.NONE) return code;
     for (const topicId of this.byId.get(id)?.partitions.keys() ?? [])
-      this.deleteTopic(operation, id, topicId);
+      if (!this.deleteTopic(operation, id, topicId, countMax)) return null;
     this.write(operation, { kind: "share-group", group: id, value: null });
     return code;
   }
 
-  /** Deletes the group's delivery state for a topic. Returns false if it had none. */
-  deleteTopic(operation: Operation, group: string, topicId: TopicId): boolean {
-    const partitions = this.byId.get(group)?.partitions.get(topicId);
-    for (const partition of partitions?.keys() ?? [])
-      this.write(operation, { kind: "share-partition", group, topicId, partition, value: null });
-    return partitions !== undefined;
+  hasTopic(group: string, topicId: TopicId): boolean {
+    return this.byId.get(group)?.partitions.has(topicId) === true;
   }
 
-  /** Deletes the delivery state of the topics that no longer exist. */
-  sweep(operation: Operation): void {
+  /**
+   * Deletes the group's delivery state for a topic until the operation has `countMax` records. Returns
+   * false if some remains.
+   */
+  deleteTopic(operation: Operation, group: string, topicId: TopicId, countMax: number): boolean {
+    for (const partition of this.byId.get(group)?.partitions.get(topicId)?.keys() ?? []) {
+      if (operation.records.length >= countMax) return false;
+      this.write(operation, { kind: "share-partition", group, topicId, partition, value: null });
+    }
+    return true;
+  }
+
+  /** Deletes the delivery state of the topics that no longer exist. Returns false if some remains. */
+  sweep(operation: Operation): boolean {
     for (const { id, partitions } of this.byId.values())
-      for (const topicId of partitions.keys())
-        if (this.state.settings.cluster.topicById(topicId) === undefined)
-          this.deleteTopic(operation, id, topicId);
+      for (const topicId of partitions.keys()) {
+        if (this.state.settings.cluster.topicById(topicId) !== undefined) continue;
+        if (!this.deleteTopic(operation, id, topicId, groupRecordsPerStep)) return false;
+      }
+    return true;
   }
 }

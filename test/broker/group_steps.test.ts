@@ -1,0 +1,154 @@
+// Deletions, resets and expirations of large groups, which write their records in several steps.
+
+import { afterEach, expect, mock, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { groupRecordsPerStep } from "../../src/base/limits.ts";
+import { stepsMsMax } from "../../src/core/broker/group_steps.ts";
+import { Shard } from "../../src/core/coordinator/coordinator.ts";
+import { recordsPerStepOf } from "../../src/core/coordinator/group/records.ts";
+import { deleteTopic } from "./coordinator_faults.ts";
+import { ask, earliest, startQueue } from "./share_requests.ts";
+import { begin } from "./transaction_requests.ts";
+
+afterEach(() => mock.restore());
+
+const indexes = (length: number) => Array.from({ length }, (_, i) => i);
+
+function start(partitionCount: number) {
+  const kafka = { "offsets.retention.check.interval.ms": "1000", "offsets.retention.minutes": "1" };
+  const cluster = startQueue(earliest, 1, { kafka });
+  cluster.createTopic("wide", partitionCount);
+  const node = cluster.node(1);
+  const { groups } = node.node.broker;
+  ask(node, "ListGroups", {});
+  /** The records of each step that has written any. */
+  const counts: number[] = [];
+  const applies = spyOn(Shard.prototype, "apply");
+  const step = node.node.step.bind(node.node);
+  node.node.step = (input, effects) => {
+    applies.mockClear();
+    step(input, effects);
+    const { length } = applies.mock.calls;
+    if (length > 0 && input.kind !== "read-done") counts.push(length);
+  };
+  return { cluster, node, groups, counts };
+}
+
+const shareCount = groupRecordsPerStep + 100;
+
+function startShareGroup() {
+  const started = start(shareCount);
+  const partitions = indexes(shareCount).map((partitionIndex) => ({
+    partitionIndex,
+    startOffset: 0,
+  }));
+  const reset = () =>
+    ask(started.node, "AlterShareGroupOffsets", {
+      groupId: "g",
+      topics: [{ topicName: "wide", partitions }],
+    }).errorCode;
+  const storedCount = () =>
+    started.groups.loadedShards[0]?.shares.byId.get("g")?.partitions.values().next().value?.size ??
+    0;
+  expect([reset(), storedCount()]).toEqual([ErrorCode.NONE, shareCount]);
+  expect(started.counts.splice(0)).toEqual([1 + groupRecordsPerStep, 100]);
+  return { ...started, reset, storedCount };
+}
+
+test.each(["group", "offsets", "topic", "topic while unloaded"])(
+  "group steps: a large share group is reset and deleted in steps (%s)",
+  (deleted) => {
+    const { cluster, node, groups, counts, storedCount } = startShareGroup();
+    if (deleted === "group")
+      expect(ask(node, "DeleteGroups", { groupsNames: ["g"] }).results[0]?.errorCode).toBe(0);
+    else if (deleted === "offsets") {
+      const request = { groupId: "g", topics: [{ topicName: "wide" }] };
+      expect(ask(node, "DeleteShareGroupOffsets", request).responses[0]?.errorCode).toBe(0);
+    } else {
+      if (deleted !== "topic") groups.logOf("g")?.resign();
+      deleteTopic(cluster, "wide");
+      ask(node, "ListGroups", {});
+      cluster.tick(1500, 50);
+    }
+    expect(counts).toEqual([groupRecordsPerStep, deleted === "group" ? 101 : 100]);
+    expect(storedCount()).toBe(0);
+  },
+);
+
+/** Starts a deletion whose second step waits until `reserve` is restored. */
+function startDeletion() {
+  const started = startShareGroup();
+  const reserve = spyOn(started.groups.background, "reserve").mockReturnValue(10);
+  const poll = begin(started.node, "DeleteGroups", 2, { groupsNames: ["g"] });
+  started.cluster.tick(100, 50);
+  expect(started.storedCount()).toBe(100);
+  const inDoubt = spyOn(started.node.node.broker, "replyInDoubt");
+  return { ...started, reserve, inDoubt, codeOf: () => poll().results[0]?.errorCode };
+}
+
+test("group steps: a member that joins between two steps keeps the group, and the change is audited", () => {
+  const { node, reserve, inDoubt, codeOf, storedCount } = startDeletion();
+  const request = { groupId: "g", memberId: "a", memberEpoch: 0, subscribedTopicNames: ["t"] };
+  expect(ask(node, "ShareGroupHeartbeat", request).errorCode).toBe(ErrorCode.NONE);
+  reserve.mockRestore();
+  expect([codeOf(), storedCount()]).toEqual([ErrorCode.NON_EMPTY_GROUP, 100]);
+  expect(inDoubt).toHaveBeenCalledTimes(1);
+});
+
+test("group steps: a deletion continues after a reload, and a new group inherits nothing", () => {
+  const { node, groups, reserve, codeOf, storedCount } = startDeletion();
+  groups.logOf("g")?.resign();
+  reserve.mockRestore();
+  expect([codeOf(), groups.bytes]).toEqual([ErrorCode.NONE, 0]);
+  const topics = [{ topicName: "wide", partitions: [{ partitionIndex: 0, startOffset: 0 }] }];
+  ask(node, "AlterShareGroupOffsets", { groupId: "g", topics });
+  groups.logOf("g")?.resign();
+  ask(node, "ListGroups", {});
+  expect(storedCount()).toBe(1);
+});
+
+test("group steps: a request that gets no turn ends with a retriable error", () => {
+  const { cluster, node, codeOf, groups } = startDeletion();
+  cluster.tick(stepsMsMax, 1000);
+  expect(codeOf()).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+  expect(ask(node, "DeleteGroups", { groupsNames: ["g"] }).results[0]?.errorCode).toBe(0);
+  expect(groups.bytes).toBe(0);
+});
+
+const longIds = ["a", "b"].map((letter) => letter.repeat(30_000));
+const stepCount = recordsPerStepOf("a".repeat(30_000));
+
+test.each(["groups", "offsets", "topic", "expiration"])(
+  "group steps: the offsets of consumer groups with long IDs are deleted in steps (%s)",
+  (deleted) => {
+    const partitions = indexes(2 * stepCount + 1).map((partitionIndex) => ({ partitionIndex }));
+    const { cluster, node, groups, counts } = start(partitions.length);
+    for (const groupId of longIds)
+      for (const partition of partitions) {
+        const topics = [{ name: "wide", partitions: [partition] }];
+        begin(node, "OffsetCommit", 8, { groupId, generationIdOrMemberEpoch: -1, topics })();
+      }
+    counts.length = 0;
+    if (deleted === "groups") {
+      const { results } = ask(node, "DeleteGroups", { groupsNames: longIds });
+      expect(results.map(({ errorCode }) => errorCode)).toEqual([0, 0]);
+    } else if (deleted === "offsets")
+      for (const groupId of longIds) {
+        const response = ask(node, "OffsetDelete", {
+          groupId,
+          topics: [{ name: "wide", partitions }],
+        });
+        const codes = response.topics[0]?.partitions.map(({ errorCode }) => errorCode);
+        expect(codes).toEqual(partitions.map(() => ErrorCode.NONE));
+      }
+    else if (deleted === "topic") {
+      deleteTopic(cluster, "wide");
+      cluster.tick(3000, 50);
+    } else {
+      cluster.tick(59_000, 1000);
+      cluster.tick(2500, 50);
+    }
+    expect(Math.max(...counts)).toBeLessThanOrEqual(stepCount + 1);
+    expect([counts.reduce((a, b) => a + b), groups.bytes]).toEqual([2 * partitions.length, 0]);
+  },
+);
