@@ -340,6 +340,22 @@ describe("controller", () => {
     expect(fixture.delivered).toEqual(["metadata", 0]);
   });
 
+  test("a proposal that waits for room is not planned again on every input", () => {
+    const fixture = new ControllerFixture();
+    fixture.credit = 100;
+    fixture.progress();
+    fixture.step({ kind: "start" });
+    let plans = 0;
+    const get = (target: Command, key: keyof Command) => {
+      if (`${key}` === "peerHost") plans += 1;
+      return target[key];
+    };
+    fixture.propose(0, new Proxy(register, { get }));
+    const once = plans;
+    for (let request = 1; request < 100; request += 1) fixture.propose(request, create("a"));
+    expect([once > 0, plans]).toEqual([true, once]);
+  });
+
   test("a timeout or a full queue fails a proposal with a retriable error", () => {
     const fixture = new ControllerFixture();
     const command: Command = { kind: "allocate-producer-ids", count: 1000 };

@@ -451,6 +451,9 @@ export class ControlNode {
       this.#respond(proposal, duplicateNode, 0);
       return true;
     }
+    const hasRoom = (bytes: number) => this.#journal.canAccept(bytes) && raft.canPropose(bytes);
+    // Every input gets here while the proposal waits, and planning a large one takes milliseconds.
+    if (proposal.entryBytes !== undefined && !hasRoom(proposal.entryBytes)) return false;
     // Seeding with the metadata index keeps successive controllers from repeating topic IDs.
     this.#random ??= new Random(this.#settings.seed, randomStream + this.image.index);
     let { command } = proposal;
@@ -476,7 +479,8 @@ export class ControlNode {
         this.#respond(proposal, tooLarge, 0);
         return true;
       }
-      if (!this.#journal.canAccept(payload.byteLength)) return false;
+      proposal.entryBytes = payload.byteLength;
+      if (!hasRoom(payload.byteLength)) return false;
       const index = raft.last + 1;
       this.#stepRaft({ kind: "propose", request: index, payload });
       if (raft.last < index) return false;

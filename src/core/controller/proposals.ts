@@ -24,6 +24,8 @@ export const internalRequest = -1;
 export interface Proposal extends Proposer {
   readonly command: Command;
   readonly deadline: number;
+  /** The size of its entry when it was last planned. */
+  entryBytes?: number;
 }
 
 /** The outcome is valid if the entry that is applied at `index` has this term. */

@@ -17,7 +17,7 @@ import {
 import { membersOf } from "./quorum.ts";
 
 /** The accounted size of an entry in addition to its payload. */
-const entryOverheadBytes = 64;
+export const entryOverheadBytes = 64;
 const memberBytes = 22;
 
 export function entryBytes(entry: Entry): number {

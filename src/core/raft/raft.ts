@@ -69,6 +69,7 @@ import {
   onAppendReply,
   onHeartbeat,
   onHeartbeatReply,
+  proposalRejection,
   propose,
   resend,
   sendAll,
@@ -176,6 +177,11 @@ export class Raft {
   get isSendingSnapshot(): boolean {
     const progress = this.machine.leaderState?.behind.values() ?? [];
     return [...progress].some((each) => each.state === "snapshot");
+  }
+
+  /** Whether a `propose` with a payload of this size would be appended. */
+  canPropose(payloadBytes: number): boolean {
+    return proposalRejection(this.machine, payloadBytes) === null;
   }
 
   step(input: RaftInput, effects: RaftEffects): void {

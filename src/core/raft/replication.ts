@@ -13,9 +13,10 @@ import {
   type Heartbeat,
   type HeartbeatReply,
   type Index,
+  type Rejection,
   unknownTerm,
 } from "./contract.ts";
-import { entryBytes, nextWithTerm } from "./log.ts";
+import { entryBytes, entryOverheadBytes, nextWithTerm } from "./log.ts";
 import { type LeaderState, type RaftState, pendingCount } from "./machine.ts";
 import type { Progress } from "./progress.ts";
 import { reachedByQuorum, votersOf } from "./quorum.ts";
@@ -28,16 +29,24 @@ export function beginTerm(raft: RaftState): void {
   heartbeatAll(raft);
 }
 
-export function propose(raft: RaftState, request: number, payload: Uint8Array): void {
-  const { leaderState, log, settings } = raft;
-  if (leaderState === null) return raft.reject(request, "not-leader");
-  if (leaderState.transfer !== null) return raft.reject(request, "transfer");
-  const entry: Entry = { kind: "command", index: log.last + 1, term: raft.term, payload };
+/** Why a command of this size cannot be proposed now, or null if it can. */
+export function proposalRejection(raft: RaftState, payloadBytes: number): Rejection | null {
+  const { leaderState, settings } = raft;
+  if (leaderState === null) return "not-leader";
+  if (leaderState.transfer !== null) return "transfer";
   const { requestsMax, uncommittedBytesMax } = settings.limits;
-  const full = leaderState.uncommittedBytes + entryBytes(entry) > uncommittedBytesMax;
-  if (pendingCount(leaderState) >= requestsMax || (full && leaderState.uncommittedBytes > 0))
-    return raft.reject(request, "busy");
-  leaderState.requests.set(entry.index, request);
+  const { uncommittedBytes } = leaderState;
+  const isFull = uncommittedBytes + entryOverheadBytes + payloadBytes > uncommittedBytesMax;
+  return pendingCount(leaderState) >= requestsMax || (isFull && uncommittedBytes > 0)
+    ? "busy"
+    : null;
+}
+
+export function propose(raft: RaftState, request: number, payload: Uint8Array): void {
+  const rejection = proposalRejection(raft, payload.byteLength);
+  if (rejection !== null) return raft.reject(request, rejection);
+  const entry: Entry = { kind: "command", index: raft.log.last + 1, term: raft.term, payload };
+  raft.leaderState?.requests.set(entry.index, request);
   raft.appendAsLeader(entry);
 }
 
