@@ -2,6 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
+import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incremental_alter_configs.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   auditBacklogBytesMax,
@@ -9,6 +10,7 @@ import {
   lookupsPerOwnerMax,
   proposalsMax,
 } from "../../src/base/limits.ts";
+import { logBurstBytes } from "../../src/core/broker/client_proposals.ts";
 import { gatewayApiKeys } from "../../src/core/node/node.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode, startNode } from "../sim/scripted.ts";
@@ -99,6 +101,28 @@ test.each([
     expect(requests.used).toBe(0);
   },
 );
+
+test("proposals: only the owner that makes the metadata log grow too fast is throttled", () => {
+  const node = withTopic();
+  const padding = "1111111111:1111111111,".repeat(1400);
+  const change = (user: string, i: number) => {
+    const name = "leader.replication.throttled.replicas";
+    const configs = [{ name, configOperation: 0, value: `${padding}0:${i}` }];
+    const resources = [{ resourceType: 2, resourceName: "t", configs }];
+    const request = { resources, validateOnly: false };
+    const call = { ...node.createCall("IncrementalAlterConfigs", 1, request, 1), principal: user };
+    node.step({ kind: "request", call });
+    node.runUntilIdle();
+    return node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode;
+  };
+  let count = 0;
+  while (count < 1000 && change("User:flood", count) === ErrorCode.NONE) count += 1;
+  expect((count * padding.length) / logBurstBytes).toBeWithin(1, 1.1);
+  expect(change("User:flood", count)).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+  expect(change("User:other", count)).toBe(ErrorCode.NONE);
+  node.tick(1000);
+  expect(change("User:flood", 0)).toBe(ErrorCode.NONE);
+});
 
 test("proposals: starting a rebalance takes the owner's slots, like any other change", () => {
   const node = withTopic();

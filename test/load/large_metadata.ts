@@ -13,6 +13,7 @@ import { readFileSync, rmSync } from "node:fs";
 import { parseArgs } from "node:util";
 import type { MetadataRecord } from "../../proto/records/metadata.ts";
 import { memberId, nodeId, noTopicId, offset, partitionIndex } from "../../src/base/ids.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { snapshotAfterBytes } from "../../src/base/limits.ts";
 import { manifestLimits } from "../../src/contracts/host/remote_tasks.ts";
 import { emptyPrefix } from "../../src/contracts/log/prefix.ts";
@@ -135,7 +136,10 @@ async function growLog(address: string, bytes: number): Promise<void> {
     const { error, message } = await alterConfigs(client.connection, topicResource, "compact-0", [
       change,
     ]);
-    strictEqual(error, 0, message ?? "");
+    if (error === ErrorCode.THROTTLING_QUOTA_EXCEEDED) {
+      written -= value.length;
+      await Bun.sleep(100);
+    } else strictEqual(error, 0, message ?? "");
   }
   client.close();
 }

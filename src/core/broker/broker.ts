@@ -200,6 +200,7 @@ export class Broker implements Environment, PartitionListener {
       case "proposed":
         return this.proposals.complete(input.request, input.outcome);
       case "metadata":
+        this.clientProposals.onMetadata(input.batches.byteLength);
         return this.#applyMetadata(input.batches);
       default:
         return this.partitions.handle(input);

@@ -10,6 +10,7 @@ import {
   proposalsMax,
   requestElementBytes,
 } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import { clusterResource } from "../../contracts/access/acls.ts";
 import type {
   Command,
@@ -43,6 +44,23 @@ const churning: Outcome = {
     message: "too many partitions were created and deleted recently; retry in 30 seconds",
   },
 };
+
+const flooding: Outcome = {
+  kind: "rejected",
+  result: {
+    code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+    message: "this user's changes make the metadata log grow too fast; retry in a few seconds",
+  },
+};
+
+/**
+ * Raft keeps the log in memory until a snapshot covers it, and a snapshot replays at most 128 KiB per
+ * tick (ADR 85). So the log may grow by a third of that rate, after a burst.
+ */
+const logBytesPerMs = 4096;
+export const logBurstBytes = 16 * 1024 * 1024;
+/** What each owner may still propose until the log is back within that rate. */
+const excessWeightMax = 1024 * 1024;
 
 /** What a partition that the controller has to visit adds to the size of a pending request. */
 const partitionWeight = 32;
@@ -86,6 +104,10 @@ export class ClientProposals {
   readonly #pending = new Budget(Infinity);
   /** The partitions added since deleted ones came to hold too many slots. Null while they do not. */
   #addedPartitions: Budget | null = null;
+  /** When the bytes that the metadata log has grown by are paid off at `logBytesPerMs`. */
+  #logPaidAt = 0;
+  /** What each owner has proposed since the log has exceeded its burst. */
+  readonly #excessWeights = new NameMap<string, number>();
   readonly #epochChanges: Allowance = {
     countMax: epochChangesMax,
     intervalMs: epochChangeIntervalMs,
@@ -119,9 +141,12 @@ export class ClientProposals {
     const backlog = this.#pending.heldBy(owner) + this.#env.effects.auditBacklogOf(call);
     if (!fits || backlog > auditBacklogBytesMax || !slots.canCharge(owner, 1))
       return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
+    const excess = this.#excessWeights.get(owner) ?? 0;
+    if (excess > excessWeightMax) return done(flooding as OutcomeOf<C>); // proof: as above
     if (!this.#admitPartitions(owner, command)) return done(churning as OutcomeOf<C>); // proof: as above
     slots.charge(owner, 1);
     const weight = bytes + storedBytesOf(image, command);
+    if (this.#isLogTooFast) this.#excessWeights.set(owner, excess + weight);
     this.#pending.charge(owner, weight);
     budgets.requests.charge(owner, bytes);
     this.#env.propose(command, (outcome) => {
@@ -132,7 +157,17 @@ export class ClientProposals {
     });
   }
 
+  /** Call with the size of all committed metadata, whichever node proposed it. */
+  onMetadata(bytes: number): void {
+    this.#logPaidAt = Math.max(this.#logPaidAt, this.#env.now) + bytes / logBytesPerMs;
+  }
+
+  get #isLogTooFast(): boolean {
+    return (this.#logPaidAt - this.#env.now) * logBytesPerMs > logBurstBytes;
+  }
+
   tick(): void {
+    if (this.#excessWeights.size > 0 && !this.#isLogTooFast) this.#excessWeights.clear();
     if (!this.#hasExcessDeletedSlots) this.#addedPartitions = null;
   }
 
@@ -248,7 +283,8 @@ function storedBytesOf(image: ClusterImage, command: Command): number {
 
 /** Estimates the memory of a decoded value. A view keeps its whole buffer alive. */
 function bytesOf(value: unknown, buffers: Set<ArrayBufferLike>): number {
-  if (typeof value === "string") return value.length;
+  // In the log, a character outside ASCII takes up to three bytes.
+  if (typeof value === "string") return value.length * (/[^\x20-\x7e]/.test(value) ? 3 : 1);
   if (typeof value !== "object" || value === null) return 8;
   if (value instanceof Uint8Array) {
     if (buffers.has(value.buffer)) return 0;
