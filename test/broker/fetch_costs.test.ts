@@ -171,12 +171,13 @@ test.each(["responds", "is unreachable", "deletes the topic"])(
   "read_committed: an owner has few requests for older offsets in flight (the leader %s)",
   (fate) => {
     const cluster = startCluster(3);
-    const count = 30;
+    const count = 60;
     cluster.createTopic("wide", count);
     const slots = Array.from({ length: count }, (_, i) => slotOf(cluster, "wide", i));
     const node = cluster.node(1);
     const { broker } = node.node;
-    const remote = slots.filter((slot) => !cluster.image.isLedBy(slot, broker.settings.nodeId));
+    const isLedBy = (leader: number) => (slot: Slot) => cluster.image.leaderOf(slot) === leader;
+    const remote = slots.filter(isLedBy(2));
     const sent: Slot[] = [];
     const peers = { send: (_: NodeId, { slot }: { slot: Slot }) => void sent.push(slot) };
     const ranges = new FollowerRanges(broker, peers as unknown as PeerChannel, () => {});
@@ -188,7 +189,11 @@ test.each(["responds", "is unreachable", "deletes the topic"])(
     // Neither the tail nor another owner waits, even for a partition that the first one wants.
     find(first, 10, "greedy");
     find(last, 1, "other");
-    expect(sent.splice(8)).toEqual([first, last]);
+    // Nor do the partitions of another leader.
+    const elsewhere = elementAt(slots.filter(isLedBy(3)), 0);
+    find(elsewhere, 0, "greedy");
+    ranges.remove(elsewhere);
+    expect(sent.splice(8)).toEqual([first, last, elsewhere]);
     const respond = (slot: Slot, from: number) =>
       ranges.onResponse(cluster.image.leaderOf(slot), {
         kind: "stable-response",
@@ -214,8 +219,9 @@ test.each(["responds", "is unreachable", "deletes the topic"])(
     }
     expect(sent.splice(0)).toEqual(fate === "deletes the topic" ? remote.slice(0, 8) : remote);
     // The whole window is free again.
-    cluster.createTopic("next", 9);
-    for (let i = 0; i < 9; i += 1) find(slotOf(cluster, "next", i), 0, "greedy");
+    cluster.createTopic("next", count);
+    const next = slots.map((_, i) => slotOf(cluster, "next", i));
+    for (const slot of next.filter(isLedBy(2))) find(slot, 0, "greedy");
     expect(sent).toHaveLength(8);
   },
 );

@@ -65,7 +65,8 @@ export class FollowerRanges {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #wake: (slot: Slot) => void;
-  readonly #windows: ClientLookups;
+  /** By leader, so that one that does not respond delays only its own partitions. */
+  readonly #windows = new Map<NodeId, ClientLookups>();
   readonly #followed = new Map<Slot, Followed>();
   /** The ranges that have aborted transactions, oldest first, and the total of those. */
   readonly #cached = new Map<StableRange, Followed>();
@@ -75,7 +76,6 @@ export class FollowerRanges {
     this.#env = env;
     this.#peers = peers;
     this.#wake = wake;
-    this.#windows = new ClientLookups(env);
   }
 
   /** -1 until the leader has responded. */
@@ -114,8 +114,11 @@ export class FollowerRanges {
     };
     if (lane === followed.tail)
       return lane.queued.add(owner, { from, owner, resendUntil: 0, end: forget });
+    const leader = this.#env.image.leaderOf(slot);
+    const windows = this.#windows.get(leader) ?? new ClientLookups(this.#env);
+    this.#windows.set(leader, windows);
     // The fetches of all the owner's connections share a request, so none of them cancels it.
-    this.#windows.addFor(owner, 0, {
+    windows.addFor(owner, 0, {
       weight: lookupWeightMax,
       fail: forget,
       start: (release) => {
