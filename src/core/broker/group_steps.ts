@@ -76,7 +76,8 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
     expire(): void {
       const isLate = broker.now >= deadline;
       const cost = recordCost * groupRecordsPerStep;
-      if (!isLate && broker.groups.background.reserve(owner, cost) > 0) return;
+      // Under the owner's own key, these would postpone the timers of its groups.
+      if (!isLate && broker.groups.background.reserve(`steps:${owner}`, cost) > 0) return;
       broker.expiring.delete(nextStep);
       if (!isLate) return runStep();
       for (const change of waiting)
