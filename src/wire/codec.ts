@@ -1,12 +1,15 @@
 // Encodes and decodes all messages. The codec for a schema version is compiled on first use.
 // Decoding untrusted bytes returns a value or a rejection and never throws. A value that cannot be
-// encoded is a bug and fails an assertion.
+// encoded is a bug and fails an assertion, except for its length: an overlong error message is
+// truncated, and any other overlong string throws `WriterFull`.
 //
 // A decoded message has every field of its schema, in schema order, regardless of version. `bytes`
 // and `records` fields are views into the input. Trailing bytes are ignored, as in Kafka.
 
 import { assert, AssertionError } from "../base/assert.ts";
+import { truncateMessage } from "../base/error_code.ts";
 import { noTopicId } from "../base/ids.ts";
+import { fitsInString } from "../base/limits.ts";
 import type { Api, Fields, Message, Struct } from "../../proto/schema.ts";
 import { decoderSource } from "./compile_decode.ts";
 import { encoderSource } from "./compile_encode.ts";
@@ -61,6 +64,10 @@ function bug(message: string): never {
   throw new AssertionError(message);
 }
 
+function fitMessage(text: string): string | null {
+  return fitsInString(text) ? text : truncateMessage(text);
+}
+
 const noBytes = new Uint8Array(0);
 
 function compileDecode(message: AnyMessage, version: number): Decode {
@@ -71,8 +78,8 @@ function compileDecode(message: AnyMessage, version: number): Decode {
 
 function compileEncode(message: AnyMessage, version: number): Encode {
   const text = codecSource(message, version, "encode");
-  const make = new Function("bug", "writeUuid", "noTopicId", text);
-  return make(bug, writeUuid, noTopicId) as Encode; // proof: encoderSource
+  const make = new Function("bug", "fitMessage", "writeUuid", "noTopicId", text);
+  return make(bug, fitMessage, writeUuid, noTopicId) as Encode; // proof: encoderSource
 }
 
 const reader = new Reader();

@@ -3,7 +3,7 @@
 // is a bug and fails an assertion that names the field.
 //
 // The generated code can refer to `writer`, `bytes`, `view`, `p` (position), and the bindings from
-// codec.ts: bug, writeUuid, noTopicId.
+// codec.ts: bug, fitMessage, writeUuid, noTopicId.
 
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
@@ -18,6 +18,9 @@ import {
   type TaggedMember,
 } from "./layout.ts";
 import { Source } from "./source.ts";
+
+/** Fields with text for people. It may quote a client's input, so it is truncated if it must be. */
+const messageField = /\.(\w+Message|message|error|reason|remedy)$/;
 
 export function encoderSource(
   name: string,
@@ -165,9 +168,12 @@ class EncoderGenerator {
       case "array":
         this.#array(elementOf(field), local, path);
         break;
-      default:
-        source.line(`p = writer.${this.#method(field)}(p, ${local});`);
+      default: {
+        const isMessage = field.kind === "string" && messageField.test(path);
+        const value = isMessage ? `fitMessage(${local})` : local;
+        source.line(`p = writer.${this.#method(field)}(p, ${value});`);
         this.#reload();
+      }
     }
     source.close();
   }

@@ -2,6 +2,7 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { messageBytesMax, requestBytesMax } from "../base/limits.ts";
 import { type AnyApi, apis } from "./apis.ts";
+import { decodeResponse } from "./codec.ts";
 import {
   decodeRequestHeader,
   decodeResponseHeader,
@@ -172,3 +173,29 @@ describe("wire: whole frames", () => {
     expect(isRejected(decodeResponseHeader(apis.Heartbeat, 4, bytes, 4, 8))).toBe(true);
   });
 });
+
+test.each(
+  ["x".repeat(32_768), "\ufffd".repeat(10_923), "\ud800".repeat(10_923)].map(
+    (text) => [text.length, text] as const,
+  ),
+)(
+  "wire: an overlong message is truncated, and another overlong string fails the response (%d characters)",
+  (_, text) => {
+    const writer = new Writer();
+    const mechanisms = { errorCode: 0, mechanisms: [text] };
+    expect(encodeResponseFrame(apis.SaslHandshake, 1, 7, writer, mechanisms)).toBe(false);
+    expect(writer.position).toBe(0);
+    const error = {
+      errorCode: 1,
+      errorMessage: text,
+      authBytes: new Uint8Array(0),
+      sessionLifetimeMs: 0,
+    };
+    expect(encodeResponseFrame(apis.SaslAuthenticate, 1, 7, writer, error)).toBe(true);
+    expect(
+      decodeResponse(apis.SaslAuthenticate, 1, writer.bytes, 8, writer.position),
+    ).toMatchObject({
+      errorMessage: `${text.slice(0, 1000).toWellFormed()}...`,
+    });
+  },
+);

@@ -109,8 +109,8 @@ function hasResponseTags(api: Pick<AnyApi, "key" | "flexible">, version: number)
 }
 
 /**
- * Appends a complete response frame. If it would exceed `bytesMax`, returns false without appending
- * anything or allocating more than that.
+ * Appends a complete response frame. If it would exceed `bytesMax` or has an overlong string,
+ * returns false without appending anything or allocating more than `bytesMax`.
  */
 export function encodeResponseFrame<Q extends Fields, R extends Fields>(
   api: Api<Q, R>,

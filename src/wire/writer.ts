@@ -2,16 +2,25 @@
 // `view` and the position in locals. A method that may grow the buffer takes the position and
 // returns the next one, and the caller then reloads `bytes` and `view`.
 
-import { assert } from "../base/assert.ts";
 import { messageBytesMax, stringBytesMax } from "../base/limits.ts";
 
 const encoder = new TextEncoder();
 /** Strings up to this length try the ASCII fast path, where the compact length is one byte. */
 const asciiLengthMax = 64;
 
-/** The message exceeds the writer's limit. The partial output must be discarded. */
+/** The message, or a string in it, exceeds its limit. The partial output must be discarded. */
 export class WriterFull extends Error {
   override readonly name = "WriterFull";
+}
+
+/** Returns the result of `encode`, or null if the message or a string in it is too long. */
+export function tryEncode<T>(encode: () => T): T | null {
+  try {
+    return encode();
+  } catch (error) {
+    if (error instanceof WriterFull) return null;
+    throw error;
+  }
 }
 
 /** Space reserved for a `records` field whose bytes were not copied. */
@@ -62,7 +71,7 @@ export class Writer {
   reserve(position: number, count: number): void {
     const needed = position + count;
     if (needed <= this.bytes.length) return;
-    if (needed > this.limit) throw new WriterFull();
+    if (needed > this.limit) throw new WriterFull("the message is too large");
     const larger = this.#allocate(
       Math.min(this.limit, Math.max(needed, this.bytes.length * 2)),
       this.limit,
@@ -147,7 +156,7 @@ export class Writer {
   #longString(position: number, text: string, prefix: 0 | 2): number {
     const target = this.bytes.subarray(position + 5);
     const { written } = encoder.encodeInto(text, target);
-    assert(written <= stringBytesMax, "a string fits in Kafka's limit");
+    if (written > stringBytesMax) throw new WriterFull("a string is too long");
     let start = position + 2;
     if (prefix === 2) this.view.setInt16(position, written);
     else start = this.uvarint(position, written + 1);

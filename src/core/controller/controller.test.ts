@@ -391,6 +391,12 @@ describe("controller", () => {
     expect(snapshotOf(fixture.node.image)).toEqual(expected);
   });
 
+  test("a command with an overlong string is rejected", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, create("x".repeat(32_768)));
+    expect(fixture.outcomes.get(1)).toMatchObject({ result: { code: ErrorCode.POLICY_VIOLATION } });
+  });
+
   test("replay rebuilds the same image on the control thread and the data thread", () => {
     const fixture = new ControllerFixture().start();
     fixture.propose(1, create("a", 5));

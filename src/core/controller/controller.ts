@@ -45,6 +45,7 @@ import {
 } from "../raft/raft.ts";
 import { decodeMetadata, encodeMetadata } from "../../wire/metadata_records.ts";
 import { type DecodeRejection, isRejected } from "../../wire/rejection.ts";
+import { tryEncode } from "../../wire/writer.ts";
 import {
   type CommandRequest,
   type ControlMessage,
@@ -236,7 +237,8 @@ export class ControlNode {
       case "propose": {
         const proposer = { node: null, bootId: this.#settings.bootId, request: input.request };
         // Bounds the planning work, and the messages to and from the active controller.
-        if (encodeCommand(input.command).byteLength > commandBytesMax)
+        const encoded = tryEncode(() => encodeCommand(input.command));
+        if (encoded === null || encoded.byteLength > commandBytesMax)
           return this.#respond(proposer, tooLarge, 0);
         return this.#proposals.add(proposer, input.command, this.#now);
       }
@@ -474,8 +476,8 @@ export class ControlNode {
         : plan(this.image, command, this.#random);
     if (records.length > 0) {
       const base = metadataIndex(this.image.index + 1);
-      const payload = encodeMetadata(records, base, this.#wall);
-      if (payload.byteLength > metadataEntryBytesMax) {
+      const payload = tryEncode(() => encodeMetadata(records, base, this.#wall));
+      if (payload === null || payload.byteLength > metadataEntryBytesMax) {
         this.#respond(proposal, tooLarge, 0);
         return true;
       }

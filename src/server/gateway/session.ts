@@ -27,7 +27,7 @@ import { lagDiagnosisLevel, shareGroupLevel, type Topic } from "../../core/metad
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import { encodeRequest } from "../../wire/codec.ts";
-import { Writer } from "../../wire/writer.ts";
+import { Writer, WriterFull } from "../../wire/writer.ts";
 import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import {
   type ApiRequest,
@@ -455,7 +455,7 @@ function validate<R extends ApiRequest>(request: R): R {
   try {
     encodeRequest(api, request.version ?? api.versions[1], new Writer(), request.body as never); // proof: this API's body
   } catch (error) {
-    if (!(error instanceof AssertionError)) throw error;
+    if (!(error instanceof AssertionError || error instanceof WriterFull)) throw error;
     throw new Problem(
       "validation",
       `a value exceeds the limits of Kafka's protocol. Failed check: ${error.message}.`,

@@ -115,6 +115,22 @@ test("server: a forwarded request keeps its caller and conditions, and completes
   expect(await first).toEqual({ kind: "busy" });
 });
 
+test("server: an overlong string fails only its forwarded request or response", async () => {
+  const name = "x".repeat(32_768);
+  const request = produce();
+  expect(await send({ ...request, body: { ...request.body, transactionalId: name } })).toEqual({
+    kind: "too-large",
+  });
+  const result = send();
+  await arrived(1);
+  const nodeEndpoints = [{ nodeId: 1, host: name, port: 1, rack: null }];
+  server.received[0]?.complete({
+    kind: "response",
+    body: { topics: [], throttleTimeMs: 0, nodeEndpoints },
+  });
+  expect(await result).toEqual({ kind: "too-large" });
+});
+
 test("server: canceling a forwarded request cancels it on the peer", async () => {
   const controller = new AbortController();
   const result = send({ ...produce(), signal: controller.signal });

@@ -22,7 +22,7 @@ import { type AnyApi, apiOf, apis } from "../../wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
 import { isRejected } from "../../wire/rejection.ts";
-import { Writer } from "../../wire/writer.ts";
+import { tryEncode, Writer } from "../../wire/writer.ts";
 import type { TimeSlices } from "../access/time_slices.ts";
 import type { PeerTransport, PeerSink } from "../peers/peers.ts";
 import { type AcquiredRecords, ForwardedRecords } from "./acquired_records.ts";
@@ -132,15 +132,17 @@ export class PeerRequests implements PeerSink {
       const id = this.#nextId;
       this.#nextId += 1;
       const header = { apiKey: api.key, apiVersion: version, expectedEnd, atMostOnce };
-      const body = encode(api.request, version, request.body);
-      const frame = frameOf(Kind.request, id, {
-        ...header,
-        ...request.caller,
-        body,
-        traceparent: request.caller.traceparent ?? "",
-        recordBytes: request.acquired?.reservedBytes ?? 0,
-      });
-      if (frame.byteLength > peerFrameBytesMax) return resolve({ kind: "too-large" });
+      const frame = tryEncode(() =>
+        frameOf(Kind.request, id, {
+          ...header,
+          ...request.caller,
+          body: encode(api.request, version, request.body),
+          traceparent: request.caller.traceparent ?? "",
+          recordBytes: request.acquired?.reservedBytes ?? 0,
+        }),
+      );
+      if (frame === null || frame.byteLength > peerFrameBytesMax)
+        return resolve({ kind: "too-large" });
       if (!shares.canCharge(owner, 1) || !this.#transport.send(node, [frame]))
         return resolve({ kind: "busy" });
       const complete = (result: RequestResult, recordBytes = 0): void => {
@@ -338,10 +340,14 @@ function responseFrameOf(
   recordBytes: number,
 ): Uint8Array {
   if (result.kind !== "response") return failureFrameOf(id, result.kind);
-  const frame = frameOf(Kind.response, id, {
-    body: encode(api.response, version, result.body, recordBytes),
-  });
-  return frame.byteLength > peerFrameBytesMax ? failureFrameOf(id, "too-large") : frame;
+  const frame = tryEncode(() =>
+    frameOf(Kind.response, id, {
+      body: encode(api.response, version, result.body, recordBytes),
+    }),
+  );
+  return frame === null || frame.byteLength > peerFrameBytesMax
+    ? failureFrameOf(id, "too-large")
+    : frame;
 }
 
 /** `payloadBytes` sizes the buffer, so that a large payload is not copied again when it grows. */

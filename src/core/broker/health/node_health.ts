@@ -10,6 +10,7 @@ import {
 import type { Slot } from "../../../base/ids.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { LocalFaults } from "../../metadata/metadata.ts";
@@ -173,7 +174,13 @@ export class NodeHealth {
       severity: HealthReason["severity"],
       message: string,
       remedy: string,
-    ): HealthReason => ({ code, severity, node, message: `node ${node}: ${message}`, remedy });
+    ): HealthReason => ({
+      code,
+      severity,
+      node,
+      message: abbreviate(`node ${node}: ${message}`),
+      remedy,
+    });
     if (!hasController)
       yield reason(
         "no-controller",

@@ -7,6 +7,8 @@ import { canAddState, nodeOwner } from "../../../contracts/host/memory_plan.ts";
 
 /** An owner adds no keys once its room is below this part of what it holds, so its others can grow. */
 const growthReserve = 1 / 8;
+/** An owner is sent as a protocol string, which the longest key fills without a prefix. */
+const payerCharsMax = 1024;
 
 export class ShardMemory {
   readonly #budget: Budget;
@@ -26,7 +28,7 @@ export class ShardMemory {
 
   /** Who is charged without a caller: the key's last writer, or an inherited key itself. */
   payerOf(key: string): string {
-    return this.#charges.get(key)?.at(-1)?.owner ?? `id:${key}`;
+    return this.#charges.get(key)?.at(-1)?.owner ?? `id:${key.slice(0, payerCharsMax)}`;
   }
 
   /** Whether the node has room for state that a load can do without. */
