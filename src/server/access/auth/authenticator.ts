@@ -25,7 +25,7 @@ import type { OidcConfig } from "../../config/security.ts";
 import type { Log } from "../../observability/log.ts";
 import { FailureLimiter } from "./failure_limiter.ts";
 import { HashQueue } from "./hash_queue.ts";
-import type { Login, LoginFailure } from "./identity.ts";
+import { expiringIdentity, type Login, type LoginFailure } from "./identity.ts";
 import type { TokenVerifier } from "./oidc.ts";
 import { decoyCredential, isPasswordValid } from "./scram.ts";
 import { claimsOf, isSignedWith, sessionLifetimeMs, signSession } from "./session_token.ts";
@@ -313,11 +313,7 @@ export class Authenticator {
 
 /** A closure inside `checkToken` would keep the token alive for as long as the login is cached. */
 function tokenLogin(user: string, mechanism: string, expiresAt: number): Login {
-  const isValid = (): boolean => Date.now() < expiresAt;
-  return {
-    kind: "accepted",
-    identity: { principal: `User:${user}`, mechanism, expiresAt, isValid },
-  };
+  return { kind: "accepted", identity: expiringIdentity(`User:${user}`, mechanism, expiresAt) };
 }
 
 /** Holds a claim until `event` settles. Resolves to null as soon as the claim is evicted. */

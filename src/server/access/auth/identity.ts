@@ -8,9 +8,9 @@ export interface Identity {
   readonly principal: string;
   /** A SASL mechanism or an HTTP scheme. Null if the client did not log in. */
   readonly mechanism: string | null;
-  /** Unix ms at which the token expires; infinite for a password. */
+  /** Unix ms at which the token or certificate expires; infinite for a password. */
   readonly expiresAt: number;
-  /** False once the token has expired or the user has been deleted. */
+  /** False once that has expired or the user has been deleted. */
   isValid(): boolean;
 }
 
@@ -20,6 +20,15 @@ export const anonymousIdentity: Identity = {
   expiresAt: Number.POSITIVE_INFINITY,
   isValid: () => true,
 };
+
+/** A login that nothing but time ends. */
+export function expiringIdentity(
+  principal: string,
+  mechanism: string,
+  expiresAt: number,
+): Identity {
+  return { principal, mechanism, expiresAt, isValid: () => Date.now() < expiresAt };
+}
 
 export interface LoginFailure {
   /**

@@ -8,7 +8,7 @@ import { type QuotaKey, quotaKeys } from "../../../contracts/access/quotas.ts";
 import type { ClusterImage, Quota } from "../../../core/metadata/metadata.ts";
 import { RateLimiter } from "./rate_limiter.ts";
 
-type Client = Pick<Call, "principal" | "clientId" | "clientAddress">;
+export type Client = Pick<Call, "principal" | "clientId" | "clientAddress">;
 
 /** `throttle_time_ms` is an int32. */
 const throttleMsMax = 2 ** 31 - 1;

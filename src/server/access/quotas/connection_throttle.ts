@@ -6,18 +6,27 @@ import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { apiOf, apis, isFetch } from "../../../wire/apis.ts";
 import { isPresent } from "../../../wire/layout.ts";
-import type { ClientQuotas } from "./client_quotas.ts";
+import type { Client, ClientQuotas } from "./client_quotas.ts";
 import { recordBytesOf } from "./record_bytes.ts";
 
 type Request = Omit<Call, "summaries">;
 
 /** As in Kafka, so that one slow request does not cost a consumer its group membership. */
 const requestThrottleMsMax = 1000;
+/**
+ * No Produce starts while its client needs longer than this to get back within its quota. A client
+ * does not know of that wait, so its request may time out. The value is therefore the Java
+ * producer's delivery.timeout.ms: the records of a client that is throttled for longer expire anyway.
+ */
+const produceDebtMsMax = 120_000;
+/** How often a waiting Produce checks the debt, which other connections may have increased. */
+const recheckMs = 1000;
 
 export class ConnectionThrottle {
   readonly #quotas: ClientQuotas;
   readonly #onUnmute: () => void;
   #timer: Timer | undefined;
+  #isFirstRequest = true;
 
   constructor(quotas: ClientQuotas, onUnmute: () => void) {
     this.#quotas = quotas;
@@ -40,6 +49,19 @@ export class ConnectionThrottle {
 
   cancel(): void {
     clearTimeout(this.#timer);
+  }
+
+  /**
+   * Whether a request may start. If not, the connection is muted. Without this check, a client
+   * could avoid every throttle time by sending each request on a new connection.
+   */
+  admit(client: Client, isProduce: boolean): boolean {
+    const quotas = this.#quotas;
+    if (this.#isFirstRequest) this.mute(this.#requestThrottleMs(client));
+    this.#isFirstRequest = false;
+    if (isProduce && quotas.throttleMs(client, "producer_byte_rate") > produceDebtMsMax)
+      this.mute(recheckMs);
+    return !this.isMuted;
   }
 
   /** Returns the call to submit. */
@@ -75,10 +97,14 @@ export class ConnectionThrottle {
       : response;
   }
 
+  #requestThrottleMs(client: Client): number {
+    return Math.min(requestThrottleMsMax, this.#quotas.throttleMs(client, "request_percentage"));
+  }
+
   #throttleMs(call: Request): number {
     const quotas = this.#quotas;
     return Math.max(
-      Math.min(requestThrottleMsMax, quotas.throttleMs(call, "request_percentage")),
+      this.#requestThrottleMs(call),
       call.apiKey === apis.Produce.key ? quotas.throttleMs(call, "producer_byte_rate") : 0,
       isFetch(call.apiKey) ? quotas.throttleMs(call, "consumer_byte_rate") : 0,
     );

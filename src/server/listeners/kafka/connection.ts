@@ -44,7 +44,7 @@ import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
 import { hasCollidingKeys } from "../../requests/colliding_keys.ts";
 import { bytesOfElements, elementsMaxOf } from "./request_elements.ts";
-import { isResponseWithheld } from "../../access/auth/identity.ts";
+import { type Identity, isResponseWithheld } from "../../access/auth/identity.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
 import type { SaslHandshakeRequest } from "../../../../proto/kafka/17_sasl_handshake.ts";
 import type {
@@ -102,8 +102,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #releaseSlot: (() => void) | null = null;
   #requestMemory = noClaim;
   #responseMemory = noClaim;
-  /** From the client's certificate. A SASL login takes precedence. */
-  certificatePrincipal = anonymous;
+  /** The login with the client's certificate. */
+  certificate: Identity | null = null;
   /** Sequence numbers of the next request and the next response. */
   #nextRequest = 0;
   #nextResponse = 0;
@@ -190,9 +190,21 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     return !this.isHandshaking && this.#sasl?.identity !== null;
   }
 
-  /** How long ago the user was deleted or the token expired, or 0. Must be called periodically. */
+  /** A SASL login names the principal, but also ends when the certificate expires. */
+  get #identity(): Identity | null {
+    const { certificate } = this;
+    const login = this.#sasl?.identity ?? null;
+    if (login === null || certificate === null) return login ?? certificate;
+    return { ...login, isValid: () => login.isValid() && certificate.isValid() };
+  }
+
+  get #principal(): string {
+    return (this.#sasl?.identity ?? this.certificate)?.principal ?? anonymous;
+  }
+
+  /** How long ago the user was deleted or the login expired, or 0. Must be called periodically. */
   revokedMs(now: number): number {
-    const isRevoked = this.#sasl?.identity?.isValid() === false;
+    const isRevoked = this.#identity?.isValid() === false;
     this.#revokedAt = isRevoked ? Math.min(this.#revokedAt, now) : Infinity;
     return Math.max(0, now - this.#revokedAt);
   }
@@ -200,7 +212,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** Charges the connection to its current login. Closes it if that owner has too many. */
   updateOwner(): void {
     const { peer, isEstablished } = this;
-    const principal = this.#sasl?.identity?.principal ?? this.certificatePrincipal;
+    const principal = this.#principal;
     const owner = isEstablished ? ownerOf({ principal, clientAddress: peer }) : peer;
     if (this.#isClosed || (owner === this.owner && isEstablished === this.#isAdmitted)) return;
     this.#releaseBudgets();
@@ -350,6 +362,12 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (pendingBytes > connectionOutputBytesMax) return false;
     if (pendingBytes > 0 && !this.#host.budgets.responses.canCharge(this.owner, pendingBytes))
       return false;
+    if (this.#host.quotas.isActive && this.isEstablished) {
+      const header = decodeRequestHeader(bytes, start, end);
+      const clientId = isRejected(header) ? null : header.clientId;
+      const client = { principal: this.#principal, clientId, clientAddress: this.peer };
+      if (!this.throttle.admit(client, isProduce)) return false;
+    }
     // For the smallest batches, frame headers double the space needed in the log.
     const logBytes = 2 * (end - start) + frameOverheadBytes;
     if (isProduce && (!this.#host.canAppend(logBytes) || this.#host.validator.isFull(this.owner))) {
@@ -377,6 +395,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     const receivedMs = this.#diskWaitStart === 0 ? performance.now() : this.#diskWaitStart;
     this.#diskWaitStart = 0;
+    if (this.certificate?.isValid() === false) return this.close("session expired");
     const sasl = this.#sasl;
     if (sasl?.expectsBareMessage) return this.#onBareSaslMessage(sasl, bytes.slice(start, end));
     const header = decodeRequestHeader(bytes, start, end);
@@ -432,8 +451,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       host: this.#advertised.host,
       port: this.#advertised.port,
       listener: this.#listener,
-      principal: sasl?.identity?.principal ?? this.certificatePrincipal,
-      identity: sasl?.identity,
+      principal: this.#principal,
+      identity: this.#identity,
       clientAddress: this.peer,
       request,
       receivedMs,
@@ -502,7 +521,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const api = apiOf(call.apiKey);
     assert(api !== undefined, "the API has a schema");
     // During a SASL exchange, the client is replacing its login.
-    const identity = this.#sasl?.isExchanging === false ? this.#sasl.identity : null;
+    const identity = this.#sasl?.isExchanging ? this.certificate : this.#identity;
     if (isResponseWithheld(identity, api.name)) return this.close("session expired");
     const isNext = call.order === this.#nextResponse;
     const writer = isNext ? this.#output.writer() : new Writer(1024);

@@ -5,7 +5,7 @@ import type { TCPSocketListener } from "bun";
 import { type Address, formatAddress, unmapAddress } from "../../../base/address.ts";
 import { receiveTimeoutMs, outputStallMs, readBytesMin } from "../../../base/limits.ts";
 import {
-  certificatePrincipal,
+  certificateIdentity,
   type PrincipalSource,
 } from "../../access/auth/certificate_principal.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
@@ -104,16 +104,17 @@ export class KafkaListener {
             if (tls.requestCert === true) {
               // Bun reports success even for an untrusted certificate.
               const isTrusted = success && problem === null && socket.authorized;
-              const subject = isTrusted ? socket.getPeerX509Certificate()?.subject : undefined;
-              const principal = certificatePrincipal(subject ?? "", endpoint.principalSource);
-              if (principal === null) {
+              const certificate = isTrusted ? socket.getPeerX509Certificate() : undefined;
+              const identity =
+                certificate && certificateIdentity(certificate, endpoint.principalSource);
+              if (!identity) {
                 endpoint.onCertificateRejected(
                   connection.peer,
                   problem?.message ?? "no usable client certificate",
                 );
                 return connection.close("TLS handshake failed");
               }
-              connection.certificatePrincipal = principal;
+              connection.certificate = identity;
             }
             if (!success) return connection.close("TLS handshake failed");
             connection.isHandshaking = false;

@@ -9,7 +9,11 @@ import {
   type ServerHttp2Session,
 } from "node:http2";
 import { createServer, type Server, type Socket } from "node:net";
-import { createServer as createTlsServer, type Server as TlsServer } from "node:tls";
+import {
+  createServer as createTlsServer,
+  type Server as TlsServer,
+  type TLSSocket,
+} from "node:tls";
 import { Code, ConnectError } from "@connectrpc/connect";
 import {
   universalRequestFromNodeRequest,
@@ -56,6 +60,8 @@ export class GrpcListener {
   readonly #rpc: Rpc;
   readonly #sasl: SaslOptions | null;
   readonly #sessions = new Set<ServerHttp2Session>();
+  /** When the client certificate of each connection that has one expires, in Unix ms. */
+  readonly #expiries = new Map<TLSSocket, number>();
   /** Calls whose response has not ended. */
   #active = 0;
 
@@ -75,12 +81,22 @@ export class GrpcListener {
     };
     const accept = (socket: Socket): void =>
       void http2.emit("connection", new FrameRelay(socket.setNoDelay(true), relayHost));
+    const acceptTls = (socket: TLSSocket): void => {
+      if (tls?.requestCert === true) {
+        const expiresAt = Date.parse(socket.getPeerCertificate().valid_to);
+        // A resumed TLS session does not verify the certificate again.
+        if (!(Date.now() < expiresAt)) return void socket.destroy();
+        this.#expiries.set(socket, expiresAt);
+        socket.once("close", () => this.#expiries.delete(socket));
+      }
+      accept(socket);
+    };
     this.#server =
       tls === null
         ? createServer(accept)
         : createTlsServer(
             { ALPNProtocols: ["h2"], handshakeTimeout: receiveTimeoutMs, ...tls },
-            accept,
+            acceptTls,
           ).on("tlsClientError", (_, socket) => socket.destroy());
     http2.on("session", (session: ServerHttp2Session) => {
       this.#sessions.add(session);
@@ -124,8 +140,14 @@ export class GrpcListener {
     if ("setSecureContext" in this.#server) this.#server.setSecureContext(tls);
   }
 
-  /** Times out slow bodies. Called about once a second. */
+  /** Times out slow bodies and expired client certificates. Called about once a second. */
   sweep(now: number): void {
+    for (const [socket, expiresAt] of this.#expiries) {
+      if (Date.now() < expiresAt) continue;
+      this.#gateway.countRejection("session expired", socket.remoteAddress ?? "");
+      this.#expiries.delete(socket);
+      socket.destroy();
+    }
     this.#gateway.sweep(now, Infinity);
   }
 
