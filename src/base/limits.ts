@@ -155,6 +155,7 @@ export const quotaEntitiesMax = 100_000;
 export const reassignmentsPerRecordMax = 40_000;
 /** Partitions that one CommitSeal or Trim entry may name. */
 export const sealsPerCommandMax = 100_000;
+assert(requestElementsMax <= sealsPerCommandMax, "a DeleteRecords request must fit in one Trim");
 /** Producer ids that a node reserves at a time (Kafka: blocks of 1000). */
 export const producerIdBlock = 1000;
 /** Bytes of metadata log after which a snapshot is written. */
@@ -540,6 +541,17 @@ export const smallRequestBytesMax = 16 * 1024;
 export const commandBytesMax = 8 * 1024 * 1024;
 /** Long list configs that the controller merges or validates in one step. */
 export const longListCharsPerCommandMax = 512 * 1024;
+
+/**
+ * The highest end offset of a mirrored batch, which can skip offsets. The rest of the range is for
+ * appends that check no limit, such as transaction markers and dead letters.
+ */
+export const mirroredEndMax = 2 ** 52;
+
+/** The epoch of a consumer or share group is an int32. It stays at this value once it gets there. */
+export const groupEpochMax = 0x7fffffff;
+/** From this epoch on, members cannot join or change. Departures and topic changes use the rest. */
+export const groupJoinEpochMax = groupEpochMax - 2 ** 24;
 
 /** Delivered but unfinished records of a share group in one partition, even to complete a batch. */
 export const shareLocksMax = 10_000;
