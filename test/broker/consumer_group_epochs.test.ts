@@ -1,7 +1,9 @@
 // What advances the epochs of a consumer group, and which requests they fence (KIP-848).
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { groupEpochMax, groupJoinEpochMax } from "../../src/base/limits.ts";
+import { GroupWriter } from "../../src/core/coordinator/consumer/group_writer.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { describe, heartbeat, start } from "./consumer_group_requests.ts";
 import { commit, idOf } from "./group_requests.ts";
@@ -27,6 +29,31 @@ test("consumer epochs: the previous epoch is accepted only from a member that ow
   expect(heartbeat(node, "a", { memberEpoch, ...owning(node, 0) }).memberEpoch).toBe(
     memberEpoch + 1,
   );
+});
+
+test("consumer epochs: near the end of int32, members can stay or leave, but not join or change", () => {
+  const node = start();
+  for (const id of ["a", "b", "c"]) heartbeat(node, id);
+  const opens = spyOn(GroupWriter, "open");
+  heartbeat(node, "a");
+  const writer = opens.mock.results.at(-1)?.value as GroupWriter;
+  const { group } = writer;
+  opens.mockRestore();
+  group.epoch = groupJoinEpochMax;
+  for (const id of ["a", "new"])
+    expect(heartbeat(node, id, { subscribedTopicNames: ["u"] }).errorMessage).toContain(
+      "delete the group",
+    );
+  expect(heartbeat(node, "a").errorCode).toBe(ErrorCode.NONE);
+  group.epoch = groupEpochMax - 1;
+  for (const id of ["b", "c"])
+    expect(heartbeat(node, id, { memberEpoch: -1 }).errorCode).toBe(ErrorCode.NONE);
+  expect(heartbeat(node, "a", { topicPartitions: [] }).memberEpoch).toBe(groupEpochMax);
+  expect(heartbeat(node, "a", { memberEpoch: -1 }).errorCode).toBe(ErrorCode.NONE);
+  const restarted = node.powerCut();
+  expect(describe(restarted)?.groupEpoch).toBe(groupEpochMax);
+  begin(restarted, "DeleteGroups", 2, { groupsNames: ["g"] })();
+  expect(heartbeat(restarted, "a").errorCode).toBe(ErrorCode.NONE);
 });
 
 test("consumer epochs: a member that unsubscribes during a revocation must revoke the rest too", () => {

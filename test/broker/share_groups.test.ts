@@ -1,10 +1,12 @@
 // Share groups at their coordinator: members, offsets and the IDs that they share with other groups.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { groupsPerShardMax } from "../../src/base/limits.ts";
+import { groupEpochMax, groupJoinEpochMax, groupsPerShardMax } from "../../src/base/limits.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
 import { decodeGroupRecord } from "../../src/core/coordinator/groups.ts";
+import type { ShareGroup } from "../../src/core/coordinator/share/share_group.ts";
+import { ShareGroups } from "../../src/core/coordinator/share/share_groups.ts";
 import type { Request } from "../differential/session.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { heartbeatRequest } from "./consumer_group_requests.ts";
@@ -396,4 +398,25 @@ test("share groups: a malformed record is rejected", () => {
     true,
     true,
   ]);
+});
+
+test("share groups: near the end of int32, members can stay or leave, but not join or change", () => {
+  const cluster = startQueue();
+  const bumps = spyOn(ShareGroups.prototype, "bumpEpoch");
+  const { memberEpoch } = heartbeat(cluster, "a");
+  const group = bumps.mock.calls[0]?.[1] as ShareGroup;
+  bumps.mockRestore();
+  heartbeat(cluster, "b");
+  group.epoch = groupJoinEpochMax;
+  for (const [id, epoch] of [
+    ["a", memberEpoch],
+    ["new", 0],
+  ] as const)
+    expect(heartbeat(cluster, id, epoch, { subscribedTopicNames: ["u"] }).errorMessage).toContain(
+      "delete the group",
+    );
+  expect(heartbeat(cluster, "a", memberEpoch).memberEpoch).toBe(groupJoinEpochMax);
+  group.epoch = groupEpochMax - 1;
+  for (const id of ["a", "b"]) expect(heartbeat(cluster, id, -1).errorCode).toBe(ErrorCode.NONE);
+  expect(describe(cluster)?.groupEpoch).toBe(groupEpochMax);
 });

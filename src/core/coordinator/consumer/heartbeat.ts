@@ -5,7 +5,7 @@ import type {
   ConsumerGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
-import { consumerGroupBytesMax, groupTopicsMax } from "../../../base/limits.ts";
+import { consumerGroupBytesMax, groupJoinEpochMax, groupTopicsMax } from "../../../base/limits.ts";
 import { NameSet } from "../../../base/name_map.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { uuid } from "../group/join.ts";
@@ -174,7 +174,11 @@ export function validateMetadata(
       ErrorCode.UNKNOWN_SERVER_ERROR,
       "The subscription is too large; subscribe to fewer topics.",
     );
-  const group = state.groups.get(groupId)?.consumer;
+  const entry = state.groups.get(groupId);
+  const group = entry?.consumer;
+  // A classic group with members keeps its generation when it is upgraded.
+  const epoch = group?.epoch ?? (entry?.members.size ? entry.generation : 0);
+  if (epoch >= groupJoinEpochMax) return outOfEpochs(groupId);
   const growth = consumerBytes(groupId, memberId, metadata) - (member?.metadataBytes ?? 0);
   if (growth > 0 && (group?.subscriptionsBytes ?? 0) + growth > consumerGroupBytesMax)
     return heartbeatError(
@@ -188,6 +192,13 @@ export function validateMetadata(
       `A group can subscribe to at most ${groupTopicsMax} topics; split the group.`,
     );
   return canGrow(state, operation, groupId, growth + nameBytes * added) ? null : outOfMemory();
+}
+
+export function outOfEpochs(groupId: string): Response {
+  return heartbeatError(
+    ErrorCode.GROUP_MAX_SIZE_REACHED,
+    `Group ${groupId} has run out of epochs; stop its members and delete the group.`,
+  );
 }
 
 function outOfMemory(): Response {

@@ -3,7 +3,7 @@
 import { assert } from "../../../base/assert.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { consumerGroupBytesMax, groupPartitionsMax } from "../../../base/limits.ts";
+import { consumerGroupBytesMax, groupEpochMax, groupPartitionsMax } from "../../../base/limits.ts";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { nameBytes } from "../group/memory.ts";
@@ -69,7 +69,8 @@ export function metadataHashOf(writer: GroupWriter): number {
 
 export function bumpEpoch(writer: GroupWriter, reason: string): void {
   const metadataHash = metadataHashOf(writer);
-  writer.write({ type: "epoch", value: { epoch: writer.group.epoch + 1, metadataHash } });
+  const epoch = Math.min(writer.group.epoch + 1, groupEpochMax);
+  writer.write({ type: "epoch", value: { epoch, metadataHash } });
   writer.log("group-rebalance", reason);
 }
 

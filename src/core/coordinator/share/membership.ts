@@ -6,9 +6,10 @@ import type {
   ShareGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/76_share_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { groupJoinEpochMax } from "../../../base/limits.ts";
 import { NameSet } from "../../../base/name_map.ts";
 import { Epoch } from "../consumer/consumer_group.ts";
-import { heartbeatError } from "../consumer/heartbeat.ts";
+import { heartbeatError, outOfEpochs } from "../consumer/heartbeat.ts";
 import { isSame, sizeOf } from "../consumer/records.ts";
 import type { Operation } from "../group/operation.ts";
 import type { ShareMember } from "./records.ts";
@@ -56,6 +57,9 @@ export function planShareHeartbeat(
     const message = "The subscription is too large; subscribe to fewer topics.";
     return heartbeatError(ErrorCode.UNKNOWN_SERVER_ERROR, message);
   }
+  const isExhausted = (known?.epoch ?? 0) >= groupJoinEpochMax;
+  if (isExhausted && !isSame(member.subscribedTopicNames, before?.subscribedTopicNames))
+    return outOfEpochs(groupId);
   const group = groups.open(
     operation,
     groupId,

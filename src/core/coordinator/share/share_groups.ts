@@ -11,7 +11,7 @@ import { NameMap } from "../../../base/name_map.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { groupRecordsPerStep, groupsPerShardMax } from "../../../base/limits.ts";
+import { groupEpochMax, groupRecordsPerStep, groupsPerShardMax } from "../../../base/limits.ts";
 import { isArchiving } from "../../../contracts/log/share.ts";
 import { withTopicNames } from "../consumer/cluster_view.ts";
 import { Assignment } from "../consumer/assignment.ts";
@@ -98,7 +98,7 @@ export class ShareGroups {
   }
 
   bumpEpoch(operation: Operation, group: ShareGroup, reason: string): void {
-    const value = { epoch: group.epoch + 1 };
+    const value = { epoch: Math.min(group.epoch + 1, groupEpochMax) };
     this.write(operation, { kind: "share-group", group: group.id, value });
     this.log(operation, "group-rebalance", group, reason);
   }
