@@ -308,6 +308,14 @@ describe("wire: building batches", () => {
     expect([batchBaseOffset(view, 0), batchLeaderEpoch(view, 0)]).toEqual([2 ** 52 + 1, 12]);
   });
 
+  test("wire: a stored max timestamp beyond 2^53 reads as no timestamp", () => {
+    const header = new DataView(new ArrayBuffer(61));
+    for (const timestamp of [2n ** 62n, -(2n ** 62n)]) {
+      header.setBigInt64(35, timestamp);
+      expect(batchMaxTimestamp(header, 0)).toBe(-1);
+    }
+  });
+
   test("wire: LogAppendTime overrides the timestamp of every record", () => {
     const bytes = batchOf(2);
     const view = viewOf(bytes);

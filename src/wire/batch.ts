@@ -97,8 +97,10 @@ export function batchEndOffset(view: DataView, at: number): number {
   return batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
 }
 
+/** Unix ms. A value beyond 2^53, which version 0.2.0 could store, reads as -1 (no timestamp). */
 export function batchMaxTimestamp(view: DataView, at: number): number {
-  return int64(view, at + 35);
+  const timestamp = int64(view, at + 35);
+  return Number.isNaN(timestamp) ? -1 : timestamp;
 }
 
 /** Negative if the producer is not idempotent; epoch and sequence are then unused. */
@@ -340,7 +342,7 @@ export class RecordCursor {
   /** The timestamp that a consumer sees, according to the batch's timestamp type. */
   get timestamp(): number {
     const isAppendTime = (batchAttributes(this.#header, 0) & Attribute.logAppendTime) !== 0;
-    return isAppendTime ? batchMaxTimestamp(this.#header, 0) : this.createTime;
+    return isAppendTime ? int64(this.#header, 35) : this.createTime;
   }
 
   get hasSafeIntegers(): boolean {

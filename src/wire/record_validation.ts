@@ -22,6 +22,8 @@ export interface RecordRules {
   readonly maxDecompressedBytes: number;
 }
 
+export const unsafeInt64Message = "timestamps and producer ids must be between -2^53 and 2^53";
+
 /** The `BatchError` bits that matter to a topic. LogAppendTime replaces a timestamp of any size. */
 export function errorsOf(summaries: Float64Array, at: number, rules: RecordRules): number {
   const errors = f64At(summaries, at + BatchSummary.errors);
@@ -54,10 +56,8 @@ export function validateRecords(
     const message = "a producer must not set the timestamp type to LogAppendTime";
     return { code: ErrorCode.INVALID_TIMESTAMP, message };
   }
-  if ((errors & BatchError.unsafeInt64) !== 0) {
-    const message = "timestamps and producer ids must be between -2^53 and 2^53";
-    return { code: ErrorCode.INVALID_TIMESTAMP, message };
-  }
+  if ((errors & BatchError.unsafeInt64) !== 0)
+    return { code: ErrorCode.INVALID_TIMESTAMP, message: unsafeInt64Message };
   const isCompressed = batchCodec(batch) !== Codec.none;
   if (isCompressed && records === undefined) {
     return { code: ErrorCode.INVALID_RECORD, message: "the records could not be decompressed" };

@@ -1,9 +1,9 @@
 // Mirrored topics on in-memory nodes: what they accept, and how batches that span gaps are served.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { batchRecordsMax } from "../../src/base/limits.ts";
+import { batchRecordsMax, mirroredEndMax } from "../../src/base/limits.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
@@ -84,6 +84,30 @@ test("mirror: a batch has no more records than any other, because the cleaner ma
     }
     expect(append(cluster, batches)).toEqual([code]);
   }
+});
+
+test("mirror: a batch cannot end above 2^52, which leaves offsets for markers and dead letters", () => {
+  const cluster = start();
+  const codes = [mirroredEndMax - 1, mirroredEndMax].flatMap((at) =>
+    append(cluster, mirrored(at, at)),
+  );
+  expect(codes).toEqual([ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.INVALID_RECORD]);
+});
+
+test("mirror: a batch that waits for its partition is rejected after the promotion", () => {
+  const cluster = start();
+  const node = cluster.node(1);
+  const { partitions } = node.node.broker;
+  const { producers } = partitions;
+  spyOn(producers, "isReady").mockReturnValueOnce(false);
+  const waits = spyOn(producers, "whenReady").mockImplementationOnce(() => {});
+  const topics = [
+    { name: "t", partitions: mirrored(0, 0).map((records) => ({ index: 0, records })) },
+  ];
+  const poll = begin(node, "Produce", 9, { acks: -1, timeoutMs: 5000, topics });
+  expect(setSource(cluster, null)).toBe(ErrorCode.NONE);
+  spyOn(partitions, "tick").mockImplementationOnce(() => waits.mock.calls[0]?.[3](ErrorCode.NONE));
+  expect(poll().topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.POLICY_VIOLATION);
 });
 
 test("mirror: producers are rejected until the promotion, and the mirror after it", () => {

@@ -29,6 +29,7 @@ import {
   fail,
   validateRequest,
   validateBatch,
+  revalidateBatch,
 } from "../produce/batch_checks.ts";
 import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
@@ -246,6 +247,7 @@ function appendBatch(
   summaries: Float64Array,
   at: number,
 ): void {
+  if (!revalidateBatch(topic, result, summaries, at)) return;
   // Only a mirrored batch can have more offsets than records.
   const count = f64At(summaries, at + BatchSummary.lastOffsetDelta) + 1;
   const isMirrored = isMirroredBatch(summaries, at);

@@ -11,7 +11,13 @@ import {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { batchRecordsMax } from "../../../base/limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import { limitRecordErrors, validateRecords } from "../../../wire/record_validation.ts";
+import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
+import {
+  errorsOf,
+  limitRecordErrors,
+  unsafeInt64Message,
+  validateRecords,
+} from "../../../wire/record_validation.ts";
 import type { Broker } from "../broker.ts";
 import { type PartitionResult, type PendingProduce, reject } from "./pending_produce.ts";
 import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../base/ids.ts";
@@ -84,6 +90,27 @@ export function validateRequest(
     );
   }
   return true;
+}
+
+export const notMirroredMessage = "the topic is not mirrored, or was promoted";
+
+/**
+ * The topic can change while a validated batch waits for a worker, the partition or a coordinator.
+ * This repeats the checks that must hold at the append. The others may use the earlier configs,
+ * because a log can hold batches from before a change anyway.
+ */
+export function revalidateBatch(
+  topic: Topic,
+  result: PartitionResult,
+  summaries: Float64Array,
+  at: number,
+): boolean {
+  if (!topic.isMirrored && isMirroredBatch(summaries, at))
+    return fail(result, ErrorCode.POLICY_VIOLATION, notMirroredMessage);
+  return (
+    (errorsOf(summaries, at, topic.configs) & BatchError.unsafeInt64) === 0 ||
+    fail(result, ErrorCode.INVALID_TIMESTAMP, unsafeInt64Message)
+  );
 }
 
 /** Checks the batch's format, and the batch against the topic's configs. */

@@ -4,7 +4,7 @@
 
 import { f64At } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { batchRecordsMax } from "../../../base/limits.ts";
+import { batchRecordsMax, mirroredEndMax } from "../../../base/limits.ts";
 import { type Action, clusterResource } from "../../../contracts/access/acls.ts";
 import {
   Attribute,
@@ -16,7 +16,7 @@ import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 import { errorsOf } from "../../../wire/record_validation.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
-import { fail } from "./batch_checks.ts";
+import { fail, notMirroredMessage } from "./batch_checks.ts";
 import type { PartitionResult, PendingProduce } from "./pending_produce.ts";
 
 export function validateMirroredBatch(
@@ -32,8 +32,7 @@ export function validateMirroredBatch(
     const message = `the topic is a read-only mirror; produce to its source, or run "pyralog mirror promote"`;
     return fail(result, ErrorCode.POLICY_VIOLATION, message);
   }
-  if (!topic.isMirrored)
-    return fail(result, ErrorCode.POLICY_VIOLATION, "the topic is not mirrored, or was promoted");
+  if (!topic.isMirrored) return fail(result, ErrorCode.POLICY_VIOLATION, notMirroredMessage);
   // The records are not validated, so permissions on the topic are not enough.
   const replicate: Action = ["ClusterAction", "Cluster", clusterResource];
   if (!access.isAllowed(call, replicate)) {
@@ -50,6 +49,8 @@ export function validateMirroredBatch(
     return fail(result, ErrorCode.CORRUPT_MESSAGE, "the record batch failed its CRC-32C check");
   const [attributes, count] = [field(BatchSummary.attributes), field(BatchSummary.recordsCount)];
   const offsets = field(BatchSummary.lastOffsetDelta) + 1;
+  if (field(BatchSummary.baseOffset) + offsets > mirroredEndMax)
+    return fail(result, ErrorCode.INVALID_RECORD, "offsets from 2^52 on cannot be mirrored");
   const isValid =
     (errorsOf(summaries, at, topic.configs) & ~BatchError.records) === 0 &&
     Number.isSafeInteger(field(BatchSummary.maxTimestamp)) &&
