@@ -208,15 +208,19 @@ export class Partitions {
   isLeader(slot: Slot): boolean {
     return this.#env.image.isLedBy(slot, this.#env.settings.nodeId);
   }
+  /**
+   * The partitions of a deleted topic close one at a time, and callbacks run in between. This and
+   * `isStored` are already false for all of them, so either implies that the metadata has the slot.
+   */
   isOpen(slot: Slot): boolean {
-    return this.#offsets.isOpen(slot);
+    return this.#offsets.isOpen(slot) && this.#env.image.slotTopic(slot) !== undefined;
   }
   isLocal(slot: Slot): boolean {
     return this.#streams.isLocal(slot);
   }
   /** Whether the local store has the partition's stream open, as leader or follower. */
   isStored(slot: Slot): boolean {
-    return this.#streams.isOpen(slot);
+    return this.#streams.isOpen(slot) && this.#env.image.slotTopic(slot) !== undefined;
   }
   /** Whether the local replica may have lost batches. */
   isInLimbo(slot: Slot): boolean {
@@ -760,7 +764,7 @@ export class Partitions {
   }
 
   #stepDown(slot: Slot, code: number): void {
-    if (!this.isOpen(slot)) return;
+    if (!this.#offsets.isOpen(slot)) return;
     this.#offsets.close(slot);
     this.#leaders.delete(slot);
     this.#storedElsewhere.delete(slot);

@@ -91,11 +91,9 @@ export class Scheduler<State> {
     return undefined;
   }
 
-  /** The partitions of a deleted topic are closed one by one, so this also checks the metadata. */
   #isCurrent(led: LedPartition): boolean {
     const { slot } = led;
-    const exists = this.#env.image.slotTopic(slot) !== undefined;
-    return exists && this.#logs.isOpen(slot) && this.led.get(slot) === led;
+    return this.#logs.isOpen(slot) && this.led.get(slot) === led;
   }
 
   start(led: LedPartition, job: Job): void {

@@ -46,8 +46,8 @@ export class BlockSizes implements PartitionFeature {
 
   onChange(slot: Slot): void {
     const { image } = this.#env;
-    const isLed = this.#logs.isOpen(slot) && image.slotTopic(slot) !== undefined;
-    if (!isLed || copysetCount(image.placementOf(slot).table) === 1) this.#samples.delete(slot);
+    if (!this.#logs.isOpen(slot) || copysetCount(image.placementOf(slot).table) === 1)
+      this.#samples.delete(slot);
     else if (!this.#samples.has(slot)) {
       const from = this.#logs.highWatermarkOf(slot);
       this.#samples.set(slot, { from, bytes: 0, batches: 0, resizedAt: -Infinity, holdMs: 0 });

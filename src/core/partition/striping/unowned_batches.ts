@@ -50,7 +50,7 @@ export class UnownedBatches implements PartitionFeature {
 
   onChange(slot: Slot): void {
     const { image, effects } = this.#env;
-    if (!this.#logs.isStored(slot) || image.slotTopic(slot) === undefined) return;
+    if (!this.#logs.isStored(slot)) return;
     // An earlier process, or an earlier replica on this node, may have dropped batches.
     if (!this.#ownedSince.has(slot)) this.#ownedSince.set(slot, image.index);
     // A snapshot can skip a whole reassignment, and lists those in progress after the partitions.

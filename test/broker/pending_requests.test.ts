@@ -1,0 +1,124 @@
+// A topic is changed or deleted while requests for it are pending.
+
+import { expect, spyOn, test } from "bun:test";
+import { viewOf } from "../../src/base/arrays.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { partitionIndex } from "../../src/base/ids.ts";
+import { stampCrc } from "../../src/wire/batch.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { deleteTopic } from "./coordinator_faults.ts";
+import { batchOf, createTopic, produceBatch, withTopic } from "./data_requests.ts";
+import { idOf } from "./group_requests.ts";
+import { earliest, startQueue } from "./share_requests.ts";
+import { begin, slotOf } from "./transaction_requests.ts";
+
+const producer = { producerId: 7, producerEpoch: 0, baseSequence: 0 };
+
+function alter(node: ScriptedNode, name: string, value: string) {
+  const resources = [{ resourceType: 2, resourceName: "t", configs: [{ name, value }] }];
+  return begin(node, "IncrementalAlterConfigs", 1, { resources })().responses[0]?.errorCode;
+}
+
+test("pending requests: a timestamp beyond 2^53 is rejected if LogAppendTime ends first", () => {
+  const before = withTopic({}, [{ name: "message.timestamp.type", value: "LogAppendTime" }]);
+  produceBatch(before, batchOf(["a"], producer));
+  const records = batchOf(["b"], { ...producer, baseSequence: 1 });
+  for (const at of [27, 35]) viewOf(records).setBigInt64(at, 2n ** 62n);
+  stampCrc(records, viewOf(records), 0);
+  // After a restart, the batch waits for the producer state.
+  const node = before.powerCut();
+  node.heldReads = [];
+  const topics = [{ name: "t", partitions: [{ index: 0, records }] }];
+  const poll = begin(node, "Produce", 9, { acks: -1, timeoutMs: 5000, topics });
+  expect(alter(node, "message.timestamp.type", "CreateTime")).toBe(ErrorCode.NONE);
+  expect(node.heldReads).not.toBeEmpty();
+  node.releaseReads();
+  expect(poll().topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.INVALID_TIMESTAMP);
+});
+
+test("pending requests: no callback finds a partition of a deleted topic open or stored", () => {
+  const node = withTopic();
+  const { partitions, fetches } = node.node.broker;
+  const last = slotOf(node.cluster, "t", 1);
+  for (const index of [0, 1]) produceBatch(node, batchOf(["a"]), { index });
+  const isPresent = () => partitions.isOpen(last) || partitions.isStored(last);
+  const seen = [isPresent()];
+  spyOn(fetches, "wake").mockImplementationOnce(() => void seen.push(isPresent()));
+  deleteTopic(node.cluster);
+  expect(seen).toEqual([true, false]);
+});
+
+/** More than a survey visits at once. */
+const ascending = Array.from({ length: 20 }, (_, i) => partitionIndex(i));
+
+/** Each starts a request for the partitions, and returns a function that waits for the response. */
+const requests: Record<string, (node: ScriptedNode, indexes: number[]) => () => unknown> = {
+  Produce(node, indexes) {
+    const records = batchOf(["c"], { ...producer, baseSequence: 2 });
+    const partitions = indexes.map((index) => ({ index, records }));
+    const topics = [{ name: "t", partitions }];
+    return begin(node, "Produce", 9, { acks: -1, timeoutMs: 5000, topics });
+  },
+  Fetch(node, indexes) {
+    const partitions = indexes.map((partition) => ({ partition, partitionMaxBytes: 1000 }));
+    const topics = [{ topic: "t", partitions }];
+    return begin(node, "Fetch", 12, { maxWaitMs: 2000, minBytes: 1e6, topics });
+  },
+  ShareFetch(node, indexes) {
+    const partitions = indexes.map((each) => ({ partitionIndex: each }));
+    const topics = [{ topicId: idOf(node, "t"), partitions }];
+    const limits = { maxWaitMs: 2000, minBytes: 1, maxRecords: 500 };
+    return begin(node, "ShareFetch", 1, { groupId: "g", memberId: "a", topics, ...limits });
+  },
+  ListOffsets(node, indexes) {
+    const partitions = indexes.map((each) => ({ partitionIndex: each, timestamp: -3 }));
+    return begin(node, "ListOffsets", 7, { replicaId: -1, topics: [{ name: "t", partitions }] });
+  },
+  DeleteRecords(node, indexes) {
+    const partitions = indexes.map((each) => ({ partitionIndex: each, offset: 1 }));
+    return begin(node, "DeleteRecords", 2, {
+      timeoutMs: 5000,
+      topics: [{ name: "t", partitions }],
+    });
+  },
+  DescribeProducers: (node, partitionIndexes) =>
+    begin(node, "DescribeProducers", 0, { topics: [{ name: "t", partitionIndexes }] }),
+  DescribeBacklog(node, indexes) {
+    const partitions = indexes.map((partition) => ({ partition, offset: 0 }));
+    return begin(node, "DescribeBacklog", 0, { topics: [{ name: "t", partitions }] });
+  },
+  PreviewRetention(node) {
+    const configs = [{ name: "retention.ms", value: "1" }];
+    return begin(node, "PreviewRetention", 0, { resourceType: 2, resourceName: "t", configs });
+  },
+};
+
+for (const [api, start] of Object.entries(requests))
+  test(`pending requests: the topic is deleted before the response (${api})`, () => {
+    for (const indexes of [ascending, ascending.toReversed()])
+      for (const changesStrategy of [false, true]) {
+        const cluster = startQueue(earliest);
+        deleteTopic(cluster);
+        let node = cluster.node(1);
+        createTopic(node, "t", indexes.length);
+        for (const index of indexes) produceBatch(node, batchOf(["a", "b"], producer), { index });
+        // These wait only while the producer state loads.
+        if (api === "Produce" || api === "DescribeProducers") node = node.powerCut();
+        node.heldReads = [];
+        const poll = start(node, indexes);
+        const { length } = node.responses;
+        node.runUntilIdle();
+        expect(node.responses).toHaveLength(length);
+        // Both commit before the leader can start an epoch with the new strategy.
+        const configs = [
+          { name: "pyralog.copyset.strategy", configOperation: 0, value: "per_record_hybrid" },
+        ];
+        const resources = [{ resourceType: 2, resourceName: "t", configs }];
+        if (changesStrategy)
+          node.send("IncrementalAlterConfigs", 1, { resources, validateOnly: false }, 2);
+        node.request("DeleteTopics", 5, { topics: [], topicNames: ["t"], timeoutMs: 1000 }, 3);
+        expect(node.image.topicByName("t")).toBeUndefined();
+        node.releaseReads();
+        expect(poll()).toBeDefined();
+      }
+  });
