@@ -20,7 +20,7 @@ import {
 } from "./format.ts";
 import { profileNamed } from "./profiles.ts";
 import { statusPrinter } from "./progress.ts";
-import { importRegistry } from "./schema/import.ts";
+import { type ImportResult, importRegistry } from "./schema/import.ts";
 import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
 
 export interface MirrorFlags extends ClusterTarget {
@@ -147,7 +147,7 @@ export async function run(flags: MirrorFlags): Promise<void> {
   const { schemas, rate } = flags;
   const bytesPerSecond = rate === undefined ? Infinity : parseSize(rate);
   if (bytesPerSecond < 1) throw usageError("--rate must be at least one byte per second");
-  let versions: Awaited<ReturnType<typeof importRegistry>> | undefined;
+  let imported: ImportResult | undefined;
   const options = {
     ...copyOptionsOf(flags),
     allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
@@ -155,7 +155,7 @@ export async function run(flags: MirrorFlags): Promise<void> {
     copySchemas:
       schemas === undefined
         ? undefined
-        : async () => void (versions = await importRegistry(flags, schemas, versions)),
+        : async () => (imported = await importRegistry(flags, schemas, imported)).failures,
   };
   await using clusters = await connect(flags, retryMs.running);
   const stop = new AbortController();
@@ -227,7 +227,8 @@ export async function status(flags: MirrorFlags, format: Format): Promise<void> 
     { header: "REMAINING", value: ({ remainingMs }) => duration(remainingMs) },
     { header: "SOURCE", value: ({ source }) => escapeControls(source), wide: true },
   ]);
-  for (const { error } of rows) if (error !== null) printMessage(escapeControls(error, true));
+  for (const error of new Set(rows.map((row) => row.error)))
+    if (error !== null) printMessage(escapeControls(error, true));
 }
 
 export async function verify(flags: MirrorFlags, format: Format): Promise<void> {

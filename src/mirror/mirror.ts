@@ -55,8 +55,8 @@ export interface MirrorOptions {
   readonly bytesPerSecond: number;
   readonly copiesAcls: boolean;
   readonly copiesQuotas: boolean;
-  /** Called periodically while any topic is mirrored. */
-  readonly copySchemas?: (() => Promise<void>) | undefined;
+  /** Called periodically while any topic is mirrored. Returns a message for each subject that failed. */
+  readonly copySchemas?: (() => Promise<ReadonlyMap<string, string>>) | undefined;
 }
 
 const intervalsMs = { topics: 5000, configs: 30_000, groups: 5000, access: 10_000, reports: 2000 };
@@ -87,6 +87,8 @@ export class Mirror {
   /** The partition count of each topic that is not a mirror and lacks records of the source. */
   #skipped = new NameMap<string, number>();
   #configsCopiedAt = -Infinity;
+  /** Why the last copy of the schemas failed: as a whole, or by subject. */
+  #schemaErrors: string | ReadonlyMap<string, string> = new NameMap();
 
   constructor(clusters: Clusters, options: MirrorOptions, log: Log, signal: AbortSignal) {
     this.#clusters = clusters;
@@ -128,7 +130,11 @@ export class Mirror {
         intervalsMs.access,
         copiesQuotas && entryCopier(quotas, this.#clusters, this.#log),
       ),
-      whileMirroring("copy schemas", intervalsMs.configs, copySchemas),
+      whileMirroring(
+        "copy schemas",
+        intervalsMs.configs,
+        copySchemas && (() => this.#copySchemas(copySchemas)),
+      ),
     ]);
   }
 
@@ -153,6 +159,28 @@ export class Mirror {
     this.#notices.add(message);
     this.#log(message);
   };
+
+  async #copySchemas(copy: NonNullable<MirrorOptions["copySchemas"]>): Promise<void> {
+    this.#schemaErrors = await copy().catch((error: unknown) => {
+      this.#schemaErrors = `cannot copy schemas: ${messageOf(error)}`;
+      throw error;
+    });
+    for (const message of this.#schemaErrors.values()) this.#notify(message);
+  }
+
+  /** The failure of another subject is only a warning, and its name may be hidden by ACLs. */
+  #errorFields(topic: string, copyError: string | null): Pick<MirrorReport, "isWarning" | "error"> {
+    const errors = this.#schemaErrors;
+    const schemaError =
+      typeof errors === "string"
+        ? errors
+        : (errors.get(`${topic}-value`) ?? errors.get(`${topic}-key`) ?? errors.get(topic));
+    const error = (copyError ?? schemaError)?.slice(0, errorCharsMax) ?? null;
+    if (error !== null || typeof errors === "string" || errors.size === 0)
+      return { isWarning: false, error };
+    const warning = `warning: cannot import ${plural(errors.size, "subject")} of the schema registry; see the mirror's log`;
+    return { isWarning: true, error: warning };
+  }
 
   async #syncTopics(): Promise<void> {
     const { source, destination } = this.#clusters;
@@ -361,8 +389,7 @@ export class Mirror {
       remainingMs:
         lag < oldest.lag ? Math.round((lag * (now - oldest.at)) / (oldest.lag - lag)) : null,
       stoppedPartitions: sum((copy) => Number(copy.isStopped)),
-      error:
-        (failed ? `${keyOf(failed)}: ${errorOf(failed)}` : error)?.slice(0, errorCharsMax) ?? null,
+      ...this.#errorFields(topic.name, failed ? `${keyOf(failed)}: ${errorOf(failed)}` : error),
     };
   }
 }
@@ -377,6 +404,7 @@ function skippedReport(name: string, partitions: number): MirrorReport {
     lag: 0,
     remainingMs: null,
     stoppedPartitions: partitions,
+    isWarning: false,
     error: leftBehindMessage(name),
   };
 }

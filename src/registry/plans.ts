@@ -20,13 +20,21 @@ export interface Plan<T> {
 
 const subjectCharsMax = 1000;
 
-export function checkSubjectName(subject: string | null): void {
+export function checkSubjectName(state: RegistryState, subject: string | null): void {
   if (subject === null) return;
-  const isReserved = ["", "__GLOBAL", "__EMPTY"].includes(subject) || subject.startsWith(":.");
+  // HTTP clients remove these segments from a path. Earlier versions accepted them.
+  const isDots = subject === "." || subject === "..";
+  if (
+    isDots &&
+    (state.versionsOf(subject, true).length > 0 || clearSettings(state, subject).length > 0)
+  )
+    return;
+  const isReserved =
+    isDots || ["", "__GLOBAL", "__EMPTY"].includes(subject) || subject.startsWith(":.");
   if (!isReserved && subject.length <= subjectCharsMax && !/\p{Cc}/u.test(subject)) return;
   throw new RegistryError(
     RegistryCode.invalidSubject,
-    `The subject name is invalid. Use 1 to ${subjectCharsMax} characters without control characters. Contexts are not supported.`,
+    `The subject name is invalid. Use 1 to ${subjectCharsMax} characters without control characters, other than "." and "..". Contexts are not supported.`,
   );
 }
 
@@ -156,7 +164,7 @@ export function planConfig(
   subject: string | null,
   update: SubjectConfig | null,
 ) {
-  checkSubjectName(subject);
+  checkSubjectName(state, subject);
   checkWritable(state, subject);
   if (update === null && subject !== null && !state.configs.has(subject))
     throw new RegistryError(
@@ -178,7 +186,7 @@ export function planMode(
   mode: Mode | null,
   force: boolean,
 ): Plan<Mode> {
-  checkSubjectName(subject);
+  checkSubjectName(state, subject);
   const previous = state.modeOf(subject);
   if (mode === null && subject !== null && !state.modes.has(subject))
     throw new RegistryError(RegistryCode.subjectNotFound, `Subject '${subject}' has no mode.`);

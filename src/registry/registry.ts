@@ -129,8 +129,9 @@ export class SchemaRegistry {
 
   /** Returns the subject's version with this schema, and creates it if there is none. */
   async register(request: SchemaRequest, writer?: Writer<SchemaVersion>): Promise<SchemaVersion> {
-    checkSubjectName(request.subject);
-    const candidate = await this.#parse(await this.current(), request);
+    const current = await this.current();
+    checkSubjectName(current, request.subject);
+    const candidate = await this.#parse(current, request);
     // Serializers register at every start, which need not wait for other writes.
     const existing =
       request.id === null && (await this.#findVersion(this.store.state, candidate, false));

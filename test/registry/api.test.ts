@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { Client } from "../../src/client/client.ts";
 import { levels, schemaTypes } from "../../src/registry/contract.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
+import { importRegistry } from "../../src/cli/schema/import.ts";
 import { metadata } from "../harness/kafka/apis.ts";
 import { Connection } from "../harness/kafka/connection.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -441,6 +442,44 @@ test("registry: an import copies all of the above, and can be repeated", async (
     }
   } finally {
     await copy.dispose();
+  }
+});
+
+test("registry: an import continues after a subject that fails, and restores the mode", async () => {
+  const [from, to] = await Promise.all([Server.start(), Server.start()]);
+  const writer = new Client({ bootstrap: [from.address] });
+  const purge = async (at: Server) => {
+    for (const query of ["", "?permanent=true"]) await call(at, `DELETE /subjects/a${query}`);
+  };
+  try {
+    const [url, target] = [`${baseOf(from)}/registry`, { http: baseOf(to) }];
+    await register(from, "a", avro("Old"));
+    const first = await importRegistry(target, url);
+    await purge(from);
+    await register(from, "a", avro("New"));
+    const references = [{ name: "New", subject: "a", version: 1 }];
+    await register(from, "b", avro("Referrer"), { references });
+    await register(from, "c", avro("Other"));
+    // An earlier version accepted this name.
+    await writer.producer().send({
+      topic: "_schemas",
+      key: '{"keytype":"SCHEMA","subject":"..","version":1,"magic":1}',
+      value: '{"subject":"..","version":1,"id":9000,"schema":"\\"int\\"","deleted":false}',
+    });
+    const second = await importRegistry(target, url, first);
+    expect([...second.failures.keys()]).toEqual(["..", "a", "b"]);
+    expect(await call(to, "GET /subjects")).toEqual(["a", "c"]);
+    expect(await run(to, "schema", "import", url)).toMatchObject({
+      code: 4,
+      err: expect.stringContaining("cannot import 3 subjects"),
+    });
+    expect(await call(to, "GET /mode")).toEqual({ mode: "READWRITE" });
+    await purge(to);
+    expect([...(await importRegistry(target, url, second)).failures.keys()]).toEqual([".."]);
+    expect(await call(to, "GET /subjects")).toEqual(["a", "b", "c"]);
+  } finally {
+    await writer.close();
+    await Promise.all([from.dispose(), to.dispose()]);
   }
 });
 

@@ -329,3 +329,18 @@ test("registry: repeated references count toward the size of a closure", async (
   for (const i of [0, 1]) await add(i);
   expect(await add(2).catch(String)).toContain("8000000 bytes");
 });
+
+test.each([".", ".."])("registry: only an existing subject can be named %s", async (subject) => {
+  const log = new MemoryLog();
+  const registry = new SchemaRegistry(log, run);
+  const request = requestOf(subject, source("AVRO", record("A", {})));
+  for (const write of [
+    () => registry.register(request),
+    () => registry.setConfig(subject, {}),
+    () => registry.setMode(subject, "READONLY"),
+  ])
+    await expect(write()).rejects.toThrow("The subject name is invalid");
+  const changes = [{ kind: "mode", subject, value: "READWRITE" } as const];
+  await registry.store.write(() => ({ changes, result: null }), true);
+  expect(await registry.register(request)).toMatchObject({ subject, version: 1 });
+});

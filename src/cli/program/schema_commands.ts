@@ -92,6 +92,6 @@ function addSubcommands(parent: Command): void {
     .description("copy another registry, keeping its IDs and versions")
     .argument("<url>", "https://[USER:PASSWORD@]HOST[:PORT]");
   copy.action(async (url: string) => {
-    await (await import("../schema/import.ts")).importRegistry(optionsOf(copy), url);
+    await (await import("../schema/import.ts")).importOnce(optionsOf(copy), url);
   });
 }

@@ -1,7 +1,7 @@
 // Requests to the schema registry of the selected cluster.
 
 import { callApi, type ClusterTarget, findHttpAddress } from "../cluster.ts";
-import { CommandError, CommandExit } from "../command_error.ts";
+import { CommandError, CommandExit, usageError } from "../command_error.ts";
 
 export type Call = <T>(method: string, path: string, body?: object) => Promise<T>;
 
@@ -10,8 +10,10 @@ export async function connectRegistry(target: ClusterTarget, prefix = "/registry
   return (method, path, json) => callApi(target, address, prefix + path, { method, json });
 }
 
-/** Escapes each segment and skips undefined ones. */
+/** Escapes each segment and skips undefined ones. Throws for one that `fetch` would remove. */
 export function pathOf(...segments: readonly (string | number | undefined)[]): string {
+  const dots = segments.find((each) => each === "." || each === "..");
+  if (dots !== undefined) throw usageError(`a URL cannot contain the name "${dots}"`);
   return segments
     .map((each) => (each === undefined ? "" : `/${encodeURIComponent(each)}`))
     .join("");

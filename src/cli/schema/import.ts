@@ -1,13 +1,15 @@
 // `pyralog schema import URL` copies another registry through the REST API: all versions with their
 // IDs, including soft-deleted ones, and the compatibility levels. It can be repeated to catch up.
+// Any user of the source can make a subject fail, so the other subjects are still copied.
 
 import { unescape } from "node:querystring";
 import type { VersionView } from "../../server/listeners/http/api.ts";
+import { plural } from "../../text/plural.ts";
 import type { ClusterTarget } from "../cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { count } from "../format.ts";
 import { progress } from "../progress.ts";
-import { printMessage } from "../terminal.ts";
+import { escapeControls, printMessage } from "../terminal.ts";
 import { type Call, connectRegistry, ignoreNotFound, pathOf } from "./connection.ts";
 
 const requestTimeoutMs = 30_000;
@@ -60,30 +62,53 @@ async function forEachWithProgress<T>(
   }
 }
 
-/** Returns each version after those that it references. Versions in `known` are not read again. */
+/** The first error of each subject that is not copied in full. */
+class Failures extends Map<string, string> {
+  /** Returns whether `step` succeeded. Throws if a registry is unreachable, which no subject causes. */
+  async attempt(subject: string, step: () => Promise<unknown>): Promise<boolean> {
+    try {
+      await step();
+      return true;
+    } catch (error) {
+      const isUnreachable = error instanceof CommandError && error.code === CommandExit.unreachable;
+      if (isUnreachable || !(error instanceof Error)) throw error;
+      if (!this.has(subject)) this.set(subject, `cannot import "${subject}": ${error.message}`);
+      return false;
+    }
+  }
+}
+
+type VersionName = Pick<VersionView, "subject" | "version">;
+
+const keyOf = ({ subject, version }: VersionName): string => `${version}/${subject}`;
+
+/**
+ * Returns each version after those that it references. It reads all of them every time, because a
+ * version's number can get another schema after a permanent deletion.
+ */
 async function readVersions(
   read: Read,
   subjects: readonly string[],
-  known: readonly VersionView[],
+  failures: Failures,
 ): Promise<VersionView[]> {
-  const cached = new Map(known.map((each) => [pathOf(each.subject, each.version), each]));
   const pending = new Map<string, VersionView>();
-  await forEachWithProgress(subjects, "reading subject", async (subject) => {
-    const path = pathOf("subjects", subject, "versions");
-    const all = await read<number[]>(`${path}?deleted=true`);
-    const live = (await ignoreNotFound(read<number[]>(path))) ?? [];
-    for (const version of all)
-      pending.set(pathOf(subject, version), {
-        ...(cached.get(pathOf(subject, version)) ??
-          (await read<VersionView>(`${path}/${version}?deleted=true`))),
-        deleted: !live.includes(version),
-      });
-  });
+  await forEachWithProgress(subjects, "reading subject", (subject) =>
+    failures.attempt(subject, async () => {
+      const path = pathOf("subjects", subject, "versions");
+      const all = await read<number[]>(`${path}?deleted=true`);
+      const live = (await ignoreNotFound(read<number[]>(path))) ?? [];
+      for (const version of all)
+        pending.set(keyOf({ subject, version }), {
+          ...(await read<VersionView>(`${path}/${version}?deleted=true`)),
+          deleted: !live.includes(version),
+        });
+    }),
+  );
   const sorted: VersionView[] = [];
-  const visit = ({ subject, version }: Pick<VersionView, "subject" | "version">): void => {
-    const found = pending.get(pathOf(subject, version));
+  const visit = (name: VersionName): void => {
+    const found = pending.get(keyOf(name));
     if (found === undefined) return;
-    pending.delete(pathOf(subject, version));
+    pending.delete(keyOf(name));
     found.references?.forEach(visit);
     sorted.push(found);
   };
@@ -91,25 +116,38 @@ async function readVersions(
   return sorted;
 }
 
-async function writeVersions(call: Call, versions: readonly VersionView[]): Promise<void> {
+async function writeVersions(
+  call: Call,
+  versions: readonly VersionView[],
+  failures: Failures,
+): Promise<void> {
+  const written = new Set<string>();
+  // The destination may have another schema under that name.
+  const hasFailed = (name: VersionName) => failures.has(name.subject) && !written.has(keyOf(name));
   await forEachWithProgress(versions, "importing version", (each) =>
-    call("POST", pathOf("subjects", each.subject, "versions"), each).catch((error: Error) => {
-      const next =
-        'resolve that and repeat the import; clients cannot register schemas until it completes, or until you PUT {"mode":"READWRITE"} to /registry/mode';
-      throw new CommandError(
-        CommandExit.rejected,
-        `cannot import version ${each.version} of "${each.subject}": ${error.message}`,
-        next,
-      );
+    failures.attempt(each.subject, async () => {
+      const missing = each.references?.find(hasFailed);
+      if (missing !== undefined)
+        throw new Error(`version ${each.version} references "${missing.subject}", which failed`);
+      await call("POST", pathOf("subjects", each.subject, "versions"), each);
+      written.add(keyOf(each));
     }),
   );
-  for (const { subject, version, deleted } of versions.toReversed())
-    if (deleted) await call("DELETE", pathOf("subjects", subject, "versions", version));
+  for (const each of versions.toReversed())
+    if (each.deleted && written.has(keyOf(each)))
+      await failures.attempt(each.subject, () =>
+        call("DELETE", pathOf("subjects", each.subject, "versions", each.version)),
+      );
 }
 
-async function copyLevels(read: Read, call: Call, subjects: readonly string[]): Promise<void> {
+async function copyLevels(
+  read: Read,
+  call: Call,
+  subjects: readonly string[],
+  failures: Failures,
+): Promise<void> {
   const unchecked: (string | undefined)[] = [];
-  await forEachWithProgress([undefined, ...subjects], "copying level", async (subject) => {
+  const copy = async (subject?: string): Promise<void> => {
     const path = pathOf("config", subject);
     const config = await ignoreNotFound(
       read<{ compatibilityLevel?: string; normalize?: boolean }>(path),
@@ -118,7 +156,11 @@ async function copyLevels(read: Read, call: Call, subjects: readonly string[]): 
     if ((compatibility ?? normalize) !== undefined)
       await call("PUT", path, { compatibility, normalize });
     if (compatibility === "NONE") unchecked.push(subject);
-  });
+  };
+  await copy();
+  await forEachWithProgress(subjects, "copying level", (subject) =>
+    failures.attempt(subject, () => copy(subject)),
+  );
   // Apicurio reports NONE for a subject without its own rule, which here overrides the global level.
   for (const subject of unchecked)
     printMessage(
@@ -128,24 +170,53 @@ async function copyLevels(read: Read, call: Call, subjects: readonly string[]): 
     );
 }
 
-/** Returns the source's versions. Given those of the previous call, it imports only after a change. */
+export interface ImportResult {
+  /** Those of the source. */
+  readonly versions: readonly VersionView[];
+  /** A message for each subject that is not copied in full. */
+  readonly failures: ReadonlyMap<string, string>;
+}
+
+/** If the source has not changed since `previous`, it imports only the subjects that failed then. */
 export async function importRegistry(
   target: ClusterTarget,
   url: string,
-  previous?: readonly VersionView[],
-): Promise<readonly VersionView[]> {
+  previous?: ImportResult,
+): Promise<ImportResult> {
   const read = connectSource(url);
-  const subjects = await read<string[]>("/subjects?deleted=true");
-  const versions = await readVersions(read, subjects, previous ?? []);
-  if (Bun.deepEquals(versions, previous)) return versions;
+  const failures = new Failures();
+  const listed = await read<string[]>("/subjects?deleted=true");
+  const versions = await readVersions(read, listed, failures);
+  const isChanged = !Bun.deepEquals(versions, previous?.versions);
+  const isDue = (subject: string) => isChanged || previous?.failures.has(subject) === true;
+  const due = versions.filter(({ subject }) => isDue(subject));
+  if (!isChanged && due.length === 0) return { versions, failures };
   const call = await connectRegistry(target);
   const { mode } = await call<{ mode: string }>("GET", "/mode");
   // Keeps clients from taking an ID that is still to be imported.
   await call("PUT", "/mode?force=true", { mode: "IMPORT" });
-  await writeVersions(call, versions);
-  await copyLevels(read, call, subjects);
-  // IMPORT is what an interrupted import leaves behind.
-  await call("PUT", "/mode", { mode: mode === "IMPORT" ? "READWRITE" : mode });
-  printMessage(`imported ${count(versions.length)} versions of ${count(subjects.length)} subjects`);
-  return versions;
+  try {
+    await writeVersions(call, due, failures);
+    await copyLevels(read, call, listed.filter(isDue), failures);
+  } finally {
+    // IMPORT is what an interrupted import leaves behind.
+    await call("PUT", "/mode", { mode: mode === "IMPORT" ? "READWRITE" : mode });
+  }
+  const copiedCount = versions.filter(({ subject }) => !failures.has(subject)).length;
+  if (isChanged || failures.size !== previous?.failures.size)
+    printMessage(
+      `imported ${count(copiedCount)} versions of ${count(listed.length - failures.size)} subjects`,
+    );
+  return { versions, failures };
+}
+
+export async function importOnce(target: ClusterTarget, url: string): Promise<void> {
+  const { failures } = await importRegistry(target, url);
+  if (failures.size === 0) return;
+  for (const message of failures.values()) printMessage(escapeControls(message));
+  throw new CommandError(
+    CommandExit.rejected,
+    `cannot import ${plural(failures.size, "subject")}`,
+    "resolve that and repeat the import; until then, new schemas here can take the missing IDs",
+  );
 }

@@ -24,7 +24,9 @@ export interface MirrorReport {
   /** Estimated from the last minute. Null unless the lag is shrinking. */
   readonly remainingMs: number | null;
   readonly stoppedPartitions: number;
-  /** Why the first stopped or failing partition makes no progress. The last field of the JSON. */
+  /** `error` is about the mirror, and does not make this topic fail. */
+  readonly isWarning: boolean;
+  /** Why the first stopped or failing partition, or a schema, is not copied. The last field of the JSON. */
   readonly error: string | null;
 }
 
@@ -74,6 +76,7 @@ export function parseMirrorReport(text: string | null | undefined): MirrorReport
     lag,
     remainingMs: isCount(remainingMs) ? remainingMs : null,
     stoppedPartitions,
+    isWarning: parsed.isWarning === true,
     error: typeof error === "string" ? error : null,
   };
 }
@@ -115,6 +118,6 @@ const syncedMsMax = 10_000;
 function stateOf(report: MirrorReport, now: number): MirrorStatus["state"] {
   if (now - report.reportedAt > reportAgeMsMax) return "not-running";
   if (report.stoppedPartitions > 0) return "stopped";
-  if (report.error !== null) return "failing";
+  if (report.error !== null && !report.isWarning) return "failing";
   return report.isFirstCopy || now - report.syncedAt > syncedMsMax ? "copying" : "synced";
 }
