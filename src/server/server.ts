@@ -149,9 +149,9 @@ class Node {
         reason: "the file system does not support direct I/O; using the page cache",
       });
     }
-    sizeBatchWorkers(config.memory.pools.workers);
+    sizeBatchWorkers(config.memory);
     const disk = new Disk(directory.log);
-    const chunks = new ChunkWorkers(config.server.data_dir);
+    const chunks = new ChunkWorkers(config.server.data_dir, config.memory);
     const runChunkTask = (request: number, task: ChunkTask): void =>
       chunks.run(task, (result) => {
         if (!host.isStepping) host.wake();

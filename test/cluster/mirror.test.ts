@@ -385,6 +385,22 @@ test("mirror: shards divide the topics, and the rate limit holds a copy back", a
   expect(failover.err).toMatch(/shard0 was never copied in full, and lacks \d offsets/);
 }, 120_000);
 
+test("mirror: a subject that cannot be imported fails only its own topic", async () => {
+  for (const name of ["typed-bad", "typed-good"]) await source.admin.createTopic({ name });
+  await call(to.server, "POST /subjects/typed-bad-value/versions", { schema: '"int"' });
+  await call(from.server, "POST /subjects/typed-bad-value/versions", { schema: '"long"' });
+  await call(from.server, "POST /subjects/typed-good-value/versions", { schema: '"string"' });
+  const http = ["--http", to.base()];
+  startMirror("typed-.*", "--schemas", `${from.base()}/registry`, ...http);
+  await until("it fails", async () => (await statusOf("typed-bad"))?.state === "failing");
+  expect((await statusOf("typed-bad"))?.error).toContain('cannot import "typed-bad-value"');
+  await untilSynced("typed-good");
+  await until("it warns", async () =>
+    /1 subject /.test((await statusOf("typed-good"))?.error ?? ""),
+  );
+  expect(await call(to.server, "GET /subjects/typed-good-value/versions")).toEqual([1]);
+});
+
 test("mirror: a standby takes over after its source is destroyed, and its group resumes", async () => {
   await source.admin.createTopic({ name: "events" });
   await produce(source, "events", "abcd");
@@ -411,19 +427,3 @@ test("mirror: a standby takes over after its source is destroyed, and its group 
   expect(consumed.out).toBe("2c 3d 1004e ");
   await until("the mirror lets go", () => mirror.err.includes("stopped mirroring events"));
 }, 120_000);
-
-test("mirror: a subject that cannot be imported fails only its own topic", async () => {
-  for (const name of ["typed-bad", "typed-good"]) await source.admin.createTopic({ name });
-  await call(to.server, "POST /subjects/typed-bad-value/versions", { schema: '"int"' });
-  await call(from.server, "POST /subjects/typed-bad-value/versions", { schema: '"long"' });
-  await call(from.server, "POST /subjects/typed-good-value/versions", { schema: '"string"' });
-  const http = ["--http", to.base()];
-  startMirror("typed-.*", "--schemas", `${from.base()}/registry`, ...http);
-  await until("it fails", async () => (await statusOf("typed-bad"))?.state === "failing");
-  expect((await statusOf("typed-bad"))?.error).toContain('cannot import "typed-bad-value"');
-  await untilSynced("typed-good");
-  await until("it warns", async () =>
-    /1 subject /.test((await statusOf("typed-good"))?.error ?? ""),
-  );
-  expect(await call(to.server, "GET /subjects/typed-good-value/versions")).toEqual([1]);
-});

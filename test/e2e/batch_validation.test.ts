@@ -14,8 +14,11 @@ import {
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { decodedHeadersMax, decompressedBatchBytesMax } from "../../src/base/limits.ts";
+import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
+import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
 import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
+import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import {
   createTopic,
   deleteRecords,
@@ -280,6 +283,49 @@ test("batch validation: 40 MB in a few kilobytes can be searched, trimmed and re
   await deleteRecords(connection, topic, 0, 20);
   expect(await offsetAt(topic, 0)).toBe(20);
 });
+
+test.each([
+  ["512MiB", 20, 30],
+  // The smaller batch exceeds one worker's share.
+  ["1GiB", 40, 70],
+])(
+  "batch validation: a node with %s reads %d MB of a mirrored batch, but not %d",
+  async (limit, fittingCount, bombCount) => {
+    const small = await startHttp({ node: { "server.memory_limit": limit } });
+    try {
+      await using cluster = new Cluster({ bootstrap: [small.server.address] });
+      const configs = { [mirrorSourceConfig]: "a/b" };
+      const { topicId } = await cluster.admin.createTopic({ name: "copy", configs });
+      await cluster.admin.createTopic({ name: "plain" });
+      const [fitting, bomb] = [fittingCount, bombCount].map((size, i) =>
+        zstd(plainBatch(new Array(size).fill(now + i), large)),
+      ) as [Uint8Array, Uint8Array];
+      const direct = await Connection.open(small.server.address);
+      const errorAt = async (batch: Uint8Array) => (await produce(direct, "plain", 0, batch)).error;
+      await until("the batch is accepted", async () => (await errorAt(fitting)) === 0);
+      expect(await errorAt(bomb)).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+      const records = Buffer.concat([fitting, bomb]);
+      records.writeBigInt64BE(BigInt(fittingCount), fitting.length);
+      for (const batch of convertBatches({ records, abortedTransactions: null }, 0).batches) {
+        const appended = [{ topic: "copy", partition: 0, topicId, batch }];
+        expect(await appendBatches(await cluster.network.any(), appended)).toEqual([null]);
+      }
+      const url = `${small.base()}/v1/topics/copy`;
+      expect((await get(`${url}/records?from=0:0&limit=1`)).body.records).toHaveLength(1);
+      const page = await get(`${url}/records?from=0:${fittingCount}`);
+      expect([page.status, page.body.detail]).toEqual([
+        422,
+        expect.stringContaining("memory_limit"),
+      ]);
+      expect((await listOffset(direct, "copy", 0, now + 1)).error).toBe(
+        ErrorCode.KAFKA_STORAGE_ERROR,
+      );
+      direct.close();
+    } finally {
+      await small.server.dispose();
+    }
+  },
+);
 
 test("batch validation: HTTP returns a record with very many headers, and packs the rest into one", async () => {
   const topic = await newTopic();

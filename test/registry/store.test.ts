@@ -339,7 +339,7 @@ test.each([".", ".."])("registry: only an existing subject can be named %s", asy
     () => registry.setConfig(subject, {}),
     () => registry.setMode(subject, "READONLY"),
   ])
-    await expect(write()).rejects.toThrow("The subject name is invalid");
+    expect(await write().catch(String)).toContain("The subject name is invalid");
   const changes = [{ kind: "mode", subject, value: "READWRITE" } as const];
   await registry.store.write(() => ({ changes, result: null }), true);
   expect(await registry.register(request)).toMatchObject({ subject, version: 1 });

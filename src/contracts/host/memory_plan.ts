@@ -3,6 +3,7 @@
 
 import { Budget } from "../../base/budget.ts";
 import {
+  decompressedBatchBytesMax,
   requestElementBytes,
   responseEntriesMax,
   stagingBytes,
@@ -85,6 +86,16 @@ export function planMemory(
 /** A larger request could hold a batch that fits in no owner's share of the response memory. */
 export function largestRequestOf({ pools }: MemoryPlan): number {
   return Math.floor(0.75 * Math.min(pools.requests, pools.responses));
+}
+
+/**
+ * The most that a node decompresses of a stored batch. It covers every batch that Produce accepts
+ * with the same plan, but a mirror or a node with more memory can store a larger one.
+ */
+export function storedRecordsBytesMaxOf(memory: MemoryPlan | undefined): number {
+  if (memory === undefined) return decompressedBatchBytesMax;
+  const acceptedBytesMax = Math.max(memory.pools.workers, largestRequestOf(memory));
+  return Math.min(decompressedBatchBytesMax, acceptedBytesMax);
 }
 
 /** Entries that a handler may build for a response that is not bounded by its request. */

@@ -4,7 +4,11 @@
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { gatewayRequestBytes, streamBytes } from "../../base/limits.ts";
 import type { Claim } from "../../base/budget.ts";
-import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
+import {
+  type Budgets,
+  ownerOf,
+  storedRecordsBytesMaxOf,
+} from "../../contracts/host/memory_plan.ts";
 import type { SocketTable } from "../access/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
@@ -48,6 +52,8 @@ export class Gateway {
   readonly budgets: Budgets;
   /** server.memory_limit in bytes. */
   readonly memoryLimit: number;
+  /** Limits the decompressed size of a stored batch. */
+  readonly recordsBytesMax: number;
   readonly sockets: SocketTable;
   readonly #streams = new Map<Stream, Claim>();
   /** Open polls, which are aborted at shutdown. */
@@ -74,6 +80,7 @@ export class Gateway {
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.budgets = host.budgets;
+    this.recordsBytesMax = storedRecordsBytesMaxOf(settings.memory);
     this.memoryLimit = settings.memory?.limit ?? Number.POSITIVE_INFINITY;
     this.sockets = host.sockets;
     this.#host = host;

@@ -16,6 +16,7 @@ import {
 } from "../../wire/batch.ts";
 import { FetchMemory } from "./fetch_memory.ts";
 import { formatPositions, Page } from "./page.ts";
+import { type DecompressError, decompressReasons } from "../validation/compression.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
@@ -312,19 +313,24 @@ export class UndecodableRecord extends Problem {
   readonly next: number;
 
   constructor(
-    error: "malformed" | "too-large",
+    error: DecompressError,
     positions: Positions,
     partition: PartitionIndex,
     next: number,
   ) {
     const at = positions.get(partition) ?? 0;
-    const reason = error === "malformed" ? "is malformed" : "decompresses to more than the limit";
-    const summary = `the record at offset ${at} of partition ${partition} is in a batch that ${reason}`;
+    const summary = `the record at offset ${at} of partition ${partition} is in a batch that ${decompressReasons[error]}`;
     const from = formatPositions(new NameMap(positions).set(partition, next));
-    super("corrupt-batch", `${summary}. To skip it, continue at offset ${next} (from=${from}).`, {
-      partition,
-      next,
-    });
+    const remedy =
+      error === "too-large" ? " To read it, raise that limit or use a Kafka client." : "";
+    super(
+      "corrupt-batch",
+      `${summary}.${remedy} To skip it, continue at offset ${next} (from=${from}).`,
+      {
+        partition,
+        next,
+      },
+    );
     this.summary = summary;
     this.partition = partition;
     this.next = next;

@@ -5,11 +5,7 @@
 
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import {
-  decodedBytesMax,
-  decodedHeadersMax,
-  decompressedBatchBytesMax,
-} from "../../base/limits.ts";
+import { decodedBytesMax, decodedHeadersMax } from "../../base/limits.ts";
 import { type RecordPart, type SchemaId, schemaHeaders } from "../../contracts/log/schema_frame.ts";
 import { attempt } from "../../registry/formats/tasks.ts";
 import { nativeCrc32c } from "../../storage/storage.ts";
@@ -25,7 +21,7 @@ import { packHeaders } from "../../wire/packed_headers.ts";
 import { recordAt, type StoredRecord } from "../../wire/records.ts";
 import { Varints } from "../../wire/varints.ts";
 import type { Decoded, Schemas } from "../registry/serde.ts";
-import { decompressRecords } from "../validation/compression.ts";
+import { decompressReasons, decompressRecords } from "../validation/compression.ts";
 import { compileExpression, type Predicate } from "./expression.ts";
 import { type Formats, renderRecord } from "./record_json.ts";
 import { SchemaDecoder } from "./schema_decoder.ts";
@@ -45,6 +41,8 @@ export interface ScanTask {
   /** As fetched at offset `start`. */
   readonly batches: Uint8Array;
   readonly aborted: readonly AbortedTransaction[] | null;
+  /** Limits the decompressed size of a batch. */
+  readonly recordsBytesMax: number;
   readonly start: number;
   readonly end: number;
   readonly filter: Filter;
@@ -174,8 +172,9 @@ class Scan {
   #scanBatch(batch: Uint8Array): boolean {
     const { start, end } = this.#task;
     const startedAt = performance.now();
-    const records = decompressRecords(batch, decompressedBatchBytesMax);
-    if (typeof records === "string") return this.#fail("it is in a malformed batch");
+    const records = decompressRecords(batch, this.#task.recordsBytesMax);
+    if (records === "too-large") return this.#fail(`its batch ${decompressReasons[records]}`);
+    if (records === "malformed") return this.#fail("it is in a malformed batch");
     // The next task would decompress this batch again, so most of the time must go to records.
     const now = performance.now();
     this.#deadline = Math.min(this.#deadline, now + Math.max(sliceMs, 4 * (now - startedAt)));

@@ -170,6 +170,7 @@ export class Search {
     const result = await runScan(this.#session, {
       kind: "scan",
       ...{ ...window, batches, aborted, filter, formats },
+      recordsBytesMax: this.#session.gateway.recordsBytesMax,
       schemas: this.#schemas,
       limit: limit - this.#count,
       isNewestFirst: order === "newest",

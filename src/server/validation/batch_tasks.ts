@@ -12,7 +12,7 @@ import { type RecordRules, validateRecords } from "../../wire/record_validation.
 import { findRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { collectSchemaIds, type SchemaIds } from "../../wire/schema_ids.ts";
-import { compressRecords, type DecompressError, decompressRecords } from "./compression.ts";
+import { convertRecords, type DecompressError, decompressRecords } from "./compression.ts";
 
 /** Validates a produced batch and converts it to `codec`. */
 export interface ValidateTask {
@@ -85,7 +85,7 @@ export function executeTask(task: BatchTask, bytesMax: number): TaskResult {
 }
 
 function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateTask> {
-  const { batch, summary, codec, bytesMax } = task;
+  const { batch, summary, codec, level, bytesMax } = task;
   summarizeRecords(batch, records, summary);
   const rejection = validateRecords(batch, summary, 0, task.rules, task.now, records);
   const schemaIds =
@@ -98,13 +98,12 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
     decompressedBytes: records.length,
   };
   if (rejection !== null || codec === batchCodec(batch)) return result;
-  const section = compressRecords(records, codec, task.level);
-  const bytes = batchHeaderBytes + section.length;
-  if (bytes > bytesMax) {
-    const message = `the batch is ${bytes} bytes in the topic's compression.type, which exceeds the limit of ${bytesMax}; send smaller batches and requests, or raise max.message.bytes`;
+  const section = convertRecords(records, codec, { level, bytesMax: bytesMax - batchHeaderBytes });
+  if (section === null) {
+    const message = `in the topic's compression.type, the batch exceeds the limit of ${bytesMax} bytes; send smaller batches and requests, or raise max.message.bytes`;
     return { ...result, rejection: { code: ErrorCode.MESSAGE_TOO_LARGE, message } };
   }
-  summary[BatchSummary.bytes] = bytes;
+  summary[BatchSummary.bytes] = batchHeaderBytes + section.length;
   return {
     ...result,
     converted: replaceRecords(batch, section, codec, { checksum: nativeCrc32c }),

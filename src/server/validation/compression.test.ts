@@ -1,12 +1,13 @@
 import { expect, test } from "bun:test";
 import { gzipSync } from "node:zlib";
 import embedded from "#native" with { type: "file" };
+import { planMemory } from "../../contracts/host/memory_plan.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { library } from "../../storage/storage.ts";
 import { replaceRecords } from "../../wire/batch.ts";
 import { buildBatch } from "../../wire/records.ts";
-import { compressRecords, decompressRecords } from "./compression.ts";
-import { tryInline } from "./task_scheduler.ts";
+import { compressRecords, convertRecords, decompressRecords } from "./compression.ts";
+import { planBatchWorkers, tryInline } from "./task_scheduler.ts";
 
 library(embedded);
 
@@ -20,6 +21,35 @@ test.each([
   const sizeAt = (level: number) => compressRecords(records, Codec[name], level).length;
   expect(sizeAt(highest)).toBe(sizeAt(levelMax));
   expect(sizeAt(levelMax)).toBeLessThan(sizeAt(1));
+});
+
+const mebibyte = 1024 * 1024;
+const fourLetters = Uint8Array.from({ length: 40_000 }, (_, i) => Number(Bun.hash(`${i}`) & 3n));
+
+test.each([
+  ["gzip", 1, -1, 6],
+  ["gzip", 3, -1, 3],
+  ["gzip", 11, 6, 1],
+  ["lz4", 3, 12, 9],
+  ["zstd", 3, 9, 3],
+] as const)("conversion: %s of %d MiB at level %d uses %d", (name, size, level, expected) => {
+  const records = Buffer.alloc(size * mebibyte, fourLetters);
+  const { length } = compressRecords(records, Codec[name], expected);
+  expect(convertRecords(records, Codec[name], { level, bytesMax: length })).toHaveLength(length);
+  for (const bytesMax of [length - 1, -1])
+    expect(convertRecords(records, Codec[name], { level, bytesMax })).toBeNull();
+});
+
+test.each([1, 2, 16])("batch workers: a slow batch leaves a worker free (%d cores)", (cores) => {
+  const planOf = (limit: number) => planBatchWorkers(planMemory(limit * mebibyte), cores);
+  for (const limit of [490, 512, 560, 640, 768, 1024, 2048, 8192]) {
+    const { workersMax, shareBytes, newBytesMax, storedBytesMax } = planOf(limit);
+    expect(workersMax > 1 || newBytesMax <= 24 * mebibyte).toBe(true);
+    expect(workersMax * shareBytes).toBeLessThanOrEqual(planMemory(limit * mebibyte).pools.workers);
+    expect(storedBytesMax).toBeGreaterThanOrEqual(newBytesMax);
+  }
+  expect(planOf(512).workersMax).toBe(1);
+  expect(planOf(1024).newBytesMax).toBe(planMemory(1024 * mebibyte).pools.workers);
 });
 
 const batchOf = (records: Uint8Array, codec: number): Uint8Array =>

@@ -9,21 +9,72 @@ import { batchCodec, batchHeaderBytes } from "../../wire/batch.ts";
 
 export type DecompressError = "malformed" | "too-large";
 
+/** Each completes a sentence about a stored batch. */
+export const decompressReasons = {
+  malformed: "is malformed",
+  "too-large": "decompresses to more than server.memory_limit allows",
+} as const;
+
 /**
- * The highest levels that take less than about 50 ms per MiB on repetitive input, and little memory.
+ * The highest levels that take less than about 90 ms per MiB on repetitive input, and little memory.
  * gzip's 9 takes 30 times as long, zstd's 22 needs hundreds of megabytes, and a task cannot be stopped.
  */
 const levelsMax = { gzip: 6, lz4: 12, zstd: 9 } as const;
 
+/** Replaces `level` with one that takes less than about 14 ms per MiB. */
+export function fastLevelOf(codec: number, level: number): number {
+  // zstd's 3 is fast too, and finds more distant matches than 1. LZ4's 9 is its fast compressor.
+  if (codec === Codec.zstd) return Math.min(level, 3);
+  return codec === Codec.lz4 ? 9 : 1;
+}
+
+/** A conversion of more gets a faster level, because a node may have only one batch worker. */
+const slowLevelBytesMax = 2 * 1024 * 1024;
+/** gzip's 1 can double the output, so up to this size it gets 3, at about 22 ms per MiB. */
+const mediumGzip = { level: 3, bytesMax: 10 * 1024 * 1024 } as const;
+
+function conversionLevelOf(codec: number, level: number, size: number): number {
+  if (size <= slowLevelBytesMax) return level;
+  if (codec !== Codec.gzip || size > mediumGzip.bytesMax) return fastLevelOf(codec, level);
+  return level < 0 ? mediumGzip.level : Math.min(level, mediumGzip.level);
+}
+
+/**
+ * Like `compressRecords`, but lowers the level for large input. Returns null if the output exceeds
+ * `bytesMax`, at which gzip and zstd stop.
+ */
+export function convertRecords(
+  records: Uint8Array,
+  codec: number,
+  { level, bytesMax }: { readonly level: number; readonly bytesMax: number },
+): Uint8Array | null {
+  try {
+    const lowered = conversionLevelOf(codec, level, records.length);
+    const section = compressRecords(records, codec, lowered, {
+      maxOutputLength: Math.max(1, bytesMax),
+    });
+    return section.length > bytesMax ? null : section;
+  } catch (error) {
+    if (isOutputTooLarge(error)) return null;
+    throw error;
+  }
+}
+
 /** `codec` is a `Codec`. `level` is the topic's compression.<codec>.level, if the codec has one. */
-export function compressRecords(records: Uint8Array, codec: number, level: number): Uint8Array {
+export function compressRecords(
+  records: Uint8Array,
+  codec: number,
+  level: number,
+  zlibOptions: { readonly maxOutputLength?: number } = {},
+): Uint8Array {
   switch (codec) {
     case Codec.none:
       return records;
     case Codec.gzip:
-      return gzipSync(records, { level: Math.min(level, levelsMax.gzip) });
+      return gzipSync(records, { ...zlibOptions, level: Math.min(level, levelsMax.gzip) });
     case Codec.zstd:
       return zstdCompressSync(records, {
+        ...zlibOptions,
         params: { [constants.ZSTD_c_compressionLevel]: Math.min(level, levelsMax.zstd) },
       });
     default:
@@ -98,10 +149,12 @@ function inflate(
     const output = decompress(source, { maxOutputLength: bytesMax, chunkSize });
     return new Uint8Array(output.buffer, output.byteOffset, output.length);
   } catch (error) {
-    const isTooLarge =
-      error instanceof Error && "code" in error && error.code === "ERR_BUFFER_TOO_LARGE";
-    return isTooLarge ? "too-large" : "malformed";
+    return isOutputTooLarge(error) ? "too-large" : "malformed";
   }
+}
+
+function isOutputTooLarge(error: unknown): boolean {
+  return error instanceof Error && "code" in error && error.code === "ERR_BUFFER_TOO_LARGE";
 }
 
 const zstdMagic = 0xfd2fb528;

@@ -1,17 +1,24 @@
 // Decides where a batch task runs. A typical batch decompresses in less time than a round trip to
 // another thread takes, so it runs inline, within a budget per event loop turn. Everything else goes
-// to workers, which start on first use and run one task each.
+// to workers, which start on first use and run one task each. A batch that exceeds a worker's share of
+// the memory runs again with its full limit, one such batch at a time.
 
 import { availableParallelism } from "node:os";
 import { Codec } from "../../contracts/log/batch_summary.ts";
-import { nodeOwner } from "../../contracts/host/memory_plan.ts";
+import {
+  type MemoryPlan,
+  nodeOwner,
+  storedRecordsBytesMaxOf,
+} from "../../contracts/host/memory_plan.ts";
 import {
   batchWorkersMax,
   inlineBatchBytesMax,
   inlineBytesPerTurnMax,
   newDecompressedBytesMax,
 } from "../../base/limits.ts";
+import { run } from "../../base/steps.ts";
 import { batchCodec } from "../../wire/batch.ts";
+import { Turns } from "../process/turns.ts";
 import { ExitCode } from "../process/exit.ts";
 import { type BatchTask, executeTask, type TaskResult } from "./batch_tasks.ts";
 import { inputWorkBytes } from "./compression.ts";
@@ -39,24 +46,54 @@ export function tryInline<T extends BatchTask>(task: T): TaskResult<T> | null {
   return result === "too-large" ? null : result;
 }
 
-/** Fewer workers run if each would have less memory than this. */
-const workerBytesMin = 32 * 1024 * 1024;
+/** A new batch gets at least this much memory, if the pool has it. */
+const newBatchBytesMin = 32 * 1024 * 1024;
+/** A batch of this size takes about 300 ms to convert. With more memory, a second worker runs. */
+const singleWorkerBytesMax = 24 * 1024 * 1024;
 
-let pool = createPool(Infinity);
-
-/** Call before the first task. */
-export function sizeBatchWorkers(memoryBytes: number): void {
-  pool = createPool(memoryBytes);
+/** The sizes are of decompressed records. */
+interface WorkerPlan {
+  readonly workersMax: number;
+  /** What each worker may hold at any time. */
+  readonly shareBytes: number;
+  readonly newBytesMax: number;
+  readonly storedBytesMax: number;
 }
 
-function createPool(memoryBytes: number): WorkerPool<BatchTask, unknown> {
-  const affordable = Math.max(1, Math.floor(memoryBytes / workerBytesMin));
-  const workersMax = Math.min(batchWorkersMax, availableParallelism(), affordable);
+export function planBatchWorkers(memory: MemoryPlan | undefined, coreCount: number): WorkerPlan {
+  const poolBytes = memory?.pools.workers ?? Infinity;
+  const affordable = Math.max(1, Math.floor(poolBytes / newBatchBytesMin));
+  const batchCount = Math.min(batchWorkersMax, coreCount, affordable);
+  const workersMax = Math.max(batchCount, poolBytes > singleWorkerBytesMax ? 2 : 1);
+  const shareOf = (count: number) =>
+    Math.min(newDecompressedBytesMax, Math.floor(poolBytes / count));
+  return {
+    workersMax,
+    shareBytes: shareOf(workersMax),
+    newBytesMax: shareOf(batchCount),
+    storedBytesMax: storedRecordsBytesMaxOf(memory),
+  };
+}
+
+/** Without `recordsBytesMax`, the worker's share applies. */
+export type BatchWork = BatchTask & { readonly recordsBytesMax?: number };
+
+let plan = planBatchWorkers(undefined, availableParallelism());
+let pool = createPool(plan);
+const oversizedTurns = new Turns(1);
+
+/** Call before the first task. */
+export function sizeBatchWorkers(memory: MemoryPlan): void {
+  plan = planBatchWorkers(memory, availableParallelism());
+  pool = createPool(plan);
+}
+
+function createPool({ workersMax, shareBytes }: WorkerPlan): WorkerPool<BatchWork, unknown> {
   return new WorkerPool("batch", {
     workersMax,
-    // A task can take seconds, which another owner should not have to wait for.
+    // A task can take over a second, which another owner should not have to wait for.
     workersPerOwnerMax: Math.max(1, workersMax - 1),
-    setup: Math.min(newDecompressedBytesMax, Math.floor(memoryBytes / workersMax)),
+    setup: shareBytes,
     // Posting a view would clone the whole buffer that it belongs to.
     prepare: (task) => ({ ...task, batch: new Uint8Array(task.batch) }),
     onFailure({ message }) {
@@ -70,9 +107,14 @@ function createPool(memoryBytes: number): WorkerPool<BatchTask, unknown> {
  * `task.batch` must stay unchanged until the result arrives. A request submits one task at a time,
  * which bounds the queue and makes a request with many large batches take turns with the others.
  */
-export function runOnWorker<T extends BatchTask>(
+export async function runOnWorker<T extends BatchTask>(
   task: T,
   owner = nodeOwner,
 ): Promise<TaskResult<T>> {
-  return pool.run(task, owner) as Promise<TaskResult<T>>; // proof: the worker ran that task
+  const submit = (work: BatchWork) => pool.run(work, owner) as Promise<TaskResult<T>>; // proof: the worker ran that task
+  const result = await submit(task);
+  const recordsBytesMax = task.kind === "validate" ? plan.newBytesMax : plan.storedBytesMax;
+  if (result !== "too-large" || recordsBytesMax <= plan.shareBytes) return result;
+  await new Promise<void>((resolve) => run(oversizedTurns.take(owner, 1), resolve));
+  return submit({ ...task, recordsBytesMax }).finally(() => oversizedTurns.release(1));
 }

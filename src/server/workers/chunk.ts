@@ -4,8 +4,8 @@ import { run } from "../../base/steps.ts";
 import type { ChunkResult } from "../../contracts/host/chunk_tasks.ts";
 import { ChunkDirectory } from "../background/chunks/chunk_files.ts";
 import { ChunkTasks } from "../background/chunks/chunk_tasks.ts";
-import type { ChunkWork } from "../background/chunks/chunk_workers.ts";
-import { Turns } from "../background/turns.ts";
+import type { ChunkSetup, ChunkWork } from "../background/chunks/chunk_workers.ts";
+import { Turns } from "../process/turns.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
 
 /** An idle worker would otherwise keep the key map and the buffers of its last tasks. */
@@ -14,9 +14,9 @@ const collectWhenIdle = setTimeout(() => Bun.gc(true), 1000);
 /** How long a task of a pass runs before other tasks get their turn. */
 const sliceMs = 20;
 
-serveTasks<string, ChunkWork, ChunkResult>((directory) => {
+serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax }) => {
   const files = new ChunkDirectory(directory);
-  const tasks = new ChunkTasks(files);
+  const tasks = new ChunkTasks(files, recordsBytesMax);
   /** By pass, its tasks in order. The first one is running or paused. */
   const queues = new Map<number, (() => void)[]>();
   const lookups = new Turns(1);

@@ -2,6 +2,7 @@
 
 import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
+import { storedRecordsBytesMaxOf } from "../../contracts/host/memory_plan.ts";
 import { metadataTasks } from "../../contracts/host/remote_tasks.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
 import { metadataSliceBytes } from "../../base/limits.ts";
@@ -22,7 +23,8 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
   assert(config.url !== null && settings.remote !== undefined, "remote storage is configured");
   const image = new ClusterImage(settings);
   const bucket = new RetryingBucket({ ...config, url: config.url }, config.request_timeout_ms);
-  const tasks = new RemoteTasks(bucket, image, settings.remote);
+  const recordsBytesMax = storedRecordsBytesMaxOf(settings.memory);
+  const tasks = new RemoteTasks(bucket, image, settings.remote, recordsBytesMax);
   const buffers = new SharedBuffers(memory);
   const collectWhenIdle = setTimeout(() => {
     tasks.spareBuffers.length = 0;

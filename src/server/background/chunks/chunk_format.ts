@@ -22,6 +22,7 @@ import {
   RecordCursor,
 } from "../../../wire/batch.ts";
 import { executeTask } from "../../validation/batch_tasks.ts";
+import { decompressReasons } from "../../validation/compression.ts";
 import type { ChunkFiles } from "./chunk_files.ts";
 
 const formatVersion = 1;
@@ -224,7 +225,7 @@ export class ChunkReader {
   }
 
   /** Returns a batch with only the record that `findRecord` selects, or no bytes. */
-  lookUp(by: LookupBy, value: number, from: number): Uint8Array {
+  lookUp(by: LookupBy, value: number, from: number, recordsBytesMax: number): Uint8Array {
     const blocks = this.#blocks.filter((block) => block.endOffset > from);
     // The first block's maximum may belong to a record below `from`.
     const laterMax = blocks.slice(1).reduce((max, block) => Math.max(max, block.maxTimestamp), 0);
@@ -246,15 +247,12 @@ export class ChunkReader {
             "failed",
             `the batches before offset ${batchBaseOffset(header, 0)} lack the timestamps in their headers`,
           );
-        const result = executeTask(
-          { kind: "lookup", batch, by, value, from },
-          decompressedBatchBytesMax,
-        );
+        const result = executeTask({ kind: "lookup", batch, by, value, from }, recordsBytesMax);
         // The file is intact, so another replica's file would not help.
         if (typeof result === "string")
           throw new ChunkFailure(
             "failed",
-            `the batch at offset ${batchBaseOffset(header, 0)} cannot be decoded`,
+            `the batch at offset ${batchBaseOffset(header, 0)} ${decompressReasons[result]}`,
           );
         const record = new RecordCursor(result.batch);
         const isMatch = record.next() && record.timestamp >= minimum;

@@ -457,6 +457,19 @@ test("cleaner: a batch that grows severalfold loses its old value, and the pass 
   ]);
 });
 
+test("cleaner: a batch beyond this node's memory fails a pass or lookup, until it has more", () => {
+  const batch = superseding(Buffer.alloc(2e6), Codec.zstd, zstdCompressSync);
+  expect(decode(clean([batch]).output)).toHaveLength(1);
+  tasks = new ChunkTasks(new ChunkDirectory(directory), 1e6);
+  const failure = /^failed: the batch at offset 0 .* server.memory_limit/;
+  expect(() => read({ kind: "timestamp", value: 0, from: 0 })).toThrow(failure);
+  for (const kind of ["map", "scan", "filter"] as const) {
+    run(beginPass);
+    expect(() => run({ kind, pass: 1, batches: batch })).toThrow(failure);
+    run({ kind: "end-pass", pass: 1 });
+  }
+});
+
 test("cleaner: a large batch never exceeds the size of its records", () => {
   const value = randomBytes(5e6);
   const batch = superseding(value, Codec.gzip, (of) => compressRecords(of, Codec.gzip, 1));

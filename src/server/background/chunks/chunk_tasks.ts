@@ -2,6 +2,7 @@
 // deterministic: the server runs it on workers, and the simulator on in-memory files.
 
 import { viewOf } from "../../../base/arrays.ts";
+import { decompressedBatchBytesMax } from "../../../base/limits.ts";
 import type {
   ChunkName,
   ChunkQuery,
@@ -30,9 +31,12 @@ type TaskSteps = Generator<void, ChunkResult, void>;
 
 export class ChunkTasks {
   readonly #files: ChunkFiles;
+  readonly #recordsBytesMax: number;
   readonly #passes = new Map<number, Pass>();
 
-  constructor(files: ChunkFiles) {
+  /** `recordsBytesMax` limits the decompressed size of a batch. */
+  constructor(files: ChunkFiles, recordsBytesMax = decompressedBatchBytesMax) {
+    this.#recordsBytesMax = recordsBytesMax;
     this.#files = files;
   }
 
@@ -82,7 +86,7 @@ export class ChunkTasks {
         break;
       case "begin-pass":
         this.#passes.set(task.pass, {
-          records: new RecordFilter(task),
+          records: new RecordFilter(task, this.#recordsBytesMax),
           writer: new ChunkWriter(files, outputFileOf(task.pass)),
         });
         break;
@@ -133,7 +137,7 @@ export class ChunkTasks {
     const reader = new ChunkReader(this.#files, chunk);
     if (query.kind === "producers") return reader.producers();
     if (query.kind === "batches") return reader.batches(query.from, query.bytesMax);
-    return reader.lookUp(query.kind, query.value, query.from);
+    return reader.lookUp(query.kind, query.value, query.from, this.#recordsBytesMax);
   }
 
   #import({ chunk, position, bytes, isLast }: Extract<ChunkTask, { kind: "import" }>): void {

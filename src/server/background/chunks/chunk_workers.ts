@@ -4,9 +4,15 @@
 import { statSync } from "node:fs";
 import { resolve } from "node:path";
 import type { ChunkResult, ChunkTask } from "../../../contracts/host/chunk_tasks.ts";
+import { type MemoryPlan, storedRecordsBytesMaxOf } from "../../../contracts/host/memory_plan.ts";
 import { type WorkerError, WorkerPool } from "../../process/worker_pool.ts";
 
 export type ChunkWork = ChunkTask & { readonly reservedBytes: number };
+
+export interface ChunkSetup {
+  readonly directory: string;
+  readonly recordsBytesMax: number;
+}
 
 export class ChunkWorkers {
   /** See `ChunkDirectory.reservedBytes`. */
@@ -16,9 +22,11 @@ export class ChunkWorkers {
   readonly #writer: WorkerPool<ChunkWork, ChunkResult>;
   #isClosed = false;
 
-  constructor(dataDirectory: string) {
+  constructor(dataDirectory: string, memory?: MemoryPlan) {
     this.#directory = resolve(dataDirectory, "chunks");
-    const options = { isPipelined: true, setup: this.#directory };
+    const recordsBytesMax = storedRecordsBytesMaxOf(memory);
+    const setup: ChunkSetup = { directory: this.#directory, recordsBytesMax };
+    const options = { isPipelined: true, setup };
     this.#reader = new WorkerPool("chunk", options);
     this.#writer = new WorkerPool("chunk", options);
   }

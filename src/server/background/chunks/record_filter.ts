@@ -22,7 +22,13 @@ import {
   RecordCursor,
   replaceRecords,
 } from "../../../wire/batch.ts";
-import { compressRecords, decompressRecords } from "../../validation/compression.ts";
+import {
+  compressRecords,
+  type DecompressError,
+  decompressReasons,
+  decompressRecords,
+  fastLevelOf,
+} from "../../validation/compression.ts";
 import { ChunkFailure } from "./chunk_format.ts";
 import { KeyMap, keyMapCapacity } from "./key_map.ts";
 
@@ -66,6 +72,7 @@ export class RecordFilter {
   /** The range of the mapped tombstones and control batches. */
   readonly tombstones = { start: Infinity, end: 0 };
   readonly #options: PassOptions;
+  readonly #recordsBytesMax: number;
   /** By producer id, in offset order. One producer's transactions do not overlap. */
   readonly #aborted: ReadonlyMap<number, readonly AbortedRange[]>;
   #expiredBelow: number;
@@ -75,7 +82,8 @@ export class RecordFilter {
   /** The offset deltas of the first and last tombstone in the batch being mapped, or -1. */
   #batchTombstones = { first: -1, last: -1 };
 
-  constructor(options: PassOptions) {
+  constructor(options: PassOptions, recordsBytesMax: number) {
+    this.#recordsBytesMax = recordsBytesMax;
     this.#options = options;
     this.#expiredBelow = options.expiredBelow;
     const aborted = options.aborted.toSorted((a, b) => a.firstOffset - b.firstOffset);
@@ -92,7 +100,7 @@ export class RecordFilter {
     const base = batchBaseOffset(header, 0);
     if (isControl(header)) this.#addTombstones(base, base);
     if (isControl(header) || this.#isAborted(header)) return true;
-    const records = decompressRecords(batch, decompressedBatchBytesMax);
+    const records = this.#decompress(batch);
     if (typeof records === "string") return true;
     const { mapFrom, recordsMax, mapBytesMax } = this.#options;
     const capacity = Math.min(recordsMax, keyMapCapacity(mapBytesMax));
@@ -114,6 +122,23 @@ export class RecordFilter {
       this.#superseded.add(this.#keys.set(records, i32At(found, at), i32At(found, at + 1), offset));
     }
     return true;
+  }
+
+  /**
+   * A pass can skip only a batch that no node can read. Otherwise:
+   *
+   * 1. This pass keeps a value in the batch, although a later tombstone supersedes it.
+   * 2. A leader with more memory reads the batch, so it no longer retains the later tombstones.
+   * 3. It does not map that tombstone again. The tombstone expires, and the value is visible again.
+   */
+  #decompress(batch: Uint8Array): Uint8Array | DecompressError {
+    const records = decompressRecords(batch, this.#recordsBytesMax);
+    if (records !== "too-large" || this.#recordsBytesMax === decompressedBatchBytesMax)
+      return records;
+    throw new ChunkFailure(
+      "failed",
+      `the batch at offset ${batchBaseOffset(viewOf(batch), 0)} ${decompressReasons[records]}; raise that limit, or remove the batch with "pyralog topic trim"`,
+    );
   }
 
   #addTombstones(first: number, last: number): void {
@@ -160,7 +185,7 @@ export class RecordFilter {
     if (isControl(header)) return base < this.#expiredBelow ? null : { batch, isReadable: true };
     if (this.#isAborted(header)) return null;
     if (this.#superseded?.hasAll(base, batchEndOffset(header, 0))) return null;
-    const records = decompressRecords(batch, decompressedBatchBytesMax);
+    const records = this.#decompress(batch);
     const retained =
       typeof records === "string" ? records : this.#filterRecords(batch, header, records);
     if (typeof retained !== "string") return retained;
@@ -278,10 +303,7 @@ class OffsetSet {
 /** The level for `size` bytes of survivors. zstd's negative levels hardly compress some input. */
 function levelOf(codec: number, configured: number, size: number): number {
   const level = codec === Codec.zstd && configured < 0 ? 1 : configured;
-  if (size <= slowLevelBytesMax) return level;
-  // zstd's 3 is fast too, and finds more distant matches than 1. LZ4's 9 is its fast compressor.
-  if (codec === Codec.zstd) return Math.min(level, 3);
-  return codec === Codec.lz4 ? 9 : 1;
+  return size <= slowLevelBytesMax ? level : fastLevelOf(codec, level);
 }
 
 function isControl(header: DataView): boolean {

@@ -5,6 +5,7 @@
 // batch or the producer state is, so the queries that need more take turns for that memory.
 
 import { elementAt, ensureCapacity, noBytes, viewOf } from "../../../base/arrays.ts";
+import { decompressedBatchBytesMax } from "../../../base/limits.ts";
 import type { Steps } from "../../../base/steps.ts";
 import {
   cacheSizesOf,
@@ -18,7 +19,7 @@ import {
 import { isManifest, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import { ChunkFailure, ChunkReader, indexBytesMax } from "../chunks/chunk_format.ts";
-import { Turns } from "../turns.ts";
+import { Turns } from "../../process/turns.ts";
 import { attempt, type Bucket } from "./bucket.ts";
 import { decodeManifest, type LoadManifest, openFirst, openManifest } from "./manifests.ts";
 import { decodeState, removeAborted, skipAborted } from "./object_format.ts";
@@ -65,6 +66,7 @@ export class ObjectReads {
   readonly cache: RangeCache;
   readonly #readAhead: ReadAhead;
   readonly #readBytesMax: number;
+  readonly #recordsBytesMax: number;
   readonly #bucket: Bucket;
   readonly #memory: Turns;
   /** A lookup decompresses a batch, which holds up the whole thread. */
@@ -73,7 +75,9 @@ export class ObjectReads {
   /** Reused by all queries for batches. */
   #buffer: Uint8Array = noBytes;
 
-  constructor(bucket: Bucket, cacheBytes: number) {
+  /** `recordsBytesMax` limits the decompressed size of a batch. */
+  constructor(bucket: Bucket, cacheBytes: number, recordsBytesMax = decompressedBatchBytesMax) {
+    this.#recordsBytesMax = recordsBytesMax;
     const { rangeBytes, readBytesMax } = cacheSizesOf(cacheBytes);
     this.cache = new RangeCache(bucket, rangeBytes);
     this.#readAhead = new ReadAhead(this.cache, rangeBytes / 2, this.#trailerOf);
@@ -199,7 +203,7 @@ export class ObjectReads {
       let missing: ByteRange;
       try {
         yield* this.#bucket.pause();
-        return reader.lookUp(query.kind, query.value, query.from);
+        return reader.lookUp(query.kind, query.value, query.from, this.#recordsBytesMax);
       } catch (error) {
         if (!(error instanceof RangeMiss)) throw error;
         missing = error.range;

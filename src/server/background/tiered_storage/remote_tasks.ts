@@ -34,8 +34,13 @@ export class RemoteTasks {
   #restore: RestoreSource | null = null;
 
   /** `image` must be current for snapshots, cleanup and restores. */
-  constructor(bucket: Bucket, image: ClusterImage, settings: RemoteSettings) {
-    this.reads = new ObjectReads(bucket, settings.cacheBytes);
+  constructor(
+    bucket: Bucket,
+    image: ClusterImage,
+    settings: RemoteSettings,
+    recordsBytesMax?: number,
+  ) {
+    this.reads = new ObjectReads(bucket, settings.cacheBytes, recordsBytesMax);
     this.#bucket = bucket;
     this.#image = image;
     this.#settings = settings;

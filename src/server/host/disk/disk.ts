@@ -530,7 +530,8 @@ export class Disk {
     const task = { ...lookup, batch };
     const result = await (tryInline(task) ?? runOnWorker(task, lookup.owner));
     this.#lookupsInFlight -= 1;
-    if (typeof result === "string") this.#finish(lookup, "corrupt", noBytes, null);
+    if (result === "malformed") this.#finish(lookup, "corrupt", noBytes, null);
+    else if (result === "too-large") this.#finish(lookup, "failed", noBytes, null);
     else this.#finish(lookup, "ok", result.batch, null);
     this.#retryQueued();
     this.#sink?.onProgress();
