@@ -50,6 +50,8 @@ pub const Stream = extern struct {
     log_position: u64,
     /// Log position of the latest producer snapshot, or 0. Invalid once its segment is recycled.
     producer_snapshot: u64,
+    /// No batch of the stream has a lower log position. Not stored, so it is 0 after recovery.
+    created_position: u64,
     /// Its newest run in the active index, valid while that table has `chain_generation`.
     chain: u32,
     chain_generation: u32,
@@ -131,7 +133,7 @@ pub const Stream = extern struct {
 };
 
 comptime {
-    assert(@sizeOf(Stream) == 136);
+    assert(@sizeOf(Stream) == 144);
 }
 
 pub const Table = struct {
@@ -259,6 +261,7 @@ pub const Table = struct {
             .retention_bytes = -1,
             .log_position = 0,
             .producer_snapshot = 0,
+            .created_position = 0,
             .chain = link_none,
             .chain_generation = 0,
             .bucket_next = head.*,
@@ -282,12 +285,18 @@ pub const Table = struct {
         table.deleted_count += 1;
     }
 
-    /// Frees the ids deleted at or before `position`. No segment may contain their batches.
-    pub fn free_deleted(table: *Table, position: u64) void {
+    /// The log positions [from, through].
+    pub const Span = struct { from: u64 = 0, through: u64 };
+
+    /// Frees the ids of the streams that were created and deleted within one of the spans. No
+    /// segment may contain their batches.
+    pub fn free_deleted(table: *Table, spans: []const Span) void {
         if (table.deleted_count == 0) return;
         for (table.streams[1 .. table.count + 1], 1..) |*stream, id| {
             if (!stream.flag().used or !stream.flag().deleted) continue;
-            if (stream.log_position > position) continue;
+            for (spans) |span| {
+                if (span.from <= stream.created_position and stream.log_position <= span.through) break;
+            } else continue;
             stream.flags = 0;
             stream.bucket_next = table.free_first;
             table.free_first = @intCast(id);
@@ -326,9 +335,9 @@ test "streams: a stream is found by its name until it is deleted" {
     const recreated = table.create(&topic, 0).?;
     try testing.expect(recreated != first);
     try testing.expect(table.is_full());
-    table.free_deleted(499);
+    table.free_deleted(&.{ .{ .through = 499 }, .{ .from = 1, .through = 500 } });
     try testing.expect(table.is_full());
-    table.free_deleted(500);
+    table.free_deleted(&.{.{ .through = 500 }});
     try testing.expectEqual(first, table.create(&topic, 2).?);
     try testing.expectEqual(second, table.find(&topic, 1).?);
 }

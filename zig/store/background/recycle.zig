@@ -135,15 +135,30 @@ pub fn RecycleType(comptime Store: type) type {
             defer store.lock.unlock();
 
             const table = &store.segments;
-            var oldest = store.checkpoint.position -| 1;
+            // Recovery reads the frames after the checkpoint, and all those of unsealed segments.
+            var settled = store.checkpoint.position -| 1;
+            for (table.segments[0..table.file_count]) |*segment| switch (segment.state) {
+                .open, .closed => settled = @min(settled, segment.first_position),
+                else => {},
+            };
+            // No batch that was deleted or truncated at or before `oldest` is still on disk. Those up
+            // to `settled` may be, but only below `obsolete_end`, so not in a stream created later.
+            var oldest = settled;
+            var obsolete_end: u64 = 0;
             for (table.segments[0..table.file_count]) |*segment| switch (segment.state) {
                 // A crash can make a retired segment live again.
-                .open, .closed, .sealed, .lost, .retired => {
-                    oldest = @min(oldest, @max(segment.first_position, segment.clean_through));
+                .sealed, .lost, .retired => {
+                    const clean_through = @max(segment.first_position, segment.clean_through);
+                    if (clean_through >= settled) continue;
+                    oldest = @min(oldest, clean_through);
+                    obsolete_end = @max(obsolete_end, segment.first_position + segment.span());
                 },
                 else => {},
             };
-            store.streams.free_deleted(oldest);
+            store.streams.free_deleted(&.{
+                .{ .through = oldest },
+                .{ .from = obsolete_end + 1, .through = settled },
+            });
             for (0..store.truncations.count) |index| {
                 const truncation = &store.truncations.truncations[index];
                 if (truncation.stream == 0 or truncation.position > oldest) continue;

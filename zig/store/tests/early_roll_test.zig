@@ -3,6 +3,7 @@
 const std = @import("std");
 const testing = std.testing;
 const abi = @import("../../abi/abi_types.zig");
+const batches = @import("../../testing/batches.zig");
 const frame = @import("../format/frame.zig");
 const limits = @import("../limits.zig");
 const Node = @import("node.zig").Node;
@@ -200,4 +201,44 @@ test "early roll: the ids of deleted streams are reused although the active segm
     try testing.expect(node.log().streams.count < 2 * limits.deleted_streams_max);
     try node.restart();
     _ = try node.replay(kept);
+}
+
+test "early roll: a segment with a deleted batch keeps only the ids of streams that it could hold" {
+    const node = try Node.start(.{
+        .log_segment_bytes = 16 << 20,
+        .streams_max = limits.streams_max,
+        // No merge finishes.
+        .merge_bytes_per_s = 1,
+    });
+    defer node.destroy();
+
+    const kept = try node.open_stream(0);
+    const planted = try node.open_stream(2);
+    try node.append_all(kept, 1, 10, 1);
+    try node.append_all(planted, 1, 10, 1);
+    try node.delete_stream(planted);
+    var buffer: [256]u8 = undefined;
+    const batch = batches.batch(&buffer, .{ .body = 10, .max_timestamp = 1 });
+    var holder: u32 = 0;
+    for (0..7 * limits.deleted_streams_max) |nth| {
+        const id = try node.open_stream(1);
+        try testing.expect(id != planted and id != holder);
+        if (nth % 4096 == 0) try node.append_all(kept, 1, 10, 1);
+        if (nth == 7 * limits.deleted_streams_max / 2) {
+            holder = id;
+            try testing.expectEqual(.ok, Node.append_batch(node.log(), holder, 0, batch));
+        }
+        try node.delete_stream(id);
+        if (nth % 128 == 0) node.run_background();
+    }
+    // Two segments keep their ids, and so does the active one.
+    try testing.expect(node.log().streams.count < 4 * limits.deleted_streams_max);
+    const reused = try node.open_stream(1);
+    try testing.expectEqual(.ok, Node.append_batch(node.log(), reused, 0, batch));
+    node.run_background();
+    try node.restart();
+    try testing.expect(node.log().streams.get_any(planted) != null);
+    try testing.expect(node.log().streams.get_any(holder) != null);
+    _ = try node.replay(kept);
+    try testing.expectEqual(1, (try node.describe(reused)).end);
 }

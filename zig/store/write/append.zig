@@ -157,6 +157,7 @@ pub fn AppendType(comptime Store: type) type {
             const claim = claim_frame(store, bytes, .state) catch |failure|
                 return status_of(failure);
             const id = store.streams.create(topic_id, partition).?;
+            store.streams.streams[id].created_position = claim.segment.first_position + claim.offset;
             store.retention.reset_stream(id);
             store.erasure.intervals[id] = 0;
             stdx.copy(claim.bytes[frame.header_bytes..], std.mem.asBytes(&name));
