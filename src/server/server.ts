@@ -512,6 +512,8 @@ class Node {
     this.#diskSpaceAt = now + diskSpaceIntervalMs;
     if (this.#stopping) return;
     this.#host.input({ kind: "disk-space", ...space });
+    const count = this.#directory.log.stats()["streams_deleted"] ?? 0;
+    this.#host.input({ kind: "deleted-streams", count });
     this.#reserveSpaceForLog(this.#host.node.broker.partitions.disk.isWritable);
   }
 

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x441bd2e8;
+export const abiHash = 0xf0f195c2;
 
 export const Status = {
   ok: 0,
@@ -181,7 +181,8 @@ export const layouts = {
     merge_remaining_bytes: 264,
     erasure_overdue_seconds: 272,
     positions_exhausted: 280,
-    size: 288,
+    streams_deleted: 288,
+    size: 296,
   },
   Snapshot: {
     index: 0,

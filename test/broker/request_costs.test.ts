@@ -5,15 +5,18 @@ import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incre
 import type { CreateTopicsResponse } from "../../proto/kafka/19_create_topics.ts";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { batchRecordsMax, slotQuarantineMs } from "../../src/base/limits.ts";
+import { batchRecordsMax, peerProbeIntervalMs, slotQuarantineMs } from "../../src/base/limits.ts";
 import { planMemory } from "../../src/contracts/host/memory_plan.ts";
 import {
+  churnRefillIntervalMs,
+  deletedStreamsLimit,
   epochChangeIntervalMs,
   epochChangesMax,
   excessEpochChangeIntervalMs,
   excessEpochChangesMax,
 } from "../../src/core/broker/client_proposals.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
+import { PeerProbes } from "../../src/core/broker/health/peer_probes.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { Stripes } from "../../src/core/metadata/placement/stripes.ts";
 import { ProducerTable } from "../../src/core/partition/producers.ts";
@@ -30,6 +33,7 @@ import {
   produceRequest,
   withTopic,
 } from "./data_requests.ts";
+import { OperatedCluster } from "./operations_fixture.ts";
 
 function sendAs(node: ScriptedNode, user: string, api: ApiName, request: object, connection = 1) {
   const call = { ...node.createCall(api, 7, request, connection), principal: `User:${user}` };
@@ -244,6 +248,58 @@ test("topics: only the owner that keeps creating and deleting partitions is thro
   });
   for (let ms = 0; ms < slotQuarantineMs + 3000; ms += 1000) node.tick(1000);
   expect([recreate("flood", 90), recreate("flood", 90)]).toEqual([0, 0]);
+});
+
+function createAs(
+  node: ScriptedNode,
+  user: string,
+  name: string,
+  numPartitions: number,
+): number | undefined {
+  const topic = { name, numPartitions, replicationFactor: 1, assignments: [], configs: [] };
+  const call = sendAs(node, user, "CreateTopics", { topics: [topic], validateOnly: false });
+  node.runUntilIdle();
+  return node.responseTo<CreateTopicsResponse>(call)?.topics[0]?.errorCode;
+}
+
+test("topics: the owner that churns is throttled until the store has freed its deleted streams", () => {
+  const node = limitTo100Partitions(startNode());
+  const throttled = ErrorCode.THROTTLING_QUOTA_EXCEEDED;
+  const recreate = (user: string, count: number): number | undefined => {
+    const code = createAs(node, user, user, count);
+    node.request("DeleteTopics", 3, { topics: [], topicNames: [user], timeoutMs: 1000 });
+    for (let ms = 0; ms < slotQuarantineMs + 3000; ms += 1000) node.tick(1000);
+    return code;
+  };
+  node.step({ kind: "deleted-streams", count: deletedStreamsLimit.min + 1 });
+  expect([recreate("flood", 70), recreate("flood", 70)]).toEqual([0, throttled]);
+  expect(createAs(node, "other", "t", 10)).toBe(ErrorCode.NONE);
+  for (let i = 0; i < 20; i += 1)
+    expect(createAs(node, "other", "t", 10)).toBe(ErrorCode.TOPIC_ALREADY_EXISTS);
+  // Many owners can use up the shared amount, but not for long.
+  for (let i = 0; i < 70; i += 1) createAs(node, `user${i}`, `t${i}`, 1);
+  expect(createAs(node, "late", "late", 3)).toBe(throttled);
+  node.tick(10 * churnRefillIntervalMs);
+  expect(createAs(node, "late", "late", 3)).toBe(ErrorCode.NONE);
+  expect(createAs(node, "flood", "flood", 10)).toBe(throttled);
+  node.step({ kind: "deleted-streams", count: deletedStreamsLimit.min });
+  expect(createAs(node, "flood", "flood", 10)).toBe(ErrorCode.NONE);
+});
+
+test("topics: the deleted streams of one node limit new partitions on the others", () => {
+  const cluster = new OperatedCluster(3);
+  cluster.createTopic("t", 1);
+  const node = limitTo100Partitions(cluster.node(1));
+  // A scripted node does not probe otherwise.
+  const { peerProbes } = node.node.broker;
+  peerProbes.tick = () => PeerProbes.prototype.tick.call(peerProbes);
+  const createAfter = (count: number): number | undefined => {
+    cluster.node(3).step({ kind: "deleted-streams", count });
+    cluster.tick(3 * peerProbeIntervalMs, 100);
+    return createAs(node, "flood", "flood", 50);
+  };
+  expect(createAfter(deletedStreamsLimit.min + 1)).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+  expect(createAfter(0)).toBe(ErrorCode.NONE);
 });
 
 test("retention: a changed retention.bytes does not queue a striped partition again", () => {

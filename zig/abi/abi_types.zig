@@ -195,6 +195,8 @@ pub const Stats = extern struct {
     erasure_overdue_seconds: f64 = 0,
     /// 1 if the log can never add another segment.
     positions_exhausted: f64 = 0,
+    /// Deleted streams whose ids cannot be reused yet.
+    streams_deleted: f64 = 0,
 };
 
 /// An entry returned by `stream_list`.

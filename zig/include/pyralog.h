@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x441bd2e8u
+#define PYRALOG_ABI_HASH 0xf0f195c2u
 
 typedef int32_t pyralog_status;
 
@@ -287,6 +287,7 @@ struct pyralog_stats {
   double merge_remaining_bytes;
   double erasure_overdue_seconds;
   double positions_exhausted;
+  double streams_deleted;
 };
 
 static_assert(offsetof(struct pyralog_stats, appends) == 0, "offset");
@@ -328,7 +329,8 @@ static_assert(offsetof(struct pyralog_stats, merge_freed_bytes) == 256, "offset"
 static_assert(offsetof(struct pyralog_stats, merge_remaining_bytes) == 264, "offset");
 static_assert(offsetof(struct pyralog_stats, erasure_overdue_seconds) == 272, "offset");
 static_assert(offsetof(struct pyralog_stats, positions_exhausted) == 280, "offset");
-static_assert(sizeof(struct pyralog_stats) == 288, "size");
+static_assert(offsetof(struct pyralog_stats, streams_deleted) == 288, "offset");
+static_assert(sizeof(struct pyralog_stats) == 296, "size");
 
 struct pyralog_snapshot {
   double index;

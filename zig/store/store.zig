@@ -580,6 +580,7 @@ pub fn StoreType(comptime IO: type) type {
             out.segments_unsealed = store.segments.count_in(.closed);
             out.files_foreign = store.segments.count_in(.foreign);
             out.streams = store.streams.live_count;
+            out.streams_deleted = store.streams.deleted_count;
             out.read_queue = store.reader.queue_count;
             out.torn_bytes = @floatFromInt(store.torn_bytes);
             out.positions_exhausted = @intFromBool(store.segments.segments[store.open_file_id].is_last_possible());

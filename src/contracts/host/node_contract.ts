@@ -257,6 +257,8 @@ export type PartitionInput =
   | { readonly kind: "disk-state"; readonly isWritable: boolean }
   /** The size and free space of the file system, every few seconds; -1 if unknown. */
   | { readonly kind: "disk-space"; readonly totalBytes: number; readonly freeBytes: number }
+  /** The number of deleted streams whose IDs the store cannot reuse yet, every few seconds. */
+  | { readonly kind: "deleted-streams"; readonly count: number }
   /** The store has found corruption in the partition. */
   | { readonly kind: "corrupt"; readonly slot: Slot }
   /** Everything below `offset` has passed its retention limit. */

@@ -104,7 +104,7 @@ export class Broker implements Environment, PartitionListener {
   readonly topicCounts: TopicCounts;
   readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
   readonly leaderProbes: LeaderProbes = this.partitions.features.register(
-    new LeaderProbes(this, this.partitions.peers),
+    new LeaderProbes(this, this.partitions.peers, this.partitions.disk),
   );
   readonly peerProbes: PeerProbes = this.partitions.features.register(
     new PeerProbes(this, this.partitions.peers),
@@ -134,7 +134,9 @@ export class Broker implements Environment, PartitionListener {
     this.topicCounts = new TopicCounts(this.image, this.partitions);
     this.access = new Access(this, rules);
     this.clientLookups = new ClientLookups(this);
-    this.clientProposals = new ClientProposals(this);
+    this.clientProposals = new ClientProposals(this, () =>
+      Math.max(this.partitions.disk.deletedStreamCount, this.peerProbes.deletedStreamCountMax),
+    );
     this.fetches = new Fetches(this);
     this.pendingResults = new PendingResults(this.budgets.responses);
     this.groups = new Groups(this);

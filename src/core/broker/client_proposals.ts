@@ -1,6 +1,7 @@
 // Proposes the metadata changes that clients request. A proposal keeps its request even after a
 // disconnect, so its owner is charged one slot and the request's memory until the outcome arrives.
 
+import { elementAt } from "../../base/arrays.ts";
 import { Budget } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { slot as slotOf } from "../../base/ids.ts";
@@ -41,7 +42,8 @@ const churning: Outcome = {
   kind: "rejected",
   result: {
     code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
-    message: "too many partitions were created and deleted recently; retry in 30 seconds",
+    message:
+      "too many partitions were created and deleted recently; retry later, or with fewer partitions",
   },
 };
 
@@ -64,6 +66,14 @@ const excessWeightMax = 1024 * 1024;
 
 /** What a partition that the controller has to visit adds to the size of a pending request. */
 const partitionWeight = 32;
+
+/**
+ * Bounds on the partition limit where it is applied to a store's deleted streams. The store does not
+ * try to free its last 32,768. Twice the maximum leaves half of its 2^20 IDs to live streams.
+ */
+export const deletedStreamsLimit = { min: 1 << 16, max: 1 << 18 } as const;
+/** Merges can take hours to free deleted streams, so the owners get one more partition this often. */
+export const churnRefillIntervalMs = 1000;
 
 /** Changes that are allowed `countMax` times in a row, and then once per interval. */
 interface Allowance {
@@ -102,8 +112,10 @@ export class ClientProposals {
   readonly #slots: Budget;
   /** The size of the pending requests, whose changes the audit log will have to record. */
   readonly #pending = new Budget(Infinity);
-  /** The partitions added since deleted ones came to hold too many slots. Null while they do not. */
-  #addedPartitions: Budget | null = null;
+  /** The partitions added since deleted ones came to hold too many slots or streams, or null. */
+  #addedPartitions: { readonly budget: Budget; readonly since: number } | null = null;
+  /** The most deleted streams in the store of any node, because a client can choose its node. */
+  readonly #deletedStreamCount: () => number;
   /** When the bytes that the metadata log has grown by are paid off at `logBytesPerMs`. */
   #logPaidAt = 0;
   /** What each owner has proposed since the log has exceeded its burst. */
@@ -123,8 +135,9 @@ export class ClientProposals {
   /** The number of counted changes in flight, by the same key. */
   readonly #inFlight = new WeakMap<object, number>();
 
-  constructor(env: Environment) {
+  constructor(env: Environment, deletedStreamCount: () => number) {
     this.#env = env;
+    this.#deletedStreamCount = deletedStreamCount;
     this.#slots = new Budget(0, env.budgets.requests.isPrivileged);
   }
 
@@ -143,7 +156,8 @@ export class ClientProposals {
       return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
     const excess = this.#excessWeights.get(owner) ?? 0;
     if (excess > excessWeightMax) return done(flooding as OutcomeOf<C>); // proof: as above
-    if (!this.#admitPartitions(owner, command)) return done(churning as OutcomeOf<C>); // proof: as above
+    const settlePartitions = this.#admitPartitions(owner, command);
+    if (settlePartitions === null) return done(churning as OutcomeOf<C>); // proof: as above
     slots.charge(owner, 1);
     const weight = bytes + storedBytesOf(image, command);
     if (this.#isLogTooFast) this.#excessWeights.set(owner, excess + weight);
@@ -153,6 +167,7 @@ export class ClientProposals {
       slots.charge(owner, -1);
       this.#pending.charge(owner, -weight);
       budgets.requests.charge(owner, -bytes);
+      settlePartitions(outcome);
       done(outcome);
     });
   }
@@ -168,28 +183,45 @@ export class ClientProposals {
 
   tick(): void {
     if (this.#excessWeights.size > 0 && !this.#isLogTooFast) this.#excessWeights.clear();
-    if (!this.#hasExcessDeletedSlots) this.#addedPartitions = null;
-  }
-
-  get #hasExcessDeletedSlots(): boolean {
-    const { image } = this.#env;
-    return image.deletedSlotCount > partitionLimitOf(image);
+    if (this.#addedPartitionsMax === Infinity) this.#addedPartitions = null;
   }
 
   /**
    * The partition limit does not count deleted partitions, which keep their memory until their slots
-   * are reused (slot_recycler.ts). While they exceed that limit by themselves, the owners on all nodes
-   * share as many new partitions again. The owner that churns uses up its share first.
+   * are reused (slot_recycler.ts), and their stream IDs until no segment may hold their batches. While
+   * either exceeds the limit by itself, the owners on all nodes share as many new partitions again.
    */
-  #admitPartitions(owner: string, command: Command): boolean {
-    if (!this.#hasExcessDeletedSlots) return true;
-    const { budgets, image } = this.#env;
-    const capacity = partitionLimitOf(image) / [...image.nodes()].length;
-    this.#addedPartitions ??= new Budget(capacity, budgets.requests.isPrivileged);
-    const count = addedPartitionsOf(image, command);
-    if (!this.#addedPartitions.canCharge(owner, count)) return false;
-    this.#addedPartitions.charge(owner, count);
-    return true;
+  get #addedPartitionsMax(): number {
+    const { image } = this.#env;
+    const limit = partitionLimitOf(image);
+    const { min, max } = deletedStreamsLimit;
+    if (this.#deletedStreamCount() > Math.max(min, Math.min(limit, max)))
+      return Math.min(limit, max);
+    return image.deletedSlotCount > limit ? limit : Infinity;
+  }
+
+  /**
+   * Returns null if the owner has used up its share, which the owner that churns does first. Otherwise
+   * returns a function that takes the outcome and refunds the topics that failed.
+   */
+  #admitPartitions(owner: string, command: Command): ((outcome: Outcome) => void) | null {
+    const countMax = this.#addedPartitionsMax;
+    if (countMax === Infinity) return () => {};
+    const { budgets, image, now } = this.#env;
+    this.#addedPartitions ??= { budget: new Budget(0, budgets.requests.isPrivileged), since: now };
+    const { budget, since } = this.#addedPartitions;
+    const refill = Math.floor((now - since) / churnRefillIntervalMs);
+    budget.capacity = (countMax + refill) / [...image.nodes()].length;
+    const counts = addedPartitionsOf(image, command);
+    const total = counts.reduce((sum, count) => sum + count, 0);
+    if (!budget.canCharge(owner, total)) return null;
+    budget.charge(owner, total);
+    return (outcome) => {
+      // A command that is rejected as a whole may have timed out, and still be applied.
+      if (outcome.kind !== "create-topics" && outcome.kind !== "create-partitions") return;
+      for (const [index, count] of counts.entries())
+        if (elementAt(outcome.topics, index).code !== ErrorCode.NONE) budget.charge(owner, -count);
+    };
   }
 
   /** Counts a config change that starts new epochs. Returns an error if there have been too many. */
@@ -249,16 +281,16 @@ export class ClientProposals {
   }
 }
 
-/** The partitions that a command adds if the controller accepts it. */
-function addedPartitionsOf(image: ClusterImage, command: Command): number {
-  if (command.kind !== "create-topics" && command.kind !== "create-partitions") return 0;
-  if (command.validateOnly) return 0;
+/** The partitions that a command adds to each of its topics if the controller accepts it. */
+function addedPartitionsOf(image: ClusterImage, command: Command): number[] {
+  if (command.kind !== "create-topics" && command.kind !== "create-partitions") return [];
+  if (command.validateOnly) return [];
   // A topic that exists now may be deleted before the controller plans the command.
-  if (command.kind === "create-topics") return requestedPartitions(image, command.topics);
-  let added = 0;
-  for (const { name, count } of command.topics)
-    added += Math.max(0, count - (image.topicByName(name)?.slots.length ?? 0));
-  return added;
+  if (command.kind === "create-topics")
+    return command.topics.map((topic) => requestedPartitions(image, [topic]));
+  return command.topics.map(({ name, count }) =>
+    Math.max(0, count - (image.topicByName(name)?.slots.length ?? 0)),
+  );
 }
 
 /** A small request can make the controller, and then every node, visit many partitions or configs. */

@@ -13,7 +13,7 @@ class Fixture {
   readonly send: PeerChannel["send"] = (to, message) =>
     void this.pings.push([to, "request" in message ? message.request : 0]);
   readonly requests = new PeerRequests(this.env as Environment, this.send);
-  readonly leaders = new LeaderProbes(this.env, this);
+  readonly leaders = new LeaderProbes(this.env, this, { deletedStreamCount: 0 });
   currentLeaders: readonly NodeId[] = [one];
   responses = 0;
 
@@ -23,7 +23,7 @@ class Fixture {
   }
 
   pong(from: NodeId, request: number): void {
-    const message = { kind: "pong", slot, request } as const;
+    const message = { kind: "pong", slot, request, deletedStreamCount: 0 } as const;
     this.leaders.messages.pong?.(from, message);
     this.requests.receive(from, message);
   }

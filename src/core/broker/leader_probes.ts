@@ -15,14 +15,19 @@ import type {
 } from "../partition/partition.ts";
 
 type Peers = Pick<PeerChannel, "send" | "requests">;
+type Disk = { readonly deletedStreamCount: number };
 
 export class LeaderProbes implements PartitionFeature {
   readonly messages: MessageHandlers = {
-    ping: (from, ping) => this.#peers.send(from, { ...ping, kind: "pong" }),
+    ping: (from, ping) => {
+      const { deletedStreamCount } = this.#disk;
+      this.#peers.send(from, { ...ping, kind: "pong", deletedStreamCount });
+    },
     pong: (from) => void this.#unreachable.delete(from),
   };
   readonly #env: Pick<Environment, "now">;
   readonly #peers: Peers;
+  readonly #disk: Disk;
   /** One function for each waiting response, which checks its leaders again. */
   readonly #waiting = new Set<() => void>();
   /** The functions that end the waits of each connection. */
@@ -30,9 +35,10 @@ export class LeaderProbes implements PartitionFeature {
   readonly #byConnection = new Map<number, Set<() => void>>();
   readonly #unreachable = new Set<NodeId>();
 
-  constructor(env: Pick<Environment, "now">, peers: Peers) {
+  constructor(env: Pick<Environment, "now">, peers: Peers, disk: Disk) {
     this.#env = env;
     this.#peers = peers;
+    this.#disk = disk;
   }
 
   /**

@@ -6,6 +6,8 @@ export class DiskCredit {
   /** The size and free space of the file system, or -1 if unknown. */
   totalBytes = -1;
   freeBytes = -1;
+  /** Set by the `deleted-streams` input. */
+  deletedStreamCount = 0;
   /** False while the disk is full or has failed. Set by the `disk-state` input. */
   isWritable = true;
   /** Bytes available now. Reset by each disk progress report. */

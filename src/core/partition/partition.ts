@@ -432,6 +432,9 @@ export class Partitions {
         this.disk.totalBytes = input.totalBytes;
         this.disk.freeBytes = input.freeBytes;
         return;
+      case "deleted-streams":
+        this.disk.deletedStreamCount = input.count;
+        return;
       case "opened":
         return this.#onStreamOpened(input.slot, input.partition);
       case "digest-read": {

@@ -106,7 +106,8 @@ export const messageTables = {
 
   // broker/leader_probes.ts
   ping: { type: 24, fields: { request } },
-  pong: { type: 25, fields: { request } },
+  /** Version 0.2.0 ignores the cell of `deletedStreamCount`, and sends 0. */
+  pong: { type: 25, fields: { request, deletedStreamCount: countAt(48) } },
 
   // compaction
   "chunk-request": { type: 26, fields: { request, chunk, query: chunkQuery } },

@@ -18,19 +18,36 @@ import type {
 
 export class PeerProbes implements PartitionFeature {
   /** `LeaderProbes` responds to pings. A late pong counts too, because a busy link is not blocked. */
-  readonly messages: MessageHandlers = { pong: (from) => void this.#misses.delete(from) };
+  readonly messages: MessageHandlers = {
+    pong: (from, { deletedStreamCount }) => {
+      this.#misses.delete(from);
+      if (deletedStreamCount === 0) this.#deletedStreamCounts.delete(from);
+      else this.#deletedStreamCounts.set(from, deletedStreamCount);
+    },
+  };
   /** The number of online peers that have missed `peerProbeMissesMax` rounds in a row. */
   silentPeerCount = 0;
   readonly #env: Environment;
   readonly #peers: Pick<PeerChannel, "send">;
   /** The missed rounds of each peer that owes a pong. */
   readonly #misses = new Map<NodeId, number>();
+  /** From the last pong of each peer. */
+  readonly #deletedStreamCounts = new Map<NodeId, number>();
   #round = 0;
   #nextRoundAt = 0;
 
   constructor(env: Environment, peers: Pick<PeerChannel, "send">) {
     this.#env = env;
     this.#peers = peers;
+  }
+
+  /** The most deleted streams that the store of an online peer still has to track. */
+  get deletedStreamCountMax(): number {
+    let countMax = 0;
+    for (const [node, count] of this.#deletedStreamCounts)
+      if (!isOffline(this.#env.image.nodeOf(node)?.state ?? "lost"))
+        countMax = Math.max(countMax, count);
+    return countMax;
   }
 
   tick(): void {
