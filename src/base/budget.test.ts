@@ -1,4 +1,4 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { Budget } from "./budget.ts";
 import { Random } from "./random.ts";
 
@@ -87,4 +87,16 @@ test("budget: random claims never exceed the capacity, and leave nothing behind"
   }
   for (const claim of claims) claim.resize(0);
   expect(budget.holders()).toEqual([]);
+});
+
+test("budget: evictions take the oldest claims without searching a Set", () => {
+  const budget = new Budget(100);
+  const evicted: number[] = [];
+  const claims = Array.from({ length: 200 }, (_, i) => budget.claim("a", () => evicted.push(i)));
+  using searches = spyOn(Set.prototype, "values");
+  for (const claim of claims.slice(0, 100)) claim.resize(1);
+  for (const i of [0, 50, 99]) claims[i]?.resize(0);
+  for (const claim of claims.slice(100)) claim.resize(1);
+  expect(searches).not.toHaveBeenCalled();
+  expect(evicted).toEqual([...Array(99).keys()].filter((i) => i !== 0 && i !== 50));
 });

@@ -24,12 +24,20 @@ interface Account {
   held: number;
   /** Whether the owner is in `#largeOwners`. */
   isLarge: boolean;
-  /** The claims that hold something, oldest first, by `sizeClassOf`. No set is empty. */
-  readonly claims: Map<number, Set<OpenClaim>>;
+  /** The claims that hold something, oldest first, by `sizeClassOf`. No list is empty. */
+  readonly claims: Map<number, ClaimList>;
+}
+
+/** A linked list, because finding the first element of a Set takes linear time after deletions. */
+interface ClaimList {
+  first: OpenClaim | null;
+  last: OpenClaim | null;
 }
 
 interface OpenClaim extends Claim {
   amount: number;
+  previous: OpenClaim | null;
+  next: OpenClaim | null;
   evict(): void;
 }
 
@@ -45,10 +53,22 @@ function reclassify(claims: Account["claims"], claim: OpenClaim, amount: number)
   const from = sizeClassOf(claim.amount);
   const to = sizeClassOf(amount);
   if (from === to) return;
-  const previous = claims.get(from);
-  previous?.delete(claim);
-  if (previous?.size === 0) claims.delete(from);
-  if (to > 0) claims.set(to, (claims.get(to) ?? new Set<OpenClaim>()).add(claim));
+  const source = claims.get(from);
+  if (source !== undefined) {
+    const { previous, next } = claim;
+    if (previous === null) source.first = next;
+    else previous.next = next;
+    if (next === null) source.last = previous;
+    else next.previous = previous;
+    if (source.first === null) claims.delete(from);
+    claim.previous = claim.next = null;
+  }
+  if (to === 0) return;
+  const target = claims.get(to);
+  if (!target?.last) return void claims.set(to, { first: claim, last: claim });
+  claim.previous = target.last;
+  target.last.next = claim;
+  target.last = claim;
 }
 
 export class Budget {
@@ -133,6 +153,8 @@ export class Budget {
     let isEvicted = false;
     const claim: OpenClaim = {
       amount: 0,
+      previous: null,
+      next: null,
       resize: (amount) => {
         const growth = amount - claim.amount;
         if (growth === 0 || isEvicted) return;
@@ -191,9 +213,11 @@ export class Budget {
 
   #evictFrom(owner: string): void {
     const claims = this.#accounts.get(owner)?.claims;
-    const candidates = claims?.get(Math.max(...claims.keys()));
-    assert(candidates !== undefined, "the owner has a claim");
-    const oldest = candidates.values().take(candidatesMax);
-    oldest.reduce((largest, claim) => (claim.amount > largest.amount ? claim : largest)).evict();
+    let largest = claims?.get(Math.max(...claims.keys()))?.first ?? null;
+    assert(largest !== null, "the owner has a claim");
+    let claim = largest.next;
+    for (let i = 1; i < candidatesMax && claim !== null; i += 1, claim = claim.next)
+      if (claim.amount > largest.amount) largest = claim;
+    largest.evict();
   }
 }
