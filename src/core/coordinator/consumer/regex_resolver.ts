@@ -71,9 +71,13 @@ export class RegexResolver {
     for (const regex of group.regexes.keys()) this.enqueue(group, regex);
   }
 
-  /** Each regex is a job of its own, so that the owner's other jobs run in between. */
-  *#resolveNext(owner: string, queue: Queue): Job {
-    const [next] = queue;
+  /**
+   * Each regex is a job of its own, so that the owner's other jobs run in between. They share an
+   * iterator, because finding the first entry of a Map takes linear time after deletions.
+   */
+  *#resolveNext(owner: string, queue: Queue, entries = queue.entries()): Job {
+    // An iterator that has reached the end would miss later entries.
+    const next = queue.size > 0 ? entries.next().value : undefined;
     if (next !== undefined) {
       const [regex, groups] = next;
       queue.delete(regex);
@@ -84,7 +88,7 @@ export class RegexResolver {
       }
     }
     if (queue.size === 0) this.#queues.delete(owner);
-    else this.#work.start(owner, this.#resolveNext(owner, queue));
+    else this.#work.start(owner, this.#resolveNext(owner, queue, entries));
   }
 
   *#match(regex: string): Job<string[]> {

@@ -3,7 +3,7 @@
 // In a producer snapshot it is a list of little-endian float64s: `abortedFrom`, the lengths of the
 // three lists, then three numbers per open transaction, last marker and aborted transaction.
 
-import { f64At } from "../../../base/arrays.ts";
+import { elementAt, f64At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import type { AbortedRange } from "../../../contracts/host/chunk_tasks.ts";
@@ -35,12 +35,16 @@ export function overlapping(
   return rest.every(hasBegun) ? rest : rest.filter(hasBegun);
 }
 
+type OpenTransaction = { readonly firstOffset: number; readonly startedAt: number };
+
+/** Finding the first entry of a Map takes linear time after deletions, so one search finds this many. */
+const oldestCachedMax = 256;
+
 export class TransactionIndex {
   /** By producer id, in offset order. `startedAt` is Unix ms. */
-  readonly open = new NameMap<
-    number,
-    { readonly firstOffset: number; readonly startedAt: number }
-  >();
+  readonly open = new NameMap<number, OpenTransaction>();
+  /** The first entries of a large `open`, oldest last. Some may have ended. */
+  #oldest: [number, OpenTransaction][] | null = null;
   /** Ordered by marker offset. Complete for retained markers at or above `abortedFrom`. */
   readonly aborted: AbortedRange[] = [];
   abortedFrom = 0;
@@ -56,6 +60,20 @@ export class TransactionIndex {
 
   get #entryCount(): number {
     return this.open.size + this.aborted.length;
+  }
+
+  #oldestOpen(): OpenTransaction | undefined {
+    if (this.open.size <= oldestCachedMax) {
+      this.#oldest = null;
+      return this.open.values().next().value;
+    }
+    for (;;) {
+      if (!this.#oldest?.length)
+        this.#oldest = this.open.entries().take(oldestCachedMax).toArray().reverse();
+      const [producerId, transaction] = elementAt(this.#oldest, this.#oldest.length - 1);
+      if (this.open.get(producerId) === transaction) return transaction;
+      this.#oldest.pop();
+    }
   }
 
   recordBatch(producerId: number, baseOffset: number, wall: number): void {
@@ -88,7 +106,7 @@ export class TransactionIndex {
   /** The first offset of the oldest transaction without a committed marker, at most `highWatermark`. */
   lastStable(highWatermark: number): number {
     this.onCommitted(highWatermark);
-    let stable = Math.min(highWatermark, this.open.values().next().value?.firstOffset ?? Infinity);
+    let stable = Math.min(highWatermark, this.#oldestOpen()?.firstOffset ?? Infinity);
     for (const { firstOffset } of this.#ending) stable = Math.min(stable, firstOffset);
     return stable;
   }
