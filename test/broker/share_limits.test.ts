@@ -9,6 +9,7 @@ import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { abortedEntryBytes } from "../../src/core/broker/fetch/fetches.ts";
+import { requestsPerTickMax } from "../../src/core/broker/share/loaded_partitions.ts";
 import { abortedPerPartition } from "../../src/core/broker/share/share_fetches.ts";
 import { rangesPerTurnMax } from "../../src/core/broker/share/share_host.ts";
 import { shareOffsetReset } from "../../src/core/metadata/configs/group_configs.ts";
@@ -379,4 +380,76 @@ test("share limits: an owner without room has one read with aborted transactions
   node.releaseReads();
   node.cluster.tick(200, 10);
   expect(polls.map((poll) => acquiredIn(poll()))).toEqual(["0-0", "0-0"]);
+});
+
+test("share limits: a wide fetch opens its partitions over several ticks, and is charged at once", () => {
+  const cluster = startQueue();
+  const count = requestsPerTickMax + 50;
+  const topicsWith = createWide(cluster, count, 1);
+  const worker = new Worker(cluster, "a");
+  const { shares, groups, budgets } = worker.node.node.broker;
+  spyOn(groups, "onShareRequest").mockReturnValue();
+  const charges: number[] = [];
+  const open = shares.loaded.open.bind(shares.loaded);
+  shares.loaded.open = (...args) => {
+    charges.push(budgets.responses.used);
+    return open(...args);
+  };
+  worker.startFetch({ topics: topicsWith() });
+  expect([charges.length, new Set(charges).size]).toEqual([requestsPerTickMax, requestsPerTickMax]);
+  cluster.tick(10, 10);
+  expect(charges).toHaveLength(count);
+});
+
+test.each([300_000, 120_000])(
+  "share limits: a session that has no room for all its partitions serves them in turn (pool: %d)",
+  (capacity) => {
+    const cluster = startQueue();
+    const count = 250;
+    const topicsWith = createWide(cluster, count, 1);
+    const worker = new Worker(cluster, "a");
+    const { shares, budgets } = worker.node.node.broker;
+    budgets.responses.capacity = capacity;
+    const opens = spyOn(shares.loaded, "open");
+    const served = new Set<number>();
+    for (let i = 0; i < 2 * count && served.size < count; i += 1) {
+      opens.mockClear();
+      const topics = i === 0 ? topicsWith() : [];
+      const { errorCode, responses } = worker.fetch({ topics });
+      expect(errorCode).toBe(ErrorCode.NONE);
+      expect(opens.mock.calls.length).toBeLessThan(capacity / 2048);
+      if (i === 0) expect([...shares.loaded.all()]).toHaveLength(opens.mock.calls.length);
+      for (const { partitionIndex, acquiredRecords } of responses[0]?.partitions ?? [])
+        if (acquiredRecords.length > 0) served.add(partitionIndex);
+    }
+    expect(served.size).toBe(count);
+  },
+);
+
+test("share limits: a fetch that finds nothing continues with the partitions that had no room", () => {
+  const cluster = startQueue();
+  const partitions = Array.from({ length: 250 }, (_, partitionIndex) => ({ partitionIndex }));
+  cluster.createTopic("wide", partitions.length);
+  const worker = new Worker(cluster, "a");
+  const { node } = worker;
+  const last = { name: "wide", partitions: [{ index: 249, records: batchOf([""]) }] };
+  begin(node, "Produce", 9, { acks: -1, timeoutMs: 1000, topics: [last] })();
+  node.node.broker.budgets.responses.capacity = 300_000;
+  const topics = [{ topicId: idOf(node, "wide"), partitions }];
+  expect(Array.from({ length: 6 }, () => acquiredIn(worker.fetch({ topics })))).toContain("0-0");
+});
+
+test("share limits: dropping a partition ends its request to the coordinator", () => {
+  const cluster = startQueue();
+  const worker = new Worker(cluster, "a");
+  const { shares, groups, partitions } = worker.node.node.broker;
+  spyOn(groups, "onShareRequest").mockReturnValue();
+  const { requests } = partitions.peers;
+  const open = requests.open.bind(requests);
+  let endCount = 0;
+  requests.open = (plan) => Object.assign(open(plan), { end: () => void (endCount += 1) });
+  worker.startFetch();
+  worker.node.disconnect(worker.connection);
+  for (const loaded of [...shares.loaded.all()]) loaded.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  expect(endCount).toBe(1);
 });

@@ -67,6 +67,8 @@ export class LoadedPartition {
   #waiting = new Set<(code: number) => void>();
   /** Stays set if a wait is canceled, so that the next fetch can trust the state. */
   #needsSync = false;
+  /** The request in flight, which would keep a dropped partition in memory. */
+  #inFlight: { end(): void } | null = null;
 
   /** `onChange` must lead to a call of `flush` before the step ends. */
   constructor(
@@ -157,6 +159,7 @@ export class LoadedPartition {
     if (this.isDropped) return;
     const waiting = [...(this.#saving ?? []), ...this.#waiting];
     [this.dropCode, this.state, this.#saving, this.#waiting] = [code, null, null, new Set()];
+    this.#endRequest();
     this.markChanged();
     for (const done of waiting) done(code);
   }
@@ -252,8 +255,8 @@ export class LoadedPartition {
     const { image, groups, partitions } = this.#host;
     const { group, owner, slot } = this;
     const finish = (response: Response): void => {
-      request.end();
-      if (!this.isDropped) done(response);
+      this.#endRequest();
+      done(response);
     };
     const request = partitions.peers.requests.open({
       responses: ["share-state"],
@@ -265,7 +268,6 @@ export class LoadedPartition {
       },
       send: () => {
         const shard = groups.slotOf(group);
-        if (this.isDropped) return request.end();
         if (shard === undefined) return;
         const fence = { leaderEpoch: this.#leaderEpoch, request: request.id };
         const header = { group, owner, stateId: this.#stateId, ...fence };
@@ -277,6 +279,12 @@ export class LoadedPartition {
       },
       onFailure: () => finish({ code: ErrorCode.REQUEST_TIMED_OUT, stateId: "", state: null }),
     });
+    this.#inFlight = request;
     request.send();
+  }
+
+  #endRequest(): void {
+    this.#inFlight?.end();
+    this.#inFlight = null;
   }
 }

@@ -17,13 +17,21 @@ const partitionBytes = 2048;
 const rangeBytes = 128;
 /** State stays for minutes, and fetches do not evict it, so it must leave them a part of the pool. */
 const poolFractionMax = 2 / 3;
+/** New state leaves the rest of that part, and of the pool, to the locks that it is opened for. */
+const openFractionMax = 15 / 16;
 /** The ranges whose locks one tick checks for an owner. The save of a partition counts as 50. */
 const rangesPerTickMax = 20_000;
 /** A coordinator that is loading or busy gets an owner's retries after a backoff, and this far apart. */
 const retryBackoffMs = 30;
 const retrySpacingMs = 0.05;
-/** An owner's loads and saves per tick. One fetch can need one for each of 100,000 partitions. */
+/** An owner's loads and saves per tick, and the partitions that it opens. A fetch can name 100,000. */
 export const requestsPerTickMax = 2000;
+
+type Admission = "now" | "later" | "no-room";
+
+function bytesOf(group: string, rangeCount: number): number {
+  return partitionBytes + 2 * group.length + rangeBytes * rangeCount;
+}
 
 export class LoadedPartitions implements Pacing {
   /** Records whose lock has expired since this node started. */
@@ -41,6 +49,8 @@ export class LoadedPartitions implements Pacing {
   readonly #retryAt = new Map<string, number>();
   /** By owner: its requests in this tick, and those that wait. A partition has at most one. */
   readonly #turns = new Map<string, { count: number; waiting: Map<LoadedPartition, () => void> }>();
+  /** By owner, the partitions that it has opened in this tick. */
+  readonly #openCounts = new Map<string, number>();
   #changed = new Set<LoadedPartition>();
 
   constructor(host: ShareHost) {
@@ -57,6 +67,30 @@ export class LoadedPartitions implements Pacing {
 
   find(group: string, slot: Slot): LoadedPartition | undefined {
     return this.#bySlot.get(slot)?.get(group);
+  }
+
+  /**
+   * Returns a function that says whether a fetch that uses `usedCount` partitions may `open` another: now,
+   * in a later tick, or not at all. It is valid for one step.
+   *
+   * Without room, opening evicts the oldest state of the largest owner. A fetch stops at half of what that
+   * owner holds, so that it does not reach the state that it has opened itself.
+   */
+  admission(group: string, owner: string): (slot: Slot, usedCount: number) => Admission {
+    const bytes = bytesOf(group, 0);
+    let largestBytes: number | undefined;
+    return (slot, usedCount) => {
+      const known = this.find(group, slot);
+      if (known !== undefined && known.owner !== nodeOwner) return "now";
+      const { capacity, used } = this.#host.budgets.responses;
+      const limit = openFractionMax * capacity;
+      const room = Math.min(limit - used, poolFractionMax * limit - this.#memory.used);
+      if (room < bytes && usedCount > 0) {
+        largestBytes ??= this.#memory.holders()[0]?.held ?? 0;
+        if (2 * (usedCount + 1) * bytes > largestBytes) return "no-room";
+      }
+      return (this.#openCounts.get(owner) ?? 0) < requestsPerTickMax ? "now" : "later";
+    };
   }
 
   /** Starts the load if necessary. It may fail at once, so the result may be dropped. */
@@ -76,12 +110,30 @@ export class LoadedPartitions implements Pacing {
       group,
       (this.#byGroup.get(group) ?? new Set<LoadedPartition>()).add(partition),
     );
-    const evict = (): void => void this.#evicted.add(partition);
-    const { responses } = this.#host.budgets;
-    this.#memory.capacity = poolFractionMax * responses.capacity;
-    this.#claims.set(partition, [this.#memory.claim(owner, evict), responses.claim(owner, evict)]);
+    this.#openCounts.set(owner, (this.#openCounts.get(owner) ?? 0) + 1);
+    this.#charge(partition);
     partition.load();
     return partition;
+  }
+
+  #charge(partition: LoadedPartition): void {
+    const { group, owner } = partition;
+    const { responses } = this.#host.budgets;
+    const memory = this.#memory;
+    const bytes = bytesOf(group, 0);
+    memory.capacity = poolFractionMax * responses.capacity;
+    // A full pool would evict this owner's largest claim, which is the session that needs the partition.
+    const isLargest = [memory, responses].every((each) => 2 * each.heldBy(owner) > each.used);
+    if (isLargest && responses.used + bytes > openFractionMax * responses.capacity)
+      memory.evictTo(memory.used - bytes);
+    memory.evictTo(openFractionMax * memory.capacity - bytes);
+    const evict = (): void => {
+      this.#evicted.add(partition);
+      for (const claim of claims) claim.resize(0);
+    };
+    const claims: Claim[] = [memory.claim(owner, evict), responses.claim(owner, evict)];
+    this.#claims.set(partition, claims);
+    for (const claim of claims) claim.resize(bytes);
   }
 
   dropSlot(slot: Slot, code: number): void {
@@ -90,6 +142,7 @@ export class LoadedPartitions implements Pacing {
 
   tick(): void {
     const { now } = this.#host;
+    this.#openCounts.clear();
     for (const [owner, at] of this.#retryAt) if (at <= now) this.#retryAt.delete(owner);
     for (const [owner, turn] of this.#turns) {
       if (turn.waiting.size === 0) this.#turns.delete(owner);
@@ -122,7 +175,7 @@ export class LoadedPartitions implements Pacing {
     this.#changed = new Set();
     for (const partition of changed) {
       const { state, group, usedAt } = partition;
-      const bytes = partitionBytes + 2 * group.length + rangeBytes * (state?.rangeCount ?? 0);
+      const bytes = bytesOf(group, state?.rangeCount ?? 0);
       if (state !== null)
         this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));
       for (const claim of this.#claims.get(partition) ?? []) claim.resize(bytes);

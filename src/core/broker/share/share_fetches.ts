@@ -5,6 +5,9 @@
 // records. Whenever it may have records again, its waiting fetches run in arrival order.
 // On a busy node, the costly ones wait for their owner's turn (deferred_work.ts).
 //
+// A fetch opens its partitions over several ticks, and leaves out those that the node has no room for. If
+// it finds no records in the others, the session's next fetch starts at the first one that was left out.
+//
 // A fetch uses a partition's state only after the coordinator has confirmed it to that session. A group
 // is reset only while it has no members, so no session acquires from a state that was reset.
 
@@ -295,9 +298,14 @@ export class ShareFetches {
     let isPending = false;
     let wanted = Math.max(1, maxRecords);
     let abortedBytes = 0;
+    const admit = this.#loaded.admission(job.session.group, ownerOf(job.call));
+    let isOpening = false;
+    let firstLeftOut: FetchedPartition | null = null;
     for (const part of job.parts) {
-      const loaded = this.#resolve(job, part);
-      if (loaded === null) continue;
+      const loaded = this.#resolve(job, part, admit);
+      if (loaded === "later" && this.#host.now < job.roomDeadline) isOpening = true;
+      else if (typeof loaded === "string") firstLeftOut ??= part;
+      if (loaded === null || typeof loaded === "string") continue;
       const { source } = part;
       const isBusy = this.#reading.has(loaded);
       const planned = canRead && wanted > 0 && !isBusy ? this.#plan(job, loaded, wanted) : null;
@@ -320,10 +328,12 @@ export class ShareFetches {
     }
     if (reads.length > 0)
       return maxRecords > 0 ? this.#read(job, reads, abortedBytes) : this.#complete(job);
-    const isLate = this.#host.now >= job.deadline;
-    if ((isLate && !isPending) || this.#mustReroute(job)) return this.#complete(job);
+    const isOver = this.#host.now >= job.deadline && !isPending && !isOpening;
+    // `start` has already advanced the turn by one.
+    if (isOver && firstLeftOut !== null) job.session.turn += job.parts.indexOf(firstLeftOut) - 1;
+    if (isOver || this.#mustReroute(job)) return this.#complete(job);
     job.hasWaited = true;
-    this.#deadlines.set(job, job.deadline);
+    this.#deadlines.set(job, isOpening ? this.#host.now + 1 : job.deadline);
   }
 
   /** Returns false if the fetch has no memory for `bytes` of records. It then waits, or has completed. */
@@ -370,8 +380,12 @@ export class ShareFetches {
     );
   }
 
-  /** Returns the partition's state, which may be loading, or null after setting its error. */
-  #resolve(job: Job, part: FetchedPartition): LoadedPartition | null {
+  /** Returns the partition's state, which may be loading, or why it is not open, or null after an error. */
+  #resolve(
+    job: Job,
+    part: FetchedPartition,
+    admit: ReturnType<LoadedPartitions["admission"]>,
+  ): LoadedPartition | "later" | "no-room" | null {
     const { source } = part;
     const { slot, code } = locate(this.#host, job.call, source);
     if (code !== ErrorCode.NONE) [part.code, part.isRefused] = [code, true];
@@ -382,10 +396,13 @@ export class ShareFetches {
         part.code = loaded.dropCode;
         return null;
       }
+      source.loaded = null;
+      const admission = admit(slot, job.watched.size);
+      if (admission !== "now") return admission;
       part.attempts += 1;
       loaded = this.#loaded.open(job.session.group, slot, ownerOf(job.call));
       [source.loaded, source.confirmation] = [loaded, "none"];
-      if (loaded.isDropped) return this.#resolve(job, part);
+      if (loaded.isDropped) return this.#resolve(job, part, admit);
     }
     loaded.usedAt = this.#host.now;
     if (!job.watched.has(loaded)) {

@@ -48,7 +48,7 @@ export class ShareSession {
   /** By `partitionKey`. */
   readonly partitions = new NameMap<string, SessionPartition>();
   isClosed = false;
-  /** The number of fetches so far. */
+  /** The index of the partition that the next fetch starts at, modulo their number. */
   turn = 0;
   /** Partitions whose confirmation is in flight. */
   unconfirmedCount = 0;
