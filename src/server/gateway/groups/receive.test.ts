@@ -3,10 +3,15 @@
 import { expect, test } from "bun:test";
 import { until } from "../../../../test/harness/until.ts";
 import { Budget } from "../../../base/budget.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
+import { library, resolveLibrary } from "../../../storage/storage.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import { Session } from "../session.ts";
 import { Receive } from "./receive.ts";
+
+const resolved = resolveLibrary(".");
+if (resolved.kind === "found") library(resolved.path);
 
 const rangeCount = 20;
 
@@ -57,4 +62,37 @@ test("receive: each further range of a batch waits for a time slice, and stays c
   }
   expect((await received)?.page.count).toBe(rangeCount);
   expect([slices.length, responses.used]).toEqual([rangeCount - 1, 0]);
+});
+
+test("receive: a group counts as started only after an authorized probe has succeeded", async () => {
+  const responses = new Budget(8_000_000);
+  let [mayReadGroup, errorCode, probeCount] = [false, 0, 0];
+  const session = {
+    owner: "a",
+    gateway: { budgets: { responses }, polls: new Set(), leaderOf: (slot: number) => slot },
+    throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
+    hold: () => responses.claim("a", () => {}),
+    newestVersion: () => 2,
+    authorize(_: string, type: string) {
+      if (type === "Group" && !mayReadGroup) throw new Error("denied");
+    },
+    topic: () => ({ id: noTopicId, slots: [0, 1] }),
+    async requestAt(_node: number, _api: string, { maxRecords }: { maxRecords: number }) {
+      if (maxRecords > 0) throw new Error("acquiring");
+      probeCount += 1;
+      return { errorCode: 0, responses: [{ partitions: [{ errorCode }] }] };
+    },
+  };
+  const probesUntil = async (message: string): Promise<number> => {
+    probeCount = 0;
+    const receive = new Receive(session as never, "new", "t");
+    expect(await receive.next(1, 0).catch(String)).toContain(message);
+    receive.stop();
+    return probeCount;
+  };
+  expect(await probesUntil("denied")).toBe(0);
+  [mayReadGroup, errorCode] = [true, ErrorCode.NOT_LEADER_OR_FOLLOWER];
+  expect(await probesUntil("acquiring")).toBe(2);
+  errorCode = ErrorCode.NONE;
+  expect([await probesUntil("acquiring"), await probesUntil("acquiring")]).toEqual([2, 0]);
 });

@@ -104,6 +104,7 @@ export class Receive {
   async next(maxRecords: number, waitMs: number): Promise<Received | null> {
     const session = this.#session;
     requireShareGroups(session);
+    session.authorize("Read", "Group", this.#group);
     session.authorize("Read", "Topic", this.#topicName);
     const start = performance.now();
     this.#room = maxRecords;
@@ -143,7 +144,14 @@ export class Receive {
     const key = Bun.hash(topic.id + this.#group);
     if (leaders.size === 1 || started.has(key)) return;
     const signal = AbortSignal.any([this.#abort.signal, AbortSignal.timeout(startWaitMs)]);
-    await Promise.allSettled(this.#probe(leaders, topic, 0, signal));
+    const probes = await Promise.allSettled(this.#probe(leaders, topic, 0, signal));
+    // One leader is enough, or an unreachable one would delay every request.
+    const hasStarted = probes.some(
+      (probe) =>
+        probe.status === "fulfilled" &&
+        partitionsIn(probe.value.responses).some(({ errorCode }) => errorCode === ErrorCode.NONE),
+    );
+    if (!hasStarted) return;
     if (this.#abort.signal.aborted || started.has(key) || started.size >= startedMax) return;
     started.add(key);
     setTimeout(() => started.delete(key), startIntervalMs).unref();
