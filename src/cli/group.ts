@@ -154,12 +154,16 @@ const redriveTimeoutMs = 10 * 60_000;
 export async function redrive(
   target: ClusterTarget,
   name: string,
-  { number, yes = false }: { readonly number: string; readonly yes?: boolean },
+  {
+    number,
+    topic,
+    yes = false,
+  }: { readonly number: string; readonly topic: readonly string[]; readonly yes?: boolean },
 ): Promise<void> {
-  const json = { maxRecords: parseCount(number, "-n", 1) };
+  const json = { maxRecords: parseCount(number, "-n", 1), topics: topic };
   const address = await findHttpAddress(target);
   await confirm(
-    `Append the dead letters of ${name} to their topic? Every group will get them.`,
+    `Append the dead letters of ${name} to ${topic.join(", ") || "their topic"}? Every group will get them.`,
     yes,
   );
   const path = `/v1/groups/${encodeURIComponent(name)}/redrive`;
@@ -167,7 +171,9 @@ export async function redrive(
   const { sent, missing, remaining } = await callApi<RedriveResult>(target, address, path, options);
   printMessage(`sent ${plural(sent, "record")} back`);
   if (missing > 0)
-    printMessage(`skipped ${plural(missing, "dead letter")} whose record no longer exists`);
+    printMessage(
+      `skipped ${plural(missing, "dead letter")} whose record was aborted or no longer exists`,
+    );
   if (remaining > 0) printMessage(`${count(remaining)} more to examine; run the command again`);
 }
 

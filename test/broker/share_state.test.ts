@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import type { Effects } from "../../src/contracts/host/node_contract.ts";
+import { type Effects, internalCaller } from "../../src/contracts/host/node_contract.ts";
 import { slot } from "../../src/base/ids.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
@@ -21,7 +21,7 @@ import {
   startQueue,
   Worker,
 } from "./share_requests.ts";
-import { begin, leaderOf, slotOf } from "./transaction_requests.ts";
+import { begin, leaderOf, slotOf, TestProducer } from "./transaction_requests.ts";
 
 /** Holds back the node's share messages. `stop` lets new ones through, and `deliver` sends the held. */
 function holdMessages(node: ScriptedNode) {
@@ -324,7 +324,9 @@ test("dead letters: the topic needs its prefix, and can be created automatically
   configure(cluster, copies);
   cluster.tick(1500, 250);
   expect(lettersOf(cluster)).toHaveLength(1);
-  expect(audit.mock.calls).toMatchObject([["admin-change", {}, { createdTopic: "dlq.t" }]]);
+  expect(audit.mock.calls).toMatchObject([
+    ["admin-change", internalCaller, { group: "g", createdTopic: "dlq.t" }],
+  ]);
 });
 
 test("dead letters: the creation of the topic is audited even if the partition is dropped meanwhile", () => {
@@ -344,5 +346,21 @@ test("dead letters: the creation of the topic is audited even if the partition i
   };
   worker.settle(0, 0, "reject");
   cluster.tick(1500, 250);
-  expect(audit.mock.calls).toMatchObject([["admin-change", {}, { createdTopic: "dlq.t" }]]);
+  expect(audit.mock.calls).toMatchObject([
+    ["admin-change", internalCaller, { group: "g", createdTopic: "dlq.t" }],
+  ]);
+});
+
+test("dead letters: a copy from a transaction is marked if the group reads uncommitted records", () => {
+  const cluster = startQueue(copies);
+  configure(cluster, { "errors.deadletterqueue.auto.create.topics.enable": "true" }, 4, "");
+  enqueue(cluster, 1);
+  new TestProducer(cluster, 2).produce(0);
+  const worker = new Worker(cluster, "a");
+  expect(worker.take()).toBe("0-1");
+  worker.settle(0, 1, "reject");
+  cluster.tick(1500, 250);
+  expect(
+    lettersOf(cluster).map((letter) => JSON.stringify(letter).includes("uncommitted")),
+  ).toEqual([false, true]);
 });

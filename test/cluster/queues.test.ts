@@ -1,6 +1,7 @@
 // A share group as a work queue on three nodes: over HTTP, with the Bun client and with the CLI.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Kafka, logLevel } from "kafkajs";
 import { Client } from "../../src/client/client.ts";
 import { shareFetchBytes } from "../../src/server/requests/acquired_records.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -245,6 +246,46 @@ test(
 );
 
 test(
+  "queues: a redrive appends only to the topics that it names, and no aborted record",
+  async () => {
+    const { post, receive, produce } = await createQueue("named", {
+      "errors.deadletterqueue.copy.record.enable": "true",
+    });
+    await client.admin.createTopic({ name: "payments", partitions: 1, replicas: 3 });
+    const kafka = new Kafka({ brokers: [cluster.server(1).address], logLevel: logLevel.NOTHING });
+    const producer = kafka.producer({ transactionalId: "payments", idempotent: true });
+    await producer.connect();
+    const reject = async (topic: string) => {
+      const [{ receipt }] = await receive(1, { topic, waitMs: 30_000 });
+      await post(1, "reject", { receipts: [receipt] });
+      await until(
+        "the dead letter",
+        async () => (await get(http(1, "/groups/named/lag"))).body.lag === 0,
+      );
+    };
+    const redrive = (...topics: string[]) => post(1, "redrive", { topics });
+    await produce(1);
+    await reject("named");
+    const transaction = await producer.transaction();
+    await transaction.send({ topic: "payments", messages: [{ value: "aborted" }] });
+    await reject("payments");
+    expect((await redrive()).body.detail).toContain("the topics named, payments");
+    expect((await redrive("named")).body.detail).toContain('is from "payments"');
+    expect((await redrive("payments")).body.detail).toContain("open transaction");
+    await transaction.abort();
+    await producer.disconnect();
+    let result: unknown;
+    await until("the abort marker", async () => {
+      const { status, body } = await redrive("payments");
+      result = body;
+      return status === 200;
+    });
+    expect(result).toEqual({ sent: 0, missing: 1, remaining: 0 });
+  },
+  timeoutMs,
+);
+
+test(
   "queues: a Bun worker holds nothing else while it handles a record that keeps failing",
   async () => {
     const { produce, counts } = await createQueue("alone");
@@ -320,7 +361,7 @@ test(
       dead: 1,
     });
     expect(
-      (await run(`group redrive shell --yes --http ${http(1, "").slice(0, -3)}`)).err,
+      (await run(`group redrive shell --topic shell --yes --http ${http(1, "").slice(0, -3)}`)).err,
     ).toContain("sent 1 record back");
     expect(await consume()).toEqual([rejected.value]);
     await run("group reset shell --all-topics --to earliest");

@@ -189,6 +189,12 @@ export function addGroup(program: Command): void {
     .command("redrive")
     .description("send a share group's dead letters back to their topic")
     .argument("<group>")
+    .addOption(
+      repeatable(
+        "--topic <topic>",
+        "a topic that may get records back; required if the group has several (repeatable)",
+      ),
+    )
     .option("-n, --number <count>", "examine at most this many dead letters", "10000")
     .option(...http)
     .option(...yes);

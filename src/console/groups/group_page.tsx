@@ -9,7 +9,7 @@ import { useApi } from "../api/queries.ts";
 import { type Output, request } from "../api/request.ts";
 import { Chart } from "../ui/chart.tsx";
 import { count, partitionList, unknown } from "../ui/format.ts";
-import { Action, Confirm, type Fields, Form, Select } from "../ui/forms.tsx";
+import { Action, Confirm, Field, type Fields, Form, Select } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Notice, Page, State, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
@@ -53,17 +53,27 @@ function DeleteOffsets({ group, topics }: { group: string; topics: readonly stri
   );
 }
 
-function Redrive({ group }: { readonly group: string }) {
-  const submit = async () => {
+function Redrive({ group, topics }: { group: string; topics: readonly string[] }) {
+  const submit = async (field: Fields) => {
     const { sent, remaining } = await request("POST /v1/groups/:group/redrive", {
       params: { group },
-      body: {},
+      body: {
+        topics: field("topics")
+          .split(/[\s,]+/)
+          .filter(Boolean),
+      },
     });
     return `Sent ${plural(sent, "record")} back${remaining > 0 ? `; ${count(remaining)} remain` : ""}`;
   };
   return (
     <Action label="Send dead letters back" title="Send dead letters back?">
       <Form verb="Send" onSubmit={submit}>
+        <Field
+          label="Topics"
+          hint={`Separated by commas. The group has read: ${topics.join(", ")}`}
+        >
+          <input name="topics" required defaultValue={topics.length === 1 ? topics[0] : ""} />
+        </Field>
         <p>
           Up to 1,000 records are appended to their topic again. Every group that reads the topic
           gets them.
@@ -75,13 +85,15 @@ function Redrive({ group }: { readonly group: string }) {
 
 function Queue({
   group,
+  topics,
   queue,
 }: {
   readonly group: string;
+  readonly topics: readonly string[];
   readonly queue: NonNullable<Report["queue"]>;
 }) {
   return (
-    <Card title="Records" actions={queue.dead > 0 && <Redrive group={group} />}>
+    <Card title="Records" actions={queue.dead > 0 && <Redrive group={group} topics={topics} />}>
       <Stats
         values={{
           Waiting: count(queue.waiting),
@@ -184,7 +196,7 @@ export function GroupPage({ group }: { readonly group: string }) {
               }}
             />
             {lag.data && <Findings group={group} report={lag.data} />}
-            {lag.data?.queue && <Queue group={group} queue={lag.data.queue} />}
+            {lag.data?.queue && <Queue group={group} topics={topics} queue={lag.data.queue} />}
             {lag.data && !lag.data.queue && <LagChart {...lag.data} />}
             <Members members={members} />
             <Card

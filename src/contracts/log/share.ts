@@ -76,4 +76,6 @@ export const DeadLetterHeader = {
   group: "__dlq.errors.group",
   deliveryCount: "__dlq.errors.delivery.count",
   message: "__dlq.errors.message",
+  /** Not in Kafka. The copy is from a transaction that may have been aborted. */
+  uncommitted: "__dlq.errors.uncommitted",
 } as const;

@@ -11,13 +11,16 @@ import { FairQueue } from "../../../base/fair_queue.ts";
 import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
 import { deadLettersPerBatchMax } from "../../../base/limits.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import { internalCaller } from "../../../contracts/host/node_contract.ts";
 import { DeadLetterHeader } from "../../../contracts/log/share.ts";
 import {
+  batchAttributes,
   batchBaseOffset,
   batchBytes,
   batchEndOffset,
   batchRecordsCount,
 } from "../../../wire/batch.ts";
+import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { buildBatch, type NewRecord, readBatch, type StoredRecord } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
@@ -28,7 +31,11 @@ import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
 type Archiving = ReturnType<SharePartition["archiving"]>;
 /** The records of a batch that were read, and the offset up to which there are no others. */
-type Page = { readonly records: readonly StoredRecord[]; readonly end: number };
+type Page = {
+  readonly records: readonly StoredRecord[];
+  readonly end: number;
+  readonly isTransactional?: boolean;
+};
 
 const enableConfig = "errors.deadletterqueue.group.enable";
 const retryMs = 1000;
@@ -148,7 +155,7 @@ export class DeadLetters {
   }
 
   /** Returns the topic, or why it cannot be used. No ACL applies, so the topic has to opt in. */
-  *#findTopic(name: string, { group, owner }: LoadedPartition): Steps<Topic | string> {
+  *#findTopic(name: string, { group }: LoadedPartition): Steps<Topic | string> {
     const { image } = this.#host;
     const prefix = image.configs.brokerValue("errors.deadletterqueue.topic.name.prefix") ?? "";
     if (!name.startsWith(prefix)) return `the name of topic ${name} must start with "${prefix}"`;
@@ -164,16 +171,12 @@ export class DeadLetters {
           const { code } = (outcome.kind === "rejected" ? outcome.result : outcome.topics[0]) ?? {};
           const isInDoubt = code === ErrorCode.REQUEST_TIMED_OUT;
           if (code === ErrorCode.NONE || isInDoubt)
-            this.#host.effects.recordAudit(
-              "admin-change",
-              { principal: owner, clientAddress: "" },
-              {
-                api: "ShareAcknowledge",
-                group,
-                createdTopic: name,
-                ...(isInDoubt && { result: "REQUEST_TIMED_OUT" }),
-              },
-            );
+            this.#host.effects.recordAudit("admin-change", internalCaller, {
+              api: "ShareAcknowledge",
+              group,
+              createdTopic: name,
+              ...(isInDoubt && { result: "REQUEST_TIMED_OUT" }),
+            });
           done(outcome);
         }),
       );
@@ -224,6 +227,9 @@ export class DeadLetters {
         [DeadLetterHeader.message]: wasRejected
           ? "The consumer rejected the record."
           : "The record reached share.delivery.count.limit.",
+        ...(copied &&
+          page.isTransactional &&
+          !loaded.rules.isReadCommitted && { [DeadLetterHeader.uncommitted]: true }),
       }).map(([key, value]) => ({ key, value: encoder.encode(String(value)) }));
       const timestamp = Math.floor(this.#host.wall);
       // A view would keep its whole page alive.
@@ -250,6 +256,7 @@ export class DeadLetters {
     const view = viewOf(records);
     const [base, end] = [batchBaseOffset(view, 0), batchEndOffset(view, 0)];
     if (base > at) return { records: [], end: base };
+    const isTransactional = (batchAttributes(view, 0) & Attribute.transactional) !== 0;
     if (!this.#canHold(loaded, batchBytes(view, 0))) return largeWriteReason;
     const batch = new Uint8Array(records.subarray(0, batchBytes(view, 0)));
     const bounds = { from: at, countMax: deadLettersPerBatchMax, bytesMax: batchBytesTarget };
@@ -260,7 +267,7 @@ export class DeadLetters {
     if (!this.#canHold(loaded, page?.byteLength ?? 0)) return largeWriteReason;
     const decoded = page === null ? [] : readBatch(page);
     if (isRejected(decoded) || page === null) return { records: [], end: at + 1 };
-    return { records: decoded, end: (decoded.at(-1)?.offset ?? end - 1) + 1 };
+    return { records: decoded, end: (decoded.at(-1)?.offset ?? end - 1) + 1, isTransactional };
   }
 
   /** Takes the owner's one large write, if `bytes` needs it. */

@@ -8,6 +8,7 @@ import { none, partitionIndex } from "../../../base/ids.ts";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { DeadLetterHeader } from "../../../contracts/log/share.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
+import type { Isolation } from "../../../wire/markers.ts";
 import { buildBatch, type StoredRecord } from "../../../wire/records.ts";
 import { chargedRecordsOf } from "../page.ts";
 import { Poll } from "../poll.ts";
@@ -19,7 +20,7 @@ import { awaitCoordinator, commitOffsets, fetchStableOffsets } from "./requests.
 export interface RedriveResult {
   /** Records that were appended to their topic. */
   sent: number;
-  /** Dead letters without a copy whose record is no longer in its topic. */
+  /** Dead letters whose record was aborted, or is no longer in its topic and has no usable copy. */
   missing: number;
   /** Dead letters of any group that are left. */
   remaining: number;
@@ -32,17 +33,27 @@ const decoder = new TextDecoder();
 
 type Decode = ReturnType<typeof chargedRecordsOf>;
 
-/** Examines up to `lettersMax` dead letters, and no more than existed when it started. */
+/**
+ * Examines up to `lettersMax` dead letters, and no more than existed when it started. It appends only to
+ * `topics`, which may be empty if the group has state for exactly one topic.
+ */
 export async function redrive(
   session: Session,
   group: string,
   lettersMax: number,
+  topics: readonly string[],
 ): Promise<RedriveResult> {
   await awaitCoordinator(session, group);
   const progress = await describeShareProgress(session, group);
   if (progress === null)
     throw session.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
-  const sources = new NameSet(progress.map(({ topic }) => topic));
+  // Any worker can add a topic that it may read to the group's state.
+  const sources = new NameSet(topics.length > 0 ? topics : progress.map(({ topic }) => topic));
+  if (topics.length === 0 && sources.size !== 1)
+    throw new Problem(
+      "rejected",
+      `group "${group}" has state for ${sources.size === 0 ? "no topic" : `the topics ${[...sources].join(", ")}`}. Name those that may get records back, with "topics" or --topic.`,
+    );
   const name = (await describeConfigs(session, { group })).find(
     (each) => each.name === topicConfig,
   )?.value;
@@ -118,25 +129,51 @@ async function sendBack(
   session: Session,
   letter: StoredRecord,
   source: ReturnType<typeof sourceOf>,
-  consumed: ReadonlySet<string>,
+  allowed: ReadonlySet<string>,
   decode: Decode,
 ): Promise<boolean> {
   const topic = session.findTopic(source.topic);
   if (topic?.slots[source.partition] === undefined || source.offset < 0) return false;
   // Anyone who can write a dead letter could otherwise name a topic that only the caller may write.
-  if (!consumed.has(topic.name))
+  if (!allowed.has(topic.name))
     throw new Problem(
       "rejected",
-      `the dead letter at offset ${letter.offset} is from "${topic.name}", which group "${source.group}" does not consume. Start a worker for that topic, or skip the letter with "pyralog group reset ${source.group}.redrive".`,
+      `the dead letter at offset ${letter.offset} is from "${topic.name}", which is not a topic of this redrive. Add it with "topics" or --topic, or skip the letter with "pyralog group reset ${source.group}.redrive".`,
     );
   // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite.
-  const canUseCopy = !topic.compacts && (letter.key !== null || letter.value !== null);
+  const canUseCopy =
+    !topic.compacts &&
+    (letter.key !== null || letter.value !== null) &&
+    !letter.headers.some(({ key }) => key === DeadLetterHeader.uncommitted);
   const copy = canUseCopy ? { key: letter.key, value: letter.value } : null;
-  const record = (await readOriginal(session, topic, source, decode)) ?? copy;
+  const original = await readCommitted(session, topic, source, decode);
+  const record = original === "gone" ? copy : original;
   if (record === null) return false;
   const batch = buildBatch([{ ...record, timestamp: Date.now() }]);
   await session.produce(topic, partitionOf(topic, source.partition), batch, -1);
   return true;
+}
+
+/** Returns null if the record was aborted. Fails while an open transaction hides the outcome. */
+async function readCommitted(
+  session: Session,
+  topic: Topic,
+  source: ReturnType<typeof sourceOf>,
+  decode: Decode,
+) {
+  const read = (isolation: Isolation) => readOriginal(session, topic, source, decode, isolation);
+  const record = await read("read_committed");
+  if (record !== null) return record;
+  if ((await read("read_uncommitted")) === null) return "gone";
+  const { partition, offset } = source;
+  const lastStableOf = await startOf(session, topic, [partition], "latest", "read_committed");
+  if (offset >= lastStableOf(partition))
+    throw new Problem(
+      "rejected",
+      `offset ${offset} of partition ${partition} of "${topic.name}" is in or after an open transaction. Retry when that has ended; see "pyralog txn list".`,
+    );
+  // The transaction may have committed since the first read.
+  return read("read_committed");
 }
 
 async function readOriginal(
@@ -144,6 +181,7 @@ async function readOriginal(
   topic: Topic,
   { partition, offset }: ReturnType<typeof sourceOf>,
   decode: Decode,
+  isolation: Isolation,
 ) {
   const poll = new Poll(
     session,
@@ -151,6 +189,7 @@ async function readOriginal(
     new NameMap([[partitionOf(topic, partition), offset]]),
     1,
     true,
+    isolation,
   );
   try {
     const [[, record] = []] = decode(await poll.next(1, 0));

@@ -61,6 +61,13 @@ const receiptsBody = strictObject({
   }),
 });
 const redriveBody = strictObject({
+  topics: Type.Optional(
+    Type.Array(topicNameSchema, {
+      maxItems: 1000,
+      description:
+        "The topics that may get records back. Required unless the group has exactly one.",
+    }),
+  ),
   maxRecords: Type.Optional(
     Type.Integer({
       minimum: 1,
@@ -71,7 +78,9 @@ const redriveBody = strictObject({
 });
 const redriven = Type.Object({
   sent: Type.Integer(),
-  missing: Type.Integer({ description: "Dead letters without a copy whose record is gone." }),
+  missing: Type.Integer({
+    description: "Dead letters whose record was aborted, or is gone without a usable copy.",
+  }),
   remaining: Type.Integer({ description: "Dead letters of any group that were not examined." }),
 });
 
@@ -179,7 +188,7 @@ export function queueRoutes(gateway: Gateway) {
       "/v1/groups/:group/redrive",
       async ({ session, params, body, disableTimeout }) => {
         disableTimeout();
-        return redrive(session, params.group, body.maxRecords ?? 1000);
+        return redrive(session, params.group, body.maxRecords ?? 1000, body.topics ?? []);
       },
       {
         detail: {
