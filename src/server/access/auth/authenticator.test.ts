@@ -23,12 +23,12 @@ const users = new Users();
 users.set(await newUser("alice", "right"));
 const alice = { clientAddress: "10.0.0.1", mechanism: "PLAIN", user: "alice" };
 
-function create(issuer = "", memory = new Budget(2 ** 30)): Authenticator {
+function create(issuer = "", memory = new Budget(2 ** 30), secrets = ["t"]): Authenticator {
   const oidc = { issuer, audience: "a", jwksUrl: null, principalClaim: "sub" };
   return new Authenticator({
     users,
     oidc,
-    clusterSecrets: () => ["t"],
+    clusterSecrets: () => secrets,
     decoySecret: () => "s",
     memory,
     log: { warn() {} },
@@ -195,6 +195,20 @@ test("auth: a session works on another node, until it expires or the password ch
   users.set(await newUser("carol.x", "second"));
   expect(login.kind === "accepted" && login.identity.isValid()).toBe(false);
   expect((await check(token)).kind).toBe("rejected");
+});
+
+test("auth: a session ends as soon as the cluster secret that signed it is removed", async () => {
+  const secrets = ["old"];
+  const authenticator = create("", undefined, secrets);
+  const { token = "" } = authenticator.startSession("alice") ?? {};
+  const check = () =>
+    authenticator.checkSession({ ...alice, mechanism: "Session", user: "" }, token);
+  secrets.unshift("new");
+  const login = await check();
+  const isValid = () => login.kind === "accepted" && login.identity.isValid();
+  expect(isValid()).toBe(true);
+  secrets.pop();
+  expect([isValid(), (await check()).kind]).toEqual([false, "rejected"]);
 });
 
 test("scram: a first message may have the longest name, but no padding for the connection to keep", () => {

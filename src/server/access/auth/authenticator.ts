@@ -185,20 +185,19 @@ export class Authenticator {
       const credential = users.get(user)?.credentials[0];
       // A decoy takes as long, so the response time does not reveal whether the user exists.
       const decoy = this.credentialOf(user, scramMechanisms[0]);
-      const isSigned = this.#sessionKeys.some((key) =>
-        isSignedWith(token, credential ?? decoy, key),
-      );
-      if (!isSigned || credential === undefined)
+      const key = this.#sessionKeys.find((each) => isSignedWith(token, credential ?? decoy, each));
+      if (key === undefined || credential === undefined)
         return Promise.resolve({ kind: "rejected", reason: "the session has ended" });
-      return Promise.resolve(this.#sessionLogin(user, expiresAt, credential.serverKey));
+      return Promise.resolve(this.#sessionLogin(user, expiresAt, credential.serverKey, key));
     });
   }
 
   /** A closure inside `checkSession` would keep the token, and the header around it, alive. */
-  #sessionLogin(user: string, expiresAt: number, serverKey: Uint8Array): Login {
+  #sessionLogin(user: string, expiresAt: number, serverKey: Uint8Array, key: string): Login {
     const { users } = this.#options;
     const isValid = (): boolean =>
       Date.now() < expiresAt &&
+      this.#sessionKeys.includes(key) &&
       Bun.deepEquals(users.get(user)?.credentials[0]?.serverKey, serverKey);
     const identity = { principal: `User:${user}`, mechanism: "Session", expiresAt, isValid };
     return { kind: "accepted", identity };
