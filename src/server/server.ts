@@ -8,6 +8,7 @@ import { parseAddress } from "../base/address.ts";
 import { elementAt, noBytes } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
 import type { ChunkTask } from "../contracts/host/chunk_tasks.ts";
+import { internalCaller } from "../contracts/host/node_contract.ts";
 import { nodeId, type NodeId, none, type Slot, toRegisteredPosition } from "../base/ids.ts";
 import { featureLevelMax } from "../core/metadata/metadata.ts";
 import type { Completion, Directory } from "../storage/storage.ts";
@@ -214,6 +215,12 @@ class Node {
       log,
       (code, message) => node.#fatal(new FatalError(code, message)),
     );
+    for (const user of bootstrapUsers) {
+      // The salts are random, so they match only if this registration created the user.
+      const stored = host.node.broker.image.users.get(user.name)?.credentials[0]?.salt ?? noBytes;
+      if (Buffer.compare(stored, elementAt(user.credentials, 0).salt) === 0)
+        host.audit.recordChange(internalCaller, "CreateBootstrapUser", { user: user.name }, {});
+    }
     const listeners = new Listeners(config, host, opened.diskId, log);
     node.#listeners = listeners;
     node.#dataPeers = dataPeers;

@@ -22,9 +22,11 @@ import {
   login,
   saslAuthenticate,
   saslHandshake,
+  saslSettings,
   scramFinal,
 } from "../harness/servers/secured.ts";
 import { until } from "../harness/until.ts";
+import { startHttp } from "../http/http.ts";
 import { type SecuredNode, startSecuredNode } from "./node.ts";
 
 const authenticationFailed = 58;
@@ -304,4 +306,14 @@ test("authentication: a restart does not reset the bootstrap user's password", a
   await node.server.start();
   await rejectionOf(login(await open(), admin));
   await login(await open(), { ...admin, password: "changed later" });
+  expect(node.server.log()).not.toContain("CreateBootstrapUser");
+});
+
+test("authentication: creating the bootstrap user is audited", async () => {
+  const { server } = await startHttp({ node: saslSettings });
+  try {
+    await until("the line is logged", () => /CreateBootstrapUser.*admin-change/.test(server.log()));
+  } finally {
+    await server.dispose();
+  }
 });
