@@ -1,5 +1,5 @@
 import { expect, spyOn, test } from "bun:test";
-import { WorkerPool } from "./worker_pool.ts";
+import { replacementDelayMs, WorkerPool } from "./worker_pool.ts";
 
 test("worker pool: a terminated worker counts against its owner until its thread ends", async () => {
   // As in a long native call, no task finishes and termination has no effect.
@@ -47,5 +47,33 @@ test("worker pool: a terminated worker counts against its owner until its thread
   const task = { name: "digest", args: [{ schemaType: "AVRO", text: '"int"', dependencies: [] }] };
   limits.taskMsMax = 60_000;
   expect(await pool.run(task, "a")).toMatchObject({ kind: "ok" });
+  pool.stop();
+}, 60_000);
+
+test("worker pool: an owner whose task has cost a worker waits, and other owners do not", async () => {
+  const limits = {
+    taskMsMax: 60_000,
+    growthBytesMax: Infinity,
+    memoryLimit: Infinity,
+    idleMsMax: 60_000,
+  };
+  const pool = new WorkerPool("schema", { limits });
+  const task = { name: "digest", args: [{ schemaType: "AVRO", text: '"int"', dependencies: [] }] };
+  using postMessage = spyOn(Worker.prototype, "postMessage");
+  await pool.run(task, "a");
+  const crashed = pool.run(task, "a").catch(String);
+  using timers = spyOn(globalThis, "setTimeout");
+  const worker = postMessage.mock.contexts[0] as Worker;
+  worker.onerror?.(new ErrorEvent("error", { message: "crashed" }));
+  const index = timers.mock.calls.findIndex(([, ms]) => ms === replacementDelayMs);
+  clearTimeout(timers.mock.results[index]?.value as Timer);
+  expect(await crashed).toContain("crashed");
+  const delayed = pool.run(task, "a");
+  await pool.run(task, "b");
+  expect(pool.taskCount).toBe(1);
+  postMessage.mockClear();
+  timers.mock.calls[index]?.[0]();
+  expect(postMessage).toHaveBeenCalledTimes(1);
+  expect(await delayed).toMatchObject({ kind: "ok" });
   pool.stop();
 }, 60_000);

@@ -18,8 +18,8 @@ export interface PoolOptions<Task> {
   readonly isPipelined?: boolean;
   /** Passed to the worker's `serveTasks` when it starts. */
   readonly setup?: unknown;
-  /** Called when the task leaves the queue. The byte arrays in its fields are transferred. */
-  readonly prepare?: (task: Task) => Task;
+  /** Builds the message when the task leaves the queue. Byte arrays in its fields are transferred. */
+  readonly prepare?: (task: Task) => object;
   /**
    * For untrusted input: terminates a worker whose task exceeds a limit, or that has been idle for
    * `idleMsMax`. Bun cannot limit a Worker's heap, so the growth is that of the process, less what
@@ -83,12 +83,16 @@ const startPauseMsMax = 5000;
 const terminationMsMax = 3000;
 /** Threads beyond `workersMax`, which replace terminated workers that have not ended. */
 const spareThreadsMax = 4;
+/** How long an owner's tasks wait after one has cost a worker, whose successor pauses the listeners. */
+export const replacementDelayMs = 1000;
 
 export class WorkerPool<Task extends object, Result> {
   readonly #name: WorkerName;
   readonly #options: PoolOptions<Task>;
   readonly #members = new Set<Member<Result>>();
   readonly #terminated = new Set<Terminated>();
+  /** The owners that wait for `replacementDelayMs`. */
+  readonly #delayed = new Set<string>();
   readonly #queue = new FairQueue<string, Queued<Task, Result>>();
   readonly #usedMs = new Map<string, number>();
   #decayedAt = 0;
@@ -131,8 +135,8 @@ export class WorkerPool<Task extends object, Result> {
       if (next === undefined) return;
       this.#queue.take(next);
       const [queued, job] = next;
-      const task = prepare?.(queued) ?? queued;
       job.startedAt = performance.now();
+      const task = prepare?.(queued) ?? queued;
       member.running.set(++this.#lastId, job);
       member.worker.postMessage([this.#lastId, task], transferList(task));
       this.#enforceLimits(member);
@@ -171,7 +175,7 @@ export class WorkerPool<Task extends object, Result> {
     let leastMs = Infinity;
     for (const [owner, queued] of this.#queue.heads()) {
       const usedMs = this.#usedMs.get(owner) ?? 0;
-      if (usedMs >= leastMs) continue;
+      if (usedMs >= leastMs || this.#delayed.has(owner)) continue;
       if (this.#terminated.values().some((each) => each.owner === owner)) continue;
       if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
         [next, leastMs] = [queued, usedMs];
@@ -287,9 +291,18 @@ export class WorkerPool<Task extends object, Result> {
     this.#options.onFailure?.(error);
     for (const job of member.running.values()) {
       this.#chargeTime(job);
+      if (this.#options.limits !== undefined) this.#delay(job.owner);
       job.reject(error);
     }
     this.#dispatch();
+  }
+
+  #delay(owner: string): void {
+    this.#delayed.add(owner);
+    setTimeout(() => {
+      this.#delayed.delete(owner);
+      this.#dispatch();
+    }, replacementDelayMs).unref();
   }
 
   #remove(member: Member<Result>): boolean {
