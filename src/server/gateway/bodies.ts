@@ -60,6 +60,11 @@ export class PendingBody {
     this.#claim.resize(this.#claim.amount + bytes);
   }
 
+  /** Releases a chunk that was passed to `add`. */
+  remove(chunkBytes: number): void {
+    this.#claim.resize(Math.max(0, this.#claim.amount - chunkBytes - chunkOverheadBytes));
+  }
+
   /** Await before each read of a stream, so that a flood of tiny chunks waits for time slices. */
   pace(): Promise<void> | null {
     this.#chunkCount += 1;

@@ -1,9 +1,10 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { deflateSync, Inflate } from "node:zlib";
 import { receiveTimeoutMs, jsonDepthMax } from "../../../base/limits.ts";
 import { Budget } from "../../../base/budget.ts";
 import { type BodyOwner, expireBodies } from "../../gateway/bodies.ts";
 import { parseJson } from "./json.ts";
-import { withBody } from "./body.ts";
+import { BodyReader, withBody } from "./body.ts";
 import { Problem } from "../../gateway/problems.ts";
 
 function post(body: ReadableStream | string, headers: Record<string, string> = {}): Request {
@@ -101,6 +102,51 @@ test("http: the size limit applies with and without Content-Length", async () =>
         slug,
       ]);
   }
+});
+
+/** A deflate body that arrives as one chunk, and has `blockCount` empty blocks of five bytes. */
+function emptyBlocks(blockCount: number): Request {
+  const blocks = Buffer.alloc(5 * blockCount, "000000ffff", "hex");
+  const bytes = Buffer.concat([
+    Buffer.from("789c", "hex"),
+    blocks,
+    Buffer.from("030000000001", "hex"),
+  ]);
+  return deflated(bytes);
+}
+
+function deflated(bytes: Uint8Array): Request {
+  const body = new ReadableStream({ start: (to) => (to.enqueue(bytes), to.close()) });
+  return post(body, { "content-encoding": "deflate" });
+}
+
+test("http: owners take turns to decompress, and their waiting input is charged", async () => {
+  const sessionOf = sessionsOf(100e6);
+  const { requests } = sessionOf("a").gateway.budgets;
+  using write = spyOn(Inflate.prototype, "write");
+  const decode = (owner: string, blockCount: number) =>
+    withBody(sessionOf(owner), emptyBlocks(blockCount), 1e6, ({ length }) => length);
+  const flood = Array.from({ length: 20 }, () => decode("a", 200_000));
+  expect(await decode("b", 1)).toBe(0);
+  const sizes = write.mock.calls.map(([chunk]) => (chunk as Uint8Array).length);
+  expect(Math.max(...sizes)).toBe(64 * 1024);
+  expect(sizes.length).toBeLessThan(20);
+  expect(requests.heldBy("a")).toBeGreaterThan(20e6);
+  expect(await Promise.all(flood)).toEqual(new Array(20).fill(0));
+  expect(requests.used).toBe(0);
+});
+
+test("http: a compressed body that is not being read keeps no turn", async () => {
+  const session = sessionsOf(100e6)("a");
+  const bytes = deflateSync("0123456789".repeat(100_000), { level: 0 });
+  const bomb = deflateSync(new Uint8Array(50e6));
+  const readers = [bytes, bytes, bomb, bomb, bomb].map(
+    (each) => new BodyReader(session, deflated(each)),
+  );
+  for (const reader of readers) expect((await reader.read())?.length).toBeWithin(1, 65_537);
+  expect(await withBody(session, deflated(bytes), 1e6, ({ length }) => length)).toBe(1e6);
+  for (const reader of readers) reader.close();
+  expect(session.gateway.budgets.requests.used).toBe(0);
 });
 
 test("http: JSON depth is checked before parsing, ignoring brackets in strings", () => {

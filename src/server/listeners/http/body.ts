@@ -3,6 +3,8 @@
 
 import type { Transform } from "node:stream";
 import { bodyDrainRatio, smallRequestBytesMax } from "../../../base/limits.ts";
+import { run } from "../../../base/steps.ts";
+import { Turns } from "../../process/turns.ts";
 import { type BodyOwner, PendingBody } from "../../gateway/bodies.ts";
 import { Problem } from "../../gateway/problems.ts";
 
@@ -20,6 +22,13 @@ const codings: ReadonlyMap<string, Coding> = new Map([
 const chunkSize = 64 * 1024;
 /** Memory for a decoder's window and output buffers. */
 const decoderBytes = 3 * chunkSize;
+/**
+ * Bounds the compressed bytes on Bun's thread pool, which also hashes passwords and serves its tasks
+ * in order. Input can take long to decode even if it has no output. The process has one such pool.
+ */
+const turns = new Turns(2 * chunkSize);
+/** A turn with little input can still produce a chunk. */
+const turnBytesMin = 2048;
 
 /** Null for an unencoded body. Throws a 415 problem for an unknown coding or several stacked ones. */
 function codingOf(request: Request): Coding | null {
@@ -36,20 +45,27 @@ function codingOf(request: Request): Coding | null {
 }
 
 /**
- * The decoded chunks of a body. Decoding runs on zlib's thread pool, and only as fast as the chunks are
- * read. The caller must call `close`.
+ * The decoded chunks of a body. Decoding runs on Bun's thread pool, where owners take turns, and only
+ * as fast as the chunks are read. The caller must call `close`.
  */
 export class BodyReader {
+  readonly #owner: string;
   readonly #pending: PendingBody;
   readonly #coding: Coding | null;
   readonly #source: ReadableStreamDefaultReader<Bytes> | undefined;
   #decoder: Transform | undefined;
-  #decoded: AsyncIterator<Bytes> | undefined;
+  /** The received chunk that is being decoded, and how much of it the decoder has been given. */
+  #input: Bytes | null = null;
+  #inputPosition = 0;
+  /** The size of the decoder's unfinished write, or null if it needs input. */
+  #writeBytes: number | null = null;
+  #onProgress: () => void = () => {};
   #receivedBytes = 0;
   #isClosed = false;
   #failure: Problem | null = null;
 
   constructor(session: BodyOwner, request: Request) {
+    this.#owner = session.owner;
     this.#pending = new PendingBody(session);
     this.#pending.fail = (problem) => {
       this.#failure = problem;
@@ -63,18 +79,18 @@ export class BodyReader {
   /** Returns the next chunk, or null at the end of the body and after `close`. */
   async read(): Promise<Bytes | null> {
     if (this.#coding === null) return this.#receive();
-    this.#decoded ??= await this.#startDecoder(this.#coding);
-    const next = await this.#decoded.next().catch((error: Error) => {
-      throw (
-        this.#failure ??
-        new Problem(
-          "bad-parameter",
-          `the body cannot be decompressed: ${error.message}. Check that it is complete and matches its Content-Encoding.`,
-        )
-      );
-    });
+    const decoder = (this.#decoder ??= await this.#startDecoder(this.#coding));
+    let chunk: Bytes | null = null;
+    while (chunk === null && !this.#isDecoded(decoder)) {
+      if (this.#writeBytes === null && decoder.readableLength === 0) await this.#refill();
+      chunk = await this.#takeTurn(decoder);
+    }
     if (this.#failure !== null) throw this.#failure;
-    return next.done || this.#isClosed ? null : next.value;
+    if (chunk !== null || decoder.errored === null) return this.#isClosed ? null : chunk;
+    throw new Problem(
+      "bad-parameter",
+      `the body cannot be decompressed: ${decoder.errored.message}. Check that it is complete and matches its Content-Encoding.`,
+    );
   }
 
   /** Returns the whole body, which counts as request memory until the request ends. */
@@ -110,6 +126,7 @@ export class BodyReader {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#pending.release();
+    this.#input = null;
     this.#decoder?.destroy();
     // Canceling fails only if the client has already disconnected.
     this.#source?.cancel().catch(() => {});
@@ -122,22 +139,66 @@ export class BodyReader {
     return chunk;
   }
 
-  async #startDecoder(coding: Coding): Promise<AsyncIterator<Bytes>> {
+  async #startDecoder(coding: Coding): Promise<Transform> {
     this.#pending.add(decoderBytes);
-    const decoder = (await import("node:zlib"))[coding]({ chunkSize });
-    this.#decoder = decoder;
-    // `read` receives errors through the iterator. An error event without a listener ends the process.
-    decoder.on("error", () => {});
-    this.#feed(decoder).catch((error: Error) => decoder.destroy(error));
-    return decoder[Symbol.asyncIterator]();
+    // With this high-water mark, the decoder pauses after each chunk of output until that is read.
+    const options = { chunkSize, readableHighWaterMark: 1 };
+    const decoder = (await import("node:zlib"))[coding](options);
+    if (this.#isClosed) decoder.destroy();
+    // A stream ends only when it is read after its last chunk.
+    decoder.on("readable", () => {
+      if (decoder.readableLength === 0) decoder.read();
+    });
+    for (const event of ["readable", "end", "error", "close"])
+      decoder.on(event, () => this.#onProgress());
+    return decoder;
   }
 
-  async #feed(decoder: Transform): Promise<void> {
-    while (!decoder.destroyed) {
-      const chunk = await this.#receive();
-      if (chunk === null) return void decoder.end();
-      await new Promise((resolve) => decoder.write(chunk, resolve));
+  #isDecoded(decoder: Transform): boolean {
+    return decoder.destroyed || decoder.readableEnded;
+  }
+
+  /** Replaces the input once it is used up. It is null at the end of the body. */
+  async #refill(): Promise<void> {
+    if (this.#inputPosition < (this.#input?.length ?? 0)) return;
+    if (this.#input !== null) this.#pending.remove(this.#input.length);
+    [this.#input, this.#inputPosition] = [null, 0];
+    const chunk = await this.#receive();
+    if (chunk === null || this.#isClosed) return;
+    this.#pending.add(chunk.length);
+    this.#input = chunk;
+  }
+
+  /**
+   * Takes the decoder's output or gives it input, and waits until it pauses again. A turn therefore
+   * never waits for the client, and the decoder never works outside a turn.
+   */
+  async #takeTurn(decoder: Transform): Promise<Bytes | null> {
+    const restBytes = (this.#input?.length ?? 0) - this.#inputPosition;
+    const weight = Math.max(turnBytesMin, this.#writeBytes ?? Math.min(chunkSize, restBytes));
+    await new Promise((resolve) => run(turns.take(this.#owner, weight), resolve));
+    try {
+      if (this.#isDecoded(decoder)) return null;
+      const isWriting = this.#writeBytes !== null;
+      const chunk = decoder.read() as Bytes | null; // proof: the decoder has no text encoding
+      if (chunk === null && !isWriting) this.#write(decoder);
+      while (this.#writeBytes !== null && decoder.readableLength === 0 && !this.#isDecoded(decoder))
+        await new Promise<void>((resolve) => (this.#onProgress = resolve));
+      return chunk;
+    } finally {
+      turns.release(weight);
     }
+  }
+
+  #write(decoder: Transform): void {
+    const part = this.#input?.subarray(this.#inputPosition, this.#inputPosition + chunkSize);
+    this.#writeBytes = part?.length ?? 0;
+    this.#inputPosition += this.#writeBytes;
+    if (part === undefined) return void decoder.end();
+    decoder.write(part, () => {
+      this.#writeBytes = null;
+      this.#onProgress();
+    });
   }
 }
 
