@@ -6,7 +6,7 @@ import { registryLimits } from "../../src/registry/contract.ts";
 import { SchemaRegistry } from "../../src/registry/registry.ts";
 import type { Session } from "../../src/server/gateway/session.ts";
 import * as loader from "../../src/server/registry/loader.ts";
-import { decodeFramed, resolveSchemas } from "../../src/server/registry/serde.ts";
+import { decodeFramed, selectSchemas } from "../../src/server/registry/serde.ts";
 import { MemoryLog, requestOf, run } from "./memory.ts";
 import { source } from "./sources.ts";
 
@@ -55,9 +55,9 @@ test("registry: a schema is rejected if its references fit only before it is nor
 });
 
 test("registry: failed walks count toward the schemas of one task, by their size", async () => {
-  expect(await resolveSchemas(session, oversized)).toHaveLength(2);
+  expect((await selectSchemas(session, oversized)).collect()).toHaveLength(2);
   await importAll("dangling", [201, 202, 203], referencesTo("absent", 1));
-  expect(await resolveSchemas(session, [201, 202, 203, 1])).toHaveLength(4);
+  expect((await selectSchemas(session, [201, 202, 203, 1])).collect()).toHaveLength(4);
 });
 
 test("registry: decoding yields after each failed walk", async () => {

@@ -6,10 +6,12 @@ import { connect } from "node:net";
 import { describeGroup } from "../../src/admin/admin.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
+import { RegistryState } from "../../src/registry/state.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { Gateway } from "../../src/server/gateway/gateway.ts";
 import { Page } from "../../src/server/gateway/page.ts";
 import { Poll } from "../../src/server/gateway/poll.ts";
+import { busy } from "../../src/server/gateway/problems.ts";
 import { ProduceQueue } from "../../src/server/gateway/produce_queue.ts";
 import { RecordBatcher, sendRecords } from "../../src/server/gateway/record_batcher.ts";
 import { Session } from "../../src/server/gateway/session.ts";
@@ -131,6 +133,40 @@ test("http: an NDJSON upload ends with its login", async () => {
   isValid.mockReturnValue(false);
   gateway.sweep(host.now(), Infinity);
   expect((await Array.fromAsync(chunks ?? [])).join("")).toContain("unauthenticated");
+});
+
+test("http: an NDJSON upload is charged for each group of lines, and for its late failure", async () => {
+  const appended = Promise.withResolvers<never>();
+  using produced = spyOn(Session.prototype, "produce").mockReturnValue(appended.promise);
+  const { readable: body, writable } = new TransformStream();
+  const lines = writable.getWriter();
+  const headers = { "content-type": "application/x-ndjson", accept: "application/x-ndjson" };
+  const before = requests.used;
+  const responding = handle("/v1/topics/narrow/records", { method: "POST", headers, body });
+  const send = async (count: number): Promise<number> => {
+    while (produced.mock.calls.length < count) {
+      await lines.write(Buffer.from('{"value":1}\n'));
+      await new Promise(setImmediate);
+    }
+    return requests.used;
+  };
+  const [few, many] = [await send(10), await send(210)];
+  expect(many - few).toBeGreaterThan(150_000);
+  appended.reject(busy());
+  await until("the failures are charged", () => requests.used - many > 200_000);
+  await lines.close();
+  expect(await (await responding).text()).toContain('"done":true');
+  expect(requests.used).toBe(before);
+});
+
+test("gateway: a request is charged for the failures of its batches", async () => {
+  const session = new Session(gateway, caller);
+  session.produce = () => Promise.reject(busy());
+  const before = requests.used;
+  const records = Array.from({ length: 100 }, (_, partition) => ({ ...recordOf(1), partition }));
+  await sendRecords(new RecordBatcher(session, session.topic("wide"), -1), records);
+  expect(requests.used - before).toBeGreaterThan(100_000);
+  session.release();
 });
 
 test("http: unread events are charged as they were rendered", async () => {
@@ -279,6 +315,32 @@ test("registry: readers that share a sync resume in separate turns", async () =>
   const turns = await Promise.all([1, 2, 3].map(() => registry.current().then(() => turn)));
   clearImmediate(counter);
   expect(new Set(turns).size).toBe(3);
+});
+
+test("registry: a waiting task is charged for the dependencies of its schema", async () => {
+  const registry = await registryOf(writer);
+  const dependencies = new Array(500).fill({ name: "d", text: "{}" });
+  const before = requests.used;
+  const running = registry.run("digest", { schemaType: "JSON", text: "{}", dependencies });
+  expect(requests.used - before).toBeGreaterThan(50_000);
+  await running;
+  expect(requests.used).toBe(before);
+});
+
+test("gateway: the schemas of a page are collected only when its task starts", async () => {
+  const registered = await post("/registry/subjects/lazy/versions", { schema: '"int"' });
+  const { id } = (await registered.json()) as { id: number };
+  const page = new Page();
+  const batch = buildBatch([{ ...recordOf(0), value: frameWithSchemaId(id, Uint8Array.of(2)) }]);
+  page.add(0, { batch, count: 1, headerCount: 0 });
+  using sourceOf = spyOn(RegistryState.prototype, "sourceOf");
+  const renderings = Array.from({ length: 50 }, () =>
+    renderPage(writer, page, { kind: "lines" }, { valueFormat: "schema" }),
+  );
+  await Promise.race(renderings);
+  expect(sourceOf.mock.calls.length).toBeWithin(1, 20);
+  for (const line of await Promise.all(renderings))
+    expect(Buffer.from(line).toString()).toContain('"value":1');
 });
 
 test("gateway: one turn renders a limited amount, and huge JSON goes to a worker", async () => {

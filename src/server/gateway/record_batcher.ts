@@ -13,6 +13,14 @@ import { Problem } from "./problems.ts";
 const batchBytesTarget = 512 * 1024;
 /** Upper bound for a record's size without its key, value and headers. */
 const recordBytesExtra = 40;
+/** Estimated memory of a problem besides its message, and of each failed record's entry for it. */
+const problemBytes = 1024;
+const problemEntryBytes = 64;
+
+/** Estimated memory of a problem that `recordCount` records share. */
+export function problemBytesOf({ message }: Problem, recordCount = 1): number {
+  return problemBytes + 2 * message.length + problemEntryBytes * recordCount;
+}
 
 /** The results of records that were sent together, in request order. */
 export class ProduceResults {
@@ -21,6 +29,12 @@ export class ProduceResults {
   readonly offsets: number[] = [];
   readonly timestamps: number[] = [];
   readonly problems = new NameMap<number, Problem>();
+  readonly #charge: (bytes: number) => void;
+
+  /** `charge` gets the memory of each failure, which can arrive long before the results are used. */
+  constructor(charge: (bytes: number) => void) {
+    this.#charge = charge;
+  }
 
   get count(): number {
     return this.offsets.length;
@@ -28,7 +42,12 @@ export class ProduceResults {
 
   /** Adds a record that failed before it was sent. */
   addFailure(problem: Problem): void {
-    this.problems.set(this.addPending(-1, -1), problem);
+    this.fail([this.addPending(-1, -1)], problem);
+  }
+
+  fail(indexes: readonly number[], problem: Problem): void {
+    for (const index of indexes) this.problems.set(index, problem);
+    this.#charge(problemBytesOf(problem, indexes.length));
   }
 
   /** Adds a record without an offset yet, and returns its index. */
@@ -93,6 +112,11 @@ export class RecordBatcher {
   reserve(records: readonly NewRecord[]): void {
     const count = records.reduce((sum, { headers }) => sum + 1 + (headers?.length ?? 0), 0);
     this.#session.reserve(count * gatewayElementBytes);
+  }
+
+  /** Returns empty results, whose failures are charged until the request responds. */
+  newResults(): ProduceResults {
+    return new ProduceResults((bytes) => this.#session.retain(bytes));
   }
 
   /** Returns the record's partition. Throws `unknown-partition` if it does not exist. */
@@ -187,7 +211,7 @@ export class RecordBatcher {
         if (logAppendTimeMs >= 0) results.timestamps[index] = logAppendTimeMs;
       }
     } catch (error) {
-      fail(indexes, results, asProblem(error));
+      results.fail(indexes, asProblem(error));
     } finally {
       this.bytesInFlight -= bytes;
     }
@@ -208,7 +232,7 @@ export function sendRecords(
       partition: record.partition ?? defaultPartition,
     }),
   }));
-  const results = new ProduceResults();
+  const results = batcher.newResults();
   const appends: Promise<void>[] = [];
   for (const { record, partition } of routed) batcher.add(record, partition, results, appends);
   batcher.flush(results, appends);
@@ -220,10 +244,6 @@ function batchTooLarge(topic: Topic): Problem {
     "record-too-large",
     `with an Idempotency-Key or an expected offset, each partition's records must fit in one batch of max.message.bytes (${topic.maxMessageBytes}). Send fewer at a time.`,
   );
-}
-
-function fail(indexes: readonly number[], results: ProduceResults, problem: Problem): void {
-  for (const index of indexes) results.problems.set(index, problem);
 }
 
 /** Any other error is a bug and is rethrown. */

@@ -4,6 +4,7 @@
 import { availableParallelism } from "node:os";
 import {
   gatewayElementBytes,
+  gatewayRequestBytes,
   inlineRecordsMax,
   inlineRecordsPerTurnMax,
   inlineRenderBytesMax,
@@ -14,7 +15,7 @@ import { libraryPath } from "../../storage/storage.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { WorkerBusyError, WorkerError, WorkerPool } from "../process/worker_pool.ts";
-import { resolveSchemas, type Schemas } from "../registry/serde.ts";
+import { type Schemas, type SchemaSelection, selectSchemas } from "../registry/serde.ts";
 import { formatPositions, type Page, recordsOf } from "../gateway/page.ts";
 import type { Formats } from "./record_json.ts";
 import { type Layout, type Rendered, render } from "./render.ts";
@@ -33,20 +34,24 @@ export interface RenderTask {
 
 export type RenderResult = Rendered | { readonly missing: readonly SchemaId[] };
 
+type Queued<Task> = Omit<Task, "schemas"> & { readonly schemas: SchemaSelection | null };
+type QueuedTask = Queued<ScanTask> | Queued<RenderTask>;
+
 const limits = { taskMsMax: 5000, idleMsMax: 60_000 };
 /** The range of the memory limit of one task. */
 const growthBytes = { min: 128 * 1024 * 1024, max: 512 * 1024 * 1024 };
 /** Leaves most cores to the data thread and the storage engine. */
 const workersPerOwnerMax = Math.min(4, Math.ceil(availableParallelism() / 4));
 
-const pools: Partial<Record<"scan" | "render", WorkerPool<ScanTask | RenderTask, unknown>>> = {};
+const pools: Partial<Record<"scan" | "render", WorkerPool<QueuedTask, unknown>>> = {};
+
+function collectSchemas(task: QueuedTask): ScanTask | RenderTask {
+  const schemas = task.schemas?.collect() ?? null;
+  return task.kind === "scan" ? { ...task, schemas: schemas ?? [] } : { ...task, schemas };
+}
 
 /** Transfers `task.batches`. A request runs one task at a time, which bounds the queue. */
-async function run<Result>(
-  session: Session,
-  task: ScanTask | RenderTask,
-  remedy: string,
-): Promise<Result> {
+async function run<Result>(session: Session, task: QueuedTask, remedy: string): Promise<Result> {
   const {
     owner,
     gateway: { budgets, memoryLimit },
@@ -61,6 +66,7 @@ async function run<Result>(
     workersPerOwnerMax,
     limits: { ...limits, growthBytesMax, memoryLimit },
     setup: libraryPath(),
+    prepare: collectSchemas,
     onFailure: () => (recordStats.terminations += 1),
   }));
   recordStats.tasks[task.kind] += 1;
@@ -68,7 +74,9 @@ async function run<Result>(
   const pageBytes = (task.kind === "render" ? 3 : 1) * task.batches.length;
   // A stream charges the repeated positions once they are rendered, when an eviction can free them.
   const positionCount = task.kind === "render" ? (positionsOf(task.layout)?.size ?? 0) : 0;
-  const bytes = pageBytes + gatewayElementBytes * (positionCount + (task.schemas?.length ?? 0));
+  const elementCount = positionCount + (task.schemas?.ids.length ?? 0);
+  // The task keeps its request in memory, even after a disconnect.
+  const bytes = gatewayRequestBytes + pageBytes + gatewayElementBytes * elementCount;
   budgets.responses.charge(owner, bytes);
   try {
     return (await pool.run(task, owner)) as Result; // proof: the worker ran that task
@@ -85,7 +93,7 @@ async function run<Result>(
   }
 }
 
-export async function runScan(session: Session, task: ScanTask): Promise<ScanResult> {
+export async function runScan(session: Session, task: Queued<ScanTask>): Promise<ScanResult> {
   const remedy = `Simplify the expression, or narrow the search. It stopped in partition ${task.partition} after offset ${task.start}.`;
   const result = await run<ScanResult | { readonly error: string }>(session, task, remedy);
   if (!("error" in result)) return result;
@@ -126,7 +134,7 @@ export async function renderPage(
 ): Promise<Uint8Array<ArrayBuffer>> {
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
-  const onWorker = (schemas: Schemas | null) => {
+  const onWorker = (schemas: SchemaSelection | null) => {
     const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
     const { partitions } = page;
     const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
@@ -135,10 +143,10 @@ export async function renderPage(
   let result: RenderResult = await (!needsSchemas && admitInline(page, layout)
     ? render(recordsOf(page), layout, formats)
     : onWorker(null));
-  while ("missing" in result)
-    result = await onWorker(
-      await session.holdUntil(page.size, resolveSchemas(session, result.missing)),
-    );
+  while ("missing" in result) {
+    const bytes = page.size + gatewayElementBytes * result.missing.length;
+    result = await onWorker(await session.holdUntil(bytes, selectSchemas(session, result.missing)));
+  }
   session.checkLogin();
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   return result.body;

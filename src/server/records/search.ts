@@ -14,7 +14,7 @@ import { partitionOfKey } from "../../wire/murmur2.ts";
 import { Poll } from "../gateway/poll.ts";
 import { busy } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
-import { resolveSchemas, type Schemas } from "../registry/serde.ts";
+import { type SchemaSelection, selectSchemas } from "../registry/serde.ts";
 import type { Formats } from "./record_json.ts";
 import { runScan } from "./record_workers.ts";
 import type { Filter, ScanResult, ScanTask } from "./scan.ts";
@@ -61,7 +61,7 @@ export class Search {
   readonly #session: Session;
   readonly #topic: Topic;
   readonly #options: SearchOptions;
-  #schemas: Schemas = [];
+  #schemas: SchemaSelection | null = null;
   #count = 0;
   #size = 0;
   /** Matches per turn at which every partition gets one before the limit is reached. */
@@ -177,8 +177,8 @@ export class Search {
     });
     recordStats.records += result.scanned;
     if (result.missing.length > 0) {
-      const ids = [...new NameSet([...result.missing, ...this.#schemas.map(([id]) => id)])];
-      this.#schemas = await resolveSchemas(this.#session, ids.slice(0, schemasMax));
+      const ids = [...new NameSet([...result.missing, ...(this.#schemas?.ids ?? [])])];
+      this.#schemas = await selectSchemas(this.#session, ids.slice(0, schemasMax));
     }
     return result;
   }

@@ -1,8 +1,10 @@
 // The registry of a running node: connects it to `_schemas` and to the schema worker.
 
+import { gatewayElementBytes } from "../../base/limits.ts";
 import { NameMap } from "../../base/name_map.ts";
 import { internalCaller } from "../../contracts/host/node_contract.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
+import type { Source } from "../../registry/contract.ts";
 import { RegistryStore, SchemaRegistry } from "../../registry/registry.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";
@@ -14,6 +16,15 @@ import { TopicLog } from "./topic_log.ts";
 const refreshMs = 1000;
 /** The range of the memory limit of one schema task. */
 const growthBytes = { min: 64 * 1024 * 1024, max: 256 * 1024 * 1024 };
+
+/** The memory of the dependency lists among a task's arguments. The registry holds their texts. */
+function dependencyBytesOf(args: readonly unknown[]): number {
+  const isSource = (arg: unknown): arg is Source => arg instanceof Object && "dependencies" in arg;
+  return (
+    gatewayElementBytes *
+    args.filter(isSource).reduce((sum, { dependencies }) => sum + dependencies.length, 0)
+  );
+}
 
 export class NodeRegistry extends SchemaRegistry {
   readonly worker: SchemaWorker;
@@ -42,7 +53,9 @@ export class NodeRegistry extends SchemaRegistry {
     return new SchemaRegistry(
       this.store,
       async (name, ...args) => {
-        const result = await run(name, ...args).finally(() => session.checkLogin());
+        const result = await session.gateway
+          .admit(session.owner, dependencyBytesOf(args), () => run(name, ...args))
+          .finally(() => session.checkLogin());
         // It can be far larger than the request, which keeps it while it waits for further tasks.
         session.reserve(estimateSize(result));
         return result;

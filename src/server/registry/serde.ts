@@ -15,6 +15,7 @@ import {
   type SchemaId,
   schemaIdOf,
 } from "../../contracts/log/schema_frame.ts";
+import type { RegistryState } from "../../registry/registry.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { findReadable } from "./access.ts";
@@ -39,9 +40,22 @@ async function stateWith(session: Session, ids: readonly SchemaId[]) {
   return isCached ? registry.store.state : registry.current();
 }
 
-/** Looks up the IDs in order, until their schemas are too large. The first two always fit. */
-export async function resolveSchemas(session: Session, ids: readonly SchemaId[]): Promise<Schemas> {
+/** Schemas that are collected only when their task starts, because they can take megabytes. */
+export interface SchemaSelection {
+  readonly ids: readonly SchemaId[];
+  collect(): Schemas;
+}
+
+export async function selectSchemas(
+  session: Session,
+  ids: readonly SchemaId[],
+): Promise<SchemaSelection> {
   const state = await stateWith(session, ids);
+  return { ids, collect: () => collectSchemas(session, state, ids) };
+}
+
+/** Looks up the IDs in order, until their schemas are too large. The first two always fit. */
+function collectSchemas(session: Session, state: RegistryState, ids: readonly SchemaId[]): Schemas {
   const schemas = new NameMap<SchemaId, Schemas[number][1]>();
   let chars = 0;
   for (const id of ids) {

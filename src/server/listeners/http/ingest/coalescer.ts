@@ -3,7 +3,7 @@
 
 import { NameMap } from "../../../../base/name_map.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
-import { ProduceResults, RecordBatcher } from "../../../gateway/record_batcher.ts";
+import { type ProduceResults, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import type { Session } from "../../../gateway/session.ts";
 import type { IncomingRecord } from "../record_json.ts";
 
@@ -35,9 +35,10 @@ export class Coalescer {
 
   #startGroup(key: string, session: Session, topic: Topic): Group {
     const { promise: done, resolve } = Promise.withResolvers();
+    const batcher = new RecordBatcher(session, topic, -1);
     const group: Group = {
-      batcher: new RecordBatcher(session, topic, -1),
-      results: new ProduceResults(),
+      batcher,
+      results: batcher.newResults(),
       appends: [],
       done,
     };

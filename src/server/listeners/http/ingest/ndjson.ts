@@ -4,13 +4,18 @@
 
 import { isJsonWhitespace } from "../../../../text/json_scanner.ts";
 import {
+  gatewayElementBytes,
   jsonBytesMax,
   streamBytesInFlightMax,
   streamLinesInFlightMax,
 } from "../../../../base/limits.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { busy, loginEnded, Problem, shuttingDown } from "../../../gateway/problems.ts";
-import { ProduceResults, type RecordBatcher } from "../../../gateway/record_batcher.ts";
+import {
+  problemBytesOf,
+  ProduceResults,
+  type RecordBatcher,
+} from "../../../gateway/record_batcher.ts";
 import type { Claim } from "../../../../base/budget.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { BodyReader } from "../body.ts";
@@ -25,17 +30,27 @@ const encoder = new TextEncoder();
 const summaryProblemsMax = 100;
 /** Lines parsed before yielding to the event loop. */
 const linesPerTurnMax = 2048;
-/** Estimated memory of an unacknowledged line, and what an invalid one adds besides its message. */
+/** Estimated memory of an unacknowledged line and of its group, which may have no other line. */
 const lineBytes = 32;
-const problemBytes = 1024;
+const groupBytes = 1024;
 
 class LineGroup {
   /** The 1-based number of each non-blank line. */
   readonly lines: number[] = [];
-  readonly results = new ProduceResults();
+  readonly results = new ProduceResults((bytes) => this.charge(bytes));
   readonly appends: Promise<void>[] = [];
-  /** The memory of the lines that failed before they were sent. */
-  invalidBytes = 0;
+  /** What has been charged for the group. */
+  bytes = 0;
+  readonly #charge: (bytes: number) => void;
+
+  constructor(charge: (bytes: number) => void) {
+    this.#charge = charge;
+  }
+
+  charge(bytes: number): void {
+    this.bytes += bytes;
+    this.#charge(bytes);
+  }
 }
 
 /** Splits chunks into lines, buffering at most `jsonBytesMax` of an incomplete one. */
@@ -86,7 +101,7 @@ class ProduceStream implements Stream {
   readonly #body: BodyReader;
   readonly #defaultPartition: number | null;
   readonly #splitter = new LineSplitter();
-  #group = new LineGroup();
+  #group = this.#newGroup();
   /** Groups that were sent to the broker but not yet acknowledged to the client, oldest first. */
   readonly #inFlight: LineGroup[] = [];
   #lineNumber = 0;
@@ -102,8 +117,11 @@ class ProduceStream implements Stream {
   #isAppending = false;
 
   readonly #memory: Claim;
-  /** The sum of `invalidBytes` in `inFlight`. */
-  #invalidBytes = 0;
+  /** The memory of the groups and of a summary's problems. */
+  #resultBytes = 0;
+  /** The size of the chunk that is being split. */
+  #chunkBytes = 0;
+  #isClosed = false;
 
   constructor(
     session: Session,
@@ -154,7 +172,19 @@ class ProduceStream implements Stream {
     this.#response?.error(problem);
   }
 
+  #newGroup(): LineGroup {
+    return new LineGroup((bytes) => this.#charge(bytes));
+  }
+
+  /** Adds to the memory of the results, and updates the charge for the input. */
+  #charge(bytes: number): void {
+    this.#resultBytes += bytes;
+    if (!this.#isClosed)
+      this.#memory.resize(this.#splitter.bufferedBytes + this.#chunkBytes + this.#resultBytes);
+  }
+
   #close(): void {
+    this.#isClosed = true;
     this.#memory.resize(0);
     this.#gateway.removeStream(this);
   }
@@ -191,8 +221,10 @@ class ProduceStream implements Stream {
     ) {
       for (const [i, problem] of group.results.problems
         .entries()
-        .take(summaryProblemsMax - problems.length))
+        .take(summaryProblemsMax - problems.length)) {
         problems.push({ line: group.lines[i], problem: problem.body() });
+        this.#charge(problemBytesOf(problem));
+      }
     }
     if (this.#outcome instanceof Problem) throw this.#outcome;
     return respond(this.#session, JSON.stringify({ ...this.#totals(), problems }), {
@@ -219,6 +251,7 @@ class ProduceStream implements Stream {
       const chunkBytes = chunk?.byteLength ?? 0;
       const nextSlice = () => this.#session.nextSlice(chunkBytes, () => this.#abort(busy()));
       await nextSlice();
+      this.#chunkBytes = chunkBytes;
       // The last line may lack its newline.
       for (const line of splitter.split(chunk ?? Uint8Array.of(newline))) {
         if (this.#outcome !== null) return;
@@ -229,6 +262,8 @@ class ProduceStream implements Stream {
         await nextSlice();
       }
       await this.#flush();
+      this.#chunkBytes = 0;
+      this.#charge(0);
       if (chunk === null) return;
     }
   }
@@ -257,18 +292,14 @@ class ProduceStream implements Stream {
   /** Sends the current group, then waits until more may be in flight. */
   async #flush(): Promise<void> {
     const group = this.#group;
-    for (const { message } of group.results.problems.values())
-      group.invalidBytes += problemBytes + 2 * message.length;
-    this.#invalidBytes += group.invalidBytes;
-    if (this.#outcome === null)
-      this.#memory.resize(
-        this.#splitter.bufferedBytes + lineBytes * this.#linesInFlight + this.#invalidBytes,
-      );
     if (group.lines.length === 0) return;
-    this.#group = new LineGroup();
+    this.#group = this.#newGroup();
     this.#batcher.flush(group.results, group.appends);
     this.#inFlight.push(group);
     this.#linesInFlight += group.lines.length;
+    group.charge(
+      groupBytes + lineBytes * group.lines.length + gatewayElementBytes * group.appends.length,
+    );
     this.#wakeWriter();
     while (
       this.#outcome === null &&
@@ -291,7 +322,7 @@ class ProduceStream implements Stream {
     await Promise.all(group.appends).finally(() => (this.#isAppending = false));
     this.#lastActive = this.#gateway.now();
     this.#linesInFlight -= group.lines.length;
-    this.#invalidBytes -= group.invalidBytes;
+    this.#charge(-group.bytes);
     this.#counts.lines += group.lines.length;
     this.#counts.failed += group.results.problems.size;
     this.#wakeReader();
