@@ -131,7 +131,9 @@ test("quotas: a Produce on a new connection waits only while its client is far o
   expect(started()).toBe(1);
   quotas.chargeBytes(client, "producer_byte_rate", 1000);
   send(apis.Produce);
-  jest.advanceTimersByTime(900_000);
+  // Its client has given up long before the debt is paid, so that one is never executed.
+  jest.advanceTimersByTime(965_000);
+  send(apis.Produce);
   expect(started()).toBe(1);
   send(apis.Produce, "other");
   send(apis.Metadata);

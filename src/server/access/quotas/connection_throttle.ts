@@ -21,12 +21,19 @@ const requestThrottleMsMax = 1000;
 const produceDebtMsMax = 120_000;
 /** How often a waiting Produce checks the debt, which other connections may have increased. */
 const recheckMs = 1000;
+/**
+ * A paused socket does not report its close. A Produce that waited beyond its client's timeout would be
+ * executed and charged for nothing, ahead of the retry, so its connection is closed before that.
+ */
+const produceRechecksMax = 10;
 
 export class ConnectionThrottle {
   readonly #quotas: ClientQuotas;
   readonly #onUnmute: () => void;
   #timer: Timer | undefined;
   #isFirstRequest = true;
+  /** Of the Produce that is waiting. */
+  #recheckCount = 0;
 
   constructor(quotas: ClientQuotas, onUnmute: () => void) {
     this.#quotas = quotas;
@@ -59,9 +66,16 @@ export class ConnectionThrottle {
     const quotas = this.#quotas;
     if (this.#isFirstRequest) this.mute(this.#requestThrottleMs(client));
     this.#isFirstRequest = false;
-    if (isProduce && quotas.throttleMs(client, "producer_byte_rate") > produceDebtMsMax)
-      this.mute(recheckMs);
+    const isInDebt =
+      isProduce && quotas.throttleMs(client, "producer_byte_rate") > produceDebtMsMax;
+    this.#recheckCount = isInDebt ? this.#recheckCount + 1 : 0;
+    if (isInDebt) this.mute(recheckMs);
     return !this.isMuted;
+  }
+
+  /** Whether a Produce has waited for so long that the connection must be closed. */
+  get isOverdue(): boolean {
+    return this.#recheckCount > produceRechecksMax;
   }
 
   /** Returns the call to submit. */

@@ -366,7 +366,9 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       const header = decodeRequestHeader(bytes, start, end);
       const clientId = isRejected(header) ? null : header.clientId;
       const client = { principal: this.#principal, clientId, clientAddress: this.peer };
-      if (!this.throttle.admit(client, isProduce)) return false;
+      const isAdmitted = this.throttle.admit(client, isProduce);
+      if (this.throttle.isOverdue) this.close("producer_byte_rate exceeded");
+      if (!isAdmitted) return false;
     }
     // For the smallest batches, frame headers double the space needed in the log.
     const logBytes = 2 * (end - start) + frameOverheadBytes;
