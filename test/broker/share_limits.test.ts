@@ -453,3 +453,20 @@ test("share limits: dropping a partition ends its request to the coordinator", (
   for (const loaded of [...shares.loaded.all()]) loaded.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   expect(endCount).toBe(1);
 });
+
+test.each(["another user", "its own user"])(
+  "share limits: a small group keeps all its partitions while unread responses of %s fill the pool",
+  (holder) => {
+    const cluster = startQueue();
+    const topicsWith = createWide(cluster, 12, 1);
+    const worker = new Worker(cluster, "a");
+    const { shares, budgets } = worker.node.node.broker;
+    worker.fetch({ topics: topicsWith() });
+    const [first] = shares.loaded.all();
+    for (const each of [...shares.loaded.all()]) each.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    const owner = holder === "another user" ? "User:slow" : (first?.owner ?? "");
+    budgets.responses.claim(owner, () => {}).resize(0.95 * budgets.responses.capacity);
+    worker.fetch({ topics: [] });
+    expect([...shares.loaded.all()]).toHaveLength(12);
+  },
+);

@@ -85,12 +85,17 @@ export class LoadedPartitions implements Pacing {
       const { capacity, used } = this.#host.budgets.responses;
       const limit = openFractionMax * capacity;
       const room = Math.min(limit - used, poolFractionMax * limit - this.#memory.used);
-      if (room < bytes && usedCount > 0) {
+      if (room < bytes && usedCount > 0 && !this.#isSmall(owner, bytes)) {
         largestBytes ??= this.#memory.holders()[0]?.held ?? 0;
         if (2 * (usedCount + 1) * bytes > largestBytes) return "no-room";
       }
       return (this.#openCounts.get(owner) ?? 0) < requestsPerTickMax ? "now" : "later";
     };
+  }
+
+  /** Unread responses can fill the pool, and must give way to an owner that has little state. */
+  #isSmall(owner: string, addedBytes: number): boolean {
+    return this.#memory.heldBy(owner) + addedBytes <= this.#host.budgets.responses.smallHoldingMax;
   }
 
   /** Starts the load if necessary. It may fail at once, so the result may be dropped. */
@@ -124,8 +129,8 @@ export class LoadedPartitions implements Pacing {
     memory.capacity = poolFractionMax * responses.capacity;
     // A full pool would evict this owner's largest claim, which is the session that needs the partition.
     const isLargest = [memory, responses].every((each) => 2 * each.heldBy(owner) > each.used);
-    if (isLargest && responses.used + bytes > openFractionMax * responses.capacity)
-      memory.evictTo(memory.used - bytes);
+    const isShort = responses.used + bytes > openFractionMax * responses.capacity;
+    if (isLargest && isShort && !this.#isSmall(owner, bytes)) memory.evictTo(memory.used - bytes);
     memory.evictTo(openFractionMax * memory.capacity - bytes);
     const evict = (): void => {
       this.#evicted.add(partition);
