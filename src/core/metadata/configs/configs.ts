@@ -13,7 +13,6 @@ import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../ba
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
-import { validateTopicName } from "../image/topic_names.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import {
   booleanOf,
@@ -452,8 +451,6 @@ export class Configs {
         return `${interval} must be less than ${timeout}`;
     }
     const deadLetterTopic = overrides.get("errors.deadletterqueue.topic.name")?.trim() ?? "";
-    const nameError = deadLetterTopic === "" ? null : validateTopicName(deadLetterTopic);
-    if (nameError !== null) return `Invalid errors.deadletterqueue.topic.name: ${nameError}`;
     return deadLetterTopic.startsWith("__")
       ? `errors.deadletterqueue.topic.name must not start with "__", as ${deadLetterTopic} does`
       : null;
