@@ -264,7 +264,9 @@ export class Broker implements Environment, PartitionListener {
     const error = readMetadata(batches, (record, position) => {
       if (record.kind === "moves") this.availability.onMoves(record);
       this.image.apply(record, position, this.#onMetadataChange);
-      if (record.kind === "snapshot-end") this.partitions.onSnapshotLoaded();
+      if (record.kind !== "snapshot-end") return;
+      this.partitions.onSnapshotLoaded();
+      this.clientProposals.onSnapshotLoaded();
     });
     assert(error === null, "committed metadata can be decoded");
     this.partitions.reserveSlots();

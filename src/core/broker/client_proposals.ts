@@ -177,6 +177,11 @@ export class ClientProposals {
     this.#logPaidAt = Math.max(this.#logPaidAt, this.#env.now) + bytes / logBytesPerMs;
   }
 
+  /** What `onMetadata` has counted was a snapshot, which is not part of the log. */
+  onSnapshotLoaded(): void {
+    this.#logPaidAt = 0;
+  }
+
   get #isLogTooFast(): boolean {
     return (this.#logPaidAt - this.#env.now) * logBytesPerMs > logBurstBytes;
   }
