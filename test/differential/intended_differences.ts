@@ -210,6 +210,16 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       /"isTransactional":true.*"isTransactional":false.*"isTransactional":true\}$/s.test(d.history),
   },
   {
+    title: "Offsets under another transactional ID",
+    behavior:
+      "A TxnOffsetCommit whose transactional ID does not own its producer ID fails with INVALID_PRODUCER_ID_MAPPING. Kafka accepts it if that producer has already committed offsets in its open transaction.",
+    reason: "One user could otherwise add offsets to the transaction of another.",
+    endsSequence: true,
+    example: { family: "transactions", seed: 148 },
+    matches: (d) =>
+      d.api === "TxnOffsetCommit" && hasErrors(d, "NONE", "INVALID_PRODUCER_ID_MAPPING"),
+  },
+  {
     title: "Specific errors",
     behavior:
       "Where Kafka fails with UNKNOWN_SERVER_ERROR on an invalid request, such as a batch that cannot be decompressed, Pyralog returns a specific error code for the invalid part. It also reports the index of a malformed record. A write to a partition that is not in the transaction gets INVALID_TXN_STATE or TRANSACTION_ABORTABLE according to its request version; under concurrent load, Kafka returns either.",
