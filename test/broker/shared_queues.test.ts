@@ -214,23 +214,26 @@ test.each([
   expect(replication.used).toBe(0);
 });
 
-test("produce: a disconnect releases the entries of a waiting request, and its batch commits", () => {
-  const cluster = new ScriptedCluster(3);
-  createTopic(cluster.node(1), "t", 1);
-  const slot = cluster.image.topicByName("t")?.slotOf(0);
-  if (slot === undefined) throw new Error("partition not found");
-  const leader = cluster.node(cluster.image.leaderOf(slot));
-  produceBatch(leader, batchOf(["a"]));
-  const call = sendAs(leader, "alice", "Produce", produceRequest(batchOf(["b"])), 5);
-  leader.step({ kind: "closed", connection: 6 });
-  expect(call.request).toMatchObject({ topics: [{ name: "t" }] });
-  leader.step({ kind: "closed", connection: 5 });
-  expect(call.request).toMatchObject({ topics: [] });
-  expect(call.summaries).toHaveLength(0);
-  cluster.tick(200);
-  expect<number>(leader.node.broker.partitions.highWatermarkOf(slot)).toBe(2);
-  expect(leader.node.broker.expiring.size).toBe(0);
-});
+test.each([1, 3])(
+  "produce: a disconnect releases a waiting request, and its batch commits (%d nodes)",
+  (size) => {
+    const cluster = new ScriptedCluster(size);
+    createTopic(cluster.node(1), "t", 1);
+    const slot = cluster.image.topicByName("t")?.slotOf(0);
+    if (slot === undefined) throw new Error("partition not found");
+    const leader = cluster.node(cluster.image.leaderOf(slot));
+    produceBatch(leader, batchOf(["a"]));
+    const call = sendAs(leader, "alice", "Produce", produceRequest(batchOf(["b"])), 5);
+    leader.step({ kind: "closed", connection: 6 });
+    expect(call.request).toMatchObject({ topics: [{ name: "t" }] });
+    leader.step({ kind: "closed", connection: 5 });
+    expect(call.request).toMatchObject({ topics: [] });
+    expect(call.summaries).toHaveLength(0);
+    cluster.tick(200);
+    expect<number>(leader.node.broker.partitions.highWatermarkOf(slot)).toBe(2);
+    expect(leader.node.broker.expiring.size).toBe(0);
+  },
+);
 
 test("audit: a change that needs no proposal is rejected too while the log is behind", () => {
   const node = withTopic();

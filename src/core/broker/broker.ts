@@ -24,6 +24,7 @@ import {
 } from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
 import { ClientProposals } from "./client_proposals.ts";
+import { ExpiringRequests } from "./expiring_requests.ts";
 import { DeferredWork } from "./deferred_work.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { Availability } from "./health/availability.ts";
@@ -78,14 +79,6 @@ export interface ApiRange {
   readonly maxVersion: number;
 }
 
-/** A request that must get a response by its deadline. */
-export interface Expiring {
-  /** Monotonic milliseconds, compared with `Broker.now`. */
-  readonly deadline: number;
-  expire(): void;
-  onConnectionClosed?(connection: number): void;
-}
-
 export class Broker implements Environment, PartitionListener {
   readonly settings: Settings;
   readonly budgets: Budgets;
@@ -116,7 +109,7 @@ export class Broker implements Environment, PartitionListener {
   readonly rebalancer: Rebalancer = new Rebalancer(this, this.partitions);
   readonly handover: Handover = new Handover(this);
   readonly deferred = new DeferredWork();
-  readonly expiring = new Set<Expiring>();
+  readonly expiring = new ExpiringRequests();
   readonly random: Random;
   readonly ranges: readonly ApiRange[];
   now = 0;
@@ -183,7 +176,7 @@ export class Broker implements Environment, PartitionListener {
         this.transactions.background.onConnectionClosed(input.connection);
         this.shares.onConnectionClosed(input.connection);
         this.clientLookups.onConnectionClosed(input.connection);
-        for (const request of this.expiring) request.onConnectionClosed?.(input.connection);
+        this.expiring.onConnectionClosed(input.connection);
         this.leaderProbes.onConnectionClosed(input.connection);
         this.deferred.onConnectionClosed(input.connection);
         this.fetches.onConnectionClosed(input.connection);
@@ -254,7 +247,7 @@ export class Broker implements Environment, PartitionListener {
     this.clusterHealth.tick();
     this.rebalancer.tick();
     this.handover.tick();
-    for (const request of this.expiring) if (request.deadline <= now) request.expire();
+    this.expiring.tick(now);
     this.fetches.tick(now);
     this.groups.tick(now);
     this.transactions.tick(now);

@@ -15,7 +15,8 @@ import {
   recordWeight,
   type Shard,
 } from "../coordinator/coordinator.ts";
-import type { Broker, Expiring } from "./broker.ts";
+import type { Broker } from "./broker.ts";
+import type { Expiring } from "./expiring_requests.ts";
 
 export interface GroupChange {
   readonly groupId: string;

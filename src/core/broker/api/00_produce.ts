@@ -85,9 +85,7 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
     });
   }
   pending.completeBatch();
-  // As in Kafka, the timeout bounds the wait for other nodes, not for the local disk.
-  if (!pending.isComplete && (pending.isReplicated || pending.isLarge))
-    broker.expiring.add(pending);
+  if (!pending.isComplete) broker.expiring.add(pending);
 }
 
 /** Returns the number of producer IDs and epochs in the transactional batches, but at most 2. */
@@ -158,12 +156,15 @@ function planPartition(
   }
   const { owner } = pending;
   // A partition that becomes ready on its own sends the ID in a verification of its own.
-  const copyBytes = records.byteLength + requestElementBytes + 3 * (transactionalId?.length ?? 0);
+  const idBytes = 3 * (transactionalId?.length ?? 0);
+  const requestBytes = pending.hasWaited ? 0 : waitingRequestBytes;
+  const copyBytes = records.byteLength + requestElementBytes + idBytes + requestBytes;
   if (!broker.partitions.canRetain(null, copyBytes, owner)) {
     reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
     return reserveSequenceOf(broker, pending, slot, summaries, at);
   }
   broker.budgets.replication.charge(owner, copyBytes);
+  pending.hasWaited = true;
   // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
   const batch = new Uint8Array(records); // a copy; `slice` of a Buffer would not be one
   const summary = summaries.slice(at, at + summaryStride);
@@ -195,6 +196,9 @@ function planPartition(
     resume,
   );
 }
+
+/** An estimate of what a waiting batch keeps of its request after a disconnect. */
+const waitingRequestBytes = 1024;
 
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
 const backlogMessage =

@@ -7,7 +7,8 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { hasStripes, sampleSize } from "../../partition/partition.ts";
-import type { Broker, Expiring } from "../broker.ts";
+import type { Broker } from "../broker.ts";
+import type { Expiring } from "../expiring_requests.ts";
 
 /** More lookups at once could overflow the disk's queue, which counts as a failure of the partition. */
 const concurrency = 8;
@@ -41,7 +42,8 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
   const watcher: Expiring = {
     deadline: Infinity,
     expire() {},
-    onConnectionClosed: (connection) => void (connection === call.connection && (ready.length = 0)),
+    connection: call.connection,
+    onConnectionClosed: () => void (ready.length = 0),
   };
   broker.expiring.add(watcher);
   function* work(): Steps {

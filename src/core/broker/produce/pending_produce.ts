@@ -8,7 +8,8 @@ import { type None, none, type Offset, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommitWaiter, SealWaiter } from "../../partition/partition.ts";
 import { isolatedProduceMsMax, creditRequiredMax } from "../../../base/limits.ts";
-import { type Broker, type Expiring, releaseRequest } from "../broker.ts";
+import { type Broker, releaseRequest } from "../broker.ts";
+import type { Expiring } from "../expiring_requests.ts";
 import { endpointsOf, hintOf } from "../api/leader_hints.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 
@@ -38,6 +39,8 @@ export class PendingProduce implements Expiring {
   movedProducers = 0;
   /** Whether any batch depends on another node. */
   isReplicated = false;
+  /** Whether a batch has had to wait before its append. */
+  hasWaited = false;
   #broker: Broker;
   #call: Call<ProduceRequest, ProduceResponse>;
   /** Uncommitted batches, plus one until all batches have been submitted. */
@@ -57,7 +60,13 @@ export class PendingProduce implements Expiring {
     effects.tracer?.onAppend(this.#call, slot, partitions.endOf(slot));
   }
 
+  get connection(): number {
+    return this.#call.connection;
+  }
+
+  /** As in Kafka, the timeout bounds the wait for other nodes, not for the local disk. */
   get deadline(): number {
+    if (!this.isReplicated && !this.isLarge) return Infinity;
     const { timeoutMs } = this.request;
     return (
       this.#receivedAt +
@@ -123,8 +132,7 @@ export class PendingProduce implements Expiring {
   }
 
   /** The batches still commit, but the entries of the request are no longer charged to its owner. */
-  onConnectionClosed(connection: number): void {
-    if (connection !== this.#call.connection) return;
+  onConnectionClosed(): void {
     this.#release();
   }
 

@@ -1,0 +1,25 @@
+import { expect, test } from "bun:test";
+import { type Expiring, ExpiringRequests, expiringPerTickMax } from "./expiring_requests.ts";
+
+test("expiring requests: a disconnect visits only its own, and a tick a bounded number", () => {
+  const requests = new ExpiringRequests();
+  const closed: number[] = [];
+  const count = 2.5 * expiringPerTickMax;
+  for (let connection = 0; connection < count; connection += 1) {
+    const request: Expiring = {
+      deadline: 10,
+      connection,
+      expire: () => void requests.delete(request),
+      onConnectionClosed: () => void closed.push(connection),
+    };
+    requests.add(request);
+  }
+  requests.onConnectionClosed(7);
+  const sizes = [0, 10, 10, 10].map((now) => {
+    requests.tick(now);
+    return requests.size / expiringPerTickMax;
+  });
+  expect(sizes).toEqual([2.5, 1.5, 1, 0]);
+  requests.onConnectionClosed(8);
+  expect(closed).toEqual([7]);
+});

@@ -1,0 +1,62 @@
+// The requests that wait for a deadline or a disconnect. A client can have many thousands of them, so
+// neither a tick nor a disconnect visits them all.
+
+/** A request that must get a response by its deadline. */
+export interface Expiring {
+  /** Monotonic milliseconds, compared with `Broker.now`. It may change while the request waits. */
+  readonly deadline: number;
+  expire(): void;
+  /** The connection whose end `onConnectionClosed` reports. */
+  readonly connection?: number;
+  onConnectionClosed?(): void;
+}
+
+/** With more requests than this, one expires up to a tick late for each multiple of it. */
+export const expiringPerTickMax = 10_000;
+
+export class ExpiringRequests {
+  readonly #all = new Set<Expiring>();
+  /** No set is empty. */
+  readonly #byConnection = new Map<number, Set<Expiring>>();
+  /** Where the last tick stopped, unless it reached the end. */
+  #cursor: Iterator<Expiring> | null = null;
+
+  get size(): number {
+    return this.#all.size;
+  }
+
+  add(request: Expiring): void {
+    this.#all.add(request);
+    const { connection } = request;
+    if (connection === undefined) return;
+    const others = this.#byConnection.get(connection);
+    if (others === undefined) this.#byConnection.set(connection, new Set([request]));
+    else others.add(request);
+  }
+
+  /** Returns false if the request was not waiting. */
+  delete(request: Expiring): boolean {
+    if (!this.#all.delete(request)) return false;
+    const { connection } = request;
+    if (connection === undefined) return true;
+    const others = this.#byConnection.get(connection);
+    if (others?.delete(request) === true && others.size === 0)
+      this.#byConnection.delete(connection);
+    return true;
+  }
+
+  onConnectionClosed(connection: number): void {
+    for (const request of this.#byConnection.get(connection) ?? []) request.onConnectionClosed?.();
+  }
+
+  tick(now: number): void {
+    const cursor = this.#cursor ?? this.#all.values();
+    this.#cursor = null;
+    for (let i = 0; i < expiringPerTickMax; i += 1) {
+      const next = cursor.next();
+      if (next.done === true) return;
+      if (next.value.deadline <= now) next.value.expire();
+    }
+    this.#cursor = cursor;
+  }
+}
