@@ -329,6 +329,26 @@ test("dead letters: the topic needs its prefix, and can be created automatically
   ]);
 });
 
+test.each([
+  ["_schemas", "belongs to the schema registry"],
+  ["x".repeat(32_767), "is not a valid topic name"],
+])("dead letters: a reserved or invalid topic name is not used (%#)", (name, reason) => {
+  const cluster = startQueue({ ...copies, "errors.deadletterqueue.topic.name": name });
+  const anyName = {
+    "errors.deadletterqueue.auto.create.topics.enable": "true",
+    "errors.deadletterqueue.topic.name.prefix": "",
+  };
+  configure(cluster, anyName, 4, "");
+  enqueue(cluster, 1);
+  const worker = new Worker(cluster, "a");
+  worker.take();
+  worker.settle(0, 0, "reject");
+  cluster.tick(1500, 250);
+  expect(cluster.image.topicByName(name)).toBeUndefined();
+  const [failure] = worker.node.node.broker.shares.deadLetters.failures.values();
+  expect(failure?.reason).toEndWith(reason);
+});
+
 test("dead letters: the creation of the topic is audited even if the partition is dropped meanwhile", () => {
   const cluster = startQueue(copies);
   configure(cluster, { "errors.deadletterqueue.auto.create.topics.enable": "true" }, 4, "");

@@ -24,7 +24,7 @@ import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { buildBatch, type NewRecord, readBatch, type StoredRecord } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
-import { type Topic, validateTopicName } from "../../metadata/metadata.ts";
+import { schemasTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
 import { logPartition, type SharePartition } from "../../partition/partition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
@@ -160,6 +160,7 @@ export class DeadLetters {
     // Kafka accepts any text as the name. The other reasons repeat it, and are logged and kept.
     if (validateTopicName(name) !== null)
       return "errors.deadletterqueue.topic.name is not a valid topic name";
+    if (name === schemasTopic) return `topic ${name} belongs to the schema registry`;
     const prefix = image.configs.brokerValue("errors.deadletterqueue.topic.name.prefix") ?? "";
     if (!name.startsWith(prefix)) return `the name of topic ${name} must start with "${prefix}"`;
     const creates = image.configs.brokerBoolean("errors.deadletterqueue.auto.create.topics.enable");
