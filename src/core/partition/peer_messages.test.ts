@@ -93,7 +93,7 @@ const examples: readonly AnyMessage[] = [
       { kind: "producers" },
       { kind: "file", from: base, bytesMax: 37 },
     ] as const
-  ).map((query) => ({ kind: "chunk-request" as const, slot, request, chunk, query })),
+  ).map((query) => ({ kind: "chunk-request" as const, slot, request, chunk, query, ownerHash: 0 })),
   ...(["ok", "absent", "corrupt", "failed"] as const).map((status) => ({
     ...{ kind: "chunk-response" as const, slot, request, status, bytes },
   })),

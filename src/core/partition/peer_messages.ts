@@ -3,6 +3,7 @@
 //
 //    0 type u8    4 partition u32    8 topic ID, 16 bytes    64 checksum i32
 
+import type { Effects } from "../../contracts/host/node_contract.ts";
 import { f64At, noBytes, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
@@ -40,6 +41,13 @@ function integer(min: number): Field<number> {
     (value) => Float64Array.of(value),
     (values) => f64At(values, 0),
   );
+}
+
+const encoder = new TextEncoder();
+
+/** Names an owner in a lookup-request or chunk-request. */
+export function hashOwner(effects: Pick<Effects, "crc32c">, owner: string): number {
+  return effects.crc32c(encoder.encode(owner)) >>> 0;
 }
 
 const timestamp = integer(Number.MIN_SAFE_INTEGER);
@@ -110,7 +118,11 @@ export const messageTables = {
   pong: { type: 25, fields: { request, deletedStreamCount: countAt(48) } },
 
   // compaction
-  "chunk-request": { type: 26, fields: { request, chunk, query: chunkQuery } },
+  /** `ownerHash` is as in a lookup-request, and 0 unless the query is a client's lookup. */
+  "chunk-request": {
+    type: 26,
+    fields: { request, chunk, query: chunkQuery, ownerHash: countAt(48) },
+  },
   "chunk-response": {
     type: 27,
     fields: { request, status: oneOf("ok", "absent", "corrupt", "failed"), bytes: payload },

@@ -7,7 +7,7 @@ import { type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, lookupWaitMsMax } from "../../base/limits.ts";
 import type { LookupBy, ReadOutcome } from "../../contracts/host/node_contract.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
-import type { MessageOf } from "./peer_messages.ts";
+import { hashOwner, type MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import { epochsBetween, hasMoved, isCovered, isOrphan, membersOf } from "./coverage.ts";
@@ -16,8 +16,6 @@ import type { InputHandlers, MessageHandlers, PartitionFeature } from "./feature
 import type { PeerChannel } from "./peer_channel.ts";
 
 type Query = Omit<MessageOf<"lookup-request">, "kind" | "request" | "ownerHash">;
-
-const encoder = new TextEncoder();
 
 export class TimeLookups implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -94,7 +92,7 @@ export class TimeLookups implements PartitionFeature {
     /** `reading` applies only to this node, whose requests are never lost and so never resent. */
     const replicas = new Map<NodeId, "reading" | "ok" | "failed">();
     let best: Uint8Array = noBytes;
-    const ownerHash = this.#env.effects.crc32c(encoder.encode(owner)) >>> 0;
+    const ownerHash = hashOwner(this.#env.effects, owner);
     const finish = (result: Uint8Array | null): void => {
       request.end();
       this.#owners.delete(request.id);

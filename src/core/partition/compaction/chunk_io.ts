@@ -1,6 +1,7 @@
 // Runs chunk tasks on this node's host, and chunk reads on any node.
 
 import { noBytes } from "../../../base/arrays.ts";
+import { Budget } from "../../../base/budget.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type {
   ChunkId,
@@ -11,7 +12,7 @@ import type {
   ChunkTask,
 } from "../../../contracts/host/chunk_tasks.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import { hashOwner, type MessageOf } from "../peer_messages.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
@@ -21,12 +22,17 @@ export type ChunkRead = Pick<MessageOf<"chunk-response">, "status" | "bytes">;
 
 export const failedRead: ChunkRead = { status: "failed", bytes: noBytes };
 
+/** Per owner. The worker still has the lookups that have timed out on their leaders. */
+export const queuedChunkLookupsMax = 1024;
+
 /** Called before a local read. The result is called if the read finds the file corrupt or absent. */
 type LossReporter = (slot: Slot, chunk: ChunkId) => (because: string) => void;
 
 export class ChunkIo {
   /** Tasks on the host, completed by its inputs. */
   readonly local = new Callbacks<ChunkResult>();
+  /** Counts the lookups that wait for the worker, by owner. */
+  readonly #lookups = new Budget(Infinity);
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #lossReporter: LossReporter;
@@ -58,10 +64,12 @@ export class ChunkIo {
   /** An unreachable node gives "failed". */
   *read(to: NodeId, slot: Slot, chunk: ChunkId, query: ChunkQuery): Steps<ChunkRead> {
     if (to === this.#env.settings.nodeId) return yield* this.#readLocal(slot, chunk, query);
+    const owner = "value" in query ? query.owner : undefined;
+    const ownerHash = owner === undefined ? 0 : hashOwner(this.#env.effects, owner);
     const response = yield* this.#peers.requests.call<MessageOf<"chunk-response">>(
       to,
       "chunk-response",
-      (request) => ({ kind: "chunk-request", slot, request, chunk, query }),
+      (request) => ({ kind: "chunk-request", slot, request, chunk, query, ownerHash }),
     );
     return response ?? failedRead;
   }
@@ -70,7 +78,11 @@ export class ChunkIo {
     const chunk = this.nameOf(slot, id);
     if (chunk === null) return failedRead;
     const reportLoss = this.#lossReporter(slot, id);
+    const owner = "value" in query ? (query.owner ?? chunk.topic) : null;
+    if (owner !== null && this.#lookups.heldBy(owner) >= queuedChunkLookupsMax) return failedRead;
+    if (owner !== null) this.#lookups.charge(owner, 1);
     const result = yield* this.run({ kind: "read", chunk, query });
+    if (owner !== null) this.#lookups.charge(owner, -1);
     if (result.kind !== "error") return { status: "ok", bytes: result.bytes };
     if (result.status !== "failed") reportLoss(result.message);
     else logPartition(this.#env, slot, "warn", "chunk-read-failed", { because: result.message });

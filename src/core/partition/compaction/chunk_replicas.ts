@@ -203,8 +203,10 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   /** Copies of committed files are repair traffic. Consumer reads and offered chunks are not. */
-  *#readForPeer({ slot, chunk, query }: MessageOf<"chunk-request">): Steps<ChunkRead> {
+  *#readForPeer({ slot, chunk, query, ownerHash }: MessageOf<"chunk-request">): Steps<ChunkRead> {
     const { nodeId } = this.#env.settings;
+    if ("value" in query && ownerHash !== 0)
+      return yield* this.io.read(nodeId, slot, chunk, { ...query, owner: String(ownerHash) });
     const throttle = this.#host.replication?.repairSource.throttle;
     if (query.kind !== "file" || throttle === undefined || this.#canBeCommitted(slot, chunk))
       return yield* this.io.read(nodeId, slot, chunk, query);
