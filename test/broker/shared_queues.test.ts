@@ -247,9 +247,12 @@ test.each([1, 3])(
     if (slot === undefined) throw new Error("partition not found");
     const leader = cluster.node(cluster.image.leaderOf(slot));
     produceBatch(leader, batchOf(["a"]));
-    const call = sendAs(leader, "alice", "Produce", produceRequest(batchOf(["b"])), 5);
+    const request = produceRequest(batchOf(["b"]));
+    const padding = { ...request.topics[0], partitions: [{ index: 0, records: null }] };
+    const topics = [...request.topics, padding];
+    const call = sendAs(leader, "alice", "Produce", { ...request, topics }, 5);
     leader.step({ kind: "closed", connection: 6 });
-    expect(call.request).toMatchObject({ topics: [{ name: "t" }] });
+    expect(call.request).toMatchObject({ topics });
     leader.step({ kind: "closed", connection: 5 });
     expect(call.request).toMatchObject({ topics: [] });
     expect(call.summaries).toHaveLength(0);

@@ -17,9 +17,10 @@ test("expiring requests: a disconnect visits only its own, and a tick a bounded 
   requests.onConnectionClosed(7);
   const sizes = [0, 10, 10, 10].map((now) => {
     requests.tick(now);
+    if (now === 0) requests.onConnectionClosed(9);
     return requests.size / expiringPerTickMax;
   });
   expect(sizes).toEqual([2.5, 1.5, 1, 0]);
   requests.onConnectionClosed(8);
-  expect(closed).toEqual([7]);
+  expect(closed).toEqual([7, 9]);
 });

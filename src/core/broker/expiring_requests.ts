@@ -15,18 +15,25 @@ export interface Expiring {
 export const expiringPerTickMax = 10_000;
 
 export class ExpiringRequests {
-  readonly #all = new Set<Expiring>();
+  /** Added since the last tick. Most requests end before the next one, and are never indexed. */
+  readonly #recent = new Set<Expiring>();
+  readonly #indexed = new Set<Expiring>();
   /** No set is empty. */
   readonly #byConnection = new Map<number, Set<Expiring>>();
   /** Where the last tick stopped, unless it reached the end. */
   #cursor: Iterator<Expiring> | null = null;
 
   get size(): number {
-    return this.#all.size;
+    return this.#recent.size + this.#indexed.size;
   }
 
+  /** The request must not be waiting already. */
   add(request: Expiring): void {
-    this.#all.add(request);
+    this.#recent.add(request);
+  }
+
+  #index(request: Expiring): void {
+    this.#indexed.add(request);
     const { connection } = request;
     if (connection === undefined) return;
     const others = this.#byConnection.get(connection);
@@ -36,7 +43,8 @@ export class ExpiringRequests {
 
   /** Returns false if the request was not waiting. */
   delete(request: Expiring): boolean {
-    if (!this.#all.delete(request)) return false;
+    if (this.#recent.delete(request)) return true;
+    if (!this.#indexed.delete(request)) return false;
     const { connection } = request;
     if (connection === undefined) return true;
     const others = this.#byConnection.get(connection);
@@ -46,11 +54,15 @@ export class ExpiringRequests {
   }
 
   onConnectionClosed(connection: number): void {
+    for (const request of this.#recent)
+      if (request.connection === connection) request.onConnectionClosed?.();
     for (const request of this.#byConnection.get(connection) ?? []) request.onConnectionClosed?.();
   }
 
   tick(now: number): void {
-    const cursor = this.#cursor ?? this.#all.values();
+    for (const request of this.#recent) this.#index(request);
+    if (this.#recent.size > 0) this.#recent.clear();
+    const cursor = this.#cursor ?? this.#indexed.values();
     this.#cursor = null;
     for (let i = 0; i < expiringPerTickMax; i += 1) {
       const next = cursor.next();

@@ -85,7 +85,7 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
     });
   }
   pending.completeBatch();
-  if (!pending.isComplete) broker.expiring.add(pending);
+  if (!pending.isComplete && !pending.isOnlyOnLocalDisk) broker.expiring.add(pending);
 }
 
 /** Returns the number of producer IDs and epochs in the transactional batches, but at most 2. */

@@ -79,6 +79,17 @@ export class PendingProduce implements Expiring {
     return this.bytes > creditRequiredMax;
   }
 
+  /**
+   * Whether each entry is a batch in flight to this node's disk, which bounds their number and their
+   * wait. Tracking such requests for a disconnect would cost a single node much of its throughput.
+   */
+  get isOnlyOnLocalDisk(): boolean {
+    if (this.isReplicated || this.isLarge || this.hasWaited) return false;
+    let entryCount = 0;
+    for (const { partitions } of this.topics) entryCount += Math.max(1, partitions.length);
+    return entryCount === this.#remaining;
+  }
+
   get call(): Call {
     return this.#call;
   }
