@@ -33,17 +33,23 @@ class Alias {
   }
 }
 
+/** Where a name is or would be inserted, and its alias if it has one. */
+interface Search {
+  name: Name;
+  readonly run: number;
+  readonly at: number;
+  readonly alias: Alias | null;
+}
+
 class Aliases {
   /** Sorted by name, and split into nonempty runs so that an insertion moves few aliases. */
   readonly #runs: Alias[][] = [];
   /** The last search. A handler may look up one long name for each element of a request. */
-  #last: { readonly name: Name; readonly run: number; readonly at: number } | null = null;
+  #last: Search | null = null;
 
   /** Returns the key itself if it has no alias. */
   find<K>(key: K & Name): K {
-    const { run, at } = this.#search(key);
-    const alias = this.#runs[run]?.[at];
-    return alias?.name === key ? (alias as K) : key; // proof: nameOf converts it back
+    return (this.#search(key).alias as K | null) ?? key; // proof: nameOf converts it back
   }
 
   add<K>(key: K & Name): K {
@@ -64,14 +70,18 @@ class Aliases {
     this.#last = null;
   }
 
-  /** Returns where the name is, or where it would be inserted. */
-  #search(name: Name): { readonly run: number; readonly at: number } {
-    if (this.#last?.name === name) return this.#last;
+  #search(name: Name): Search {
+    if (this.#last?.name === name) {
+      // The same string compares by address, but an equal one by all its characters.
+      this.#last.name = name;
+      return this.#last;
+    }
     const runs = this.#runs;
     const run = countLeading(runs.length - 1, (i) => isBefore(runs[i]?.at(-1)?.name ?? name, name));
     const aliases = runs[run] ?? [];
     const at = countLeading(aliases.length, (i) => isBefore(aliases[i]?.name ?? name, name));
-    this.#last = { name, run, at };
+    const next = aliases[at];
+    this.#last = { name, run, at, alias: next?.name === name ? next : null };
     return this.#last;
   }
 }
