@@ -45,14 +45,18 @@ export function totalLag(partitions: readonly { readonly lag: number | null }[])
   return isKnown ? partitions.reduce((sum, { lag }) => sum + (lag ?? 0), 0) : null;
 }
 
-/** `endsOf` is used only if the cluster cannot explain lag. */
+/**
+ * `endsOf` is used only if the cluster cannot explain lag. `admit` gets the committed and the assigned
+ * partitions before any work on them, and may throw.
+ */
 export async function explainLag(
   cluster: Cluster,
   group: GroupDescription,
   endsOf: EndsOf,
+  admit: (partitions: readonly PartitionId[]) => void = () => {},
 ): Promise<LagReport> {
   const { group: groupId, members } = group;
-  if (group.type === "share") return explainShareLag(cluster, group, endsOf);
+  if (group.type === "share") return explainShareLag(cluster, group, endsOf, admit);
   const [committed, progress] = await cluster.atCoordinator(groupId, async (node) => {
     const offsets = await fetchOffsets(node, groupId);
     if (node.newestVersion("DescribeProgress") < 0) return [offsets, null] as const;
@@ -61,6 +65,7 @@ export async function explainLag(
   });
   const assigned = members.flatMap((member) => member.assigned);
   const offsets = [...assigned.map((each) => ({ ...each, offset: -1 })), ...committed];
+  admit(offsets);
   const responses = progress && (await describeBacklogs(cluster, offsets, group));
   if (progress === null || responses === null) {
     const lags = await computeLag(committed, assigned, endsOf);
@@ -110,12 +115,14 @@ async function explainShareLag(
   cluster: Cluster,
   group: GroupDescription,
   endsOf: EndsOf,
+  admit: (partitions: readonly PartitionId[]) => void,
 ): Promise<LagReport> {
   const progress =
     (await cluster.atCoordinator(group.group, (node) =>
       describeShareProgress(node, group.group),
     )) ?? [];
   const offsets = startOffsetsOf(progress);
+  admit(offsets);
   const backlogs = mergeBacklogs((await describeBacklogs(cluster, offsets, group)) ?? [], offsets);
   const progressOf = NameMap.groupBy(progress, keyOf);
   const partitions = (await computeShareLag(progress, endsOf)).map((each) => ({

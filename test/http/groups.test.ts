@@ -152,7 +152,7 @@ test("groups: a poll cannot join for an unreadable topic, and a regex cannot mat
   }
 });
 
-test("http: an invented assignment is charged for its topic names, and has no lag", async () => {
+test("http: a lag report is charged for its topic names, and omits invented partitions", async () => {
   const small = await startHttp({
     node: { "server.memory_limit": "512MB" },
     kafka: { "group.initial.rebalance.delay.ms": 0 },
@@ -184,6 +184,10 @@ test("http: an invented assignment is charged for its topic names, and has no la
     });
     expect((await lagOf("short", "t", 100_000)).body.items).toHaveLength(2);
     expect((await lagOf("long", "a".repeat(249), 100_000)).status).toBe(503);
+    const name = "b".repeat(249);
+    await send(`${small.base()}/v1/topics`, "POST", { name, partitions: 4000 });
+    expect((await lagOf("some", name, 100)).body.items).toHaveLength(100);
+    expect((await lagOf("all", name, 4000)).status).toBe(503);
   } finally {
     session.close();
     await small.server.dispose();

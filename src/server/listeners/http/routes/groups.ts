@@ -194,7 +194,13 @@ function toItem({ topic, partition, offset, end, lag }: GroupLag): Static<typeof
   return { topic, partition, committed: offset, end, lag };
 }
 
+/** A lag computation builds many keys with the topic's name: about 10 KB per partition for the longest. */
+function reserveLag(session: Session, partitions: readonly PartitionId[]): void {
+  session.reserve(partitions.reduce((sum, { topic }) => sum + 32 * topic.length, 0));
+}
+
 async function describeLag(session: Session, group: string, offsets: readonly CommittedOffset[]) {
+  reserveLag(session, offsets);
   const lags = await computeLag(offsets, [], (all) => listEndOffsets(session, all));
   return { group, lag: totalLag(lags), items: lags.map(toItem) };
 }
@@ -204,6 +210,7 @@ async function explain(session: Session, group: string): Promise<Static<typeof l
     session,
     withExistingPartitions(session, await describe(session, group)),
     (all) => listEndOffsets(session, all),
+    (all) => reserveLag(session, all),
   );
   const items = partitions.map((each) => ({
     ...toItem(each),
