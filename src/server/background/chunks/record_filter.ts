@@ -2,7 +2,8 @@
 // in the dirty range, and `filter` then removes the records that those offsets supersede.
 //
 // A surviving record is copied byte for byte, so it keeps its offset, timestamp and headers. Only a
-// batch that loses some of its records is compressed again, with its own codec.
+// batch that loses some of its records is compressed again with its own codec, or stored uncompressed
+// if it is large and that would enlarge it.
 
 import { elementAt, ensureCapacity, i32At, u8At, viewOf } from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
