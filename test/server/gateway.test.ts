@@ -318,13 +318,15 @@ test("registry: readers that share a sync resume in separate turns", async () =>
 });
 
 test("registry: a waiting task is charged for the dependencies of its schema", async () => {
-  const registry = await registryOf(writer);
+  // Its own owner, because the requests of earlier tests can still end.
+  const session = new Session(gateway, { ...caller, clientAddress: "192.0.2.1" });
+  session.release();
+  const registry = await registryOf(session);
   const dependencies = new Array(500).fill({ name: "d", text: "{}" });
-  const before = requests.used;
   const running = registry.run("digest", { schemaType: "JSON", text: "{}", dependencies });
-  expect(requests.used - before).toBeGreaterThan(50_000);
+  expect(requests.heldBy(session.owner)).toBeGreaterThan(50_000);
   await running;
-  expect(requests.used).toBe(before);
+  expect(requests.heldBy(session.owner)).toBe(0);
 });
 
 test("gateway: the schemas of a page are collected only when its task starts", async () => {
