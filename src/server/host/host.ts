@@ -45,7 +45,7 @@ import { AuditLog } from "../access/audit_log.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk, Reader } from "./disk/disk.ts";
 import { exitOnBug } from "../process/exit.ts";
-import { createRequestDuration, latencyOf } from "../observability/request_duration.ts";
+import { RequestDurations } from "../observability/request_duration.ts";
 import { History } from "../observability/history.ts";
 import { apiOf } from "../../wire/apis.ts";
 import type { Log, Fields } from "../observability/log.ts";
@@ -123,7 +123,7 @@ class Counters {
   /** Error codes in responses, counted per partition. */
   readonly errors = new ResponseErrors();
   /** Excludes long polls, whose duration depends on producers. */
-  readonly requestDuration = createRequestDuration();
+  readonly requestDuration = new RequestDurations();
 }
 
 export class Host implements Effects {
@@ -457,7 +457,7 @@ export class Host implements Effects {
   }
 
   produceLatency(): LatencyHistogram {
-    return latencyOf(this.counters.requestDuration, "Produce");
+    return this.counters.requestDuration.histogramOf("Produce");
   }
 
   recentActivity(): History {
@@ -530,7 +530,7 @@ export class Host implements Effects {
     const { receivedMs } = call as ReceivedCall; // proof: every Call enters through `request`
     const api = apiOf(call.apiKey)?.name;
     if (api !== undefined)
-      this.counters.requestDuration.observe({ api }, (performance.now() - receivedMs) / 1000);
+      this.counters.requestDuration.observe(api, performance.now() - receivedMs);
   }
 
   auditBacklogOf(caller: Caller): number {

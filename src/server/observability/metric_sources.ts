@@ -1,10 +1,11 @@
 // What the metrics read, and the two kinds of metric that read it during a scrape.
 
-import { Counter, Gauge, type Histogram } from "prom-client";
+import { Counter, Gauge } from "prom-client";
 import type { Slot } from "../../base/ids.ts";
 import { NameMap } from "../../base/name_map.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ListOffsetsAt } from "./group_sampler.ts";
+import type { RequestDurations } from "./request_duration.ts";
 import type { ResponseErrors } from "./response_errors.ts";
 import type { SchemaRegistry } from "../../registry/registry.ts";
 
@@ -30,7 +31,7 @@ export interface MetricSources {
     readonly rejections: ReadonlyMap<string, number>;
     readonly logins: ReadonlyMap<string, number>;
     readonly errors: ResponseErrors;
-    readonly requestDuration: Histogram<"api">;
+    readonly requestDuration: RequestDurations;
   };
   readonly partitionBytes: (slot: Slot) => number;
   /** Span counts by result. Empty unless traces are exported. */

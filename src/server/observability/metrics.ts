@@ -1,7 +1,7 @@
 // The node's Prometheus metrics. Hot paths, other threads and the storage engine keep plain numbers, and
 // each metric's `collect` callback reads them during a scrape.
 
-import { Registry } from "prom-client";
+import { Histogram, Registry } from "prom-client";
 import { recordStats } from "./record_stats.ts";
 import { nodeStates } from "../../contracts/host/commands.ts";
 import { healthStatuses, statusOf } from "../../contracts/operations/health.ts";
@@ -24,7 +24,7 @@ import { processMetrics } from "./process_metrics.ts";
 export function createRegistry(sources: MetricSources): Registry {
   const registry = new Registry();
   registry.setDefaultLabels(sources.labels);
-  registry.registerMetric(sources.counters.requestDuration);
+  registry.registerMetric(requestDurationMetric(sources));
   for (const group of [
     requestMetrics,
     accessMetrics,
@@ -46,6 +46,35 @@ export function createRegistry(sources: MetricSources): Registry {
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);
   return registry;
+}
+
+/** prom-client cannot set the buckets of a histogram, so this one replaces its samples. */
+function requestDurationMetric({ counters: { requestDuration } }: MetricSources): Histogram {
+  const name = "pyralog_request_duration_seconds";
+  const help =
+    "Time from receiving a request to responding, by API. Excludes fetches that waited for records.";
+  const samplesOf = (api: string) => {
+    const { count, buckets } = requestDuration.histogramOf(api);
+    const sample = (suffix: string, value: number, labels = {}) => ({
+      metricName: `${name}_${suffix}`,
+      labels: { ...labels, api },
+      value,
+    });
+    return [
+      ...buckets.map((bucket) => sample("bucket", bucket.count, { le: bucket.ms / 1000 })),
+      sample("bucket", count, { le: "+Inf" }),
+      sample("sum", requestDuration.sumMsOf(api) / 1000),
+      sample("count", count),
+    ];
+  };
+  return Object.assign(new Histogram({ name, help, labelNames: ["api"], registers: [] }), {
+    getForPromString: () => ({
+      name,
+      help,
+      type: "histogram",
+      values: requestDuration.apis().flatMap(samplesOf),
+    }),
+  });
 }
 
 function memoryMetrics({ broker: { budgets, settings } }: MetricSources): Metric[] {

@@ -1,40 +1,52 @@
-// The request latency histogram. It exists from startup, unlike the rest of the registry, so it imports
-// only prom-client's Histogram: the package's entry point also loads node:cluster and node:https.
+// The request latency histogram. It keeps plain counts, because prom-client's `observe` hashes the
+// labels of every request, and its `get` is asynchronous, which a step cannot wait for.
 
-import Histogram from "prom-client/lib/histogram.js";
+import { f64At } from "../../base/arrays.ts";
 import type { LatencyHistogram } from "../../contracts/host/node_contract.ts";
 
-/** In seconds, from a read served from memory up to a stalled disk. */
-const buckets = [
-  0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10,
-];
-
-export function createRequestDuration(): Histogram<"api"> {
-  return new Histogram({
-    name: "pyralog_request_duration_seconds",
-    help: "Time from receiving a request to responding, by API. Excludes fetches that waited for records.",
-    labelNames: ["api"],
-    buckets,
-    registers: [],
-  });
-}
+/** Upper bounds, from a read served from memory up to a stalled disk. */
+const bucketsMs = [0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10_000];
 
 interface Series {
-  readonly labels: { readonly api: string };
-  readonly count: number;
-  readonly bucketValues: Readonly<Record<number, number>>;
+  count: number;
+  sumMs: number;
+  /** By bucket, not cumulative. */
+  readonly counts: Float64Array;
 }
 
-/** Reads prom-client's state directly, because `get` is asynchronous and a step cannot wait. */
-export function latencyOf(histogram: Histogram<"api">, api: string): LatencyHistogram {
-  const all = Reflect.get(histogram, "hashMap") as Record<string, Series>; // proof: test/http/console.test.ts
-  const series = Object.values(all).find(({ labels }) => labels.api === api);
-  let count = 0;
-  return {
-    count: series?.count ?? 0,
-    buckets: buckets.map((seconds) => {
-      count += series?.bucketValues[seconds] ?? 0;
-      return { ms: seconds * 1000, count };
-    }),
-  };
+export class RequestDurations {
+  readonly #series = new Map<string, Series>();
+
+  observe(api: string, ms: number): void {
+    let series = this.#series.get(api);
+    if (series === undefined) {
+      series = { count: 0, sumMs: 0, counts: new Float64Array(bucketsMs.length) };
+      this.#series.set(api, series);
+    }
+    series.count += 1;
+    series.sumMs += ms;
+    const at = bucketsMs.findIndex((bound) => ms <= bound);
+    if (at >= 0) series.counts[at] = f64At(series.counts, at) + 1;
+  }
+
+  /** The APIs that have been observed. */
+  apis(): string[] {
+    return [...this.#series.keys()];
+  }
+
+  sumMsOf(api: string): number {
+    return this.#series.get(api)?.sumMs ?? 0;
+  }
+
+  histogramOf(api: string): LatencyHistogram {
+    const series = this.#series.get(api);
+    let count = 0;
+    return {
+      count: series?.count ?? 0,
+      buckets: bucketsMs.map((ms, at) => {
+        if (series !== undefined) count += f64At(series.counts, at);
+        return { ms, count };
+      }),
+    };
+  }
 }
