@@ -43,8 +43,9 @@ export class ExpiringRequests {
 
   /** Returns false if the request was not waiting. */
   delete(request: Expiring): boolean {
-    if (this.#recent.delete(request)) return true;
-    if (!this.#indexed.delete(request)) return false;
+    // Even a lookup in an empty Set gives the object a hash, which is slow.
+    if (this.#recent.size > 0 && this.#recent.delete(request)) return true;
+    if (this.#indexed.size === 0 || !this.#indexed.delete(request)) return false;
     const { connection } = request;
     if (connection === undefined) return true;
     const others = this.#byConnection.get(connection);

@@ -65,6 +65,8 @@ const deferredOutputBytesMax = 64 * 1024;
 const throttleWindowMs = 1000;
 /** The estimate of a connection's memory covers requests up to this size. */
 const unchargedBytesMax = 1024;
+const scratchBytes = 1024;
+let scratch: Writer | null = null;
 const noClaim: Claim = { amount: 0, resize() {} };
 
 export interface ConnectionOptions {
@@ -124,7 +126,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #bytesInFlight = 0;
   /** When the next request began to wait for the disk, or 0 if it has not waited. */
   #diskWaitStart = 0;
-  readonly #frameBytes = new Map<number, number>();
+  /** What each request in flight holds, oldest first. */
+  readonly #requestBytes: number[] = [];
   /** A request has completed since the request budget was last updated. */
   #hasFinished = false;
   #isPaused = false;
@@ -471,7 +474,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     this.#isExclusive = isExclusive;
     if (isExclusive) this.#hasStartedThisTurn = true;
     this.#bytesInFlight += bytes;
-    this.#frameBytes.set(order, bytes);
+    this.#requestBytes.push(bytes);
     this.#host.counters.requests += 1;
     return order;
   }
@@ -490,13 +493,13 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   /** This format has no error response, so a failure only closes the connection. */
   #onBareSaslMessage(sasl: SaslSession, message: Uint8Array): void {
-    const order = this.#startRequest(true, message.byteLength);
+    this.#startRequest(true, message.byteLength);
     void this.#authenticate(sasl, message, ({ errorCode, authBytes }) => {
       if (errorCode !== ErrorCode.NONE) return;
       const prefix = Buffer.alloc(4);
       prefix.writeInt32BE(authBytes.byteLength);
       this.#output.append(Buffer.concat([prefix, authBytes]));
-      this.#completeRequest(order);
+      this.#completeRequest();
       this.#host.markDirty(this);
     });
   }
@@ -526,7 +529,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const identity = this.#sasl?.isExchanging ? this.certificate : this.#identity;
     if (isResponseWithheld(identity, api.name)) return this.close("session expired");
     const isNext = call.order === this.#nextResponse;
-    const writer = isNext ? this.#output.writer() : new Writer(1024);
+    const writer = isNext ? this.#output.writer() : takeScratch();
     if (isNext && isFetch(api.key)) writer.holes = [];
     // A stored batch can be larger than the pool. Any other response would be evicted unread.
     const poolBytes = isFetch(api.key) ? Infinity : this.#host.budgets.responses.capacity;
@@ -538,10 +541,11 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       return this.close("response larger than the limit");
     if (isNext) {
       this.#output.fillHoles();
-      this.#completeRequest(call.order);
+      this.#completeRequest();
       this.#releaseOutOfOrder();
     } else {
-      const encoded = writer.written().slice();
+      const encoded = writer.bytes.slice(0, writer.position);
+      if (writer.bytes.length === scratchBytes) scratch = writer;
       this.#outOfOrder.set(call.order, encoded);
       this.#outOfOrderBytes += encoded.byteLength;
     }
@@ -562,13 +566,12 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     this.#responseMemory.resize(this.#output.heldBytes + this.#outOfOrderBytes);
   }
 
-  #completeRequest(order: number): void {
+  #completeRequest(): void {
     this.#nextResponse += 1;
     this.lastActive = this.#host.now();
     this.holdingSince = -1;
     this.#hasFinished = true;
-    this.#bytesInFlight -= this.#frameBytes.get(order) ?? 0;
-    this.#frameBytes.delete(order);
+    this.#bytesInFlight -= this.#requestBytes.shift() ?? 0;
   }
 
   #releaseOutOfOrder(): void {
@@ -578,7 +581,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#outOfOrder.delete(this.#nextResponse);
       this.#outOfOrderBytes -= next.byteLength;
       if (next.byteLength > 0) this.#output.append(next);
-      this.#completeRequest(this.#nextResponse);
+      this.#completeRequest();
     }
   }
 
@@ -601,6 +604,14 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isPaused) this.#socket.pause();
     else this.#socket.resume();
   }
+}
+
+/** Returns an empty writer for a response that must wait. Only a small one is kept for reuse. */
+function takeScratch(): Writer {
+  const writer = scratch ?? new Writer(scratchBytes);
+  scratch = null;
+  writer.reset();
+  return writer;
 }
 
 /** Returns false if the response exceeds `bytesMax`. */
