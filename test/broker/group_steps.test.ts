@@ -6,6 +6,8 @@ import { groupRecordsPerStep } from "../../src/base/limits.ts";
 import { stepsMsMax } from "../../src/core/broker/group_steps.ts";
 import { Shard } from "../../src/core/coordinator/coordinator.ts";
 import { recordsPerStepOf } from "../../src/core/coordinator/group/records.ts";
+import { encodeAcl } from "../../src/wire/acls.ts";
+import { allow } from "../access/probes.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { ask, earliest, startQueue } from "./share_requests.ts";
 import { begin } from "./transaction_requests.ts";
@@ -16,7 +18,8 @@ const indexes = (length: number) => Array.from({ length }, (_, i) => i);
 
 function start(partitionCount: number) {
   const kafka = { "offsets.retention.check.interval.ms": "1000", "offsets.retention.minutes": "1" };
-  const cluster = startQueue(earliest, 1, { kafka });
+  const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
+  const cluster = startQueue(earliest, 1, { kafka, authorization });
   cluster.createTopic("wide", partitionCount);
   const node = cluster.node(1);
   const { groups } = node.node.broker;
@@ -79,11 +82,14 @@ test.each(["group", "offsets", "topic", "topic while unloaded"])(
 function startDeletion() {
   const started = startShareGroup();
   const reserve = spyOn(started.groups.background, "reserve").mockReturnValue(10);
+  const createCall = started.node.createCall.bind(started.node);
+  const identity = { isValid: () => true };
+  started.node.createCall = (...args) => ({ ...createCall(...args), identity });
   const poll = begin(started.node, "DeleteGroups", 2, { groupsNames: ["g"] });
   started.cluster.tick(100, 50);
   expect(started.storedCount()).toBe(100);
   const inDoubt = spyOn(started.node.node.broker, "replyInDoubt");
-  return { ...started, reserve, inDoubt, codeOf: () => poll().results[0]?.errorCode };
+  return { ...started, reserve, inDoubt, identity, codeOf: () => poll().results[0]?.errorCode };
 }
 
 test("group steps: a member that joins between two steps keeps the group, and the change is audited", () => {
@@ -92,6 +98,16 @@ test("group steps: a member that joins between two steps keeps the group, and th
   expect(ask(node, "ShareGroupHeartbeat", request).errorCode).toBe(ErrorCode.NONE);
   reserve.mockRestore();
   expect([codeOf(), storedCount()]).toEqual([ErrorCode.NON_EMPTY_GROUP, 100]);
+  expect(inDoubt).toHaveBeenCalledTimes(1);
+});
+
+test.each(["ACL", "login"])("group steps: a request ends once it has lost its %s", (lost) => {
+  const { node, reserve, inDoubt, identity, codeOf, storedCount } = startDeletion();
+  const creations = [encodeAcl(allow("other", ["Delete", "Group"], "g"))];
+  if (lost === "ACL") ask(node, "CreateAcls", { creations });
+  else identity.isValid = () => false;
+  reserve.mockRestore();
+  expect([codeOf(), storedCount()]).toEqual([ErrorCode.GROUP_AUTHORIZATION_FAILED, 100]);
   expect(inDoubt).toHaveBeenCalledTimes(1);
 });
 
@@ -117,6 +133,23 @@ test("group steps: a request that gets no turn ends with a retriable error", () 
 
 const longIds = ["a", "b"].map((letter) => letter.repeat(30_000));
 const stepCount = recordsPerStepOf("a".repeat(30_000));
+
+test("group steps: offsets that were deleted before a member subscribed are reported as deleted", () => {
+  const partitions = indexes(stepCount + 1).map((partitionIndex) => ({ partitionIndex }));
+  const { node, groups } = start(partitions.length);
+  const request = { groupId: "a".repeat(30_000), topics: [{ name: "wide", partitions }] };
+  begin(node, "OffsetCommit", 8, { ...request, generationIdOrMemberEpoch: -1 })();
+  const reserve = spyOn(groups.background, "reserve").mockReturnValue(10);
+  const poll = begin(node, "OffsetDelete", 0, request);
+  const member = { memberId: "a", rebalanceTimeoutMs: 1000, topicPartitions: [] };
+  const { groupId } = request;
+  ask(node, "ConsumerGroupHeartbeat", { ...member, groupId, subscribedTopicNames: ["wide"] });
+  reserve.mockRestore();
+  expect(poll().topics[0]?.partitions.map(({ errorCode }) => errorCode)).toEqual([
+    ...new Array(stepCount).fill(ErrorCode.NONE),
+    ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
+  ]);
+});
 
 test.each(["groups", "offsets", "topic", "expiration"])(
   "group steps: the offsets of consumer groups with long IDs are deleted in steps (%s)",

@@ -1,9 +1,9 @@
 // Runs the admin changes of one request to groups in steps of at most `groupRecordsPerStep` records.
 // A step starts once the previous one has committed, and an owner continues one request per tick.
 //
-// Each step validates the group again and leaves it consistent, and a deletion removes the group itself
-// last. So a failover, or a member that joins between two steps, fails the request with a part of the
-// change applied, and a retry completes it.
+// Each step validates the caller and the group again and leaves the group consistent, and a deletion
+// removes the group itself last. So a failover, or a member that joins between two steps, fails the
+// request with a part of the change applied, and a retry completes it.
 
 import { ErrorCode } from "../../base/error_code.ts";
 import { groupRecordsPerStep } from "../../base/limits.ts";
@@ -34,6 +34,7 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
   const deadline = broker.now + stepsMsMax;
   /** The next change is last. */
   const waiting = changes.toReversed();
+  const isLoggedIn = broker.access.watchLogin(call);
   const begun = new Set<GroupChange>();
 
   const runStep = (): void => {
@@ -48,6 +49,8 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
       const plan = (shard: Shard, operation: Operation) => {
         // The plans of a shard that was loading run together.
         if (room <= 0) return { code: null, hasRecords: false };
+        if (!isLoggedIn() || !broker.access.isGroupAllowed(call, change.groupId))
+          return { code: ErrorCode.GROUP_AUTHORIZATION_FAILED, hasRecords: false };
         const code = change.step(shard, operation, Math.ceil(room / weight));
         room -= weight * operation.records.length;
         return { code, hasRecords: operation.records.length > 0 };

@@ -109,6 +109,25 @@ export class Access {
     return denial;
   }
 
+  /** For a request that continues in later steps. The predicate is false once its login has ended. */
+  watchLogin(call: Call): () => boolean {
+    // A forwarded request has no identity, but its user's incarnation changes with a deletion.
+    const userOf = () => this.#host.image.users.incarnationOf(call.principal.slice("User:".length));
+    const user = userOf();
+    return () => call.identity?.isValid() !== false && (user === undefined || userOf() === user);
+  }
+
+  /** Repeats the checks of the request's rule on a group, whose ACLs may have changed. */
+  isGroupAllowed(call: Call, groupId: string): boolean {
+    if (!this.#host.image.authorizer.isEnabled) return true;
+    const actions = this.ruleOf(call).requires?.(call.request, call.version);
+    const denied = (actions ?? [this.#actionOf(call, "Group", groupId)]).find(
+      (action) => !this.isAllowed(call, action),
+    );
+    if (denied !== undefined) this.deny(call, denied);
+    return denied === undefined;
+  }
+
   /** Like `check`, for listings. Hiding a resource is not audited. */
   isVisible(call: Call, type: GuardedType, name: string): boolean {
     return (

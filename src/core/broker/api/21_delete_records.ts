@@ -64,9 +64,10 @@ function handle(broker: Broker, call: DeleteCall): void {
   }
   const jobs = [...jobsBySlot.values()];
   let pending = 1;
+  const isLoggedIn = broker.access.watchLogin(call);
   const finishOne = (): void => {
     pending -= 1;
-    if (pending === 0) trim(broker, call, jobs);
+    if (pending === 0) trim(broker, call, jobs, !isLoggedIn());
   };
   for (const job of jobs) {
     if (job.slot < 0) continue;
@@ -111,10 +112,9 @@ function slotOf(job: Job): Slot {
   return job.slot as Slot; // proof: not negative, so it came from the image
 }
 
-function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
+function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[], isRevoked: boolean): void {
   const { image, partitions } = broker;
   const trims = [];
-  const isRevoked = call.identity?.isValid() === false;
   for (const job of jobs) {
     if (job.code !== ErrorCode.NONE) continue;
     const { to, intoBatch } = job;

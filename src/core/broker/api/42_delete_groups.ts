@@ -62,6 +62,8 @@ function messageOf(groupId: string, code: number): string | null {
       return `Group ${truncateGroupId(groupId)} not found.`;
     case ErrorCode.NON_EMPTY_GROUP:
       return `Group ${truncateGroupId(groupId)} has members.`;
+    case ErrorCode.GROUP_AUTHORIZATION_FAILED:
+      return "The login or its permission ended during the deletion.";
     default:
       return "The group coordinator is not available; retry.";
   }

@@ -38,24 +38,28 @@ function handle(broker: Broker, call: DeleteCall): void {
       .map((each) => each.partitionIndex)
       .filter((partition, p) => errors[t]?.[p] === null && seen.add(name, partition)),
   }));
-  /** By topic, as far as the steps have come. */
-  const codes: number[] = [];
-  const responseOf = (errorCode: number, topicCodes: readonly number[]) => ({
+  /** A member can subscribe between two steps, so a topic's partitions can have different results. */
+  const subscribed = new PartitionSet();
+  const responseOf = (errorCode: number, deletedCode: number) => ({
     errorCode,
     throttleTimeMs: 0,
     topics: (errorCode === ErrorCode.NONE ? topics : []).map((topic, t) => ({
       name: topic.name,
       partitions: topic.partitions.map(({ partitionIndex }, p) => ({
         partitionIndex,
-        errorCode: errors[t]?.[p] ?? topicCodes[t] ?? ErrorCode.NONE,
+        errorCode:
+          errors[t]?.[p] ??
+          (subscribed.has(topic.name, partitionIndex)
+            ? ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
+            : deletedCode),
       })),
     })),
   });
   let next = 0;
+  let hasBegun = false;
   const change: GroupChange = {
     groupId,
     step(shard, operation, countMax) {
-      const first = next;
       const taken: typeof existing = [];
       for (let room = countMax; room > 0 && next < existing.length; ) {
         const { name, partitions } = elementAt(existing, next);
@@ -65,17 +69,17 @@ function handle(broker: Broker, call: DeleteCall): void {
       }
       const result = shard.deleteOffsets(operation, { groupId, topics: taken });
       // A group that has only offsets ends with the last of them, which an earlier step may delete.
-      if (result.code === ErrorCode.GROUP_ID_NOT_FOUND && codes.length > 0) return ErrorCode.NONE;
-      for (const [i, code] of result.codes.entries()) codes[first + i] ||= code;
+      if (result.code === ErrorCode.GROUP_ID_NOT_FOUND && hasBegun) return ErrorCode.NONE;
+      hasBegun ||= result.code === ErrorCode.NONE;
+      for (const [i, { name, partitions }] of taken.entries())
+        if (result.codes[i] === ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC)
+          for (const partition of partitions) subscribed.add(name, partition);
       return result.code === ErrorCode.NONE && next < existing.length ? null : result.code;
     },
     done(code, isInDoubt) {
-      if (!isInDoubt) return broker.reply(call, responseOf(code, codes));
-      const audited = responseOf(
-        ErrorCode.NONE,
-        topics.map((_, t) => codeInDoubt(codes[t] ?? ErrorCode.NONE)),
-      );
-      broker.replyInDoubt(call, responseOf(code, codes), audited);
+      const response = responseOf(code, ErrorCode.NONE);
+      if (!isInDoubt) return broker.reply(call, response);
+      broker.replyInDoubt(call, response, responseOf(ErrorCode.NONE, codeInDoubt(ErrorCode.NONE)));
     },
   };
   changeGroups(broker, call, [change]);

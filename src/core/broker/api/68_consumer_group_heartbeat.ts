@@ -30,18 +30,14 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       return broker.reply(call, heartbeatError(ErrorCode.UNSUPPORTED_ASSIGNOR, message));
   }
   if (!request.subscribedTopicRegex) return execute(broker, call);
-  const job = validateRegex(broker, call, request.subscribedTopicRegex, loginOf(broker, call));
+  const isLoggedIn = broker.access.watchLogin(call);
+  const job = validateRegex(broker, call, request.subscribedTopicRegex, isLoggedIn);
   const reject = () =>
     broker.reply(call, heartbeatError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null));
   broker.groups.background.runRequest(
     { client: ownerOf(call), connection: call.connection, reject },
     job,
   );
-}
-
-/** Changes when the caller's user is deleted. Undefined if it has no password. */
-function loginOf({ image }: Broker, { principal }: Call): symbol | undefined {
-  return image.users.incarnationOf(principal.slice("User:".length));
 }
 
 /**
@@ -52,12 +48,10 @@ function* validateRegex(
   broker: Broker,
   call: Call<Request, Response>,
   regex: string,
-  login: symbol | undefined,
+  isLoggedIn: () => boolean,
 ) {
   const result = yield* filterByRegex(regex, []);
-  // A forwarded request has no identity.
-  const isDeleted = login !== undefined && loginOf(broker, call) !== login;
-  if (isDeleted || call.identity?.isValid() === false)
+  if (!isLoggedIn())
     broker.reply(
       call,
       heartbeatError(ErrorCode.GROUP_AUTHORIZATION_FAILED, "The login has ended."),
