@@ -141,6 +141,8 @@ export const retentionOffsetsPerTick = 10_000;
 export const partitionsPerCommandMax = 10_000;
 /** Partitions in the cluster. Bounds the metadata image and the work of one node registration. */
 export const partitionsMax = 1_000_000;
+/** Stream IDs of a store. A deleted partition keeps its ID while a segment may hold its batches. */
+export const streamsMax = 1 << 20;
 /** ACLs in a cluster. */
 export const aclsMax = 100_000;
 /** Characters in the names of all ACLs, and in those of all quota entities. */

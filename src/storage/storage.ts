@@ -1,7 +1,7 @@
 // The TypeScript interface to the Zig storage engine: a data directory and its two stores.
 // Opening and closing block on the disk. store.ts has the operations on a store.
 
-import { creditRequiredMax } from "../base/limits.ts";
+import { creditRequiredMax, streamsMax } from "../base/limits.ts";
 import { layouts, Status } from "./abi.gen.ts";
 import { type Library, library } from "./library.ts";
 import { idOfBytes } from "./topic_id_bytes.ts";
@@ -90,7 +90,6 @@ const metaSegmentBytes = 16 * 1024 * 1024;
 /** A new segment file holds `creditRequiredMax` besides its header and 1 MiB for state frames. */
 const initialFileBytes = creditRequiredMax + 2 * 1024 * 1024;
 const metaRingBytes = 16 * 1024 * 1024;
-const streamsMax = 1 << 20;
 const prezeroMibPerSecond = 256;
 const flagMmap = 1;
 const flagDirect = 2;

@@ -9,6 +9,7 @@ import { batchRecordsMax, peerProbeIntervalMs, slotQuarantineMs } from "../../sr
 import { planMemory } from "../../src/contracts/host/memory_plan.ts";
 import {
   churnRefillIntervalMs,
+  clientStreamsMax,
   deletedStreamsLimit,
   epochChangeIntervalMs,
   epochChangesMax,
@@ -286,6 +287,31 @@ test("topics: the owner that churns is throttled until the store has freed its d
   expect(createAs(node, "flood", "flood", 10)).toBe(ErrorCode.NONE);
 });
 
+test("topics: new partitions cannot take more stream IDs than are free", () => {
+  const node = startNode();
+  const rejected = ErrorCode.POLICY_VIOLATION;
+  const grow = (count: number) => {
+    const topics = [{ name: "t", count, assignments: null }];
+    return sendAs(node, "a", "CreatePartitions", { topics, validateOnly: false });
+  };
+  createTopic(node, "t", 10);
+  node.step({ kind: "deleted-streams", count: clientStreamsMax - 30 });
+  expect(createAs(node, "a", "u", 21)).toBe(rejected);
+  expect(createAs(node, "a", "u", 10)).toBe(ErrorCode.NONE);
+  // The store has not reported these yet.
+  node.request("DeleteTopics", 3, { topics: [], topicNames: ["u"], timeoutMs: 1000 });
+  expect(createAs(node, "a", "v", 11)).toBe(rejected);
+  const pending = grow(16);
+  expect(createAs(node, "b", "v", 5)).toBe(rejected);
+  expect(node.responseTo(pending)).toMatchObject({ results: [{ errorCode: ErrorCode.NONE }] });
+  expect(createAs(node, "b", "v", 4)).toBe(ErrorCode.NONE);
+  expect(node.responseTo(grow(17))).toMatchObject({
+    results: [{ errorCode: rejected, errorMessage: expect.stringContaining("stream IDs") }],
+  });
+  node.step({ kind: "deleted-streams", count: 0 });
+  expect(createAs(node, "a", "w", 100)).toBe(ErrorCode.NONE);
+});
+
 test("topics: the deleted streams of one node limit new partitions on the others", () => {
   const cluster = new OperatedCluster(3);
   cluster.createTopic("t", 1);
@@ -299,6 +325,8 @@ test("topics: the deleted streams of one node limit new partitions on the others
     return createAs(node, "flood", "flood", 50);
   };
   expect(createAfter(deletedStreamsLimit.min + 1)).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+  // Each of the three nodes may use a third of the free IDs.
+  expect(createAfter(clientStreamsMax - 150)).toBe(ErrorCode.POLICY_VIOLATION);
   expect(createAfter(0)).toBe(ErrorCode.NONE);
 });
 

@@ -7,9 +7,11 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { slot as slotOf } from "../../base/ids.ts";
 import {
   auditBacklogBytesMax,
+  partitionsMax,
   partitionsPerCommandMax,
   proposalsMax,
   requestElementBytes,
+  streamsMax,
 } from "../../base/limits.ts";
 import { NameMap } from "../../base/name_map.ts";
 import { clusterResource } from "../../contracts/access/acls.ts";
@@ -47,6 +49,15 @@ const churning: Outcome = {
   },
 };
 
+const outOfStreams: Outcome = {
+  kind: "rejected",
+  result: {
+    code: ErrorCode.POLICY_VIOLATION,
+    message:
+      "deleted partitions still hold too many of a node's stream IDs; add fewer partitions, or wait until segment merges have freed them (storage.merge_rate must not be 0)",
+  },
+};
+
 const flooding: Outcome = {
   kind: "rejected",
   result: {
@@ -74,6 +85,8 @@ const partitionWeight = 32;
 export const deletedStreamsLimit = { min: 1 << 16, max: 1 << 18 } as const;
 /** Merges can take hours to free deleted streams, so the owners get one more partition this often. */
 export const churnRefillIntervalMs = 1000;
+/** The stream IDs that clients may use up. The rest are for internal topics. */
+export const clientStreamsMax = streamsMax - 8192;
 
 /** Changes that are allowed `countMax` times in a row, and then once per interval. */
 interface Allowance {
@@ -114,6 +127,8 @@ export class ClientProposals {
   readonly #pending = new Budget(Infinity);
   /** The partitions added since deleted ones came to hold too many slots or streams, or null. */
   #addedPartitions: { readonly budget: Budget; readonly since: number } | null = null;
+  /** The partitions that the pending requests would add. */
+  #pendingPartitionCount = 0;
   /** The most deleted streams in the store of any node, because a client can choose its node. */
   readonly #deletedStreamCount: () => number;
   /** When the bytes that the metadata log has grown by are paid off at `logBytesPerMs`. */
@@ -156,15 +171,22 @@ export class ClientProposals {
       return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
     const excess = this.#excessWeights.get(owner) ?? 0;
     if (excess > excessWeightMax) return done(flooding as OutcomeOf<C>); // proof: as above
-    const settlePartitions = this.#admitPartitions(owner, command);
+    const counts = addedPartitionsOf(image, command);
+    const added = counts.reduce((sum, count) => sum + count, 0);
+    if (!this.#hasStreamsFor(added)) return done(outOfStreams as OutcomeOf<C>); // proof: as above
+    const settlePartitions = this.#admitPartitions(owner, counts, added);
     if (settlePartitions === null) return done(churning as OutcomeOf<C>); // proof: as above
     slots.charge(owner, 1);
+    // The controller rejects more, so an absurd count must not block other owners.
+    const promised = Math.min(added, partitionsPerCommandMax);
+    this.#pendingPartitionCount += promised;
     const weight = bytes + storedBytesOf(image, command);
     if (this.#isLogTooFast) this.#excessWeights.set(owner, excess + weight);
     this.#pending.charge(owner, weight);
     budgets.requests.charge(owner, bytes);
     this.#env.propose(command, (outcome) => {
       slots.charge(owner, -1);
+      this.#pendingPartitionCount -= promised;
       this.#pending.charge(owner, -weight);
       budgets.requests.charge(owner, -bytes);
       settlePartitions(outcome);
@@ -192,6 +214,21 @@ export class ClientProposals {
   }
 
   /**
+   * Assumes that a node has a replica of every partition, which a reassignment can bring about. The
+   * stores report with a delay, so recently deleted slots count too. Each node may promise only its
+   * part of the free IDs, because it does not know the pending requests of the other nodes.
+   */
+  #hasStreamsFor(added: number): boolean {
+    if (added === 0) return true;
+    const { image } = this.#env;
+    const liveMax = clientStreamsMax - this.#deletedStreamCount() - image.deletedSlotCount;
+    // The controller enforces `partitionsMax`.
+    if (liveMax >= partitionsMax) return true;
+    const nodeCount = [...image.nodes()].length;
+    return (this.#pendingPartitionCount + added) * nodeCount <= liveMax - image.partitionCount;
+  }
+
+  /**
    * The partition limit does not count deleted partitions, which keep their memory until their slots
    * are reused (slot_recycler.ts), and their stream IDs until no segment may hold their batches. While
    * either exceeds the limit by itself, the owners on all nodes share as many new partitions again.
@@ -209,7 +246,11 @@ export class ClientProposals {
    * Returns null if the owner has used up its share, which the owner that churns does first. Otherwise
    * returns a function that takes the outcome and refunds the topics that failed.
    */
-  #admitPartitions(owner: string, command: Command): ((outcome: Outcome) => void) | null {
+  #admitPartitions(
+    owner: string,
+    counts: readonly number[],
+    total: number,
+  ): ((outcome: Outcome) => void) | null {
     const countMax = this.#addedPartitionsMax;
     if (countMax === Infinity) return () => {};
     const { budgets, image, now } = this.#env;
@@ -217,8 +258,6 @@ export class ClientProposals {
     const { budget, since } = this.#addedPartitions;
     const refill = Math.floor((now - since) / churnRefillIntervalMs);
     budget.capacity = (countMax + refill) / [...image.nodes()].length;
-    const counts = addedPartitionsOf(image, command);
-    const total = counts.reduce((sum, count) => sum + count, 0);
     if (!budget.canCharge(owner, total)) return null;
     budget.charge(owner, total);
     return (outcome) => {
