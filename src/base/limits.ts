@@ -550,6 +550,12 @@ export const longListCharsPerCommandMax = 512 * 1024;
  */
 export const mirroredEndMax = 2 ** 52;
 
+/**
+ * A leader epoch is an int32. From this one on, clients cannot move a partition, which starts an epoch
+ * with each request. Failovers and the rate-limited config changes use the rest.
+ */
+export const movableLeaderEpochMax = 2 ** 30;
+
 /** The epoch of a consumer or share group is an int32. It stays at this value once it gets there. */
 export const groupEpochMax = 0x7fffffff;
 /** From this epoch on, members cannot join or change. Departures and topic changes use the rest. */

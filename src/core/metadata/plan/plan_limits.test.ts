@@ -1,8 +1,14 @@
 // What clients can store in the metadata is bounded, and so is the time to validate it.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { accessNameCharsMax, configExcessCharsMax, usersMax } from "../../../base/limits.ts";
+import { leaderEpoch, nodeId, noTopicId, partitionIndex } from "../../../base/ids.ts";
+import {
+  accessNameCharsMax,
+  configExcessCharsMax,
+  movableLeaderEpochMax,
+  usersMax,
+} from "../../../base/limits.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import type { ConfigChange } from "../../../contracts/host/commands.ts";
 import { configWarning } from "../../../contracts/operations/ineffective_configs.ts";
@@ -111,4 +117,29 @@ test("access: the names in ACLs and quotas, and the users, are limited", () => {
     ErrorCode.POLICY_VIOLATION,
     0,
   ]);
+});
+
+test("epochs: clients cannot move a partition whose remaining leader epochs are for failovers", () => {
+  const cluster = new MetadataFixture({}, 3);
+  cluster.create("t");
+  const { image } = cluster;
+  const [topic, slot] = [image.topicByName("t")?.id ?? noTopicId, cluster.slot("t")];
+  const move = () => {
+    const nodes = [(image.leaderOf(slot) % 3) + 1];
+    const partitions = [{ topic, partition: partitionIndex(0), nodes }];
+    const outcome = cluster.run({ kind: "reassign", partitions });
+    return outcome.kind === "reassign" ? outcome.partitions[0]?.code : undefined;
+  };
+  const before = image.epochOf(slot);
+  for (let i = 0; i < 10; i += 1) move();
+  expect<number>(image.epochOf(slot)).toBe(before + 10);
+
+  using _ = spyOn(image, "epochOf").mockReturnValue(leaderEpoch(movableLeaderEpochMax));
+  const { length } = cluster.log;
+  expect([
+    move(),
+    cluster.run({ kind: "set-replication-factor", topic, replicationFactor: 2 }).result.code,
+    cluster.run({ kind: "drain", node: nodeId(1), isMachine: false }).result.code,
+  ]).toEqual(new Array(3).fill(ErrorCode.POLICY_VIOLATION));
+  expect(cluster.log).toHaveLength(length);
 });

@@ -19,6 +19,7 @@ import {
   updateWriteQuorums,
   expandInternalTopics,
   expandRecoveredTopics,
+  validateEpochsLeft,
 } from "./plan_partitions.ts";
 import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
 import { featureLevelMax, machineLevel, replacementLevel, stripingLevel } from "./plan_features.ts";
@@ -337,6 +338,10 @@ export function planDrain(
     const message = `${noun} ${id} is the only ${noun}; add another one before draining it`;
     const result = errorResult(ErrorCode.INVALID_REQUEST, message);
     return { records: [], outcome: { kind, result } };
+  }
+  for (const topic of kind === "drain" ? image.topics() : []) {
+    const result = validateEpochsLeft(image, topic, topic.slots);
+    if (result !== null) return { records: [], outcome: { kind, result } };
   }
   const changeOf = ({ state }: Node): NodeChange => ({ state: stateAfter[kind][state] });
   const records = planNodeChanges(image, targets, changeOf);

@@ -21,7 +21,7 @@ import {
   slot as slotOf,
   type TopicId,
 } from "../../../base/ids.ts";
-import { sealsPerCommandMax } from "../../../base/limits.ts";
+import { movableLeaderEpochMax, sealsPerCommandMax } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import { internalTopicLayout } from "../configs/configs.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
@@ -286,6 +286,21 @@ function unknownPartition({ partition }: PartitionName): CommandResult {
   return errorResult(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `Partition ${partition} does not exist`);
 }
 
+/** Returns an error if one of these partitions of the topic has no leader epochs to spare for a move. */
+export function validateEpochsLeft(
+  image: ClusterImage,
+  { name }: Topic,
+  slots: Iterable<number>,
+): CommandResult | null {
+  for (const each of slots) {
+    const slot = slotOf(each);
+    if (image.epochOf(slot) < movableLeaderEpochMax) continue;
+    const message = `${name}/${image.slotPartition(slot)} cannot move, because its remaining leader epochs are reserved for failovers; copy its records to a new topic and delete this one`;
+    return errorResult(ErrorCode.POLICY_VIOLATION, message);
+  }
+  return null;
+}
+
 export function planReassign(
   image: ClusterImage,
   command: CommandOf<"reassign">,
@@ -306,7 +321,8 @@ export function planReassign(
       placed.push(of);
       return success;
     }
-    const error = validateReplicaList(image, of.nodes, -1);
+    const error =
+      validateReplicaList(image, of.nodes, -1) ?? validateEpochsLeft(image, topic, [slot]);
     if (error !== null) return error;
     if (
       image.placementOf(slot).table.strategy !== "per_partition" &&

@@ -12,7 +12,7 @@ import { rulesOf, type Topic } from "../image/topics.ts";
 import { storageNodes } from "../placement/node_roles.ts";
 import { placementOn, stripesOf, validateReplicationFactor } from "../placement/placement.ts";
 import { crowding, type LocationOf } from "../placement/failure_domains.ts";
-import { PartitionChanges, startReassignments } from "./plan_partitions.ts";
+import { PartitionChanges, startReassignments, validateEpochsLeft } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 export function planReplicationFactor(
@@ -76,7 +76,7 @@ function validate(
   const minIsr = topic.minInsyncReplicas(factor);
   if (factor < minIsr)
     return invalid(`is below the topic's min.insync.replicas (${minIsr}); lower that first`);
-  return validateReplicationFactor(image, factor);
+  return validateReplicationFactor(image, factor) ?? validateEpochsLeft(image, topic, topic.slots);
 }
 
 /** `loads` counts the topic's replicas on each active node. */
