@@ -5,6 +5,7 @@ import { availableParallelism } from "node:os";
 import { zstdCompressSync } from "node:zlib";
 import embedded from "#native" with { type: "file" };
 import { BatchSummary, Codec } from "../../src/contracts/log/batch_summary.ts";
+import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import { inlineBatchBytesMax } from "../../src/base/limits.ts";
@@ -13,7 +14,7 @@ import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { library } from "../../src/storage/storage.ts";
-import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
+import { batchHeaderBytes, replaceRecords, stampCrc } from "../../src/wire/batch.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { runOnWorker } from "../../src/server/validation/task_scheduler.ts";
 import { ProduceValidator } from "../../src/server/validation/produce_validator.ts";
@@ -90,6 +91,23 @@ test("validator: batches for unknown partitions are not decompressed", () => {
   expect(validationResults()).toMatchObject(
     new Array(2).fill({ code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION }),
   );
+});
+
+test("validator: a batch that is skipped because of a config stays rejected if that changes", async () => {
+  const unsafe = batchOf(10);
+  const baseTimestampAt = 27;
+  viewOf(unsafe).setBigInt64(baseTimestampAt, 2n ** 60n);
+  stampCrc(unsafe, viewOf(unsafe), 0);
+  send([0], large, "checked");
+  send([0], unsafe, "checked");
+  send([0], batchOf(2_000_000), "checked");
+  expect(submitted).toEqual([]);
+  await drain();
+  // Without a result, the broker would apply only the configs that the topic has by then.
+  expect(validationResults().slice(1)).toMatchObject([
+    { code: ErrorCode.INVALID_TIMESTAMP },
+    { code: ErrorCode.MESSAGE_TOO_LARGE },
+  ]);
 });
 
 test("validator: many medium batches do not all run in one event loop turn", async () => {

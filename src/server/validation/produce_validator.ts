@@ -10,6 +10,7 @@ import { f64At, viewOf } from "../../base/arrays.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import {
   Attribute,
+  BatchError,
   type BatchRejection,
   Codec,
   BatchSummary,
@@ -34,7 +35,7 @@ import {
   batchHeaderBytes,
   stampMaxTimestamp,
 } from "../../wire/batch.ts";
-import { errorsOf, limitRecordErrors } from "../../wire/record_validation.ts";
+import { errorsOf, limitRecordErrors, unsafeInt64Message } from "../../wire/record_validation.ts";
 import { isMirroredBatch } from "../../wire/mirrored_batches.ts";
 import type { SchemaIds } from "../../wire/schema_ids.ts";
 import type { Identity } from "../access/auth/identity.ts";
@@ -109,6 +110,11 @@ const rejections = {
   revoked: {
     code: ErrorCode.NOT_LEADER_OR_FOLLOWER,
     message: "the client's login ended while the batch was waiting; log in again",
+  },
+  unsafe: { code: ErrorCode.INVALID_TIMESTAMP, message: unsafeInt64Message },
+  oversized: {
+    code: ErrorCode.MESSAGE_TOO_LARGE,
+    message: "the record batch was larger than max.message.bytes when the request arrived",
   },
   malformed: {
     code: ErrorCode.INVALID_RECORD,
@@ -209,8 +215,14 @@ export class ProduceValidator {
         entries.push(entry);
         if (isMirroredBatch(summaries, at)) continue;
         const { configs: rules, maxMessageBytes: bytesMax } = topic;
-        // The broker rejects these by their summary alone.
-        if (errorsOf(summaries, at, rules) !== 0 || batch.length > bytesMax) continue;
+        const errors = errorsOf(summaries, at, rules);
+        if (errors !== 0 || batch.length > bytesMax) {
+          // The broker rejects these by their summary. Two reasons depend on configs that can change
+          // while the request is deferred, and the batch must not pass unvalidated then.
+          if (errors === BatchError.unsafeInt64) validationResults.set(at, rejections.unsafe);
+          else if (errors === 0) validationResults.set(at, rejections.oversized);
+          continue;
+        }
         const codec = rules.compressionCodec ?? batchCodec(batch);
         const collectsSchemaIds = rules.validatesKeySchema || rules.validatesValueSchema;
         if (codec === Codec.none && batchCodec(batch) === Codec.none && !collectsSchemaIds)
