@@ -3,6 +3,7 @@
 //
 //   waiting -> connecting -> handshaking -> up -> waiting ...          any -> removed
 
+import { connect as connectTcp } from "node:net";
 import type { Socket } from "bun";
 import { formatAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -55,6 +56,9 @@ export class OutboundConnection implements FrameSink {
   #state: "waiting" | "connecting" | "handshaking" | "up" | "removed" = "waiting";
   #attempt: Attempt | null = null;
   #socket: OutboundSocket | null = null;
+  /** Calls of `Bun.connect` that have not settled, including those of abandoned attempts. */
+  #pendingConnectCount = 0;
+  #probe: { destroy(): void } | null = null;
   /** The reconnect timer or the handshake timeout. */
   #timer: Timer | null = null;
   #backoffMs = peerReconnectMsMin;
@@ -115,12 +119,27 @@ export class OutboundConnection implements FrameSink {
     if (this.#isRedundant) return this.#idle();
     this.#setTimer(limitMs, () => this.#fail("closed"));
     this.#state = "connecting";
-    const { self, pool } = this.#transport;
     const attempt: Attempt = {
       handshake: null,
-      decoder: new FrameDecoder(this, pool, peerHelloBytesMax),
+      decoder: new FrameDecoder(this, this.#transport.pool, peerHelloBytesMax),
     };
     this.#attempt = attempt;
+    this.#probe?.destroy();
+    if (this.#pendingConnectCount === 0) return this.#open(attempt);
+    // `Bun.connect` cannot be canceled, and keeps its descriptor for the two minutes that the kernel
+    // retries. So while one hangs, the next waits until a probe that can be canceled gets a response.
+    const { host, port } = this.#address;
+    const probe = connectTcp({ host, port });
+    const proceed = (): void => {
+      probe.destroy();
+      if (this.#attempt === attempt) this.#open(attempt);
+    };
+    this.#probe = probe.on("connect", proceed).on("error", proceed);
+  }
+
+  #open(attempt: Attempt): void {
+    const { self } = this.#transport;
+    this.#pendingConnectCount += 1;
     const isCurrent = (): boolean => this.#attempt === attempt;
     const { host, port } = this.#address;
     Bun.connect<Attempt>({
@@ -152,9 +171,13 @@ export class OutboundConnection implements FrameSink {
           if (isCurrent()) this.#fail("reset");
         },
       },
-    }).catch((error: unknown) => {
-      if (isCurrent()) this.#handleConnectError(error);
-    });
+    }).then(
+      () => (this.#pendingConnectCount -= 1),
+      (error: unknown) => {
+        this.#pendingConnectCount -= 1;
+        if (isCurrent()) this.#handleConnectError(error);
+      },
+    );
   }
 
   #onOpen(socket: OutboundSocket, attempt: Attempt): void {
@@ -289,6 +312,7 @@ export class OutboundConnection implements FrameSink {
     const socket = this.#socket;
     this.#attempt?.decoder.release();
     this.#attempt = null;
+    this.#probe?.destroy();
     this.#socket = null;
     this.peer = null;
     this.outbox.clear();

@@ -182,6 +182,39 @@ test("server: an inbound connection from a peer replaces a hanging connect to it
   }
 });
 
+test("server: attempts to reach an unresponsive peer hold two sockets, and succeed once it responds", async () => {
+  const host = Bun.spawn(["python3", "-c", fullBacklogScript], { stdin: "pipe", stdout: "pipe" });
+  const { setTimeout: start } = globalThis;
+  const timeouts: (() => void)[] = [];
+  const timer = spyOn(globalThis, "setTimeout").mockImplementation(
+    Object.assign((run: () => void, ms = 0) => {
+      if (ms !== peerHandshakeMs) return start(run, Math.min(ms, 10));
+      timeouts.push(run);
+      return start(() => {}, 0);
+    }, start),
+  );
+  try {
+    const { value } = await host.stdout.getReader().read();
+    const port = Number(new TextDecoder().decode(value));
+    const local = new TestNode({ node: one });
+    local.peers.setPeers([{ node: two, host: "127.0.0.1", port }]);
+    for (let attempt = 0; attempt < 8; attempt += 1) {
+      const countMin = Math.min(attempt + 1, 2);
+      await until("it hangs", () => timeouts.length > attempt && pendingConnects(port) >= countMin);
+      expect(pendingConnects(port)).toBe(countMin);
+      if (attempt < 7) timeouts[attempt]?.();
+    }
+    host.kill();
+    await host.exited;
+    new TestNode({ node: two }, "data", port);
+    timeouts.at(-1)?.();
+    await until("the peer is connected", () => local.events.includes("up 2"));
+  } finally {
+    timer.mockRestore();
+    host.kill();
+  }
+});
+
 test("server: a simulated network partition drops frames both ways and keeps connections open", async () => {
   const all = [one, two, three].map((node) => new TestNode({ node }));
   const [local, peer, other] = all;
