@@ -82,6 +82,7 @@ export const prefix = struct({
   isRemote: bool,
   dirtyStart: int64,
   cleanedTo: int64.tag(0),
+  unreadableAt: int64.default(-1).tag(1),
 });
 
 /** src/contracts/log/remote_log.ts documents the fields. */

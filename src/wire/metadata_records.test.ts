@@ -56,6 +56,7 @@ const prefix = {
   isRemote: true,
   dirtyStart: 3,
   cleanedTo: 2,
+  unreadableAt: 1,
   cleanedAt: 2 ** 41,
 };
 

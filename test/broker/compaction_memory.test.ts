@@ -1,10 +1,12 @@
 // Producers cannot make a compaction pass take unbounded memory.
 
 import { expect, spyOn, test } from "bun:test";
+import { offset, type Slot } from "../../src/base/ids.ts";
 import { localEndOf } from "../../src/contracts/log/prefix.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import { slot, Table } from "./compaction_fixture.ts";
-import { produceBatch } from "./data_requests.ts";
+import { fastCleaner, slot, Table } from "./compaction_fixture.ts";
+import { startNode } from "../sim/scripted.ts";
+import { batchOf, createTopic, produceBatch } from "./data_requests.ts";
 import { Tiered } from "./tiered_fixture.ts";
 import { slotOf, startCluster, TestProducer } from "./transaction_requests.ts";
 
@@ -61,4 +63,70 @@ test.each([
   const begun = tasks.mock.calls.find(([task]) => task.kind === "begin-pass");
   expect(begun).toMatchObject([{ mapBytesMax: expected }]);
   expect(cluster.image.prefixOf(slotOf(cluster, "t")).end).toBe(2 * count);
+});
+
+/** Three partitions whose passes run side by side, in a pool that is too small for one of them. */
+function startSideBySide(bytesPerSecond: number) {
+  const node = startNode({
+    ...fastCleaner,
+    "log.cleaner.threads": "3",
+    "log.cleaner.io.buffer.size": "10000",
+    "log.cleaner.io.max.bytes.per.second": `${bytesPerSecond}`,
+  });
+  const configs = {
+    "cleanup.policy": "compact",
+    "segment.ms": "1",
+    "min.cleanable.dirty.ratio": "0",
+    "max.message.bytes": "8000000",
+  };
+  createTopic(
+    node,
+    "t",
+    3,
+    Object.entries(configs).map(([name, value]) => ({ name, value })),
+  );
+  const { budgets, image } = node.node.broker;
+  const pool = budgets.cleaner;
+  pool.capacity = 100_000;
+  /** Compacts up to `end`, and returns the most that the pool has held. */
+  const compact = (end: number): number => {
+    let peak = 0;
+    const charge = pool.charge.bind(pool);
+    pool.charge = (owner, bytes) => {
+      charge(owner, bytes);
+      peak = Math.max(peak, pool.used);
+    };
+    node.cluster.tick(20_000, 50);
+    expect([0, 1, 2].map((index) => image.prefixOf(index as Slot).end)).toEqual([end, end, end]);
+    expect([pool.used, node.node.broker.partitions.cleaner.stats.failedPasses]).toEqual([0, 0]);
+    return peak;
+  };
+  return { node, compact };
+}
+
+test("compaction: passes take turns to build or load the state of many producers", () => {
+  const { node, compact } = startSideBySide(1e6);
+  const count = 4000;
+  const write = (producerId: number, baseSequence: number): void => {
+    const batch = batchOf(["v"], { producerId, producerEpoch: 0, baseSequence });
+    for (const index of [0, 1, 2]) expect(produceBatch(node, batch, { index })?.errorCode).toBe(0);
+  };
+  const tableBytes = 5 * 44 * count;
+  for (let id = 0; id < count; id += 1) write(id, 0);
+  expect(compact(count)).toBeWithin(tableBytes, 2 * tableBytes);
+  write(0, 1);
+  expect(compact(count + 1)).toBeWithin(tableBytes, 2 * tableBytes);
+  // Each state is complete: the retry is recognized after the log is gone.
+  const retry = batchOf(["v"], { producerId: count - 1, producerEpoch: 0, baseSequence: 0 });
+  const restarted = node.powerCut();
+  restarted.cluster.tick(1000, 50);
+  for (const index of [0, 1, 2])
+    expect(produceBatch(restarted, retry, { index })?.baseOffset).toBe(offset(count - 1));
+});
+
+test("compaction: passes take turns to hold a large batch", () => {
+  const { node, compact } = startSideBySide(2e7);
+  const batch = batchOf(["v".repeat(5e6)]);
+  for (const index of [0, 1, 2]) expect(produceBatch(node, batch, { index })?.errorCode).toBe(0);
+  expect(compact(1)).toBeWithin(2 * batch.length, 3 * batch.length);
 });

@@ -76,6 +76,8 @@ export type CleanerTask =
       readonly expiredBelow: number;
       /** These batches are neither mapped nor retained. */
       readonly aborted: readonly AbortedRange[];
+      /** Whether a batch that only a node with more memory can decode is unreadable, or an error. */
+      readonly keepsOversized: boolean;
       /** Indexed by `Codec`. */
       readonly compressionLevels: readonly number[];
     }
@@ -111,6 +113,8 @@ export type ChunkResult =
       readonly fullAt: number | null;
       /** The range of the tombstones and control batches that the pass has mapped so far. */
       readonly tombstones: { readonly start: number; readonly end: number };
+      /** Base offsets of the batches that count as mapped, but could not be decompressed. */
+      readonly unreadable: readonly number[];
     }
   | { readonly kind: "scan"; readonly isChanged: boolean; readonly unreadable: readonly number[] }
   | {

@@ -33,7 +33,7 @@ const shares = {
   producers: 8,
   groups: 5,
   transactions: 2,
-  /** The cleaner's key map and chunk buffers. */
+  /** The key maps, batches and producer tables of compaction passes. */
   cleaner: 5,
   /** The page cache of tiered storage. */
   remoteCache: 4,

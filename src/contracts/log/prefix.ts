@@ -51,6 +51,11 @@ export interface Prefix {
   readonly dirtyStart: number;
   /** No record below this offset is superseded by one in [dirtyStart, localEndOf). */
   readonly cleanedTo: number;
+  /**
+   * The base offset of the first batch that a pass kept without decoding it, or -1. The two fields
+   * above say nothing about the keys from there on, and no entry of `tombstones` ends after it.
+   */
+  readonly unreadableAt: number;
 }
 
 export const emptyPrefix: Prefix = {
@@ -62,6 +67,7 @@ export const emptyPrefix: Prefix = {
   isRemote: false,
   dirtyStart: -1,
   cleanedTo: 0,
+  unreadableAt: -1,
 };
 
 /** The prefix of a new cluster whose offsets below `end` are only in the bucket. */

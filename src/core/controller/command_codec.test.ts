@@ -171,6 +171,7 @@ const commands: ByKind<Command> = {
       isRemote: true,
       dirtyStart: 3,
       cleanedTo: 2,
+      unreadableAt: 1,
       cleanedAt: 2 ** 41,
     },
     acks: [{ ...incarnation, sequences: [7] }],

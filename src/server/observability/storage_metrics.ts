@@ -98,7 +98,7 @@ export function cleanerMetrics({ broker }: MetricSources): Metric[] {
     ),
     gauge(
       "cleaner_uncleanable_partitions",
-      "Partitions whose last compaction pass failed.",
+      "Partitions whose last compaction pass failed, or that have a batch that it cannot decode.",
       () => cleaner.backlog().uncleanablePartitions,
     ),
     gauge(
@@ -121,7 +121,7 @@ export function cleanerMetrics({ broker }: MetricSources): Metric[] {
     ),
     counter(
       "cleaner_unreadable_batches_total",
-      "Batches that a pass could not decode and kept unchanged.",
+      "Failed attempts of passes to decode a batch, which is kept unchanged.",
       () => stats.unreadableBatches,
     ),
     gauge("chunks_missing", "Chunks to copy from other replicas.", () => chunks.missing().length),

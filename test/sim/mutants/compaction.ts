@@ -217,4 +217,11 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     test: ["test/broker/compaction_steps.test.ts", "every step is a complete table"],
     violation: /error: expect\(received\)/,
   },
+  {
+    name: "unreadable-batch-not-mapped-again",
+    description: "a leader that can decode a kept batch does not map the keys from there again",
+    edits: [[pass, "isResolved ? unreadableAt : this.#mappedTo", "this.#mappedTo"]],
+    test: ["test/broker/compaction_oversized.test.ts", "until a leader can decode it"],
+    violation: /Received: "0:a/,
+  },
 ];

@@ -69,8 +69,9 @@ export class DataThread implements Effects {
   readonly connections: ClientConnection[] = [];
   /** Set once the node is registered and accepts clients. */
   isReady = false;
+  /** A test may replace it before the node starts, to limit the memory for a batch. */
+  chunkTasks: ChunkTasks;
   readonly #disk: Disk;
-  readonly #chunkTasks: ChunkTasks;
   #remoteTasks: RemoteTasks | null = null;
   #lastTickMs = 0;
   #requestCount = 0;
@@ -80,7 +81,7 @@ export class DataThread implements Effects {
     this.machine = machine;
     this.settings = settings;
     this.store = machine.drive.log;
-    this.#chunkTasks = new ChunkTasks(machine.drive.chunks);
+    this.chunkTasks = new ChunkTasks(machine.drive.chunks);
     this.node = new DataNode(settings);
     this.loop = new EventLoop(machine.cluster.clock);
     this.transport = new Transport(machine, "data", this);
@@ -302,7 +303,7 @@ export class DataThread implements Effects {
       this.readLater(() => ({
         kind: "chunk-task-done",
         request,
-        result: this.#chunkTasks.run(task),
+        result: this.chunkTasks.run(task),
       })),
     );
   }

@@ -36,7 +36,7 @@ export const mirrorLevel = 3;
 export const shareGroupLevel = 3;
 /** Nodes forward DescribeProgress, DescribeBacklog and PreviewRetention to each other. */
 export const lagDiagnosisLevel = 3;
-/** From this level, the prefix has `cleanedTo` and the start of its tombstones (ADR 82). */
+/** From this level, the prefix has `cleanedTo`, `unreadableAt` and the start of its tombstones (ADR 82). */
 export const resumablePassLevel = 3;
 /** From this level, several nodes can register as one machine (ADR 94). */
 export const machineLevel = 3;

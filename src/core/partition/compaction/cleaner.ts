@@ -3,7 +3,8 @@
 //
 //   cleaner.ts          decides when a partition is due, and which passes run
 //   pass.ts             writes the chunks, and commits them in steps
-//   chunk_offers.ts     replicates them before each commit
+//   pass_memory.ts      charges a pass to the cleaner's pool
+//   chunk_offers.ts     replicates the chunks before each commit
 //   chunk_replicas.ts   repairs and deletes chunk files, on every node
 //   prefix_reads.ts     reads them
 //
@@ -41,7 +42,15 @@ import { type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import type { TimeLookups } from "../time_lookups.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { DirtyTail } from "./dirty_tail.ts";
-import { dirtyStartOf, type Offload, Pass, type PassHost, type PassPlan } from "./pass.ts";
+import {
+  dirtyStartOf,
+  type Offload,
+  Pass,
+  type PassHost,
+  type PassPlan,
+  unreadableMessageOf,
+} from "./pass.ts";
+import { PassMemory, type PassTurn } from "./pass_memory.ts";
 import { retainedFrom } from "./retention.ts";
 import { Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import { expiredOf } from "./tombstones.ts";
@@ -80,7 +89,7 @@ interface Lane {
 /** Passes with a small key map, and the share of the cleaner's memory that each gets. */
 const smallPassesMax = 4;
 const smallMapShare = 1 / 32;
-/** The rest of the memory pool is for buffers, and for the tables that a key map has outgrown. */
+/** The rest of the pool is for batches, producer state, and the tables that a key map has outgrown. */
 const mapPoolShare = 0.75;
 const bytesPerKey = 30;
 /** A pass holds each aborted transaction of its range on the data thread and on the worker. */
@@ -139,6 +148,8 @@ export class Cleaner implements PartitionFeature, PassHost {
   readonly #passes = new Map<Slot, Pass>();
   readonly #small: Lane = { running: new Set(), waiting: new Set() };
   readonly #large: Lane = { running: new Set(), waiting: new Set() };
+  readonly #clientTurn: PassTurn = { holder: null };
+  readonly #internalTurn: PassTurn = { holder: null };
 
   constructor(env: Environment, peers: PeerChannel, logs: PartitionLogs) {
     this.env = env;
@@ -153,8 +164,8 @@ export class Cleaner implements PartitionFeature, PassHost {
 
   /**
    * Returns the end of the completed passes, the estimated size of the tail, the progress of a running
-   * pass from 0 to 1, and why the last attempt failed. Null unless this node leads the partition and
-   * it is compacted.
+   * pass from 0 to 1, and why the last attempt failed or left a batch uncompacted. Null unless this
+   * node leads the partition and it is compacted.
    */
   describe(slot: Slot): {
     firstDirtyOffset: number;
@@ -166,11 +177,13 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (led?.topic.compacts !== true) return null;
     const dirtyBytes = Math.round(led.tail.cleanableBytes + led.tail.activeBytes);
     const progress = this.#passes.get(slot)?.progress ?? null;
+    const { unreadableAt } = this.env.image.prefixOf(slot);
+    const hasUnreadable = unreadableAt >= this.env.image.logStartOf(slot);
     return {
       firstDirtyOffset: dirtyStartOf(this.env, slot),
       dirtyBytes,
       progress,
-      error: led.error,
+      error: led.error ?? (hasUnreadable ? unreadableMessageOf(unreadableAt) : null),
     };
   }
 
@@ -382,11 +395,11 @@ export class Cleaner implements PartitionFeature, PassHost {
       );
     const smallBytes = mapBytesOf(smallMapShare);
     const largeBytes = mapBytesOf((1 - smallPassesMax * smallMapShare) / this.#threads);
-    const fitsSmall = (plan.limit - dirtyStartOf(this.env, slot) + 1) * bytesPerKey <= smallBytes;
+    const keyBytes = Math.max(0, plan.limit - dirtyStartOf(this.env, slot) + 1) * bytesPerKey;
     // A full map means more passes, which cost little while the prefix is small.
     const { chunks, isRemote } = image.prefixOf(slot);
     const isSmall = !isRemote && totalBytes(chunks) <= this.limits.chunkBytes;
-    const prefersSmall = fitsSmall || (isSmall && !this.#hasCapacity(this.#large));
+    const prefersSmall = keyBytes <= smallBytes || (isSmall && !this.#hasCapacity(this.#large));
     const hasFewAborted = abortedBytes <= (smallMapShare * poolBytes) / 2;
     const lane = prefersSmall && (hasFewAborted || topic.internal) ? this.#small : this.#large;
     // The coordinators' topics must not wait behind the passes that a client causes.
@@ -397,10 +410,16 @@ export class Cleaner implements PartitionFeature, PassHost {
     }
     for (const each of [this.#small, this.#large]) each.waiting.delete(led);
     lane.running.add(slot);
-    const pass = this.#beginPass(led, plan);
+    const mapBytes = lane === this.#small ? smallBytes : largeBytes;
+    const memory = new PassMemory(
+      budgets.cleaner,
+      topic.internal ? this.#internalTurn : this.#clientTurn,
+    );
+    memory.tryResize("keys", Math.ceil(Math.min(mapBytes, keyBytes)) + abortedBytes);
+    const pass = this.#beginPass(led, plan, memory);
     this.#startNextJob();
     const isExtended = plan.limit > tail.start;
-    const error = yield* pass.run(lane === this.#small ? smallBytes : largeBytes);
+    const error = yield* pass.run(mapBytes);
     if (error !== null) return error;
 
     this.stats.passes += 1;
@@ -427,11 +446,15 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (end <= image.localStartOf(slot) || end < image.prefixOf(slot).end) return null;
     if (this.isCleaning(slot)) return null;
     const nothing = { dirtyBytes: 0, expired: [], aborted: [], erasesFirst: false };
-    return yield* this.#beginPass(led, { slot, topic, limit: end, ...nothing }).offload(offload);
+    // Only one runs at a time, and it must not wait for a pass while the disks fill up.
+    const memory = new PassMemory(this.env.budgets.cleaner, { holder: null });
+    return yield* this.#beginPass(led, { slot, topic, limit: end, ...nothing }, memory).offload(
+      offload,
+    );
   }
 
-  #beginPass(led: Led, plan: PassPlan): Pass {
-    led.pass = new Pass(this, plan, (draft, acks) => this.#commit(led, draft, acks));
+  #beginPass(led: Led, plan: PassPlan, memory: PassMemory): Pass {
+    led.pass = new Pass(this, plan, memory, (draft, acks) => this.#commit(led, draft, acks));
     this.#passes.set(led.slot, led.pass);
     return led.pass;
   }

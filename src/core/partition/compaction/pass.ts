@@ -10,6 +10,14 @@
 //
 // If the prefix is remote, the part that is only in the bucket takes the place of the tail (ADR 95).
 //
+// A batch that this node cannot decode stays whole, and no tombstone from there on ages. The prefix
+// records it in `unreadableAt`, because another leader may have the memory to decode it:
+//
+// 1. This pass keeps a value in the batch, although it has mapped a later tombstone for that key. Or it
+//    keeps an earlier value, whose tombstone is in the batch.
+// 2. The next leader decodes the batch. If it let that tombstone expire, the value would be back.
+// 3. So it moves `dirtyStart` back to the batch, and those tombstones age once they are mapped again.
+//
 // Invariants: every step leaves a log that replays to the same table; a record is dropped only in
 // favor of one that is synced on a write quorum; a tombstone starts to age only after the last step,
 // when its key has no older record.
@@ -46,7 +54,8 @@ import type { JobError } from "../scheduler.ts";
 import { absorbedCount, joinedCount } from "./chunk_joins.ts";
 import { ChunkOffers } from "./chunk_offers.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
-import { addTombstones } from "./tombstones.ts";
+import { type PassMemory, type PassPart, readBytesMax } from "./pass_memory.ts";
+import { addTombstones, agesBelow } from "./tombstones.ts";
 
 /** What all passes of a node share. */
 export interface PassHost {
@@ -96,8 +105,6 @@ const readsPerStep = 4;
 const diskShare = 0.01;
 /** One pass downloads this many steps, or as much as the earlier ones have kept if that is more. */
 const stepsPerDownloadMin = 4;
-/** Caps log.cleaner.io.buffer.size, because each read passes through the data thread. */
-const readBytesMax = 4 * 1024 * 1024;
 /** The log returns the space of earlier steps after a checkpoint, and often after a merge. */
 const spaceTimeoutFactor = 6;
 
@@ -110,6 +117,7 @@ export class Pass {
   readonly #host: PassHost;
   readonly #id: number;
   readonly #commit: Commit;
+  readonly #memory: PassMemory;
   /** The local parts of the committed prefix, and of the one that the next step commits. */
   #parent: Prefix;
   #draft: Prefix;
@@ -135,11 +143,12 @@ export class Pass {
   #readBytes = 0;
   #committedReadBytes = 0;
 
-  constructor(host: PassHost, plan: PassPlan, commit: Commit) {
+  constructor(host: PassHost, plan: PassPlan, memory: PassMemory, commit: Commit) {
     const { image } = host.env;
     this.#host = host;
     this.#id = host.chunks.nextId(plan.slot).sequence;
     this.#commit = commit;
+    this.#memory = memory;
     this.plan = plan;
     this.offers = new ChunkOffers(host, plan.slot);
     this.#parent = localPartOf(image.prefixOf(plan.slot));
@@ -175,10 +184,11 @@ export class Pass {
 
   /** Runs instead of `run`, under the same rules. It writes one chunk without batches. */
   *offload({ end, producers }: Offload): Steps<JobError> {
+    yield* this.#memory.resize("producers", producers.byteLength, this.#host.ticked);
     const table = yield* ProducerTable.load(producers, end, this.#host.ticked);
     if (table === null) return "the producer snapshot in the bucket has an unknown format";
     this.#producers = table;
-    const remote = { isRemote: true, dirtyStart: 0, cleanedTo: 0 };
+    const remote = { isRemote: true, dirtyStart: 0, cleanedTo: 0, unreadableAt: -1 };
     const chunk = (yield* this.#begin(0)) ?? (yield* this.#finishChunk(end, true));
     if (typeof chunk === "string") return chunk;
     return yield* this.#commitStep({ ...remote, end, chunks: [chunk], tombstones: [] });
@@ -186,6 +196,7 @@ export class Pass {
 
   *end(): Steps {
     yield* this.#host.chunks.io.run({ kind: "end-pass", pass: this.#id });
+    this.#memory.release();
   }
 
   get #logStart(): number {
@@ -226,11 +237,26 @@ export class Pass {
   *#loadProducers(): Steps<JobError> {
     const { chunks, end } = this.#host.env.image.prefixOf(this.plan.slot);
     if (chunks.length === 0) return null;
-    const { status, bytes } = yield* this.#host.reads.prefix.readProducers(this.plan.slot);
+    const { status, bytes } = yield* this.#readCharged(
+      "producers",
+      () => this.#host.reads.prefix.readProducers(this.plan.slot),
+      (read) => read.bytes.byteLength,
+    );
     const table = yield* ProducerTable.load(bytes, end, this.#host.ticked);
     if (table === null) return `the producer snapshot cannot be read (${status})`;
     this.#producers = table;
     return null;
+  }
+
+  /** The size is known only after a read. Without room, the pass drops the result and waits. */
+  *#readCharged<T>(part: PassPart, read: () => Steps<T>, sizeOf: (result: T) => number): Steps<T> {
+    for (;;) {
+      let result: T | null = yield* read();
+      const size = sizeOf(result);
+      if (this.#memory.tryResize(part, size)) return result;
+      result = null;
+      yield* this.#memory.resize(part, size, this.#host.ticked);
+    }
   }
 
   *#begin(mapBytesMax: number): Steps<JobError> {
@@ -243,6 +269,7 @@ export class Pass {
       recordsMax: limit - this.#mappedFrom,
       expiredBelow: expired.at(-1)?.end ?? 0,
       aborted,
+      keepsOversized: this.#host.env.image.featureLevel >= resumablePassLevel,
       compressionLevels: Object.values(Codec).map((codec) => topic.compressionLevel(codec)),
     });
     return begun.kind === "error" ? begun.message : null;
@@ -310,6 +337,7 @@ export class Pass {
         bases.set(batch.byteOffset, batchBaseOffset(viewOf(batch), 0));
       const result = yield* chunks.io.run({ kind: "map", pass: this.#id, batches });
       if (result.kind === "error") return result.message;
+      this.#onUnreadable(result.unreadable);
       if (isTail) this.#mappedBytes += result.mappedBytes;
       Object.assign(this.#tombstones, result.tombstones);
       const firstUnmapped = bases.get(result.mappedBytes);
@@ -374,7 +402,7 @@ export class Pass {
 
   /** Replaces [from, to) in the draft with its survivors. `from` is the end of a chunk, or 0. */
   *#write(from: number, to: number, canCommit: boolean): Steps<JobError> {
-    const { chunks, stats, throttle } = this.#host;
+    const { chunks, stats, throttle, ticked } = this.#host;
     const isExtension = to > this.#tailStart;
     // Splitting a chunk that has hardly shrunk would leave a tiny one.
     const chunkBytes = this.#chunkBytes * (isExtension ? 1 : 2);
@@ -390,6 +418,7 @@ export class Pass {
       const result = yield* chunks.io.run({ kind: "filter", pass: this.#id, batches });
       if (result.kind === "error") return result.message;
       this.#onUnreadable(result.unreadable);
+      yield* this.#memory.resize("producers", this.#producers.snapshotBytesMax, ticked);
       pendingBytes += result.retainedBytes;
       stats.writtenBytes += result.retainedBytes;
       throttle.take(result.retainedBytes);
@@ -452,14 +481,11 @@ export class Pass {
   #onUnreadable(offsets: readonly number[]): void {
     const { env, stats } = this.#host;
     const [first] = offsets;
-    if (first === undefined || first === this.#firstUnreadable) return;
-    this.#firstUnreadable = Math.min(this.#firstUnreadable, first);
     stats.unreadableBatches += offsets.length;
-    const consequence = "the batch and all later tombstones are retained";
-    logPartition(env, this.plan.slot, "error", "batch-not-compacted", {
-      offset: first,
-      consequence,
-    });
+    if (first === undefined || first >= this.#firstUnreadable) return;
+    this.#firstUnreadable = first;
+    const fields = { offset: first, because: unreadableMessageOf(first) };
+    logPartition(env, this.plan.slot, "error", "batch-not-compacted", fields);
   }
 
   /** Waits until `bytes`, or a whole step, fit on the disk beside what the log needs. */
@@ -520,7 +546,11 @@ export class Pass {
     if (start >= limit) return "the log changed during the pass";
     const bytesMax = Math.min(readBytesMax, configs.brokerNumber("log.cleaner.io.buffer.size"));
     const part = { slot: this.plan.slot, offset: offset(start), limit: offset(limit), bytesMax };
-    const read = yield* reads.readOne(part);
+    const read = yield* this.#readCharged(
+      "batches",
+      () => reads.readOne(part),
+      ({ records }) => records.byteLength,
+    );
     if (read.records.byteLength === 0) return `offset ${start} cannot be read (${read.status})`;
     this.#readBytes += read.records.byteLength;
     stats.readBytes += read.records.byteLength;
@@ -534,14 +564,20 @@ export class Pass {
     const { slot, expired } = this.plan;
     const expiredBelow = expired.at(-1)?.end ?? 0;
     const ages = host.agesOf(this.#parent).filter(({ end }) => end > expiredBelow);
-    // An unreadable batch may hold a value that a later tombstone deletes.
-    const end = Math.min(this.#tombstones.end, this.#firstUnreadable);
+    const { unreadableAt } = this.#parent;
+    const end = Math.min(this.#tombstones.end, this.#firstUnreadable, orInfinity(unreadableAt));
     const added = addTombstones(ages, this.#tombstones.start, end, host.highWatermarkOf(slot));
     const hasStarts = host.env.image.featureLevel >= resumablePassLevel;
+    // A pass with keys has visited every chunk below `mappedTo`, so that batch is readable or gone.
+    const isResolved =
+      this.#mappedTo > this.#mappedFrom &&
+      orInfinity(unreadableAt) < Math.min(this.#mappedTo, this.#firstUnreadable);
+    const dirtyStart = isResolved ? unreadableAt : this.#mappedTo;
     return yield* this.#commitStep({
       tombstones: hasStarts ? added : added.map((age) => ({ ...age, start: 0 })),
-      dirtyStart: this.#mappedTo < this.#draft.end ? this.#mappedTo : -1,
+      dirtyStart: dirtyStart < this.#draft.end ? dirtyStart : -1,
       cleanedTo: 0,
+      unreadableAt: isResolved ? -1 : unreadableAt,
     });
   }
 
@@ -552,7 +588,7 @@ export class Pass {
     const tombstones = host.agesOf(this.#parent);
     this.#isCommitting = true;
     const { image } = host.env;
-    const local = { ...this.#draft, tombstones, ...changes };
+    const local = this.#withUnreadable({ ...this.#draft, tombstones, ...changes });
     const error = yield* this.#commit(withLocalPart(image.prefixOf(this.plan.slot), local), acks);
     this.#isCommitting = false;
     if (error !== null) return error;
@@ -561,6 +597,22 @@ export class Pass {
     this.#committedReadBytes = this.#readBytes;
     return null;
   }
+
+  /** Every step records the batch, because the next leader trusts the step's `cleanedTo`. */
+  #withUnreadable(prefix: Prefix): Prefix {
+    const unreadableAt = Math.min(orInfinity(prefix.unreadableAt), this.#firstUnreadable);
+    if (unreadableAt >= prefix.end || this.#host.env.image.featureLevel < resumablePassLevel)
+      return prefix;
+    return { ...prefix, unreadableAt, tombstones: agesBelow(prefix.tombstones, unreadableAt) };
+  }
+}
+
+function orInfinity(offsetOrNone: number): number {
+  return offsetOrNone < 0 ? Infinity : offsetOrNone;
+}
+
+export function unreadableMessageOf(baseOffset: number): string {
+  return `the batch at offset ${baseOffset} is malformed or decompresses to more than server.memory_limit allows, so it and all later tombstones are retained; raise that limit, or remove the batch with "pyralog topic trim"`;
 }
 
 /** The first offset whose key no completed pass has mapped. */

@@ -20,6 +20,14 @@ export function expiredOf(
   return ages.slice(0, last + 1);
 }
 
+/** Forgets the ages of the tombstones from `end` on, so that they do not expire. */
+export function agesBelow(ages: readonly TombstoneAge[], end: number): readonly TombstoneAge[] {
+  const at = ages.findIndex((age) => age.end >= end);
+  if (at < 0) return ages;
+  const last = elementAt(ages, at);
+  return [...ages.slice(0, at), ...(last.start < end ? [{ ...last, end }] : [])];
+}
+
 /** Adds the tombstones in [start, end) with age 0. The last record of the log gets its own entry. */
 export function addTombstones(
   ages: readonly TombstoneAge[],

@@ -48,6 +48,7 @@ const beginPass: Extract<ChunkTask, { kind: "begin-pass" }> = {
   recordsMax: 1e4,
   expiredBelow: 0,
   aborted: [],
+  keepsOversized: false,
   compressionLevels: [0, -1, 0, 9, 3],
 };
 let directory: string;
@@ -468,6 +469,16 @@ test("cleaner: a batch beyond this node's memory fails a pass or lookup, until i
     expect(() => run({ kind, pass: 1, batches: batch })).toThrow(failure);
     run({ kind: "end-pass", pass: 1 });
   }
+});
+
+test("cleaner: every task reports such a batch if the pass may keep it", () => {
+  const batches = superseding(Buffer.alloc(2e6), Codec.zstd, zstdCompressSync);
+  tasks = new ChunkTasks(new ChunkDirectory(directory), 1e6);
+  run({ ...beginPass, keepsOversized: true });
+  for (const kind of ["map", "scan", "filter"] as const)
+    expect(run({ kind, pass: 1, batches })).toMatchObject({ unreadable: [0] });
+  run({ kind: "finish-chunk", pass: 1, chunk, producers });
+  expect(read({ kind: "batches", from: 0, bytesMax: 1 })).toEqual(batches);
 });
 
 test("cleaner: a large batch never exceeds the size of its records", () => {

@@ -161,8 +161,11 @@ function outputFileOf(pass: number): string {
 
 function* mapBatches({ records }: Pass, batches: Uint8Array): TaskSteps {
   let mappedBytes = 0;
+  const unreadable: number[] = [];
   for (const batch of batchesOf(batches)) {
-    if (!records.map(batch)) break;
+    const outcome = records.map(batch);
+    if (outcome === "full") break;
+    if (outcome === "unreadable") unreadable.push(batchBaseOffset(viewOf(batch), 0));
     mappedBytes += batch.length;
     yield;
   }
@@ -171,6 +174,7 @@ function* mapBatches({ records }: Pass, batches: Uint8Array): TaskSteps {
     mappedBytes,
     fullAt: records.fullAt,
     tombstones: { ...records.tombstones },
+    unreadable,
   };
 }
 

@@ -92,25 +92,25 @@ export class RecordFilter {
   }
 
   /**
-   * Maps the keys of the next batch. Returns false, and maps none, if they might not all fit. Of the
+   * Maps the keys of the next batch. Returns "full", and maps none, if they might not all fit. Of the
    * first batch it maps as many as fit, or the partition could never be cleaned beyond it.
    */
-  map(batch: Uint8Array): boolean {
-    if (this.fullAt !== null) return false;
+  map(batch: Uint8Array): "mapped" | "unreadable" | "full" {
+    if (this.fullAt !== null) return "full";
     const header = verifiedHeader(batch);
     const base = batchBaseOffset(header, 0);
     if (isControl(header)) this.#addTombstones(base, base);
-    if (isControl(header) || this.#isAborted(header)) return true;
+    if (isControl(header) || this.#isAborted(header)) return "mapped";
     const records = this.#decompress(batch);
-    if (typeof records === "string") return true;
+    if (typeof records === "string") return "unreadable";
     const { mapFrom, recordsMax, mapBytesMax } = this.#options;
     const capacity = Math.min(recordsMax, keyMapCapacity(mapBytesMax));
     const countMax = Math.max(capacity, firstBatchKeysMin);
     const { count, restAt } = this.#collectKeys(new RecordCursor(batch, records), header, countMax);
-    if (restAt !== null && this.#keys !== null) return false;
+    if (restAt !== null && this.#keys !== null) return "full";
     this.fullAt = restAt;
     this.#keys ??= new KeyMap(Math.max(count, capacity));
-    if (!this.#keys.reserve(count)) return false;
+    if (!this.#keys.reserve(count)) return "full";
     const { first, last } = this.#batchTombstones;
     if (count > 0 && first >= 0) this.#addTombstones(base + first, base + last);
     this.#superseded ??= new OffsetSet(
@@ -122,23 +122,16 @@ export class RecordFilter {
       const offset = base + i32At(found, at + 2);
       this.#superseded.add(this.#keys.set(records, i32At(found, at), i32At(found, at + 1), offset));
     }
-    return true;
+    return "mapped";
   }
 
-  /**
-   * A pass can skip only a batch that no node can read. Otherwise:
-   *
-   * 1. This pass keeps a value in the batch, although a later tombstone supersedes it.
-   * 2. A leader with more memory reads the batch, so it no longer retains the later tombstones.
-   * 3. It does not map that tombstone again. The tombstone expires, and the value is visible again.
-   */
   #decompress(batch: Uint8Array): Uint8Array | DecompressError {
     const records = decompressRecords(batch, this.#recordsBytesMax);
-    if (records !== "too-large" || this.#recordsBytesMax === decompressedBatchBytesMax)
-      return records;
+    if (records !== "too-large" || this.#options.keepsOversized) return records;
+    if (this.#recordsBytesMax === decompressedBatchBytesMax) return records;
     throw new ChunkFailure(
       "failed",
-      `the batch at offset ${batchBaseOffset(viewOf(batch), 0)} ${decompressReasons[records]}; raise that limit, or remove the batch with "pyralog topic trim"`,
+      `the batch at offset ${batchBaseOffset(viewOf(batch), 0)} ${decompressReasons[records]}; raise that limit, run "pyralog cluster upgrade finalize", or remove the batch with "pyralog topic trim"`,
     );
   }
 
