@@ -25,6 +25,20 @@ test("registry: a validator does not repeat a long name for each reference", () 
   expect(encode(name)).toMatchObject([{ message: expect.stringContaining("repeats long names") }]);
 });
 
+test("registry: a validator's code is bounded, however its names are escaped and repeated", () => {
+  const allOf = new Array(100).fill({ $ref: "#", $recursiveRef: "#", $dynamicRef: "#a" });
+  const $schema = "https://json-schema.org/draft/2019-09/schema";
+  const encode = (properties: object) =>
+    tasks.encode(source("JSON", { $schema, $dynamicAnchor: "a", properties }), ["{}"], null);
+  expect(encode({ ["\u2028".repeat(10_000)]: { allOf } })).toMatchObject([
+    { message: expect.stringContaining("repeats long names") },
+  ]);
+  const wide = Array.from({ length: 10_000 }, (_, i) => [`field_${i}`, { type: "string" }]);
+  expect(encode(Object.fromEntries(wide))).toMatchObject([{ kind: "ok" }]);
+  const commenter = { $id: "*/ throw 1; /*", $dynamicAnchor: "b", type: "string" };
+  expect(encode({ commenter })).toMatchObject([{ kind: "ok" }]);
+});
+
 test("registry: a comparison replaces a long path before it extends it", () => {
   const schemaOf = (type: string) => source("JSON", { properties: { [name]: { type } } });
   expect(tasks.compare(schemaOf("string"), schemaOf("null"))).toMatchObject([

@@ -1,7 +1,7 @@
 // The JSON Schema format, drafts 4, 6, 7 (the default), 2019-09 and 2020-12. Ajv checks a schema
 // against its metaschema, and compiles it only to validate a record.
 
-import { Ajv, type Options, type ValidateFunction } from "ajv";
+import { Ajv, type CodeOptions, type Options, type ValidateFunction } from "ajv";
 import { Ajv2019 } from "ajv/dist/2019.js";
 import { Ajv2020 } from "ajv/dist/2020.js";
 import Ajv04 from "ajv-draft-04";
@@ -84,7 +84,26 @@ function compile({ root, targets }: Documents): ValidateFunction {
   };
   const $defs = Object.fromEntries([...indexes].map(([target, i]) => [i, relink(target)]));
   const Draft = draftOf(root);
-  return new Draft({ ...options, validateSchema: false }).compile({ $defs, $ref: "#/$defs/0" });
+  const code = { ...options.code, process: codeChecker() };
+  const ajv = new Draft({ ...options, code, validateSchema: false });
+  return ajv.compile({ $defs, $ref: "#/$defs/0" });
+}
+
+/**
+ * Ajv's code shares the memory of its repeated paths until `new Function` copies it, which the
+ * worker's limits cannot interrupt. Ajv passes the code of each function to the result before that.
+ */
+function codeChecker(): NonNullable<CodeOptions["process"]> {
+  let chars = 0;
+  return (code, env) => {
+    // With this hook, Ajv writes the ID into a comment, which the ID could close.
+    if (isObject(env?.schema) && (env.schema["$id"] || env.schema["id"]))
+      throw new Error("it has an ID in an unsupported place");
+    chars += code.length;
+    // A character can take two bytes.
+    checkRepeatedChars(2 * chars);
+    return code;
+  };
 }
 
 const decoder = new TextDecoder("utf-8", { fatal: true });
