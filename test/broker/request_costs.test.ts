@@ -139,6 +139,17 @@ test("proposals: the partitions that pending changes affect count toward their o
   expect(held.length).toBeWithin(20, 30);
 });
 
+test("proposals: a pending partition counts more with a high replication factor", () => {
+  const node = startNode();
+  const held: number[] = [];
+  node.propose = (id) => void held.push(id);
+  const topics = [
+    { name: "t", numPartitions: 10_000, replicationFactor: 30, assignments: [], configs: [] },
+  ];
+  for (let i = 0; i < 10; i += 1) sendAs(node, "flood", "CreateTopics", { topics });
+  expect(held).toHaveLength(1);
+});
+
 test("configs: a client cannot start epochs without a limit", () => {
   const node = withTopic();
   const set = (name: string, value: string) =>

@@ -10,6 +10,7 @@ import {
   partitionsMax,
   partitionsPerCommandMax,
   proposalsMax,
+  replicationFactorMax,
   requestElementBytes,
   streamsMax,
 } from "../../base/limits.ts";
@@ -28,6 +29,7 @@ import {
   type ClusterImage,
   ConfigResource,
   partitionLimitOf,
+  replicationFactorOf,
   requestedPartitions,
 } from "../metadata/metadata.ts";
 import type { Environment } from "../partition/partition.ts";
@@ -339,17 +341,26 @@ function addedPartitionsOf(image: ClusterImage, command: Command): number[] {
 
 /** A small request can make the controller, and then every node, visit many partitions or configs. */
 function storedBytesOf(image: ClusterImage, command: Command): number {
-  const weightOf = (count = 0): number =>
-    partitionWeight * Math.min(Math.max(0, count), image.partitionCount + partitionsPerCommandMax);
+  // A striped table has about as many copysets as one of them has members, at 4 bytes per member.
+  const weightOf = (count = 0, width = 0): number =>
+    Math.max(partitionWeight, 4 * Math.min(width, replicationFactorMax) ** 2) *
+    Math.min(Math.max(0, count), image.partitionCount + partitionsPerCommandMax);
   let bytes = 0;
   if (command.kind === "create-topics")
-    for (const { partitions } of command.topics) bytes += weightOf(partitions);
+    for (const topic of command.topics)
+      bytes += weightOf(requestedPartitions(image, [topic]), replicationFactorOf(image, topic));
   else if (command.kind === "create-partitions")
-    for (const { count } of command.topics) bytes += weightOf(count);
+    for (const { name, count } of command.topics)
+      bytes += weightOf(count, image.topicByName(name)?.replicationFactor);
+  else if (command.kind === "set-replication-factor")
+    bytes += weightOf(image.topicById(command.topic)?.slots.length, command.replicationFactor);
   else if (command.kind === "alter-configs")
-    for (const { resource, name } of command.changes) {
+    for (const { resource, name, replace, operations } of command.changes) {
       if (resource === "broker") bytes += weightOf(image.partitionCount);
-      if (resource === "topic") bytes += weightOf(image.topicByName(name)?.slots.length);
+      const topic = resource === "topic" ? image.topicByName(name) : undefined;
+      const mayPlace =
+        replace || operations.some((each) => each.name === "pyralog.copyset.strategy");
+      bytes += weightOf(topic?.slots.length, mayPlace ? topic?.replicationFactor : 0);
       const type =
         resource === "client-metrics" ? ConfigResource.clientMetrics : ConfigResource[resource];
       for (const text of image.configs.of(type, name).values()) bytes += text.length;

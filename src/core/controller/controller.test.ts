@@ -372,24 +372,27 @@ describe("controller", () => {
     expect(fixture.node.isIdle).toBe(true);
   });
 
-  test("a command that exceeds the entry size is rejected without changing the image", () => {
-    const fixture = new ControllerFixture().start();
-    const expected = snapshotOf(fixture.node.image);
-    const value = "0:1,".repeat(2499).slice(0, -1);
-    const topics = Array.from({ length: 1000 }, (_, i) =>
-      create(`t${i}`, 1, [{ name: "leader.replication.throttled.replicas", value }]),
-    );
-    fixture.propose(1, {
-      kind: "create-topics",
-      topics: topics.flatMap((each) => (each.kind === "create-topics" ? each.topics : [])),
-      validateOnly: false,
-    });
-    expect(fixture.outcomes.get(1)).toMatchObject({
-      kind: "rejected",
-      result: { code: ErrorCode.POLICY_VIOLATION },
-    });
-    expect(snapshotOf(fixture.node.image)).toEqual(expected);
-  });
+  test.each([false, true])(
+    "a command that exceeds the entry size is rejected (validateOnly: %p)",
+    (validateOnly) => {
+      const fixture = new ControllerFixture().start();
+      const expected = snapshotOf(fixture.node.image);
+      const value = "0:1,".repeat(2499).slice(0, -1);
+      const topics = Array.from({ length: 1000 }, (_, i) =>
+        create(`t${i}`, 1, [{ name: "leader.replication.throttled.replicas", value }]),
+      );
+      fixture.propose(1, {
+        kind: "create-topics",
+        topics: topics.flatMap((each) => (each.kind === "create-topics" ? each.topics : [])),
+        validateOnly,
+      });
+      expect(fixture.outcomes.get(1)).toMatchObject({
+        kind: "rejected",
+        result: { code: ErrorCode.POLICY_VIOLATION },
+      });
+      expect(snapshotOf(fixture.node.image)).toEqual(expected);
+    },
+  );
 
   test("a command with an overlong string is rejected", () => {
     const fixture = new ControllerFixture().start();

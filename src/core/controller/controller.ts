@@ -31,6 +31,7 @@ import {
   plan,
   planRestore,
   validateUnregister,
+  tooLarge,
 } from "../metadata/metadata.ts";
 import {
   type Configuration,
@@ -67,7 +68,6 @@ import {
   type Proposal,
   Proposals,
   timedOut,
-  tooLarge,
   unknownCommand,
 } from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
@@ -75,6 +75,8 @@ import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
 
 export { encodeImage } from "./image_codec.ts";
+
+const noBytes = new Uint8Array(0);
 
 export type * from "./control_contract.ts";
 export { controlLimits } from "./control_contract.ts";
@@ -470,17 +472,19 @@ export class ControlNode {
       this.#stepRaft({ kind: "read", request: this.#lastRead });
       return true;
     }
-    const { records, outcome } =
+    const { records, outcome, validated } =
       command.kind === "restore"
         ? planRestore(this.image, decodeMetadata(command.records))
         : plan(this.image, command, this.#random);
+    const base = metadataIndex(this.image.index + 1);
+    const planned = validated ?? records;
+    const payload =
+      planned.length === 0 ? noBytes : tryEncode(() => encodeMetadata(planned, base, this.#wall));
+    if (payload === null || payload.byteLength > metadataEntryBytesMax) {
+      this.#respond(proposal, tooLarge, 0);
+      return true;
+    }
     if (records.length > 0) {
-      const base = metadataIndex(this.image.index + 1);
-      const payload = tryEncode(() => encodeMetadata(records, base, this.#wall));
-      if (payload === null || payload.byteLength > metadataEntryBytesMax) {
-        this.#respond(proposal, tooLarge, 0);
-        return true;
-      }
       proposal.entryBytes = payload.byteLength;
       if (!hasRoom(payload.byteLength)) return false;
       const index = raft.last + 1;

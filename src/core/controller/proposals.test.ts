@@ -2,7 +2,8 @@ import { expect, test } from "bun:test";
 import { ErrorCode } from "../../base/error_code.ts";
 import { nodeId } from "../../base/ids.ts";
 import type { Outcome } from "../../contracts/host/commands.ts";
-import { Proposals, tooLarge } from "./proposals.ts";
+import { tooLarge } from "../metadata/metadata.ts";
+import { Proposals } from "./proposals.ts";
 
 test("proposals: a starved node does not hold a response whose entry it cannot apply", () => {
   const outcomes: (Outcome | null)[] = [];

@@ -202,11 +202,3 @@ export const unknownCommand: Outcome = {
     message: "the controller runs a version that does not support this command",
   },
 };
-
-export const tooLarge: Outcome = {
-  kind: "rejected",
-  result: {
-    code: ErrorCode.POLICY_VIOLATION,
-    message: "the request is too large for one metadata log entry; split it into smaller requests",
-  },
-};

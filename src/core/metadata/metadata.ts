@@ -55,7 +55,8 @@ export {
 } from "./placement/balancer.ts";
 export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
-export { partitionLimitOf, requestedPartitions } from "./plan/plan_topics.ts";
+export { tooLarge } from "./plan/plan_result.ts";
+export { partitionLimitOf, replicationFactorOf, requestedPartitions } from "./plan/plan_topics.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   boundedMetadataLevel,

@@ -57,8 +57,8 @@ export const outageBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/placement/copyset_tables.ts",
-        "const locationOf = locationLookup(candidates); const interleaved",
-        "const locationOf = locationLookup(candidates.map((each) => ({ ...each, rack: null }))); const interleaved",
+        "ringOf(candidates); // Otherwise",
+        "{ ring: ringOf(candidates).ring, group: new GroupBuilder(ringOf(candidates).ring.map((each) => ({ ...each, rack: null }))) }; // Otherwise",
       ],
     ],
     violation: /placement: events/,
@@ -79,8 +79,8 @@ export const outageBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/placement/copyset_tables.ts",
-        "const copyset = ring.filter((node) => node === leader);",
-        "const copyset = ring.slice(afterLeader - 1, afterLeader + 1);",
+        "? [afterLeader - 1] : []",
+        "? [afterLeader - 1, afterLeader].filter((i) => i < ring.length) : []",
       ],
     ],
     violation: /placement: events/,
@@ -92,8 +92,8 @@ export const outageBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/placement/copyset_tables.ts",
-        "const locationOf = locationLookup(candidates); const interleaved",
-        "const locationOf = locationLookup(candidates.map((each) => ({ ...each, machine: each.node }))); const interleaved",
+        "ringOf(candidates); // Otherwise",
+        "{ ring: ringOf(candidates).ring, group: new GroupBuilder(ringOf(candidates).ring.map((each) => ({ ...each, machine: each.node }))) }; // Otherwise",
       ],
     ],
     violation: /placement: events/,

@@ -28,8 +28,8 @@ export const rackBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/metadata/placement/copyset_tables.ts",
-        "const locationOf = locationLookup(candidates); const interleaved",
-        "const locationOf = locationLookup(candidates.map((each) => ({ ...each, rack: null }))); const interleaved",
+        "ringOf(candidates); // Otherwise",
+        "{ ring: ringOf(candidates).ring, group: new GroupBuilder(ringOf(candidates).ring.map((each) => ({ ...each, rack: null }))) }; // Otherwise",
       ],
     ],
     test: [placementTests, "every generated copyset is spread .per_record"],

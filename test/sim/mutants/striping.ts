@@ -47,7 +47,7 @@ export const stripingBugs: readonly PlantedBug[] = [
     name: "drain-moves-all-stripes",
     description: "a drain replaces the members that stay too",
     edits: [
-      ["src/core/metadata/placement/refit.ts", "kept.length > 0 ? kept : eligible", "eligible"],
+      ["src/core/metadata/placement/refit.ts", "? 0 : newMemberLoad", "? 0 : 0 * newMemberLoad"],
     ],
     violation: /N3/,
     overrides: drains,

@@ -5,12 +5,12 @@
 // as the machines and racks allow, nodes of the same fullness are in the same number of copysets,
 // except for the leader of a hybrid table, which is in all of them.
 
-import { elementAt } from "../../../base/arrays.ts";
+import { elementAt, f64At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { CopysetStrategy, CopysetTable } from "../../../contracts/log/copyset.ts";
 import type { NodeId, None } from "../../../base/ids.ts";
 import { replicationFactorMax } from "../../../base/limits.ts";
-import { leastCrowded, type Location, locationLookup } from "./failure_domains.ts";
+import { GroupBuilder, type Location } from "./failure_domains.ts";
 
 export interface Candidate extends Location {
   readonly node: NodeId;
@@ -33,7 +33,7 @@ export function generateTable(request: TableRequest): CopysetTable {
   assert(width >= 1 && width <= replicationFactorMax, "a copyset fits in a 32-bit mask");
   assert(request.candidates.length >= width, "there are enough nodes for one copyset");
   const generate = strategy === "per_partition" ? singleCopyset : stripedCopysets;
-  return { id: 0, strategy, width, members: Int32Array.from(generate(request)) };
+  return { id: 0, strategy, width, members: new Int32Array(generate(request)) };
 }
 
 /**
@@ -41,17 +41,15 @@ export function generateTable(request: TableRequest): CopysetTable {
  * each from a machine and a rack that have the fewest members so far.
  */
 function singleCopyset({ leader, candidates, width, variant }: TableRequest): readonly NodeId[] {
-  const locationOf = locationLookup(candidates);
-  const ring = interleaveRacks(candidates);
-  const afterLeader = ring.findIndex((node) => node === leader) + 1;
-  const followers = ring
-    .map((_, i) => ringAt(ring, afterLeader + i))
-    .filter((node) => node !== leader);
-  const remaining = followers.map((_, i) => ringAt(followers, variant + i));
-  const copyset = ring.filter((node) => node === leader);
-  while (copyset.length < width)
-    copyset.push(elementAt(leastCrowded(copyset, remaining, locationOf), 0));
-  return copyset;
+  const { ring, group } = ringOf(candidates);
+  const afterLeader = ring.findIndex(({ node }) => node === leader) + 1;
+  const followerCount = ring.length - Number(afterLeader > 0);
+  const indexes = afterLeader > 0 ? [afterLeader - 1] : [];
+  group.clear();
+  for (const index of indexes) group.add(index);
+  while (indexes.length < width)
+    indexes.push(group.addNext(null, afterLeader + (variant % followerCount)));
+  return indexes.map((index) => elementAt(ring, index).node);
 }
 
 /**
@@ -63,68 +61,80 @@ function singleCopyset({ leader, candidates, width, variant }: TableRequest): re
  * leader, and a coordinator table includes a leader that its machine or rack cannot do without.
  */
 function stripedCopysets({ strategy, leader, candidates, width }: TableRequest): readonly NodeId[] {
-  const locationOf = locationLookup(candidates);
-  const interleaved = interleaveRacks(candidates);
+  const { ring, group } = ringOf(candidates);
   // Otherwise, evenly loaded partitions would all write to the same followers at once.
-  const afterLeader = interleaved.findIndex((node) => node === leader) + 1;
-  const ring = interleaved.map((_, i) => ringAt(interleaved, afterLeader + i));
+  const afterLeader = ring.findIndex(({ node }) => node === leader) + 1;
   const followers = candidates.filter(({ node }) => node !== leader);
   const fullest = Math.max(...followers.map(({ fullness = 0 }) => fullness));
-  const weights = new Map(
-    followers.map(({ node, fullness = 0 }) => [node, 2 ** (fullest - fullness)]),
+  const weights = new Float64Array(
+    ring.map(({ node, fullness = 0 }) => (node === leader ? 0 : 2 ** (fullest - fullness))),
   );
-  const uses = new Map<NodeId, number>();
+  const uses = new Float64Array(ring.length);
   /** Lower for the node that should get the next block. Infinite for the leader. */
-  const loadOf = (node: NodeId): number => ((uses.get(node) ?? 0) + 1) / (weights.get(node) ?? 0);
+  const loads = weights.map((weight) => 1 / weight);
   const hasMachines = new Set(candidates.map(({ machine }) => machine)).size < candidates.length;
-  const domains = [
-    ...Map.groupBy(followers, (each) => (hasMachines ? each.machine : each.rack)).values(),
-  ];
-  const isEven = (): boolean =>
-    domains.every(
-      (nodes) =>
-        new Set(nodes.map(({ node }) => (uses.get(node) ?? 0) / (weights.get(node) ?? 1))).size ===
-        1,
-    );
+  const domainOf = (each: Candidate) => (hasMachines ? each.machine : each.rack);
+  const isEven = (): boolean => {
+    const shares = new Map<NodeId | string | null, number>();
+    return ring.every((each, index) => {
+      if (each.node === leader) return true;
+      const share = f64At(uses, index) / f64At(weights, index);
+      const expected = shares.get(domainOf(each)) ?? share;
+      shares.set(domainOf(each), share);
+      return share === expected;
+    });
+  };
   const count = Math.max(
     1,
-    weights.values().reduce((sum, weight) => sum + weight, 0),
+    weights.reduce((sum, weight) => sum + weight, 0),
   );
+  const startsWithLeader = strategy === "per_record_hybrid" && afterLeader > 0;
   const members: NodeId[] = [];
   for (let i = 0; i < count || (i < 2 * count && !isEven()); i += 1) {
-    const copyset = ring.filter((node) => strategy === "per_record_hybrid" && node === leader);
-    while (copyset.length < width) {
-      const next = leastCrowded(copyset, ring, locationOf).reduce((a, b) =>
-        loadOf(b) < loadOf(a) ? b : a,
-      );
-      uses.set(next, (uses.get(next) ?? 0) + 1);
-      copyset.push(next);
+    group.clear();
+    if (startsWithLeader) {
+      group.add(afterLeader - 1);
+      members.push(elementAt(ring, afterLeader - 1).node);
     }
-    members.push(...copyset);
+    while (members.length < (i + 1) * width) {
+      const next = group.addNext(loads, afterLeader);
+      uses[next] = f64At(uses, next) + 1;
+      loads[next] = (f64At(uses, next) + 1) / f64At(weights, next);
+      members.push(elementAt(ring, next).node);
+    }
   }
-  return new Set(members).size === width ? members.slice(0, width) : members;
+  const first = members.slice(0, width);
+  return members.every((node) => first.includes(node)) ? first : members;
+}
+
+interface Ring {
+  readonly ring: readonly Candidate[];
+  /** Its indexes are those of `ring`. */
+  readonly group: GroupBuilder;
+}
+
+/** The per-partition copysets of a topic all have the same candidates, which can be every node. */
+const rings = new WeakMap<readonly Candidate[], Ring>();
+
+function ringOf(candidates: readonly Candidate[]): Ring {
+  let known = rings.get(candidates);
+  if (known === undefined) {
+    const ring = interleaveRacks(candidates);
+    known = { ring, group: new GroupBuilder(ring) };
+    rings.set(candidates, known);
+  }
+  return known;
 }
 
 /** Orders nodes so that neighbors are in different racks where possible. */
-function interleaveRacks(candidates: readonly Candidate[]): readonly NodeId[] {
-  const racks = new Map<string | null, NodeId[]>();
-  for (const { node, rack } of candidates.toSorted((a, b) => a.node - b.node)) {
-    const sameRack = racks.get(rack);
-    if (sameRack === undefined) racks.set(rack, [node]);
-    else sameRack.push(node);
-  }
-  const byRack = [...racks.values()];
-  const out: NodeId[] = [];
+function interleaveRacks(candidates: readonly Candidate[]): readonly Candidate[] {
+  const sorted = candidates.toSorted((a, b) => a.node - b.node);
+  const byRack = [...Map.groupBy(sorted, ({ rack }) => rack).values()];
+  const out: Candidate[] = [];
   for (let i = 0; out.length < candidates.length; i += 1)
     for (const rackNodes of byRack) {
       const node = rackNodes[i];
       if (node !== undefined) out.push(node);
     }
   return out;
-}
-
-function ringAt(nodes: readonly NodeId[], at: number): NodeId {
-  const node = nodes[at % nodes.length];
-  assert(node !== undefined, "the ring is not empty");
-  return node;
 }

@@ -32,12 +32,8 @@ export function assignRoundRobin(
   count: number,
   random: Random,
 ): Assignments {
-  const nodes = fenceImpaired([...image.nodes()]);
-  const pool = leaderPool(nodes, rules.strategy);
-  const active = pool.filter(({ state }) => state === "active");
-  const leaders = (active.length > 0 ? active : pool).map(({ node }) => node);
+  const { leaders, placer } = roundRobinOf(image, rules);
   const from = leaders.length > 1 ? random.below(leaders.length) : 0;
-  const placer = new Placer(image, rules, nodes, cacheOf(image));
   const isStriped = rules.strategy !== "per_partition";
   const firstSalt = isStriped ? random.below(saltCount) : 0;
   const rounds = isStriped ? Math.ceil(saltCount / leaders.length) : placer.followerCount;
@@ -51,13 +47,33 @@ export function assignRoundRobin(
   return { ...list.placementList, assignments };
 }
 
+interface RoundRobin {
+  readonly leaders: readonly NodeId[];
+  readonly placer: Placer;
+}
+
+function roundRobinOf(image: ClusterImage, rules: PlacementRules): RoundRobin {
+  const cache = cacheOf(image);
+  const key = `${rules.strategy} ${rules.width} ${rules.writeQuorum}`;
+  let known = cache.roundRobins.get(key);
+  if (known === undefined) {
+    const nodes = fenceImpaired(cache.nodes);
+    const pool = leaderPool(nodes, rules.strategy);
+    const active = pool.filter(({ state }) => state === "active");
+    const leaders = (active.length > 0 ? active : pool).map(({ node }) => node);
+    known = { leaders, placer: new Placer(image, rules, nodes, cache) };
+    cache.roundRobins.set(key, known);
+  }
+  return known;
+}
+
 /** Generates the placements of one topic. */
 export class Placer {
   readonly #rules: PlacementRules;
   readonly #candidates: readonly Candidate[];
   readonly #cache: PlacementCache;
-  /** Everything besides the leader and the variant that a placement depends on. */
-  readonly #key: string;
+  /** By leader and variant. */
+  readonly #placements: Map<string, Placement>;
   readonly #shift: number;
 
   constructor(
@@ -67,10 +83,15 @@ export class Placer {
     cache = cacheOf(image, nodes),
   ) {
     this.#rules = rules;
-    this.#candidates = candidatesFor(nodes, rules);
     this.#cache = cache;
     const { strategy, width, writeQuorum } = rules;
-    this.#key = `${strategy} ${width} ${writeQuorum} ${this.#candidates.map(({ node }) => node).join()}`;
+    const candidates = candidatesFor(nodes, rules);
+    // Everything besides the leader and the variant that a placement depends on.
+    const key = `${strategy} ${width} ${writeQuorum} ${candidates.map(({ node }) => node).join()}`;
+    const shared = cache.byRules.get(key) ?? { candidates, placements: new Map() };
+    cache.byRules.set(key, shared);
+    this.#candidates = shared.candidates;
+    this.#placements = shared.placements;
     this.#shift = image.settings.blockShift ?? blockShift;
   }
 
@@ -84,9 +105,13 @@ export class Placer {
     const followers =
       this.#candidates.length - Number(this.#candidates.some(({ node }) => node === leader));
     const period = this.#rules.strategy === "per_partition" ? Math.max(1, followers) : saltCount;
-    const key = `${this.#key} ${leader} ${variant % period}`;
-    const placement = this.#cache.placements.get(key) ?? this.#generate(leader, variant);
-    this.#cache.placements.set(key, placement);
+    const key = `${leader} ${variant % period}`;
+    let placement = this.#placements.get(key);
+    if (placement === undefined) {
+      placement = this.#generate(leader, variant);
+      this.#placements.set(key, placement);
+      this.#cache.bytes += cachedPlacementBytes + placement.table.members.byteLength;
+    }
     return placement;
   }
 
@@ -111,12 +136,19 @@ interface PlacementCache {
   readonly nodes: readonly PlacementNode[];
   readonly nodesetSize: number;
   readonly stripes: Stripes;
-  readonly placements: Map<string, Placement>;
+  readonly byRules: Map<
+    string,
+    { readonly candidates: readonly Candidate[]; readonly placements: Map<string, Placement> }
+  >;
+  readonly roundRobins: Map<string, RoundRobin>;
+  bytes: number;
 }
 
-/** Generating a placement takes up to half a millisecond, and a request can need one per partition. */
+/** A request can need one placement per partition, and its topics often need the same ones. */
 const caches = new WeakMap<ClusterImage, PlacementCache>();
-const cachedPlacementsMax = 20_000;
+const cacheBytesMax = 16 * 1024 * 1024;
+/** An estimate, without the members of the table. */
+const cachedPlacementBytes = 512;
 
 function cacheOf(
   image: ClusterImage,
@@ -126,12 +158,19 @@ function cacheOf(
   const known = caches.get(image);
   if (
     known?.nodesetSize === nodesetSize &&
-    known.placements.size <= cachedPlacementsMax &&
+    known.bytes <= cacheBytesMax &&
     known.nodes.length === nodes.length &&
     known.nodes.every((node, i) => node === nodes[i])
   )
     return known;
-  const cache = { nodes, nodesetSize, stripes: stripesOf(image, nodes), placements: new Map() };
+  const cache = {
+    nodes,
+    nodesetSize,
+    stripes: stripesOf(image, nodes),
+    byRules: new Map(),
+    roundRobins: new Map(),
+    bytes: 0,
+  };
   caches.set(image, cache);
   return cache;
 }

@@ -12,7 +12,7 @@ import {
   type Spares,
 } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { blockShift, placementsKeptMin } from "../../../base/limits.ts";
+import { blockShift, metadataEntryBytesMax, placementsKeptMin } from "../../../base/limits.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 
 /** The fields of a metadata record that list its placements. */
@@ -164,12 +164,38 @@ export class Placements {
 
 type Writable<T> = { -readonly [K in keyof T]: T[K] extends readonly (infer E)[] ? E[] : T[K] };
 
+/**
+ * A lower bound on the encoded size of one command's records. The cost of generating placements is
+ * proportional to their size, so planning bounds its work by stopping once they cannot fit in an entry.
+ */
+export class EntrySize {
+  #bytes = 0;
+
+  get isTooLarge(): boolean {
+    return this.#bytes > metadataEntryBytesMax;
+  }
+
+  addTable({ members, pinned }: PlacementList["tables"][number]): void {
+    this.#bytes += 4 * (members.length + pinned.length);
+  }
+
+  /** Counts the index of a partition and that of its new placement. */
+  addPartition(): void {
+    this.#bytes += 8;
+  }
+}
+
 /** Collects the distinct placements of one metadata record. */
 export class PlacementListBuilder {
   readonly placementList: Writable<PlacementList> = { tables: [], placements: [] };
   /** Keyed both by value and by identity, so that an interned object is serialized only once. */
   readonly #tables = new Map<CopysetTable | string, number>();
   readonly #numbers = new Map<Placement | string, number>();
+  readonly #size: EntrySize;
+
+  constructor(size = new EntrySize()) {
+    this.#size = size;
+  }
 
   /** Returns the index of the placement in the record. */
   add(placement: Placement): number {
@@ -191,16 +217,14 @@ export class PlacementListBuilder {
     const known = this.#tables.get(table);
     if (known !== undefined) return known;
     const key = tableKey(table);
-    const { strategy, width, pinned = [] } = table;
-    const members = [...table.members] as NodeId[]; // proof: generators write node ids only
-    const index =
-      this.#tables.get(key) ??
-      this.placementList.tables.push({
-        strategy: copysetStrategies.indexOf(strategy),
-        width,
-        members,
-        pinned,
-      }) - 1;
+    let index = this.#tables.get(key);
+    if (index === undefined) {
+      const { strategy, width, pinned = [] } = table;
+      const members = Array.from(table.members) as NodeId[]; // proof: generators write node ids only
+      const stored = { strategy: copysetStrategies.indexOf(strategy), width, members, pinned };
+      index = this.placementList.tables.push(stored) - 1;
+      this.#size.addTable(stored);
+    }
     this.#tables.set(key, index).set(table, index);
     return index;
   }

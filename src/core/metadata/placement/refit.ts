@@ -4,9 +4,10 @@
 //
 // Every node runs this while it applies a record. A change of its results needs a feature level.
 
+import { elementAt } from "../../../base/arrays.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { CopysetTable } from "../../../contracts/log/copyset.ts";
-import { copysetsOf, leastCrowded, type LocationOf } from "./failure_domains.ts";
+import { copysetsOf, GroupBuilder, type LocationOf } from "./failure_domains.ts";
 
 export interface RefitRules {
   /** The new replication factor. */
@@ -17,6 +18,9 @@ export interface RefitRules {
   canStay(node: NodeId): boolean;
   fullnessOf(node: NodeId): number;
 }
+
+/** Above any real load, so that a member stays unless another node is less crowded. */
+const newMemberLoad = 2 ** 32;
 
 /** Returns `table` itself if it needs no change. Otherwise, block by block, its replacement. */
 export function refitTable(table: CopysetTable, rules: RefitRules): CopysetTable {
@@ -30,15 +34,17 @@ export function refitTable(table: CopysetTable, rules: RefitRules): CopysetTable
   let isChanged = width !== table.width;
   const members = copysets.flatMap((before) => {
     const staying = before.filter((node) => rules.canStay(node));
-    const after: NodeId[] = [];
     for (const node of before) count(node, -1);
+    const candidates = [...new Set([...staying, ...receivers])];
+    const group = new GroupBuilder(candidates.map(locationOf));
+    const loads = new Float64Array(
+      candidates.map((node, i) => loadOf(node) + (i < staying.length ? 0 : newMemberLoad)),
+    );
+    const after: NodeId[] = [];
     while (after.length < width) {
-      const eligible = leastCrowded(after, [...staying, ...receivers], locationOf);
-      const kept = eligible.filter((node) => staying.includes(node));
-      isChanged ||= kept.length === 0;
-      after.push(
-        (kept.length > 0 ? kept : eligible).reduce((a, b) => (loadOf(b) < loadOf(a) ? b : a)),
-      );
+      const next = group.addNext(loads);
+      isChanged ||= next >= staying.length;
+      after.push(elementAt(candidates, next));
     }
     for (const node of after) count(node, 1);
     return after;

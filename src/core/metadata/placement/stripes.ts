@@ -13,7 +13,7 @@ import {
   type Placement,
 } from "../../../contracts/log/copyset.ts";
 import { type Candidate, generateTable } from "./copyset_tables.ts";
-import { crowding, leastCrowded } from "./failure_domains.ts";
+import { crowding, GroupBuilder } from "./failure_domains.ts";
 import { candidatesFor, liveMembersMin, type PlacementNode, storageNodes } from "./node_roles.ts";
 import { placementOf } from "./placement_table.ts";
 
@@ -126,7 +126,7 @@ export class Stripes {
     leader: NodeId | typeof none,
     candidates: readonly Candidate[],
   ): CopysetTable {
-    const nodes = candidates.map(({ node }) => node);
+    const nodes = candidates.map(({ node }) => node).sort((a, b) => a - b);
     const key = `${strategy} ${width} ${nodes.find((node) => node === leader)} ${nodes.join()}`;
     let table = this.#tables.get(key);
     if (table === undefined) {
@@ -139,15 +139,9 @@ export class Stripes {
 
 /** Takes `size` nodes that are spread over machines and racks, earlier ones first. */
 function spreadGroup(nodes: readonly Candidate[], size: number): readonly Candidate[] {
-  const group: Candidate[] = [];
-  while (group.length < Math.min(size, nodes.length))
-    group.push(
-      elementAt(
-        leastCrowded(group, nodes, (node) => node),
-        0,
-      ),
-    );
-  return group;
+  const group = new GroupBuilder(nodes);
+  const length = Math.min(size, nodes.length);
+  return Array.from({ length }, () => elementAt(nodes, group.addNext()));
 }
 
 /** How crowded the best copyset of these nodes is. */

@@ -58,13 +58,13 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "unregister":
       return planUnregister(image, command);
     case "create-topics":
-      return planCreateTopics(image, command, random);
+      return withholdIf(command.validateOnly, planCreateTopics(image, command, random));
     case "delete-topics":
       return planDeleteTopics(image, command);
     case "create-partitions":
-      return planCreatePartitions(image, command, random);
+      return withholdIf(command.validateOnly, planCreatePartitions(image, command, random));
     case "alter-configs":
-      return planConfigs(image, command);
+      return withholdIf(command.validateOnly, planConfigs(image, command));
     case "alter-users":
       return planUsers(image, command);
     case "allocate-producer-ids":
@@ -114,6 +114,10 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     default:
       return assertNever(command);
   }
+}
+
+function withholdIf(validateOnly: boolean, planned: Plan): Plan {
+  return validateOnly ? { ...planned, records: [], validated: planned.records } : planned;
 }
 
 type CommandOf<K extends PlannedCommand["kind"]> = Extract<PlannedCommand, { kind: K }>;

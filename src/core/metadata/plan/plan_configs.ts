@@ -31,7 +31,8 @@ import {
 import type { ClusterImage } from "../image/image.ts";
 import { updatePlacements, updateWriteQuorums } from "./plan_partitions.ts";
 import { validateTopicName } from "../image/topic_names.ts";
-import { success, type Plan } from "./plan_result.ts";
+import { EntrySize } from "../placement/placement_table.ts";
+import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 import { deleteRemoteData } from "./plan_remote.ts";
 
 type AlterConfigs = Extract<Command, { kind: "alter-configs" }>;
@@ -43,6 +44,8 @@ const resources = {
   "client-metrics": ConfigResource.clientMetrics,
 } as const satisfies Record<ConfigChange["resource"], number>;
 
+const noConfigs: ReadonlyMap<string, string> = new NameMap();
+
 export function planConfigs(
   image: ClusterImage,
   command: AlterConfigs,
@@ -52,6 +55,7 @@ export function planConfigs(
   /** By type, the number of resources that get their first config from this command. */
   const added = new Map<ConfigChange["resource"], number>();
   const space = new ConfigSpace(image);
+  const size = new EntrySize();
   for (const change of command.changes) {
     const before = image.configs.of(resources[change.resource], change.name);
     const tooMany = space.admitLists(change.resource, change.operations, before);
@@ -67,18 +71,25 @@ export function planConfigs(
     }
     const full = space.reserve(change.name, planned.after, before);
     changes.push(full ?? success);
-    if (full !== null || command.validateOnly || planned.changes.length === 0) continue;
+    if (full !== null || planned.changes.length === 0) continue;
     if (isNew) added.set(change.resource, (added.get(change.resource) ?? 0) + 1);
     const resource = resources[change.resource];
     records.push({ kind: "configs", resource, name: change.name, changes: planned.changes });
     if (change.resource === "broker") {
       const configs = image.configs.withBrokerChanges(change.name, planned.changes);
-      records.push(...updateWriteQuorums(image, configs));
+      // A command can have a change for every node, and the update visits every partition.
+      const [old, next] = [image.configs.topicConfigs(noConfigs), configs.topicConfigs(noConfigs)];
+      if (
+        old.minInsyncReplicas !== next.minInsyncReplicas ||
+        old.hasMajorityFloor !== next.hasMajorityFloor
+      )
+        records.push(...updateWriteQuorums(image, configs));
     }
     const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
     if (topic === undefined) continue;
     const configs = image.configs.topicConfigs(planned.after);
-    records.push(...updatePlacements(image, topic, configs));
+    records.push(...updatePlacements(image, topic, configs, size));
+    if (size.isTooLarge) return tooLargePlan;
     if (topic.configs.isTiered && !configs.isTiered)
       records.push(...deleteRemoteData(image, topic));
   }

@@ -37,11 +37,16 @@ import {
 } from "../placement/placement.ts";
 import type { Stripes } from "../placement/stripes.ts";
 import { stripingLevel } from "./plan_features.ts";
-import { placementOf, PlacementListBuilder, withoutPin } from "../placement/placement_table.ts";
+import {
+  EntrySize,
+  placementOf,
+  PlacementListBuilder,
+  withoutPin,
+} from "../placement/placement_table.ts";
 import { leastCrowded, locationLookup } from "../placement/failure_domains.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic, writeQuorumOf } from "../image/topics.ts";
-import { success, type Plan, errorResult } from "./plan_result.ts";
+import { success, type Plan, errorResult, tooLargePlan } from "./plan_result.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
@@ -135,18 +140,27 @@ type EntryOf<K extends "assigns" | "placements"> =
 
 /** Collects leader changes and placement changes into at most one record each. */
 export class PartitionChanges {
-  readonly #assigned = new PlacementListBuilder();
-  readonly #placed = new PlacementListBuilder();
+  readonly size: EntrySize;
+  readonly #assigned: PlacementListBuilder;
+  readonly #placed: PlacementListBuilder;
   readonly #assigns: { readonly topic: TopicId; readonly entry: EntryOf<"assigns"> }[] = [];
   readonly #places: { readonly topic: TopicId; readonly entry: EntryOf<"placements"> }[] = [];
+
+  constructor(size = new EntrySize()) {
+    this.size = size;
+    this.#assigned = new PlacementListBuilder(size);
+    this.#placed = new PlacementListBuilder(size);
+  }
 
   assign(of: PartitionName, epoch: LeaderEpoch, leader: NodeId, placement: Placement): void {
     const { topic, partition } = of;
     const assignment = { leader, placement: this.#assigned.add(placement) };
+    this.size.addPartition();
     this.#assigns.push({ topic, entry: { partition, epoch, ...assignment } });
   }
 
   place({ topic, partition }: PartitionName, placement: Placement): void {
+    this.size.addPartition();
     this.#places.push({ topic, entry: { partition, placement: this.#placed.add(placement) } });
   }
 
@@ -309,6 +323,7 @@ export function planReassign(
   const changes = new PartitionChanges();
   const stripes = stripesOf(image);
   const partitions = command.partitions.map((of): CommandResult => {
+    if (changes.size.isTooLarge) return tooLargePlan.outcome.result;
     const topic = image.topicById(of.topic);
     const slot = topic?.slotOf(of.partition);
     if (topic === undefined || slot === undefined) return unknownPartition(of);
@@ -347,6 +362,7 @@ export function planReassign(
     else changes.assign(of, image.epochOf(slot), next, placement);
     return success;
   });
+  if (changes.size.isTooLarge) return tooLargePlan;
   const records = [...changes.records(), ...startReassignments(placed)];
   return { records, outcome: { kind: "reassign", partitions } };
 }
@@ -509,13 +525,17 @@ export function updateWriteQuorums(
   return changes.records();
 }
 
-/** Updates the placements of a topic whose copyset strategy or write quorum changed. */
+/**
+ * Updates the placements of a topic whose copyset strategy or write quorum changed. The records are
+ * incomplete if `size` is too large afterward.
+ */
 export function updatePlacements(
   image: ClusterImage,
   topic: Topic,
   configs: TopicConfigs,
+  size: EntrySize,
 ): readonly MetadataRecord[] {
-  const changes = new PartitionChanges();
+  const changes = new PartitionChanges(size);
   const { internal, replicationFactor } = topic;
   const { strategy } = rulesOf({ configs, internal, replicationFactor });
   if (strategy === rulesOf(topic).strategy) updateWriteQuorum(image, topic, configs, changes);
@@ -554,6 +574,7 @@ function changeStrategy(
   const storageCount = storageNodes(nodes).length;
   const successors = leaderPool(nodes, configs.copysetStrategy).filter(canLead);
   for (const [i, each] of topic.slots.entries()) {
+    if (changes.size.isTooLarge) return;
     const slot = each as Slot; // proof: the image stores only valid slots
     const { width } = image.placementOf(slot).table;
     // Too few nodes to generate a new table.

@@ -36,7 +36,8 @@ import {
   validateTopicName,
 } from "../image/topic_names.ts";
 import { type PlacementRules, rulesOf } from "../image/topics.ts";
-import { success, type Plan } from "./plan_result.ts";
+import { EntrySize } from "../placement/placement_table.ts";
+import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
@@ -68,6 +69,7 @@ export function planCreateTopics(
   const topics: CreatedTopic[] = [];
   const pending = new PendingNames();
   const space = new ConfigSpace(image);
+  const size = new EntrySize();
   const limitError = validatePartitionLimits(image, requestedPartitions(image, command.topics));
   for (const topic of command.topics) {
     const result =
@@ -87,7 +89,9 @@ export function planCreateTopics(
     }
     pending.add(topic.name);
     const record = topicRecord(image, topic, random);
-    if (!command.validateOnly) records.push(record);
+    for (const table of record.tables) size.addTable(table);
+    if (size.isTooLarge) return tooLargePlan;
+    records.push(record);
     topics.push({
       ...success,
       name: topic.name,
@@ -111,7 +115,7 @@ function partitionCountOf(image: ClusterImage, topic: TopicToCreate): number {
   return Math.max(0, topic.partitions);
 }
 
-function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number {
+export function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number {
   const first = topic.assignments[0];
   if (first !== undefined) return first.nodes.length;
   if (topic.replicationFactor !== defaultCount) return topic.replicationFactor;
@@ -324,6 +328,7 @@ export function planCreatePartitions(
 ): Plan<OutcomeOf<CommandOf<"create-partitions">>> {
   const records: MetadataRecord[] = [];
   const topics: CommandResult[] = [];
+  const size = new EntrySize();
   let added = 0;
   for (const increase of command.topics) {
     added += Math.max(
@@ -336,7 +341,7 @@ export function planCreatePartitions(
     const result = limitError ?? validateIncrease(image, increase);
     topics.push(result ?? success);
     const topic = image.topicByName(increase.name);
-    if (result !== null || topic === undefined || command.validateOnly) continue;
+    if (result !== null || topic === undefined) continue;
     const count = increase.count - topic.slots.length;
     const assignments = assignPartitions(
       image,
@@ -345,6 +350,8 @@ export function planCreatePartitions(
       increase.assignments,
       random,
     );
+    for (const table of assignments.tables) size.addTable(table);
+    if (size.isTooLarge) return tooLargePlan;
     records.push({ kind: "partitions", topicId: topic.id, count: increase.count, ...assignments });
   }
   return { records, outcome: { kind: "create-partitions", topics } };
