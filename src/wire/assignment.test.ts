@@ -12,6 +12,11 @@ test("wire: an assignment decodes to its partitions", () => {
   ]);
 });
 
+test("wire: an assignment with a negative partition decodes as empty", () => {
+  const negative = Buffer.from(hex.replace("00000007", "ffffffff").replaceAll(" ", ""), "hex");
+  expect(assignmentOf(negative)).toEqual([]);
+});
+
 test("wire: a malformed assignment decodes as empty (truncated, huge count, negative length)", () => {
   for (let end = 0; end < bytes.length - 4; end += 1)
     expect(assignmentOf(bytes.subarray(0, end))).toEqual([]);

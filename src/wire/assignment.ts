@@ -29,8 +29,11 @@ export function assignmentOf(
       const count = view.getInt32(at);
       at += 4;
       if (length > topicNameMax || assigned.length + count > countMax) return [];
-      for (let j = 0; j < count; j += 1, at += 4)
-        assigned.push({ topic, partition: view.getInt32(at) });
+      for (let j = 0; j < count; j += 1, at += 4) {
+        const partition = view.getInt32(at);
+        if (partition < 0) return [];
+        assigned.push({ topic, partition });
+      }
     }
     return assigned;
   } catch (error) {
