@@ -10,3 +10,8 @@ export function abbreviate(text: string, charsMax = 4096): string {
   // A slice would keep the whole string in memory.
   return kept.toWellFormed().split("").join("");
 }
+
+/** The stack trace of a thrown value, for the log. Its message can repeat a client's text. */
+export function stackOf(error: unknown): string {
+  return abbreviate((error instanceof Error && error.stack) || String(error));
+}

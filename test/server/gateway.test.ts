@@ -34,7 +34,8 @@ node.createTopic("narrow", 1);
 node.createTopic("wide", 500);
 const { host } = node;
 const { requests, responses, connections } = host.budgets;
-const log = { debug() {}, info() {}, warn() {}, error: console.error };
+const warn = (event: string) => expect(event).not.toBe("http-response-invalid");
+const log = { debug() {}, info() {}, warn, error: console.error };
 const gateway = new Gateway(host, new Dispatcher(host, { host: "", port: 0 }), null, log);
 const app = createApi(gateway, {} as never, () => {}).listen({
   hostname: "127.0.0.1",
@@ -522,4 +523,15 @@ test("registry: a write is rejected while the audit log is behind on its user", 
   expect([rejected.status, await rejected.text()]).toEqual([503, expect.stringContaining("audit")]);
   expect((await handle("/registry/subjects/audited/versions")).status).toBe(404);
   expect((await register()).status).toBe(200);
+});
+
+test("http: no route leaves a check to Elysia, whose errors print the value", () => {
+  const unchecked = app.routes.filter(({ hooks }) => {
+    const responses = Object.values<{ noValidate?: boolean }>(hooks.response ?? {});
+    const parameters = [hooks.headers, hooks.params, hooks.query].map((each) => each?.properties);
+    // Elysia checks parameters of these types again after it has converted them.
+    const isConverted = /"type":"(number|array|object)"/.test(JSON.stringify(parameters));
+    return isConverted || responses.some(({ noValidate }) => noValidate !== true);
+  });
+  expect(unchecked.map(({ method, path }) => `${method} ${path}`)).toEqual([]);
 });

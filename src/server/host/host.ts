@@ -44,6 +44,7 @@ import { TimeSlices } from "../access/time_slices.ts";
 import { AuditLog } from "../access/audit_log.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk, Reader } from "./disk/disk.ts";
+import { stackOf } from "../../text/abbreviate.ts";
 import { exitOnBug } from "../process/exit.ts";
 import { RequestDurations } from "../observability/request_duration.ts";
 import { History } from "../observability/history.ts";
@@ -260,7 +261,7 @@ export class Host implements Effects {
       }
     } catch (error) {
       // Otherwise Bun would pass it to a socket's `error` handler and continue with a partial step.
-      this.#onBug(error instanceof Error ? (error.stack ?? error.message) : String(error));
+      this.#onBug(stackOf(error));
     } finally {
       this.#isStepping = false;
     }

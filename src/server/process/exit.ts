@@ -1,6 +1,8 @@
 // Fatal errors. Each reason has its own exit code and a one-line message that says what happened
 // and what to do. Bugs exit with 127.
 
+import { stackOf } from "../../text/abbreviate.ts";
+
 export const ExitCode = {
   ok: 0,
   failed: 1,
@@ -25,8 +27,7 @@ export type ExitCode = (typeof ExitCode)[keyof typeof ExitCode];
 
 /** Exits without a clean shutdown, because the node's state can no longer be trusted. */
 export function exitOnBug(error: unknown): never {
-  const message = error instanceof Error ? (error.stack ?? error.message) : String(error);
-  process.stderr.write(`pyralog: bug in the data thread: ${message}\n`);
+  process.stderr.write(`pyralog: bug in the data thread: ${stackOf(error)}\n`);
   process.exit(ExitCode.bug);
 }
 

@@ -1,7 +1,7 @@
 // The server under test, as a child process. PYRALOG_TEST_BROKER=kafka runs the same tests against
 // Apache Kafka; a test that fails there expects the wrong behavior.
 
-import { mkdirSync } from "node:fs";
+import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir } from "../process/child.ts";
 import { broker } from "./apache_kafka.ts";
@@ -40,6 +40,7 @@ export interface Launcher {
   readonly cleanExits: readonly number[];
 }
 
+const invalidResponseEvent = "http-response-invalid";
 const kindUnderTest: ServerKind = process.env["PYRALOG_TEST_BROKER"] === "kafka" ? broker : node;
 export const testsKafka = kindUnderTest === broker;
 
@@ -168,9 +169,18 @@ export class Server {
     return this.#child?.log().slice(-4000) ?? "";
   }
 
-  /** Kills the process and removes its temporary folder. */
+  /**
+   * Kills the process and removes its temporary folder. Throws if any run sent an HTTP response that
+   * violates its schema.
+   */
   async dispose(): Promise<void> {
     if (this.running) await this.kill9();
+    const logs = existsSync(this.#folder) ? this.runs.map((run) => run.log()) : [];
     removeScratchDir(this.#folder);
+    const violation = logs
+      .find((log) => log.includes(invalidResponseEvent))
+      ?.split("\n")
+      .find((line) => line.includes(invalidResponseEvent));
+    if (violation !== undefined) throw new Error(`a response violates its schema: ${violation}`);
   }
 }

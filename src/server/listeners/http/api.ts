@@ -10,6 +10,7 @@ import { documentationRoutes } from "./openapi/routes.ts";
 import { trackRequests } from "./responses.ts";
 import { metricsGuard } from "./route_group.ts";
 import type { EveryRouteHasRule } from "./route_rules.ts";
+import { addSchemaChecks } from "./schema_checks.ts";
 import { aclRoutes } from "./routes/acls.ts";
 import { brokerConfigRoutes } from "./routes/broker_configs.ts";
 import { clusterRoutes } from "./routes/cluster.ts";
@@ -121,6 +122,7 @@ export function createApi(
     };
     app.all(path, reject, { parse: "none", detail: { hide: true } });
   }
+  addSchemaChecks(app.routes, gateway.log);
   trackRequests(app, gateway);
   return app satisfies EveryRouteHasRule<(typeof app)["~Routes"]>;
 }
@@ -139,6 +141,7 @@ export function createRegistryApi(
     .use(authentication(sasl, respond, () => false))
     .onError(({ error }) => respond(error))
     .use(registryRoutes(gateway, ""));
+  addSchemaChecks(app.routes, gateway.log);
   trackRequests(app, gateway);
   return app;
 }

@@ -7,8 +7,8 @@ import {
   type ValueError,
   ValueErrorType,
 } from "@sinclair/typebox/compiler";
-import { NotFoundError, ParseError, ValidationError } from "elysia";
-import { abbreviate } from "../../../text/abbreviate.ts";
+import { NotFoundError, ParseError } from "elysia";
+import { abbreviate, stackOf } from "../../../text/abbreviate.ts";
 import { nearest } from "../../../text/suggestion.ts";
 import { RegistryError } from "../../../registry/contract.ts";
 import { Problem } from "../../gateway/problems.ts";
@@ -16,7 +16,7 @@ import type { Log } from "../../observability/log.ts";
 
 /** A body can contain an error every few bytes, so only the first ones are examined. */
 const errorsExaminedMax = 100;
-const pointerCharsMax = 256;
+export const pointerCharsMax = 256;
 
 /** Anything that the client did not cause is a bug: it is logged and becomes a 500. */
 export function toProblem(error: unknown, log: Log): Problem {
@@ -32,19 +32,12 @@ export function toProblem(error: unknown, log: Log): Problem {
   }
   if (error instanceof NotFoundError)
     return new Problem("not-found", "no route matches this path. See /docs for the API reference.");
-  if (error instanceof ValidationError && error.type !== "response") {
-    const errors = error.all as ValueError[]; // proof: all our schemas are TypeBox schemas
-    if (error.type !== "params") return validationProblem(errors, `the ${error.type}`);
-    return new Problem("not-found", validationProblem(errors, "the path").message);
-  }
   if (error instanceof Error && error.name === "AbortError")
     return new Problem(
       "bad-parameter",
       "the connection closed before the body was complete. Retry the request.",
     );
-  log.error("http-internal-error", {
-    error: (error instanceof Error && error.stack) || String(error),
-  });
+  log.error("http-internal-error", { error: stackOf(error) });
   return new Problem(
     "internal-error",
     "unexpected server error. Please report it with the stack trace from the node's log.",
@@ -64,7 +57,7 @@ export function validator<T extends TSchema>(schema: T) {
   };
 }
 
-function validationProblem(all: Iterable<ValueError>, subject: string): Problem {
+export function validationProblem(all: Iterable<ValueError>, subject: string): Problem {
   let error: ValueError | undefined;
   for (const each of Iterator.from(all).take(errorsExaminedMax)) {
     error ??= each;
@@ -74,8 +67,9 @@ function validationProblem(all: Iterable<ValueError>, subject: string): Problem 
     break;
   }
   if (error === undefined) return new Problem("validation", `${subject} is invalid. See /docs.`);
-  return new Problem("validation", describeError(error, subject), {
-    pointer: abbreviate(error.path, pointerCharsMax),
+  const pointer = abbreviate(error.path, pointerCharsMax);
+  return new Problem("validation", describeError({ ...error, path: pointer }, subject), {
+    pointer,
   });
 }
 

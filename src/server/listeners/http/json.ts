@@ -109,7 +109,6 @@ export function jsonParser(
     checkRoute(session, request.method, ruleNameOf(route), params);
     requireContentType(request, mediaTypes);
     return await withBody(session, request, bytesMax, (bytes) => {
-      // Elysia also pretty-prints an invalid body into its error, on the data thread.
       const count = countJsonValues(bytes, jsonValuesMax);
       if (count <= jsonValuesMax) {
         session.reserve(count * gatewayElementBytes);

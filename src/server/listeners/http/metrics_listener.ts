@@ -10,6 +10,7 @@ import { authentication } from "./authentication.ts";
 import { trackRequests } from "./responses.ts";
 import { metricsGuard } from "./route_group.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
+import { addSchemaChecks } from "./schema_checks.ts";
 
 export interface MetricsListener {
   readonly address: string;
@@ -33,6 +34,7 @@ export function startMetricsListener(
       .use(authentication(sasl))
       .onError(({ error, path }) => (error instanceof Problem ? error.response(path) : undefined))
       .use(metricsGuard(gateway, sasl !== null).use(routes));
+    addSchemaChecks(app.routes, gateway.log);
     trackRequests(app, gateway);
     const { server } = app.listen({
       hostname: address.host,

@@ -1,5 +1,5 @@
-// Schemas shared by several routes. Elysia validates requests and responses against them, and the
-// OpenAPI document is generated from them.
+// Schemas shared by several routes. Requests and responses are checked against them
+// (schema_checks.ts), and the OpenAPI document is generated from them.
 
 import {
   type Static,
@@ -55,7 +55,7 @@ export function responseSchema<T extends TSchema>(
   description: string,
   mediaTypes: readonly string[] = [MediaType.json],
 ): T {
-  return { ...schema, description, mediaTypes };
+  return { ...schema, description, mediaTypes, noValidate: true };
 }
 
 export function emptyResponse(description: string) {

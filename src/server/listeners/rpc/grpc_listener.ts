@@ -21,7 +21,7 @@ import {
 } from "@connectrpc/connect-node";
 import { formatAddress } from "../../../base/address.ts";
 import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../base/limits.ts";
-import { abbreviate } from "../../../text/abbreviate.ts";
+import { abbreviate, stackOf } from "../../../text/abbreviate.ts";
 import type { ClientSocket } from "../../access/socket_table.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
@@ -237,8 +237,7 @@ export class GrpcListener {
       response.stream.destroy();
       // The client disconnected.
       if (ConnectError.from(error).code === Code.Aborted) return;
-      const stack = error instanceof Error ? (error.stack ?? error.message) : String(error);
-      this.#gateway.log.error("grpc-bug", { path: request.url, stack });
+      this.#gateway.log.error("grpc-bug", { path: request.url, stack: stackOf(error) });
     }
   }
 }

@@ -16,7 +16,7 @@ interface GeneratedResponse {
  */
 function correctDocument(key: string, value: unknown): unknown {
   if (key === "openapi") return "3.1.0";
-  if (key === "mediaTypes") return undefined;
+  if (key === "mediaTypes" || key === "noValidate") return undefined;
   if (typeof value !== "object" || value === null) return value;
   if ("multipart/form-data" in value) return { "application/json": value["multipart/form-data"] };
   if (!("mediaTypes" in value && "content" in value)) return value;
