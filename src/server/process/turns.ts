@@ -1,6 +1,6 @@
 // A weighted semaphore whose waiters take turns by owner.
 
-import type { Steps } from "../../base/steps.ts";
+import { run, type Steps } from "../../base/steps.ts";
 
 export class Turns {
   readonly #capacity: number;
@@ -21,6 +21,11 @@ export class Turns {
       this.#queues.set(owner, queue);
       this.#admit();
     };
+  }
+
+  /** `take` for async code. */
+  acquire(owner: string, weight: number): Promise<void> {
+    return new Promise((resolve) => run(this.take(owner, weight), resolve));
   }
 
   /** Resumes the next waiters before it returns. */

@@ -16,7 +16,6 @@ import {
   inlineBytesPerTurnMax,
   newDecompressedBytesMax,
 } from "../../base/limits.ts";
-import { run } from "../../base/steps.ts";
 import { batchCodec } from "../../wire/batch.ts";
 import { Turns } from "../process/turns.ts";
 import { ExitCode } from "../process/exit.ts";
@@ -115,6 +114,6 @@ export async function runOnWorker<T extends BatchTask>(
   const result = await submit(task);
   const recordsBytesMax = task.kind === "validate" ? plan.newBytesMax : plan.storedBytesMax;
   if (result !== "too-large" || recordsBytesMax <= plan.shareBytes) return result;
-  await new Promise<void>((resolve) => run(oversizedTurns.take(owner, 1), resolve));
+  await oversizedTurns.acquire(owner, 1);
   return submit({ ...task, recordsBytesMax }).finally(() => oversizedTurns.release(1));
 }

@@ -3,7 +3,6 @@
 
 import type { Transform } from "node:stream";
 import { bodyDrainRatio, smallRequestBytesMax } from "../../../base/limits.ts";
-import { run } from "../../../base/steps.ts";
 import { Turns } from "../../process/turns.ts";
 import { type BodyOwner, PendingBody } from "../../gateway/bodies.ts";
 import { Problem } from "../../gateway/problems.ts";
@@ -176,7 +175,7 @@ export class BodyReader {
   async #takeTurn(decoder: Transform): Promise<Bytes | null> {
     const restBytes = (this.#input?.length ?? 0) - this.#inputPosition;
     const weight = Math.max(turnBytesMin, this.#writeBytes ?? Math.min(chunkSize, restBytes));
-    await new Promise((resolve) => run(turns.take(this.#owner, weight), resolve));
+    await turns.acquire(this.#owner, weight);
     try {
       if (this.#isDecoded(decoder)) return null;
       const isWriting = this.#writeBytes !== null;
