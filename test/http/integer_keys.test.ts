@@ -58,7 +58,10 @@ test("integer keys: neither a search nor a JWT header builds too many", () => {
   >[0];
   const count = keysParsedBy(() => {
     expect(compileExpression("type(value) == string")(0, record, () => null)).toBe(true);
-    void new TokenVerifier(config, () => {}).verify(`${value.toString("base64url")}.e30.AA`);
+    void new TokenVerifier(config, () => {}).verify(
+      `${value.toString("base64url")}.e30.AA`,
+      (check) => check(),
+    );
   });
   expect(count).toBe(0);
 });

@@ -1,6 +1,7 @@
 import { heapStats } from "bun:jsc";
 import { afterEach, expect, jest, spyOn, test } from "bun:test";
 import { X509Certificate } from "node:crypto";
+import { startIssuer } from "../../../../test/harness/servers/oidc_issuer.ts";
 import { createAuthority, issueCertificate } from "../../../../test/harness/servers/pki.ts";
 import { Budget } from "../../../base/budget.ts";
 import {
@@ -138,6 +139,49 @@ test("auth: a flood of tokens costs a failing issuer one request, whose redirect
   expect(logins.at(-1)).toEqual({ kind: "unavailable", reason: "too many logins are in progress" });
   expect(await check(0)).toEqual({ kind: "unavailable", reason: "the OIDC issuer is unreachable" });
   expect(requests).toBe(1);
+});
+
+test("auth: addresses take turns to have a signature or a password checked", async () => {
+  const issuer = await startIssuer();
+  try {
+    const authenticator = create(issuer.url);
+    const tokens = await Promise.all(
+      Array.from({ length: 21 }, (_, jti) => issuer.token({ aud: "a", jti })),
+    );
+    const check = (clientAddress: string, token = "") =>
+      authenticator.checkToken({ clientAddress, mechanism: "Bearer", user: "" }, token);
+    expect((await check("10.0.0.2", tokens.pop())).kind).toBe("accepted");
+    const hashed = Promise.withResolvers<boolean>();
+    spyOn(scram, "isPasswordValid").mockReturnValue(hashed.promise);
+    const verify = spyOn(crypto.subtle, "verify");
+    const password = authenticator.checkPassword(alice, "right");
+    const logins = tokens.map((token, i) => check(i < 19 ? "10.0.0.2" : "10.0.0.3", token));
+    // The keys are cached, so every token has reached the queue by then.
+    await new Promise(setImmediate);
+    expect(verify).not.toHaveBeenCalled();
+    hashed.resolve(true);
+    await logins.at(-1);
+    expect(verify.mock.calls.length).toBeLessThan(4);
+    for (const { kind } of await Promise.all([password, ...logins])) expect(kind).toBe("accepted");
+  } finally {
+    await issuer.stop();
+  }
+});
+
+test("auth: an issuer that does not respond delays no password", async () => {
+  const [requested, response] = [Promise.withResolvers<void>(), Promise.withResolvers<Response>()];
+  using issuer = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch: () => (requested.resolve(), response.promise),
+  });
+  const authenticator = create(issuer.url.href);
+  const login = authenticator.checkToken(alice, `${btoa('{"alg":"RS256"}')}.e30.1000`);
+  await requested.promise;
+  expect((await authenticator.checkPassword(alice, "right")).kind).toBe("accepted");
+  expect(Bun.peek.status(login)).toBe("pending");
+  response.resolve(new Response(null, { status: 500 }));
+  expect((await login).kind).toBe("unavailable");
 });
 
 test.each([

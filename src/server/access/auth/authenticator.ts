@@ -41,6 +41,9 @@ export interface LoginAttempt {
 
 type WaitingRequest = Pick<LoginAttempt, "clientAddress" | "requestBytes">;
 
+/** Runs an expensive check when the client's address has its turn. */
+type InTurn = <T>(check: () => Promise<T>) => Promise<T | LoginFailure>;
+
 export interface AuthenticatorOptions {
   readonly users: Pick<ClusterImage["users"], "get" | "incarnationOf">;
   readonly oidc: OidcConfig | null;
@@ -122,10 +125,8 @@ export class Authenticator {
 
   /** Checks a plain password against the user's SCRAM credential. */
   checkPassword(attempt: LoginAttempt, password: string): Promise<Login> {
-    return this.#check(attempt, password, (signal, subject) =>
-      this.#hashes.run(attempt.clientAddress, signal, async () => {
-        // The attempts before this one may have failed in the meantime.
-        if (this.#isThrottled(attempt, subject)) return throttled;
+    return this.#check(attempt, password, (inTurn) =>
+      inTurn(async () => {
         const [first] = this.#options.users.get(attempt.user)?.credentials ?? [];
         const mechanism = findScramMechanism(first?.mechanism ?? "") ?? scramMechanisms[0];
         const credential = this.credentialOf(attempt.user, mechanism);
@@ -142,8 +143,8 @@ export class Authenticator {
 
   /** Checks a JWT. If the attempt names a user, the token must belong to that user. */
   checkToken(attempt: LoginAttempt, token: string): Promise<Login> {
-    return this.#check(attempt, token, async () => {
-      const result = await (await this.#verifier()).verify(token);
+    return this.#check(attempt, token, async (inTurn) => {
+      const result = await (await this.#verifier()).verify(token, inTurn);
       if (result.kind !== "verified") return result;
       const { user, expiresAt } = result;
       if (attempt.user !== "" && attempt.user !== user)
@@ -206,7 +207,7 @@ export class Authenticator {
   async #check(
     attempt: LoginAttempt,
     secret: string,
-    verify: (signal: AbortSignal, subject: string) => Promise<Login>,
+    verify: (inTurn: InTurn) => Promise<Login>,
   ): Promise<Login> {
     const key = createHmac("sha256", this.#cacheKey)
       .update(JSON.stringify([attempt.mechanism, attempt.user, secret]))
@@ -223,7 +224,12 @@ export class Authenticator {
       this.#forgetExpired();
       const eviction = new AbortController();
       const claim = { budget: this.#pending, address: attempt.clientAddress, amount: 1 };
-      const login = holdUntil(verify(eviction.signal, subject), claim, () => eviction.abort());
+      const inTurn: InTurn = (check) =>
+        this.#hashes.run(attempt.clientAddress, eviction.signal, async () =>
+          // The attempts before this one may have failed in the meantime.
+          this.#isThrottled(attempt, subject) ? throttled : check(),
+        );
+      const login = holdUntil(verify(inTurn), claim, () => eviction.abort());
       // A password is not hashed again, because the requests that wait for that can be evicted.
       const until = attempt.mechanism === "Basic" ? Infinity : performance.now() + cacheMs;
       entry = this.#remember(key, login, user, until);

@@ -1,5 +1,5 @@
-// Hashes passwords one at a time, so that a flood of logins occupies at most one core. The addresses
-// take turns, so that a flood delays another address by only one hash.
+// Checks passwords and token signatures one at a time, so that a flood of logins occupies at most one
+// core. The addresses take turns, so that a flood delays another address by only one check.
 
 import { NameMap } from "../../../base/name_map.ts";
 
@@ -11,6 +11,7 @@ export class HashQueue {
   /** If `signal` fires before the address has its turn, the promise never settles. */
   run<T>(address: string, signal: AbortSignal, hash: () => Promise<T>): Promise<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>();
+    if (signal.aborted) return promise;
     const job = () => hash().then(resolve, reject);
     const jobs = this.#waiting.get(address) ?? new Set();
     this.#waiting.set(address, jobs.add(job));

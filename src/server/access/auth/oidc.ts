@@ -1,7 +1,7 @@
 // Verifies JWT access tokens against the configured OpenID Connect issuer. Keys come only from that
 // issuer; URLs and keys inside a token are ignored, and redirects are not followed.
 
-import { createRemoteJWKSet, customFetch, errors, type JWTVerifyGetKey, jwtVerify } from "jose";
+import { createRemoteJWKSet, customFetch, decodeProtectedHeader, errors, jwtVerify } from "jose";
 import { userNameCharsMax } from "../../../base/limits.ts";
 import type { IssuerEndpoints } from "../../../contracts/access/console_login.ts";
 import { isInflatingJson } from "../../../text/json_scanner.ts";
@@ -23,7 +23,7 @@ const headerBytesMax = 16 * 1024;
 export class TokenVerifier {
   readonly #config: OidcConfig;
   readonly #onIssuerError: (error: string) => void;
-  #keys: JWTVerifyGetKey | null = null;
+  #keys: ReturnType<typeof createRemoteJWKSet> | null = null;
   #endpoints: IssuerEndpoints | null = null;
   /** The last discovery document that was logged as lacking them. */
   #unusable: unknown;
@@ -35,27 +35,21 @@ export class TokenVerifier {
     this.#onIssuerError = onIssuerError;
   }
 
-  async verify(token: string): Promise<VerifiedToken> {
-    const { issuer, audience, principalClaim } = this.#config;
+  /**
+   * `inTurn` schedules the check of the signature, which runs on Bun's thread pool. The key is found
+   * before that, so that a slow issuer does not delay other logins.
+   */
+  async verify(
+    token: string,
+    inTurn: (check: () => Promise<VerifiedToken>) => Promise<VerifiedToken>,
+  ): Promise<VerifiedToken> {
     // The header is parsed before the signature is checked.
     const header = Buffer.from(token.split(".", 1)[0] ?? "", "base64url");
     if (header.length > headerBytesMax || isInflatingJson(header))
       return invalid("it is not a JWT signed by the issuer");
     try {
-      const { payload, protectedHeader } = await jwtVerify(token, this.#findKey, {
-        issuer,
-        audience,
-        requiredClaims: ["exp"],
-        clockTolerance: clockToleranceSeconds,
-      });
-      if (!isAccessToken(protectedHeader.typ, payload["typ"]))
-        return invalid("it is not an access token");
-      const user = payload[principalClaim];
-      const expiresAt = Math.floor((payload.exp ?? 0) * 1000);
-      if (expiresAt <= Date.now()) return invalid("it has expired");
-      if (typeof user !== "string" || user === "" || user.length > userNameCharsMax)
-        return invalid(`the "${principalClaim}" claim is not a user name`);
-      return { kind: "verified", user, expiresAt };
+      const key = await this.#findKey(token);
+      return await inTurn(() => this.#check(token, key));
     } catch (error) {
       if (error instanceof IssuerError) return { kind: "unavailable", reason: error.message };
       if (error instanceof errors.JWTExpired) return invalid("it has expired");
@@ -64,7 +58,28 @@ export class TokenVerifier {
     }
   }
 
-  readonly #findKey: JWTVerifyGetKey = async (header, token) => {
+  async #check(token: string, key: CryptoKey): Promise<VerifiedToken> {
+    const { issuer, audience, principalClaim } = this.#config;
+    const { payload, protectedHeader } = await jwtVerify(token, key, {
+      issuer,
+      audience,
+      requiredClaims: ["exp"],
+      clockTolerance: clockToleranceSeconds,
+    });
+    if (!isAccessToken(protectedHeader.typ, payload["typ"]))
+      return invalid("it is not an access token");
+    const user = payload[principalClaim];
+    const expiresAt = Math.floor((payload.exp ?? 0) * 1000);
+    if (expiresAt <= Date.now()) return invalid("it has expired");
+    if (typeof user !== "string" || user === "" || user.length > userNameCharsMax)
+      return invalid(`the "${principalClaim}" claim is not a user name`);
+    return { kind: "verified", user, expiresAt };
+  }
+
+  async #findKey(token: string): Promise<CryptoKey> {
+    // A token that is not a JWT causes no request to the issuer.
+    const { alg, kid } = decodeProtectedHeader(token);
+    if (typeof alg !== "string") throw new errors.JWSInvalid("the header has no algorithm");
     if (this.#keys === null) {
       const url = new URL(this.#config.jwksUrl ?? (await this.#discover()));
       this.#keys ??= createRemoteJWKSet(url, {
@@ -72,8 +87,8 @@ export class TokenVerifier {
         [customFetch]: async () => Response.json(await this.#get(url.href)),
       });
     }
-    return this.#keys(header, token);
-  };
+    return this.#keys({ alg, ...(kid !== undefined && { kid }) });
+  }
 
   /** Returns null, and logs why, if the issuer is unreachable or offers no secure code flow. */
   async endpoints(): Promise<IssuerEndpoints | null> {
