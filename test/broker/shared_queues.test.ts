@@ -3,6 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incremental_alter_configs.ts";
+import type { MetadataRecord } from "../../proto/records/metadata.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   auditBacklogBytesMax,
@@ -15,8 +16,10 @@ import { run } from "../../src/base/steps.ts";
 import { ChunkIo, queuedChunkLookupsMax } from "../../src/core/partition/compaction/chunk_io.ts";
 import type { Environment } from "../../src/core/partition/environment.ts";
 import type { PeerChannel } from "../../src/core/partition/peer_channel.ts";
+import { snapshotRecords } from "../../src/core/metadata/metadata.ts";
 import { gatewayApiKeys } from "../../src/core/node/node.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
+import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import { ScriptedCluster, type ScriptedNode, startNode } from "../sim/scripted.ts";
 import {
   batchOf,
@@ -146,6 +149,30 @@ test("proposals: only the owner that makes the metadata log grow too fast is thr
   expect(change("User:other", count)).toBe(ErrorCode.NONE);
   node.tick(1000);
   expect(change("User:flood", 0)).toBe(ErrorCode.NONE);
+});
+
+test("proposals: a loaded snapshot does not count as growth of the metadata log", () => {
+  const node = withTopic();
+  const { image, clientProposals } = node.node.broker;
+  const codes = () =>
+    Array.from({ length: 20 }, (_, i) => {
+      const value = `${"1111111111:1111111111,".repeat(1400)}0:${i}`;
+      const configs = [
+        { name: "leader.replication.throttled.replicas", configOperation: 0, value },
+      ];
+      const resources = [{ resourceType: 2, resourceName: "t", configs }];
+      const request = { resources, validateOnly: false };
+      return node.request<IncrementalAlterConfigsResponse>("IncrementalAlterConfigs", 1, request)
+        ?.responses[0]?.errorCode;
+    });
+  // A large snapshot arrives in parts, and only the last one ends it.
+  clientProposals.onMetadata(2 * logBurstBytes);
+  const records: MetadataRecord[] = [];
+  snapshotRecords(image, (record) => records.push(record));
+  node.step({ kind: "metadata", batches: encodeMetadata(records, 0, node.wall) });
+  expect(codes()).not.toContain(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+  clientProposals.onMetadata(2 * logBurstBytes);
+  expect(codes()).toContain(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
 });
 
 test("proposals: starting a rebalance takes the owner's slots, like any other change", () => {

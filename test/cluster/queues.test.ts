@@ -286,6 +286,35 @@ test(
 );
 
 test(
+  "queues: a redrive uses the copy of a deleted record, unless that may have been aborted",
+  async () => {
+    const { post, receive, produce } = await createQueue("marked", {
+      "errors.deadletterqueue.copy.record.enable": "true",
+    });
+    await produce(1);
+    const kafka = new Kafka({ brokers: [cluster.server(1).address], logLevel: logLevel.NOTHING });
+    const producer = kafka.producer({ transactionalId: "marked", idempotent: true });
+    await producer.connect();
+    const transaction = await producer.transaction();
+    await transaction.send({ topic: "marked", messages: [{ partition: 0, value: "aborted" }] });
+    for (let i = 0; i < 2; i += 1) {
+      const [{ receipt }] = await receive(1, { maxRecords: 1, waitMs: 30_000 });
+      await post(1, "reject", { receipts: [receipt] });
+    }
+    await until("the dead letters", async () => {
+      const { body } = await get(http(1, "/topics/dlq.marked/partitions/0/records/1"));
+      return body.offset === 1;
+    });
+    await transaction.abort();
+    await producer.disconnect();
+    await client.admin.deleteRecords("marked", 0, 2);
+    expect((await post(1, "redrive", {})).body).toEqual({ sent: 1, missing: 1, remaining: 0 });
+    expect(await receive(1, { waitMs: 30_000 })).toMatchObject([{ value: "job-0" }]);
+  },
+  timeoutMs,
+);
+
+test(
   "queues: a Bun worker holds nothing else while it handles a record that keeps failing",
   async () => {
     const { produce, counts } = await createQueue("alone");

@@ -1,14 +1,17 @@
 import { expect, test } from "bun:test";
+import { zstdCompressSync } from "node:zlib";
 import { noBytes } from "../../../base/arrays.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
 import { run } from "../../../base/steps.ts";
 import { cacheSizesOf, type RemoteQuery } from "../../../contracts/host/remote_tasks.ts";
+import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { singleChunk } from "../../../contracts/log/remote_log.ts";
 import { library, resolveLibrary } from "../../../storage/storage.ts";
+import { batchHeaderBytes, replaceRecords } from "../../../wire/batch.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import type { Bucket } from "./bucket.ts";
 import { ObjectWriter } from "./object_format.ts";
-import { ObjectReads } from "./object_reads.ts";
+import { RemoteTasks } from "./remote_tasks.ts";
 
 const resolved = resolveLibrary(".");
 if (resolved.kind === "found") library(resolved.path);
@@ -17,13 +20,16 @@ const cacheBytes = 1_500_000;
 const count = 30;
 
 /** One object with `count` batches of 400 KB. Each `step` ends all waits, like a turn of the event loop. */
-function start(producers = noBytes) {
+function start(producers = noBytes, { isCompressed = false, recordsBytesMax = 1e6 } = {}) {
   const place = { topic: noTopicId, partition: partitionIndex(0) };
   const id = { epoch: 1, sequence: 1, metadataIndex: 1 };
   const writer = new ObjectWriter(noBytes);
   const value = new Uint8Array(400_000);
-  for (let at = 0; at < count; at += 1)
-    writer.append(buildBatch([{ key: null, value, timestamp: at }], { baseOffset: at }));
+  for (let at = 0; at < count; at += 1) {
+    const batch = buildBatch([{ key: null, value, timestamp: at }], { baseOffset: at });
+    const section = isCompressed && zstdCompressSync(batch.subarray(batchHeaderBytes));
+    writer.append(section ? replaceRecords(batch, section, Codec.zstd) : batch);
+  }
   const name = { ...place, ...id, cluster: "c" };
   const summary = writer.finish({ kind: "put", upload: 1, name, aborted: [], producers });
   const chunk = { ...id, ...summary, ...singleChunk, end: count, uploadedAt: 0, origin: 0 };
@@ -41,7 +47,12 @@ function start(producers = noBytes) {
       yield (resume) => waits.push(resume);
     },
   };
-  const reads = new ObjectReads(bucket as Bucket, cacheBytes);
+  const { reads } = new RemoteTasks(
+    bucket as Bucket,
+    {} as never,
+    { cacheBytes } as never,
+    recordsBytesMax,
+  );
   const results: { query: RemoteQuery; bytes: number; step: number }[] = [];
   let step = 0;
   return {
@@ -84,4 +95,14 @@ test("object reads: owners take turns to look up, with one lookup per turn of th
   expect(new Set(results.map(({ step }) => step)).size).toBe(count + 1);
   const position = results.findIndex(({ query }) => "owner" in query && query.owner === "other");
   expect(position).toBeWithin(0, 5);
+});
+
+test("object reads: a lookup fails at a batch that decompresses to more than the limit", () => {
+  const lookUp = (recordsBytesMax: number) => {
+    const object = start(noBytes, { isCompressed: true, recordsBytesMax });
+    object.read({ kind: "timestamp", from: 0, value: 1 });
+    return object.finish()[0]?.bytes;
+  };
+  expect(lookUp(500_000)).toBeGreaterThan(0);
+  expect(() => lookUp(300_000)).toThrow(/the batch at offset 1 .* server.memory_limit/);
 });
