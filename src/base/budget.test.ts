@@ -100,3 +100,11 @@ test("budget: evictions take the oldest claims without searching a Set", () => {
   expect(searches).not.toHaveBeenCalled();
   expect(evicted).toEqual([...Array(99).keys()].filter((i) => i !== 0 && i !== 50));
 });
+
+test.each(["user", "admin"])(
+  "budget: the largest share is the room in an idle pool (%s)",
+  (owner) => {
+    const budget = new Budget(1001, (each) => each === "admin");
+    expect(budget.shareMaxOf(owner)).toBe(budget.roomFor(owner));
+  },
+);

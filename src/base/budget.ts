@@ -117,6 +117,12 @@ export class Budget {
     return Math.max(0, Math.floor(room));
   }
 
+  /** The most that the owner can hold while no other owner holds anything. */
+  shareMaxOf(owner: string): number {
+    if (this.isPrivileged(owner)) return this.capacity;
+    return Math.floor((freeMultiple * this.capacity * (1 - reserveFraction)) / (freeMultiple + 1));
+  }
+
   /** If this is false, the caller rejects the owner's request or makes it wait. */
   canCharge(owner: string, amount: number): boolean {
     return amount <= this.roomFor(owner);

@@ -43,7 +43,7 @@ export function recordsOf(page: Pick<Page, "batches" | "partitions">): PageRecor
 
 /**
  * Returns a `recordsOf` for a request that keeps the records of one page at a time while it waits. The
- * request is charged for its largest page, and fails with `busy` if that does not fit.
+ * request is charged for its largest page, and fails like `Session.reserve` if that does not fit.
  */
 export function chargedRecordsOf(session: {
   reserve(bytes: number): void;

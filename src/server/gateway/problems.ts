@@ -44,7 +44,7 @@ export const problems = {
   "invalid-record": [422, "Invalid record"],
   "idempotency-reused": [422, "The Idempotency-Key was used with a different payload"],
   "internal-topic": [422, "The topic is internal"],
-  "too-expensive": [422, "Processing a record takes too much time or memory"],
+  "too-expensive": [422, "The request or a record takes too much time or memory"],
   rejected: [422, "The cluster rejected the request"],
   "quota-exceeded": [429, "Quota exceeded"],
   "login-throttled": [429, "Too many failed logins"],
@@ -274,6 +274,15 @@ export function busy(): Problem {
   return new Problem("busy", "too many requests are in flight. Retry after a short delay.", {
     retryable: true,
   });
+}
+
+/** For a request that would not fit even on an idle node. */
+export function exceedsShare(bytesMax: number): Problem {
+  return new Problem(
+    "too-expensive",
+    `the request needs more than the ${bytesMax} bytes of request memory that one client can hold, so a retry cannot succeed. Split it, use the pyralog CLI for a report on a large group, or raise server.memory_limit.`,
+    { retryable: false },
+  );
 }
 
 export function loginEnded(): Problem {

@@ -46,7 +46,15 @@ import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { ClientSocket } from "../access/socket_table.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
-import { adminProblem, busy, loginEnded, Problem, problemOf, unknownOutcome } from "./problems.ts";
+import {
+  adminProblem,
+  busy,
+  exceedsShare,
+  loginEnded,
+  Problem,
+  problemOf,
+  unknownOutcome,
+} from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
 import type { Router } from "./router.ts";
 import { SessionThrottle } from "./session_throttle.ts";
@@ -82,6 +90,8 @@ export class Session implements Endpoint, Cluster {
   #retainedBytes: number | null = 0;
   /** The part of `retainedBytes` that is for results. */
   #resultBytes = 0;
+  /** What its large requests in flight hold, such as one request to each node. */
+  #inFlightBytes = 0;
   /** By slot, while it has batches in flight. */
   readonly #queues = new NameMap<number | undefined, ProduceQueue>();
 
@@ -123,11 +133,24 @@ export class Session implements Endpoint, Cluster {
     this.#retainedBytes += bytes;
   }
 
-  /** Like `retain`, for what a request builds from its input. Throws `busy` if it does not fit. */
+  /**
+   * Like `retain`, for what a request builds from its input. Throws `busy` if it does not fit now, and
+   * `too-expensive` if it never can.
+   */
   reserve(bytes: number): void {
     if (this.#retainedBytes === null) return;
+    const excess = this.#findExcess(bytes);
+    if (excess !== null) throw excess;
     if (!this.gateway.budgets.requests.makeRoom(this.owner, bytes)) throw busy();
     this.retain(bytes);
+  }
+
+  /** Returns a problem if this request alone would exceed its owner's share with `bytes` more. */
+  #findExcess(bytes: number): Problem | null {
+    if (this.#retainedBytes === null) return null;
+    const bytesMax = this.gateway.budgets.requests.shareMaxOf(this.owner);
+    const isExceeded = this.#retainedBytes + this.#inFlightBytes + bytes > bytesMax;
+    return isExceeded ? exceedsShare(bytesMax) : null;
   }
 
   /** A session that outlasts a request calls this at its start, and then retains nothing. */
@@ -255,7 +278,13 @@ export class Session implements Endpoint, Cluster {
 
   #admit<T>(request: ApiRequest, run: (router: Router) => Promise<T>): Promise<T> {
     const { gateway, owner } = this;
-    return gateway.admit(owner, bodyBytesOf(request, gateway.budgets.requests), run);
+    const bytes = bodyBytesOf(request, gateway.budgets.requests);
+    const excess = this.#findExcess(gatewayRequestBytes + bytes);
+    if (excess !== null) return Promise.reject(excess);
+    if (bytes <= gatewayRequestBytes) return gateway.admit(owner, bytes, run);
+    const charged = gatewayRequestBytes + bytes;
+    this.#inFlightBytes += charged;
+    return gateway.admit(owner, bytes, run).finally(() => (this.#inFlightBytes -= charged));
   }
 
   newestVersion(api: ApiName): number {
