@@ -11,5 +11,6 @@ export * from "./storage.ts";
 export * from "./mirrors.ts";
 export * from "./lag.ts";
 export { lagFindingCodes } from "./lag_rules.ts";
+export * from "./partition_map.ts";
 export * from "./topics.ts";
 export * from "./transactions.ts";

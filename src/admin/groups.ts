@@ -6,6 +6,7 @@ import { groupPartitionsMax } from "../base/limits.ts";
 import { NameMap } from "../base/name_map.ts";
 import { assignmentOf, describedPartitions } from "../wire/assignment.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
+import { PartitionMap } from "./partition_map.ts";
 import { deleteShareOffsets, describeShareProgress, type ShareProgress } from "./share_groups.ts";
 
 export interface GroupSummary {
@@ -173,9 +174,12 @@ export async function computeShareLag(
   progress: ShareProgress,
   endsOf: EndsOf,
 ): Promise<GroupLag[]> {
-  const lagOf = new NameMap(progress.map((each) => [keyOf(each), each.lag < 0 ? null : each.lag]));
+  const progressOf = PartitionMap.of(progress);
   const lags = await computeLag(startOffsetsOf(progress), [], endsOf);
-  return lags.map((each) => ({ ...each, lag: lagOf.get(keyOf(each)) ?? null }));
+  return lags.map((each) => {
+    const lag = progressOf.get(each)?.lag ?? -1;
+    return { ...each, lag: lag < 0 ? null : lag };
+  });
 }
 
 /** Deletes an empty group and its offsets. */
@@ -220,7 +224,8 @@ export async function fetchCommits(
   return found.topics.flatMap(({ name: topic, partitions }) =>
     partitions.map((result) => {
       const { partitionIndex: partition, committedOffset: offset, metadata } = result;
-      checkResult(node, result, `group ${group}, ${keyOf({ topic, partition })}`);
+      if (result.errorCode !== ErrorCode.NONE)
+        checkResult(node, result, `group ${group}, ${keyOf({ topic, partition })}`);
       return { topic, partition, offset, metadata: metadata ?? "" };
     }),
   );
@@ -257,10 +262,34 @@ export async function deleteOffsets(
   return offsets;
 }
 
-/** Returns end offsets by `keyOf`: null without a leader, and none for a deleted topic. */
-export type EndsOf = (
-  partitions: readonly PartitionId[],
-) => Promise<ReadonlyMap<string, number | null>>;
+/** Returns end offsets: null without a leader, and none for a deleted topic. */
+export type EndsOf = (partitions: readonly PartitionId[]) => Promise<PartitionMap<number | null>>;
+
+type GroupPosition = Omit<GroupLag, "end" | "lag">;
+
+/** Returns every partition that has a committed offset or is assigned, once and in order. */
+export function positionsOf(
+  committed: readonly CommittedOffset[],
+  assigned: readonly PartitionId[],
+): GroupPosition[] {
+  const all = PartitionMap.of<GroupPosition>(committed);
+  for (const id of assigned)
+    if (all.get(id) === undefined)
+      all.set(id, { topic: id.topic, partition: id.partition, offset: null, metadata: "" });
+  return all
+    .values()
+    .sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1));
+}
+
+export function lagAt(
+  { topic, partition, offset, metadata }: GroupPosition,
+  end: number | null,
+): GroupLag {
+  // A partition that has never had a record has no lag, whatever the reset policy.
+  const from = offset ?? (end === 0 ? 0 : null);
+  const lag = end === null || from === null ? null : Math.max(0, end - from);
+  return { topic, partition, offset, metadata, end, lag };
+}
 
 /** Returns the lag of every partition that has a committed offset or is assigned, in order. */
 export async function computeLag(
@@ -268,22 +297,10 @@ export async function computeLag(
   assigned: readonly PartitionId[],
   endsOf: EndsOf,
 ): Promise<GroupLag[]> {
-  const uncommitted = assigned.map((each) => ({ ...each, offset: null, metadata: "" }));
-  const all = [
-    ...new NameMap([...uncommitted, ...committed].map((each) => [keyOf(each), each])).values(),
-  ];
+  const all = positionsOf(committed, assigned);
   const ends = await endsOf(all);
-  return all
-    .flatMap((each) => {
-      const end = ends.get(keyOf(each));
-      if (end === undefined) return [];
-      // A partition that has never had a record has no lag, whatever the reset policy.
-      const offset = each.offset ?? (end === 0 ? 0 : null);
-      return {
-        ...each,
-        end,
-        lag: end === null || offset === null ? null : Math.max(0, end - offset),
-      };
-    })
-    .sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1));
+  return all.flatMap((each) => {
+    const end = ends.get(each);
+    return end === undefined ? [] : lagAt(each, end);
+  });
 }

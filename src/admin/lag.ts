@@ -5,7 +5,7 @@ import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_ba
 import { partitionIndex } from "../base/ids.ts";
 import { NameMap, NameSet } from "../base/name_map.ts";
 import type { LagTrend } from "../text/lag_summary.ts";
-import { type Cluster, checkResult, keyOf, type PartitionId } from "./endpoint.ts";
+import { type Cluster, checkResult, type PartitionId } from "./endpoint.ts";
 import {
   computeLag,
   computeShareLag,
@@ -13,9 +13,13 @@ import {
   fetchOffsets,
   type GroupDescription,
   type GroupLag,
+  type GroupMember,
+  lagAt,
+  positionsOf,
   startOffsetsOf,
 } from "./groups.ts";
 import { diagnose, isBlocked, type LagFinding, type PartitionFacts } from "./lag_rules.ts";
+import { PartitionMap } from "./partition_map.ts";
 import { countQueue, describeShareProgress, type QueueCounts } from "./share_groups.ts";
 import { listTransactions } from "./transactions.ts";
 
@@ -45,18 +49,23 @@ export function totalLag(partitions: readonly { readonly lag: number | null }[])
   return isKnown ? partitions.reduce((sum, { lag }) => sum + (lag ?? 0), 0) : null;
 }
 
-/**
- * `endsOf` is used only if the cluster cannot explain lag. `admit` gets the committed and the assigned
- * partitions before any work on them, and may throw.
- */
+/** How a node bounds the memory and the turns of a report. */
+export interface LagLimits {
+  /** Gets the number of partitions before they are described, and may throw. */
+  admit(partitionCount: number): void;
+  /** Awaited between the passes over the partitions. */
+  readonly pause: () => Promise<void> | null;
+}
+
+/** `endsOf` is used only if the cluster cannot explain lag. */
 export async function explainLag(
   cluster: Cluster,
   group: GroupDescription,
   endsOf: EndsOf,
-  admit: (partitions: readonly PartitionId[]) => void = () => {},
+  limits: LagLimits = { admit() {}, pause: () => null },
 ): Promise<LagReport> {
   const { group: groupId, members } = group;
-  if (group.type === "share") return explainShareLag(cluster, group, endsOf, admit);
+  if (group.type === "share") return explainShareLag(cluster, group, endsOf, limits);
   const [committed, progress] = await cluster.atCoordinator(groupId, async (node) => {
     const offsets = await fetchOffsets(node, groupId);
     if (node.newestVersion("DescribeProgress") < 0) return [offsets, null] as const;
@@ -64,9 +73,10 @@ export async function explainLag(
     return [offsets, checkResult(node, response, `group ${groupId}`)] as const;
   });
   const assigned = members.flatMap((member) => member.assigned);
-  const offsets = [...assigned.map((each) => ({ ...each, offset: -1 })), ...committed];
-  admit(offsets);
-  const responses = progress && (await describeBacklogs(cluster, offsets, group));
+  const positions = positionsOf(committed, assigned);
+  limits.admit(positions.length);
+  await limits.pause();
+  const responses = progress && (await describeBacklogs(cluster, positions, group));
   if (progress === null || responses === null) {
     const lags = await computeLag(committed, assigned, endsOf);
     const unknown = { seconds: null, trend: null, growthRate: 0, catchUpSeconds: null };
@@ -74,39 +84,52 @@ export async function explainLag(
     return { lag: totalLag(lags), ...unknown, causes: [], warnings: [], history: [], partitions };
   }
 
-  const described = mergeBacklogs(responses, offsets);
-  const ends = new NameMap([...described].map(([key, { backlog }]) => [key, backlog?.end ?? null]));
-  const lags = await computeLag(committed, assigned, async () => ends);
-  const memberOf = new NameMap(
-    members.flatMap((each) => each.assigned.map((id) => [keyOf(id), each])),
-  );
-  const progressOf = new NameMap(progress.partitions.map((each) => [keyOf(each), each]));
-  const partitions = lags.flatMap((each): PartitionFacts[] => {
-    const key = keyOf(each);
-    const found = described.get(key);
+  await limits.pause();
+  const described = mergeBacklogs(responses, positions);
+  const memberOf = new PartitionMap<GroupMember>();
+  for (const member of members) for (const id of member.assigned) memberOf.set(id, member);
+  const progressOf = PartitionMap.of(progress.partitions);
+  await limits.pause();
+  const partitions = positions.flatMap((each): PartitionFacts | [] => {
+    const found = described.get(each);
     if (found === undefined) return [];
-    return [{ ...each, ...found, member: memberOf.get(key), progress: progressOf.get(key) }];
+    const { backlog, problem, retentionMs, retentionBytes } = found;
+    const { topic, partition, offset, metadata, end, lag } = lagAt(each, backlog?.end ?? null);
+    return {
+      topic,
+      partition,
+      offset,
+      metadata,
+      end,
+      lag,
+      backlog,
+      problem,
+      retentionMs,
+      retentionBytes,
+      member: memberOf.get(each),
+      progress: progressOf.get(each),
+    };
   });
+  const transactionalIds = await findTransactionalIds(cluster, partitions.filter(isBlocked));
+  await limits.pause();
   const retainedLag = totalLag(partitions.map(retainedLagOf));
   const history = [
     ...progress.history,
     ...(retainedLag === null ? [] : [{ ageMs: 0, lag: retainedLag }]),
   ];
-  const diagnosis = diagnose({
-    ...progress,
-    group,
-    history,
-    partitions,
-    throttled: responses.flatMap(({ throttled }) => throttled),
-    transactionalIds: await findTransactionalIds(cluster, partitions.filter(isBlocked)),
-  });
-  const ages = partitions.map(secondsOf);
+  const throttled = responses.flatMap((response) => response.throttled);
+  const facts = { ...progress, group, history, partitions, throttled, transactionalIds };
+  const diagnosis = await diagnose(facts, limits.pause);
+  await limits.pause();
   return {
-    lag: totalLag(lags),
+    lag: totalLag(partitions),
     seconds: oldestOf(partitions.filter(({ offset }) => offset !== null).map(secondsOf)),
     ...diagnosis,
     history,
-    partitions: lags.map((each, i) => ({ ...each, seconds: ages[i] ?? null })),
+    partitions: partitions.map((each) => {
+      const { topic, partition, offset, metadata, end, lag } = each;
+      return { topic, partition, offset, metadata, end, lag, seconds: secondsOf(each) };
+    }),
   };
 }
 
@@ -115,21 +138,29 @@ async function explainShareLag(
   cluster: Cluster,
   group: GroupDescription,
   endsOf: EndsOf,
-  admit: (partitions: readonly PartitionId[]) => void,
+  limits: LagLimits,
 ): Promise<LagReport> {
   const progress =
     (await cluster.atCoordinator(group.group, (node) =>
       describeShareProgress(node, group.group),
     )) ?? [];
   const offsets = startOffsetsOf(progress);
-  admit(offsets);
-  const backlogs = mergeBacklogs((await describeBacklogs(cluster, offsets, group)) ?? [], offsets);
-  const progressOf = NameMap.groupBy(progress, keyOf);
-  const partitions = (await computeShareLag(progress, endsOf)).map((each) => ({
-    ...each,
-    seconds: secondsOf({ lag: each.lag, backlog: backlogs.get(keyOf(each))?.backlog }),
-    queue: countQueue(progressOf.get(keyOf(each)) ?? []),
-  }));
+  limits.admit(offsets.length);
+  const responses = await describeBacklogs(cluster, offsets, group);
+  await limits.pause();
+  const backlogs = mergeBacklogs(responses ?? [], offsets);
+  const progressOf = PartitionMap.of(progress);
+  await limits.pause();
+  const lags = await computeShareLag(progress, endsOf);
+  await limits.pause();
+  const partitions = lags.map((each) => {
+    const found = progressOf.get(each);
+    return {
+      ...each,
+      seconds: secondsOf({ lag: each.lag, backlog: backlogs.get(each)?.backlog }),
+      queue: countQueue(found === undefined ? [] : [found]),
+    };
+  });
   return {
     lag: totalLag(partitions),
     seconds: oldestOf(partitions.map(({ seconds }) => seconds)),
@@ -155,17 +186,17 @@ function retainedLagOf({ offset, lag, backlog }: PartitionFacts): { lag: number 
   return { lag: backlog === undefined ? null : Math.min(lag ?? 0, backlog.end - backlog.start) };
 }
 
-/** For a repeated partition, the last offset counts. Returns null unless all nodes have the API. */
+/** Returns null unless all nodes have the API. */
 async function describeBacklogs(
   cluster: Cluster,
-  offsets: readonly (PartitionId & { readonly offset: number })[],
+  offsets: readonly (PartitionId & { readonly offset: number | null })[],
   { members }: GroupDescription,
 ): Promise<DescribeBacklogResponse[] | null> {
   const topics = [...NameMap.groupBy(offsets, ({ topic }) => topic)].map(([name, ofTopic]) => ({
     name,
     // An assignment comes from a client, and may have any partition number.
     partitions: ofTopic.flatMap(({ partition, offset }) =>
-      partition < 0 ? [] : { partition: partitionIndex(partition), offset },
+      partition < 0 ? [] : { partition: partitionIndex(partition), offset: offset ?? -1 },
     ),
   }));
   const clients = members.map(({ clientId, host }) => ({ clientId, host }));
@@ -177,10 +208,10 @@ async function describeBacklogs(
   return responses.includes(null) ? null : responses.filter((each) => each !== null);
 }
 
-/** Returns the partitions that exist, by `keyOf`. */
+/** Returns the partitions that exist. */
 function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: readonly PartitionId[]) {
   type Described = Pick<PartitionFacts, "backlog" | "problem" | "retentionMs" | "retentionBytes">;
-  const merged = new NameMap<string, { -readonly [K in keyof Described]: Described[K] }>();
+  const merged = new PartitionMap<{ -readonly [K in keyof Described]: Described[K] }>();
   const topics = responses.flatMap((response) => response.topics);
   const byName = new NameMap(topics.map((topic) => [topic.name, topic]));
   for (const id of ids) {
@@ -190,7 +221,7 @@ function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: reado
       retentionBytes = -1,
     } = byName.get(id.topic) ?? {};
     if (id.partition >= 0 && id.partition < partitionCount)
-      merged.set(keyOf(id), {
+      merged.set(id, {
         retentionMs,
         retentionBytes,
         backlog: undefined,
@@ -198,7 +229,7 @@ function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: reado
       });
   }
   for (const { name: topic, partitions, problems } of topics) {
-    const entryOf = (partition: number) => merged.get(keyOf({ topic, partition }));
+    const entryOf = (partition: number) => merged.get({ topic, partition });
     const problemOf = new NameMap(
       problems.flatMap((each) => each.partitions.map((at) => [at, each])),
     );
@@ -207,11 +238,12 @@ function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: reado
       if (entry !== undefined && entry.backlog === undefined) entry.problem = problem;
     }
     // The leader's view of a partition replaces that of the other nodes.
-    for (const backlog of partitions)
-      Object.assign(entryOf(backlog.partition) ?? {}, {
-        backlog,
-        problem: problemOf.get(backlog.partition),
-      });
+    for (const backlog of partitions) {
+      const entry = entryOf(backlog.partition);
+      if (entry === undefined) continue;
+      entry.backlog = backlog;
+      entry.problem = problemOf.get(backlog.partition);
+    }
   }
   return merged;
 }

@@ -181,40 +181,43 @@ const cases: readonly Case[] = [
 ];
 
 for (const [name, found, ...facts] of cases)
-  test(`admin: lag is explained (${name})`, () => {
-    const { causes, warnings } = explain(...facts);
+  test(`admin: lag is explained (${name})`, async () => {
+    const { causes, warnings } = await explain(...facts);
     const texts = [...causes, ...warnings].map(
       (each) => `${each.code} ${each.reason} ${each.remedy}`,
     );
     expect(texts).toEqual(found.map((pattern) => expect.stringMatching(pattern)));
   });
 
-test("admin: the trend of lag ignores the sawtooth of commits", () => {
+test("admin: the trend of lag ignores the sawtooth of commits", async () => {
   const trend = (lagAt: (seconds: number) => number, seconds?: number) =>
     explain({ commitIntervalMs: 30_000 }, { history: historyOf(lagAt, seconds) });
   for (let phase = 0; phase < 30; phase += 5)
-    expect(trend((s) => 200 * ((s + phase) % 30)).trend).toBe("steady");
-  expect(trend((s) => 200 * (s % 30) + 150 * s).trend).toBe("growing");
-  expect(trend((s) => 40 * s)).toMatchObject({ growthRate: expect.closeTo(40) });
-  expect(trend((s) => 18_001 - 50 * s)).toMatchObject({ trend: "shrinking", catchUpSeconds: 241 });
-  expect(trend((s) => 40 * s, 5).trend).toBeNull();
+    expect((await trend((s) => 200 * ((s + phase) % 30))).trend).toBe("steady");
+  expect((await trend((s) => 200 * (s % 30) + 150 * s)).trend).toBe("growing");
+  expect(await trend((s) => 40 * s)).toMatchObject({ growthRate: expect.closeTo(40) });
+  expect(await trend((s) => 18_001 - 50 * s)).toMatchObject({
+    trend: "shrinking",
+    catchUpSeconds: 241,
+  });
+  expect((await trend((s) => 40 * s, 5)).trend).toBeNull();
 });
 
-test("admin: the time to catch up includes the partitions that a new group has not started", () => {
+test("admin: the time to catch up includes the partitions that a new group has not started", async () => {
   const unstarted = { ...partition(1, { end: 5000 }), offset: null, lag: null };
   const history = historyOf((s) => 18_001 - 50 * s);
   const beside = (first: Overrides) =>
     explain({}, { history, partitions: [partition(0, first), unstarted] });
-  expect(beside({})).toMatchObject({ trend: "shrinking", catchUpSeconds: 341 });
-  expect(beside({ lag: 0 }).trend).toBeNull();
+  expect(await beside({})).toMatchObject({ trend: "shrinking", catchUpSeconds: 341 });
+  expect((await beside({ lag: 0 })).trend).toBeNull();
 });
 
-test("lag: throttled clients and unsubscribed topics are not scanned for each partition", () => {
+test("lag: throttled clients and unsubscribed topics are not scanned for each partition", async () => {
   let reads = 0;
   const counted = <T>(all: T[]): T[] =>
     new Proxy(all, { get: (target, key) => ((reads += 1), Reflect.get(target, key)) });
   const names = Array.from({ length: 200 }, (_, i) => `other${i}`);
-  explain(
+  await explain(
     {},
     {
       partitions: names.map((_, i) => partition(i)),
@@ -225,10 +228,10 @@ test("lag: throttled clients and unsubscribed topics are not scanned for each pa
   expect(reads).toBeLessThan(10 * names.length);
 });
 
-test("lag rules: a remedy does not repeat a long group ID", () => {
-  const remedyFor = (group: string) =>
-    explain({ start: 1100 }, { group: { ...stable, group, members: [member] } }).warnings[0]
+test("lag rules: a remedy does not repeat a long group ID", async () => {
+  const remedyFor = async (group: string) =>
+    (await explain({ start: 1100 }, { group: { ...stable, group, members: [member] } })).warnings[0]
       ?.remedy;
-  expect(remedyFor("g".repeat(255))).toContain(`group reset ${"g".repeat(255)} --topic`);
-  expect(remedyFor("'".repeat(256))).toContain("group reset GROUP --topic");
+  expect(await remedyFor("g".repeat(255))).toContain(`group reset ${"g".repeat(255)} --topic`);
+  expect(await remedyFor("'".repeat(256))).toContain("group reset GROUP --topic");
 });

@@ -10,10 +10,11 @@ import {
 } from "../contracts/operations/partition_problems.ts";
 import type { PartitionProgress } from "../contracts/operations/recent_activity.ts";
 import { formatRate, type LagTrend } from "../text/lag_summary.ts";
-import { formatPartitions } from "../text/partitions.ts";
+import { formatPartitionIds } from "../text/partitions.ts";
 import { count, roughDuration } from "../text/units.ts";
 import { keyOf, type PartitionId } from "./endpoint.ts";
 import type { GroupDescription, GroupLag, GroupMember } from "./groups.ts";
+import { PartitionMap } from "./partition_map.ts";
 
 export const lagFindingCodes = [
   "unsubscribed-topic",
@@ -127,10 +128,6 @@ function max<T>(all: readonly T[], valueOf: (each: T) => number | undefined): nu
   return all.reduce((most, each) => Math.max(most, valueOf(each) ?? 0), 0);
 }
 
-function namesOf(partitions: readonly PartitionId[]): string {
-  return formatPartitions(partitions.map(keyOf));
-}
-
 /**
  * Fits a line to the recent lag. Commits make the lag a sawtooth, so the line counts only if it rises
  * or falls by more than the samples scatter around it.
@@ -237,7 +234,7 @@ const causeRules: readonly Rule[] = [
         reason: "cannot be read: the leader did not respond",
         remedy: "check the nodes: pyralog health",
       };
-      return [`${namesOf(selected)} ${reason}`, remedy];
+      return [`${formatPartitionIds(selected)} ${reason}`, remedy];
     },
   },
   {
@@ -251,7 +248,7 @@ const causeRules: readonly Rule[] = [
         id === undefined ? `a transaction of producer ${producerId}` : `transaction "${id}"`;
       const age = roughDuration(max(selected, (each) => each.backlog?.transactionAgeMs));
       return [
-        `${name} has been open for ${age}, and read_committed consumers cannot read past it in ${namesOf(selected)}`,
+        `${name} has been open for ${age}, and read_committed consumers cannot read past it in ${formatPartitionIds(selected)}`,
         id === undefined
           ? `check whether it hangs: pyralog txn list --hanging ${topic}`
           : `let its producer finish, or abort it: pyralog txn abort ${shellWord(id, "TRANSACTIONAL_ID")}`,
@@ -263,7 +260,7 @@ const causeRules: readonly Rule[] = [
     select: (each, { group, isStandalone }) =>
       group.members.length === 0 && (isStandalone ? isStalled(each) : hasUnread(each)),
     explain: (selected, { group }) => [
-      `the group has no members, and no consumer is committing offsets for ${namesOf(selected)}`,
+      `the group has no members, and no consumer is committing offsets for ${formatPartitionIds(selected)}`,
       `start its consumers, or delete the group if it is unused: pyralog group delete ${shellWord(group.group, "GROUP")}`,
     ],
   },
@@ -310,11 +307,11 @@ const causeRules: readonly Rule[] = [
       const wait = roughDuration(max(selected, (each) => waitOf(each, "stalledMs")));
       if (member === undefined)
         return [
-          `${namesOf(selected)} has not been assigned to a member for ${wait}`,
+          `${formatPartitionIds(selected)} has not been assigned to a member for ${wait}`,
           "check the group's assignor, and that the members have the topic's current metadata",
         ];
       return [
-        `${memberName(member)} has not committed a new offset for ${namesOf(selected)} in ${wait}`,
+        `${memberName(member)} has not committed a new offset for ${formatPartitionIds(selected)} in ${wait}`,
         "check that consumer for a blocked thread or a record that it keeps retrying, or restart it",
       ];
     },
@@ -344,7 +341,7 @@ const causeRules: readonly Rule[] = [
     code: "slow-consumers",
     select: (each, facts) => isSlow(each) && isSettled(facts) && !facts.isGaining,
     explain: (selected, { group, partitions }) => [
-      `the consumers are not catching up in ${namesOf(selected)}: ${ratesOf(selected)}`,
+      `the consumers are not catching up in ${formatPartitionIds(selected)}: ${ratesOf(selected)}`,
       group.members.length < partitions.length
         ? `speed up the consumers, or add more: the group can use ${partitions.length}`
         : "speed up the consumers, or add partitions and consumers: pyralog topic add-partitions TOPIC COUNT",
@@ -378,14 +375,14 @@ function deletedCount({ offset, backlog }: PartitionFacts): number {
   return offset === null || backlog === undefined ? 0 : Math.max(0, backlog.start - offset);
 }
 
-function warningRules(stuck: ReadonlySet<string>): readonly Rule[] {
-  const inMs = (each: PartitionFacts): number => deletionInMs(each, stuck.has(keyOf(each)));
+function warningRules(isStuck: (partition: PartitionFacts) => boolean): readonly Rule[] {
+  const inMs = (each: PartitionFacts): number => deletionInMs(each, isStuck(each));
   return [
     {
       code: "records-deleted",
       select: (each) => deletedCount(each) > 0 && each.topic,
       explain: (selected, { group }) => [
-        `${count(sum(selected, deletedCount))} offsets of ${namesOf(selected)} were deleted before the group read them`,
+        `${count(sum(selected, deletedCount))} offsets of ${formatPartitionIds(selected)} were deleted before the group read them`,
         `its consumers apply auto.offset.reset, which may skip more; to prevent that: pyralog group reset ${shellWord(group.group, "GROUP")} --topic TOPIC/PARTITION --to earliest`,
       ],
     },
@@ -395,7 +392,7 @@ function warningRules(stuck: ReadonlySet<string>): readonly Rule[] {
       explain(selected) {
         const ms = selected.reduce((least, each) => Math.min(least, inMs(each)), Infinity);
         return [
-          `retention will delete unread records of ${namesOf(selected)} ${ms < 1000 ? "at its next check" : `in about ${roughDuration(ms)}`}`,
+          `retention will delete unread records of ${formatPartitionIds(selected)} ${ms < 1000 ? "at its next check" : `in about ${roughDuration(ms)}`}`,
           `fix the lag, or raise retention.ms or retention.bytes: pyralog topic config ${selected[0].topic} --set NAME=VALUE`,
         ];
       },
@@ -414,14 +411,17 @@ function apply(rule: Rule, partitions: readonly PartitionFacts[], facts: Derived
   });
 }
 
-function keysOf(findings: readonly LagFinding[], ...codes: LagFinding["code"][]): Set<string> {
-  const selected = findings.filter(({ code }) => codes.includes(code));
-  return new NameSet(selected.flatMap(({ partitions }) => partitions.map(keyOf)));
-}
+const stuckCodes: ReadonlySet<LagFinding["code"] | undefined> = new Set([
+  "unavailable-partition",
+  "no-members",
+  "stalled-member",
+] as const);
 
-export function diagnose(
+/** Awaits `pause` before each pass over the partitions. */
+export async function diagnose(
   group: GroupFacts,
-): LagTrend & Record<"causes" | "warnings", LagFinding[]> {
+  pause: () => Promise<void> | null = () => null,
+): Promise<LagTrend & Record<"causes" | "warnings", LagFinding[]>> {
   const trend = trendOf(group);
   const totals = NameMap.groupBy(group.partitions, ({ topic }) => topic)
     .entries()
@@ -442,15 +442,26 @@ export function diagnose(
     unsubscribed: new NameSet(group.unsubscribedTopics),
     throttles: throttlesOf(group),
   };
-  const without = (keys: ReadonlySet<string>) =>
-    group.partitions.filter((each) => !keys.has(keyOf(each)));
   const causes: LagFinding[] = [];
-  for (const rule of causeRules)
-    causes.push(...apply(rule, without(keysOf(causes, ...lagFindingCodes)), facts));
-  const stuck = keysOf(causes, "unavailable-partition", "no-members", "stalled-member");
-  for (const each of group.partitions) if (isStalled(each)) stuck.add(keyOf(each));
-  const wanted = without(keysOf(causes, "unsubscribed-topic"));
-  const warnings = warningRules(stuck).flatMap((rule) => apply(rule, wanted, facts));
+  const causeOf = new PartitionMap<LagFinding["code"]>();
+  let unexplained = group.partitions;
+  for (const rule of causeRules) {
+    await pause();
+    const findings = apply(rule, unexplained, facts);
+    if (findings.length === 0) continue;
+    for (const finding of findings) {
+      causes.push(finding);
+      for (const id of finding.partitions) causeOf.set(id, rule.code);
+    }
+    unexplained = unexplained.filter((each) => causeOf.get(each) === undefined);
+  }
+  const isStuck = (each: PartitionFacts) => isStalled(each) || stuckCodes.has(causeOf.get(each));
+  const wanted = group.partitions.filter((each) => causeOf.get(each) !== "unsubscribed-topic");
+  let warnings: LagFinding[] = [];
+  for (const rule of warningRules(isStuck)) {
+    await pause();
+    warnings = warnings.concat(apply(rule, wanted, facts));
+  }
   return { ...trend, causes, warnings };
 }
 

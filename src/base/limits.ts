@@ -421,6 +421,8 @@ export const jsonBytesMax = 1024 * 1024;
 export const jsonValuesMax = 50_000;
 /** Estimated memory of a parsed value, a record or a partition's result while its request waits. */
 export const gatewayElementBytes = 128;
+/** Estimated memory of a partition in a lag report, apart from the text of the response. */
+export const lagPartitionBytes = 768;
 /** Nesting depth of a JSON document. */
 export const jsonDepthMax = 32;
 /** Records in one JSON or MessagePack body or RPC message, and headers in one record. */

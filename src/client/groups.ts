@@ -5,7 +5,7 @@ import { commitOffsets } from "./group_offsets.ts";
 import { check, tolerateRepeat } from "./responses.ts";
 import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";
-import { keyOf, listOffsets, type PartitionId, type PartitionOffset, Time } from "./offsets.ts";
+import { listOffsets, type PartitionId, type PartitionOffset, Time } from "./offsets.ts";
 import {
   type CommittedOffset,
   type GroupDescription,
@@ -99,22 +99,21 @@ export class Groups {
     return this.#network.atCoordinator(group, (node) => admin.describeShareProgress(node, group));
   }
 
-  async #endsOf(all: readonly PartitionId[]): Promise<ReadonlyMap<string, number | null>> {
+  async #endsOf(all: readonly PartitionId[]): Promise<admin.PartitionMap<number | null>> {
     const { topics } = await this.#network.cluster([...new Set(all.map((each) => each.topic))]);
-    const leaders = new Map(
-      topics.flatMap(({ name, partitions }) =>
-        partitions.map(({ partition, leader }) => [keyOf({ topic: name, partition }), leader]),
-      ),
-    );
-    const hasLeader = (each: PartitionId): boolean => (leaders.get(keyOf(each)) ?? -1) >= 0;
-    const online = all.filter(hasLeader);
+    const leaders = new admin.PartitionMap<number>();
+    const ends = new admin.PartitionMap<number | null>();
+    for (const { name: topic, partitions } of topics)
+      for (const { partition, leader } of partitions) {
+        leaders.set({ topic, partition }, leader);
+        ends.set({ topic, partition }, null);
+      }
+    const online = all.filter((each) => (leaders.get(each) ?? -1) >= 0);
     const found = await listOffsets(
       this.#network,
       online.map(({ topic, partition }) => ({ topic, partition, timestamp: Time.latest })),
     );
-    const ends = new Map<string, number | null>(leaders.keys().map((key) => [key, null]));
-    for (const [index, each] of online.entries())
-      ends.set(keyOf(each), found[index]?.offset ?? null);
+    for (const [index, each] of online.entries()) ends.set(each, found[index]?.offset ?? null);
     return ends;
   }
 

@@ -4,10 +4,21 @@ import { NameMap } from "../base/name_map.ts";
 
 /** ["t/0", "t/1", "t/2", "u/5"] -> "t/0-2, u/5". */
 export function formatPartitions(partitions: readonly string[]): string {
-  const byTopic = NameMap.groupBy(partitions, (each) => each.slice(0, each.lastIndexOf("/")));
-  const numberOf = (each: string): number => Number(each.slice(each.lastIndexOf("/") + 1));
-  return [...byTopic]
-    .map(([topic, each]) => `${topic}/${ranges(each.map(numberOf).sort((a, b) => a - b))}`)
+  return formatPartitionIds(
+    partitions.map((each) => {
+      const slash = each.lastIndexOf("/");
+      return { topic: each.slice(0, slash), partition: Number(each.slice(slash + 1)) };
+    }),
+  );
+}
+
+export function formatPartitionIds(
+  ids: readonly { readonly topic: string; readonly partition: number }[],
+): string {
+  return [...NameMap.groupBy(ids, ({ topic }) => topic)]
+    .map(
+      ([topic, all]) => `${topic}/${ranges(all.map((id) => id.partition).sort((a, b) => a - b))}`,
+    )
     .join(", ");
 }
 

@@ -152,7 +152,7 @@ test("groups: a poll cannot join for an unreadable topic, and a regex cannot mat
   }
 });
 
-test("http: a lag report is charged for its topic names, and omits invented partitions", async () => {
+test("http: a lag report is charged for the partitions that exist, and can be too large", async () => {
   const small = await startHttp({
     node: { "server.memory_limit": "512MB" },
     kafka: { "group.initial.rebalance.delay.ms": 0 },
@@ -182,12 +182,15 @@ test("http: a lag report is charged for its topic names, and omits invented part
     await until("the coordinator exists", async () => {
       return (await session.query("FindCoordinator", 3, { key: "short" })).errorCode === 0;
     });
+    // A report on this many partitions would not fit.
     expect((await lagOf("short", "t", 100_000)).body.items).toHaveLength(2);
-    expect((await lagOf("long", "a".repeat(249), 100_000)).status).toBe(503);
+    expect((await lagOf("unknown", "u", 100_000)).body.items).toEqual([]);
+    const tooLarge = await lagOf("long", "a".repeat(249), 100_000);
+    expect([tooLarge.status, slugOf(tooLarge)]).toEqual([422, "too-expensive"]);
+    expect(tooLarge.body.detail).toContain("raise server.memory_limit");
     const name = "b".repeat(249);
     await send(`${small.base()}/v1/topics`, "POST", { name, partitions: 4000 });
-    expect((await lagOf("some", name, 100)).body.items).toHaveLength(100);
-    expect((await lagOf("all", name, 4000)).status).toBe(503);
+    expect((await lagOf("all", name, 4000)).body.items).toHaveLength(4000);
   } finally {
     session.close();
     await small.server.dispose();

@@ -3,8 +3,9 @@
 import { heapStats } from "bun:jsc";
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { connect } from "node:net";
-import { describeGroup } from "../../src/admin/admin.ts";
-import { partitionIndex } from "../../src/base/ids.ts";
+import { describeGroup, lagFindingCodes } from "../../src/admin/admin.ts";
+import { nodeId, partitionIndex } from "../../src/base/ids.ts";
+import { lagPartitionBytes } from "../../src/base/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { RegistryState } from "../../src/registry/state.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
@@ -269,7 +270,42 @@ test("http: what a request builds from a small body is charged", async () => {
     ["/v1/groups/h/reset?dryRun=true", { to: "latest", topics: ["wide"] }, 1e5],
   ] as const)
     expect(await reservedBy(path, body)).toBeGreaterThan(bytesMin);
-  expect(() => new Session(gateway, caller).reserve(requests.capacity)).toThrow("too many");
+});
+
+test("gateway: only a request that could fit on an idle node gets a retriable error", async () => {
+  const sessionOf = () => new Session(gateway, { ...caller, principal: "User:large" });
+  const [first, second] = [sessionOf(), sessionOf()];
+  const bytesMax = requests.shareMaxOf(first.owner);
+  const half = Math.ceil(bytesMax / 2) + 1;
+  first.reserve(half);
+  expect(() => second.reserve(half)).toThrow("Retry after");
+  expect(() => first.reserve(half)).toThrow("a retry cannot succeed");
+  // Each of these requests fits, but both do not.
+  first.retain(bytesMax - half - 300_000);
+  using admit = spyOn(gateway, "admit").mockResolvedValue({});
+  const body = { topics: [{ name: "t".repeat(100_000), partitions: [] }], clients: [] };
+  const send = () => first.requestAt(nodeId(1), "DescribeBacklog", body);
+  const [sent, excess] = [send(), send()];
+  expect(await rejectionOf(excess)).toMatchObject({ slug: "too-expensive" });
+  await sent;
+  await send();
+  expect(admit.mock.calls.filter(([owner]) => owner === first.owner)).toHaveLength(2);
+  first.release();
+});
+
+test("http: a lag report reserves its partitions and its text, and is built in slices", async () => {
+  const topic = "n".repeat(249);
+  node.createTopic(topic, 1000);
+  await (await post("/v1/groups/lagging/reset", { to: "latest", topics: [topic] })).text();
+  using reserve = spyOn(Session.prototype, "reserve");
+  using nextSlice = spyOn(gateway, "nextSlice");
+  const text = await (await handle("/v1/groups/lagging/lag")).text();
+  expect(JSON.parse(text).items[999]).toMatchObject({ topic, partition: 999, lag: 0 });
+  expect(JSON.stringify(JSON.parse(text))).toBe(text);
+  const reserved = reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
+  expect((reserved - 1000 * lagPartitionBytes) / text.length).toBeWithin(0.8, 1.1);
+  // One for each rule, for the other passes, and for each part of the text.
+  expect(nextSlice.mock.calls.length).toBeGreaterThan(lagFindingCodes.length + 10);
 });
 
 test("http: a request is charged for the headers of a record that it decodes", async () => {

@@ -3,7 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { none } from "../../../../base/ids.ts";
-import { gatewayElementBytes } from "../../../../base/limits.ts";
+import { gatewayElementBytes, lagPartitionBytes } from "../../../../base/limits.ts";
 import { NameMap, NameSet } from "../../../../base/name_map.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../../gateway/problems.ts";
@@ -13,6 +13,7 @@ import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { type LagTrend, lagTrends } from "../../../../text/lag_summary.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
+import { respondInSlices } from "../sliced_json.ts";
 import {
   bodyErrors,
   emptyResponse,
@@ -194,30 +195,29 @@ function toItem({ topic, partition, offset, end, lag }: GroupLag): Static<typeof
   return { topic, partition, committed: offset, end, lag };
 }
 
-/** A lag computation builds many keys with the topic's name: about 10 KB per partition for the longest. */
-function reserveLag(session: Session, partitions: readonly PartitionId[]): void {
-  session.reserve(partitions.reduce((sum, { topic }) => sum + 32 * topic.length, 0));
-}
-
 async function describeLag(session: Session, group: string, offsets: readonly CommittedOffset[]) {
-  reserveLag(session, offsets);
+  session.reserve(offsets.length * lagPartitionBytes);
   const lags = await computeLag(offsets, [], (all) => listEndOffsets(session, all));
-  return { group, lag: totalLag(lags), items: lags.map(toItem) };
+  const body: Static<typeof groupLag> = { group, lag: totalLag(lags), items: lags.map(toItem) };
+  return respondInSlices(session, body);
 }
 
-async function explain(session: Session, group: string): Promise<Static<typeof lagReport>> {
+async function explain(session: Session, group: string): Promise<Response> {
+  // The partitions stay reserved during a pause, which bounds the reports that wait.
+  const pause = () => session.gateway.nextSlice(session.owner);
   const { partitions, ...report } = await explainLag(
     session,
     withExistingPartitions(session, await describe(session, group)),
     (all) => listEndOffsets(session, all),
-    (all) => reserveLag(session, all),
+    { admit: (count) => session.reserve(count * lagPartitionBytes), pause },
   );
-  const items = partitions.map((each) => ({
-    ...toItem(each),
-    seconds: each.seconds,
-    ...(each.queue && { queue: each.queue }),
-  }));
-  return { group, ...report, items };
+  await pause();
+  const items = partitions.map(({ topic, partition, offset, end, lag, seconds, queue }) => {
+    const item = { topic, partition, committed: offset, end, lag, seconds };
+    return queue === undefined ? item : { ...item, queue };
+  });
+  const body: Static<typeof lagReport> = { group, ...report, items };
+  return respondInSlices(session, body);
 }
 
 export async function listAllGroups(session: Session): Promise<GroupSummary[]> {

@@ -179,20 +179,20 @@ export async function listOnlinePartitions(session: Session, topic: Topic): Prom
   return partitions.filter(({ leaderId }) => leaderId !== none).map((each) => each.partitionIndex);
 }
 
-/** Returns end offsets by `keyOf`: null if offline, and none for a deleted or hidden topic. */
+/** Returns end offsets: null if offline, and none for a deleted or hidden topic. */
 export async function listEndOffsets(
   session: Session,
   partitions: readonly admin.PartitionId[],
-): Promise<Map<string, number | null>> {
-  const result = new NameMap<string, number | null>();
+): Promise<admin.PartitionMap<number | null>> {
+  const result = new admin.PartitionMap<number | null>();
   for (const name of new NameSet(partitions.map(({ topic }) => topic))) {
     const topic = session.findVisibleTopic(name);
     if (topic === undefined) continue;
-    session.reserve(topic.slots.length * (gatewayElementBytes + name.length));
+    session.reserve(topic.slots.length * gatewayElementBytes);
     const online = await listOnlinePartitions(session, topic);
     const ends = await offsetsAt(session, topic, latest, "read_uncommitted", online);
     for (const partition of topic.slots.keys())
-      result.set(admin.keyOf({ topic: name, partition }), ends[partition] ?? null);
+      result.set({ topic: name, partition }, ends[partition] ?? null);
   }
   return result;
 }
