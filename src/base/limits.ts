@@ -160,13 +160,18 @@ export const sealsPerCommandMax = 100_000;
 assert(requestElementsMax <= sealsPerCommandMax, "a DeleteRecords request must fit in one Trim");
 /** Producer ids that a node reserves at a time (Kafka: blocks of 1000). */
 export const producerIdBlock = 1000;
-/** Bytes of metadata log after which a snapshot is written. */
+/** The weight of metadata log after which a snapshot is written. See `partitionWeight`. */
 export const snapshotAfterBytes = 16 * 1024 * 1024;
 /**
  * Small metadata gets a snapshot sooner and retains fewer entries, down to this many bytes. In memory,
  * an entry takes several times its size.
  */
 export const metadataLogBytesMin = 128 * 1024;
+/**
+ * A small request or metadata record can affect many partitions. Each counts as this many bytes, and
+ * the sum with the encoded size is its weight.
+ */
+export const partitionWeight = 32;
 /** Metadata that a thread encodes or applies before it attends to other work. */
 export const metadataSliceBytes = 128 * 1024;
 /** The same for metadata that it only copies. */

@@ -9,6 +9,7 @@ import {
   auditBacklogBytesMax,
   diskRequestsQueuedMax,
   lookupsPerOwnerMax,
+  partitionWeight,
   proposalsMax,
 } from "../../src/base/limits.ts";
 import { logBurstBytes } from "../../src/core/broker/client_proposals.ts";
@@ -173,6 +174,25 @@ test("proposals: a loaded snapshot does not count as growth of the metadata log"
   expect(codes()).not.toContain(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
   clientProposals.onMetadata(2 * logBurstBytes);
   expect(codes()).toContain(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+});
+
+test("proposals: reconfigured partitions count as growth of the metadata log", () => {
+  const node = startNode();
+  const partitions = 4096;
+  createTopic(node, "t", partitions);
+  const change = (i: number) => {
+    const configs = [{ name: "retention.ms", configOperation: 0, value: `${1e9 + i}` }];
+    const request = {
+      resources: [{ resourceType: 2, resourceName: "t", configs }],
+      validateOnly: false,
+    };
+    return node.request<IncrementalAlterConfigsResponse>("IncrementalAlterConfigs", 1, request)
+      ?.responses[0]?.errorCode;
+  };
+  let count = 0;
+  while (count < 200 && change(count) === ErrorCode.NONE) count += 1;
+  expect((count * partitions * partitionWeight) / logBurstBytes).toBeWithin(1, 1.1);
+  expect(change(count)).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
 });
 
 test("proposals: starting a rebalance takes the owner's slots, like any other change", () => {

@@ -60,6 +60,16 @@ test.each([1, 3])(
   },
 );
 
+test.each([1, 3])("slots: a restart reuses the slots deleted in its log (%d nodes)", (count) => {
+  const cluster = start(count);
+  for (let i = 0; i < 5; i += 1) recreate(cluster, 0);
+  cluster.fill(1);
+  expect(cluster.node(1).node.broker.image.slotCount).toBe(18);
+  expect(cluster.restart(1).node.broker.image.slotCount).toBe(3);
+  cluster.tick(2000, 100);
+  expect(cluster.readAll()).toEqual([1, 1, 1]);
+});
+
 test("slots: a slot is not reused while a read that started before the deletion is pending", () => {
   const cluster = start(1);
   cluster.fill(1);

@@ -8,7 +8,8 @@ import { fail } from "./violation.ts";
 
 setDefaultTimeout(120_000);
 
-test("snapshots: a returning node stays fenced until its data thread has applied the snapshot", () => {
+/** Cuts a follower off from the metadata until `heal`. */
+function startWithLaggingNode() {
   const cluster = new SteadyCluster(3).start();
   const node = cluster.nodes.find((each) => each !== cluster.controller) ?? fail("no follower");
   const data = node.process?.data ?? fail("the node is not running");
@@ -21,9 +22,15 @@ test("snapshots: a returning node stays fenced until its data thread has applied
   controller.crash();
   controller.start();
   cluster.runFor(5000);
+  return { cluster, node, data, stateOf, heal };
+}
+
+const defaults = { replicationFactor: 1, assignments: [], configs: [], internal: false };
+
+test("snapshots: a returning node stays fenced until its data thread has applied the snapshot", () => {
+  const { cluster, node, data, stateOf, heal } = startWithLaggingNode();
   // Long topic names that come and go outgrow the retained log.
   for (let round = 0; round < 12; round += 1) {
-    const defaults = { replicationFactor: 1, assignments: [], configs: [], internal: false };
     const names = Array.from({ length: 150 }, (_, i) => `${i}`.padEnd(240, "x"));
     const topics = names.map((name) => ({ name, partitions: 1, ...defaults }));
     cluster.commit({ kind: "create-topics", topics, validateOnly: false });
@@ -41,4 +48,18 @@ test("snapshots: a returning node stays fenced until its data thread has applied
   expect(stateOf()).toBe("fenced");
   data.loop.resume();
   cluster.runUntil("the node to be unfenced", () => stateOf() === "active");
+});
+
+test("snapshots: a returning node does not replay a short log of many deleted partitions", () => {
+  const { cluster, data, stateOf, heal } = startWithLaggingNode();
+  const topics = [{ name: "t", partitions: 1000, ...defaults }];
+  for (let round = 0; round < 10; round += 1) {
+    cluster.commit({ kind: "create-topics", topics, validateOnly: false });
+    const ids = Array.from(cluster.image.topics(), ({ id }) => id);
+    cluster.commit({ kind: "delete-topics", topics: ids });
+    cluster.runFor(100);
+  }
+  heal();
+  cluster.runUntil("the node to be unfenced", () => stateOf() === "active");
+  expect(data.node.broker.image.slotCount).toBeLessThanOrEqual(3000);
 });

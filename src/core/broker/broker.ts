@@ -271,7 +271,10 @@ export class Broker implements Environment, PartitionListener {
     this.fetches.onMetadataChange(change);
     this.partitions.onMetadataChange(change);
     if (change.kind === "epochs-changed") this.availability.onEpochsChange(change.slot);
+    else if (change.kind === "configs-changed")
+      this.clientProposals.onReconfigured(change.slots.length);
     else if (change.kind === "topic-deleted") {
+      this.availability.onTopicDeleted(change.topic);
       this.groups.onTopicDeleted(change.topic);
       this.topicCounts.remove(change.topic);
     } else if (change.kind === "node-changed") {

@@ -9,6 +9,7 @@ import {
   auditBacklogBytesMax,
   partitionsMax,
   partitionsPerCommandMax,
+  partitionWeight,
   proposalsMax,
   replicationFactorMax,
   requestElementBytes,
@@ -76,9 +77,6 @@ const logBytesPerMs = 4096;
 export const logBurstBytes = 16 * 1024 * 1024;
 /** What each owner may still propose until the log is back within that rate. */
 const excessWeightMax = 1024 * 1024;
-
-/** What a partition that the controller has to visit adds to the size of a pending request. */
-const partitionWeight = 32;
 
 /**
  * Bounds on the partition limit where it is applied to a store's deleted streams. The store does not
@@ -199,6 +197,11 @@ export class ClientProposals {
   /** Call with the size of all committed metadata, whichever node proposed it. */
   onMetadata(bytes: number): void {
     this.#logPaidAt = Math.max(this.#logPaidAt, this.#env.now) + bytes / logBytesPerMs;
+  }
+
+  /** Unlike creating and deleting partitions, reconfiguring them has no other rate limit. */
+  onReconfigured(partitionCount: number): void {
+    this.onMetadata(partitionWeight * partitionCount);
   }
 
   /** What `onMetadata` has counted was a snapshot, which is not part of the log. */

@@ -19,7 +19,9 @@ import {
   proposalRetryMs,
   rejoinHoldMs,
   metadataLogBytesMin,
+  partitionWeight,
 } from "../../base/limits.ts";
+import { planMemory } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { ClusterImage } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
@@ -33,7 +35,7 @@ import {
   type ControlOptions,
 } from "./controller.ts";
 import { type ControlMessage, encodeControl } from "./control_codec.ts";
-import { snapshotBatches } from "./image_codec.ts";
+import { replay, snapshotBatches } from "./image_codec.ts";
 import { readSnapshot, snapshotBytes } from "./raft_values.ts";
 import { Snapshots } from "./snapshots.ts";
 
@@ -143,8 +145,8 @@ class ControllerFixture {
     fatal: (event) => void this.fatals.push(event),
   };
 
-  constructor(limits = options.limits) {
-    this.node = new ControlNode(settings, { ...options, limits });
+  constructor(limits = options.limits, nodeSettings = settings) {
+    this.node = new ControlNode(nodeSettings, { ...options, limits });
   }
 
   /** Starts a new node from an existing journal and snapshot. */
@@ -210,6 +212,13 @@ class ControllerFixture {
     this.syncAll();
     this.delivered.length = 0;
     return this;
+  }
+  /** Creates a topic and deletes it. */
+  churn(partitions: number): void {
+    this.propose(1, create("churn", partitions));
+    const topic = this.node.image.topicByName("churn")?.id ?? noTopicId;
+    this.propose(2, { kind: "delete-topics", topics: [topic] });
+    this.progress();
   }
   /** Grows the log by at least `bytes`, using trims of a nonexistent topic. */
   grow(bytes: number): void {
@@ -450,7 +459,7 @@ describe("controller", () => {
   });
 
   test("a snapshot is built over many ticks, while later commands commit", () => {
-    const limits = { ...controlLimits, snapshotAfterBytes: 10_000, sliceBytes: 1000 };
+    const limits = { ...controlLimits, snapshotAfterBytes: 100_000, sliceBytes: 1000 };
     const fixture = new ControllerFixture(limits).start();
     const createNext = (): void => {
       fixture.propose(1, create(`t${fixture.node.image.topicCount}`, 100));
@@ -470,6 +479,36 @@ describe("controller", () => {
     expect(isRejected(snapshot) ? null : snapshotOf(imageOf([snapshot.state]))).toEqual(expected);
     const copy = imageOf(fixture.node.copyMetadata(fixture.snapshot));
     expect(snapshotOf(copy)).toEqual(snapshotOf(fixture.node.image));
+  });
+
+  test("a replay reuses deleted slots, and its slices count partitions", () => {
+    const fixture = new ControllerFixture().start();
+    for (let i = 0; i < 20; i += 1) fixture.churn(100);
+    const image = new ClusterImage(settings);
+    const slices = [...replay(image, new Uint8Array(0), fixture.committed, 200 * partitionWeight)];
+    expect(slices.length).toBeWithin(19, 21);
+    expect([image.index, image.slotCount]).toEqual([fixture.node.image.index, 100]);
+  });
+
+  test("created and deleted partitions count toward the next snapshot, also after a restart", () => {
+    const fixture = new ControllerFixture().start();
+    const partitions = metadataLogBytesMin / partitionWeight / 4;
+    fixture.churn(partitions);
+    expect(fixture.snapshots.length).toBe(0);
+    const restarted = ControllerFixture.restart(fixture.written).start();
+    for (const each of [fixture, restarted]) {
+      each.churn(partitions);
+      expect(each.snapshots.length).toBe(1);
+    }
+  });
+
+  test("a snapshot is due once as many partitions came and went as the cluster may have", () => {
+    const memory = { ...planMemory(2 ** 30), limit: 1_000_000 };
+    const fixture = new ControllerFixture(options.limits, { ...settings, memory }).start();
+    fixture.churn(50);
+    expect(fixture.snapshots.length).toBe(0);
+    fixture.churn(50);
+    expect(fixture.snapshots.length).toBe(1);
   });
 
   test("a snapshot that is too large to receive is reported, once", () => {

@@ -2,6 +2,7 @@
 // metadata never determines how long a thread is busy (ADR 85).
 
 import { noBytes } from "../../base/arrays.ts";
+import { partitionWeight } from "../../base/limits.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
 import { encodeMetadata, readMetadata, slicesOf } from "../../wire/metadata_records.ts";
 import { type ClusterImage, snapshotSteps } from "../metadata/metadata.ts";
@@ -49,14 +50,16 @@ export function* replay(
   entries: readonly Uint8Array[],
   sliceBytes: number,
 ): Sliced<ReplayError | null> {
-  let bytes = 0;
+  let weight = 0;
   function* apply(batches: Uint8Array): Sliced<ReplayError | null> {
-    if (bytes >= sliceBytes) {
-      bytes = 0;
+    if (weight >= sliceBytes) {
+      weight = 0;
       yield;
     }
-    bytes += batches.length;
-    return applyBatches(image, batches);
+    const { visitCount } = image;
+    const error = applyBatches(image, batches, image.releaseDeleted);
+    weight += batches.length + partitionWeight * (image.visitCount - visitCount);
+    return error;
   }
   for (const slice of slicesOf(state, sliceBytes)) {
     const error = yield* apply(slice);

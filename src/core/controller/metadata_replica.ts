@@ -28,6 +28,16 @@ interface EntryId {
   readonly term: Term;
 }
 
+interface UncommittedEntry extends EntryId {
+  readonly visitCount: number;
+}
+
+/** An amount of log: its encoded size, and what it added to `ClusterImage.visitCount`. */
+export interface LogSize {
+  readonly bytes: number;
+  readonly visitCount: number;
+}
+
 export interface ReplicaListener {
   /** Publishes batches to the data thread. They never change afterward. */
   committed(batches: Uint8Array): void;
@@ -40,14 +50,14 @@ export interface ReplicaListener {
 
 export class MetadataReplica {
   image: ClusterImage;
-  /** The total size of the committed entries that this process has applied. */
-  bytes = 0;
+  /** The committed entries that this process has applied. Those during a load add only their bytes. */
+  logSize: LogSize = { bytes: 0, visitCount: 0 };
   /** The metadata index that the last snapshot from the controller leads to. Infinite while it loads. */
   restoredIndex = 0;
   readonly #settings: Settings;
   readonly #listener: ReplicaListener;
   /** Entries that are in the image but not yet committed, oldest first. */
-  #uncommitted: EntryId[] = [];
+  #uncommitted: UncommittedEntry[] = [];
   /**
    * Batches held back from the data thread until this node registers, because a snapshot from the
    * controller may still replace them. Null once batches are published immediately.
@@ -178,39 +188,44 @@ export class MetadataReplica {
       const entry = raft.entryAt(index);
       assert(entry !== undefined, "a leader has every unapplied entry");
       if (entry.kind !== "command") continue;
-      this.#applyPayload(entry.payload);
-      this.#uncommitted.push({ index, term: entry.term });
+      const visitCount = this.#applyPayload(entry.payload);
+      this.#uncommitted.push({ index, term: entry.term, visitCount });
     }
   }
 
   /** Applies records that this controller just appended to the log. */
   append(records: readonly MetadataRecord[], base: number, at: EntryId): void {
     assert(!this.isLoading, "commands are planned against the current image");
+    const before = this.image.visitCount;
     for (const [i, record] of records.entries()) this.image.apply(record, base + i, this.#changed);
-    this.#uncommitted.push(at);
+    this.#uncommitted.push({ ...at, visitCount: this.image.visitCount - before });
   }
 
   /** Handles the next committed entry. */
   apply(entry: Entry, raft: Raft): void {
     const { index, term } = entry;
     const [next] = this.#uncommitted;
+    let { visitCount } = this.logSize;
     if (next !== undefined && next.index === index && next.term === term) {
       this.#uncommitted.shift();
+      visitCount += next.visitCount;
     } else {
       // The image may contain an uncommitted entry that a later controller overwrote.
       const hasDiverged = next !== undefined && (next.index <= index || entry.kind === "command");
       if (hasDiverged) this.#rebuild(raft, index - 1);
-      if (entry.kind === "command") this.#applyPayload(entry.payload);
+      if (entry.kind === "command") visitCount += this.#applyPayload(entry.payload);
     }
     if (entry.kind !== "command" || this.#hasFailed) return;
-    this.bytes += entry.payload.byteLength;
+    this.logSize = { bytes: this.logSize.bytes + entry.payload.byteLength, visitCount };
     this.#publish(entry.payload);
   }
 
-  /** Applies a command's records to the image. */
-  #applyPayload(payload: Uint8Array): void {
+  /** Applies a command's records to the image. Returns the number of partitions that they visited. */
+  #applyPayload(payload: Uint8Array): number {
+    const before = this.image.visitCount;
     if (this.#next !== null) this.#next.history.entries.push(payload);
     else this.#check(applyBatches(this.image, payload, this.#changed));
+    return this.image.visitCount - before;
   }
 
   /** Starts to rebuild the image as of `index`. */

@@ -63,7 +63,10 @@ export class StoredMetadata {
   }
 
   #apply(batches: Uint8Array): void {
-    if (readMetadata(batches, (record, at) => void this.image.apply(record, at)) !== null)
+    const { image } = this;
+    if (
+      readMetadata(batches, (record, at) => image.apply(record, at, image.releaseDeleted)) !== null
+    )
       this.#problem = "has metadata that this version cannot read";
   }
 }

@@ -10,14 +10,15 @@ import {
   incomingSnapshotMs,
   metadataLogBytesMin,
   metadataSnapshotBytesMax,
+  partitionWeight,
 } from "../../base/limits.ts";
 import type { Index, Raft, RaftInput, SnapshotMetadata } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { ClusterImage } from "../metadata/metadata.ts";
+import { ClusterImage, partitionLimitOf } from "../metadata/metadata.ts";
 import type { ControlEffects, ControlLimits } from "./control_contract.ts";
 import { encodeImage, replay, type Sliced } from "./image_codec.ts";
-import { type History, historyOf, type MetadataReplica } from "./metadata_replica.ts";
+import { type History, historyOf, type LogSize, type MetadataReplica } from "./metadata_replica.ts";
 import { readSnapshot, snapshotBytes } from "./raft_values.ts";
 
 type SnapshotStore = Pick<ControlEffects, "snapshot" | "readSnapshot" | "log">;
@@ -25,16 +26,16 @@ type SnapshotStore = Pick<ControlEffects, "snapshot" | "readSnapshot" | "log">;
 export class Snapshots {
   readonly #settings: Settings;
   readonly #limits: ControlLimits;
-  #logBytesAtSnapshot = 0;
+  #logSizeAtSnapshot: LogSize = { bytes: 0, visitCount: 0 };
   #building: {
     readonly index: Index;
-    readonly logBytes: number;
+    readonly logSize: LogSize;
     readonly work: Sliced<Uint8Array>;
   } | null = null;
   /** The last snapshot that was too large to receive. */
   #rejectedIndex = 0;
   /** The local snapshot that is being written. */
-  #writing: { readonly index: Index; readonly size: number; readonly logBytes: number } | null =
+  #writing: { readonly index: Index; readonly size: number; readonly logSize: LogSize } | null =
     null;
   /** Cached while it is being sent to a follower. */
   #outgoing: { readonly index: Index; readonly bytes: Uint8Array } | null = null;
@@ -62,7 +63,12 @@ export class Snapshots {
       Math.min(this.#limits.snapshotAfterBytes, inProportion),
       raft.snapshotBytes / 2,
     );
-    if (replica.bytes - this.#logBytesAtSnapshot < afterBytes) return false;
+    const bytes = replica.logSize.bytes - this.#logSizeAtSnapshot.bytes;
+    const visitCount = replica.logSize.visitCount - this.#logSizeAtSnapshot.visitCount;
+    // A follower that catches up from the log holds the slots of all partitions deleted in it.
+    // Creating and deleting a partition are two visits.
+    const hasChurned = visitCount >= 2 * partitionLimitOf(replica.image);
+    if (bytes + partitionWeight * visitCount < afterBytes && !hasChurned) return false;
     if (this.#writing !== null || this.isBuilding || replica.isLoading) return false;
     // The journal must reach the snapshot, or a crash would discard its later entries.
     if (!raft.isAppliedDurable) return false;
@@ -80,7 +86,7 @@ export class Snapshots {
     const { index, term, configuration } = raft.appliedMetadata;
     const header = snapshotBytes(index, term, configuration, noBytes);
     const work = this.#build(historyOf(store.readSnapshot(), raft, index), header, wall);
-    this.#building = { index, logBytes: replica.bytes, work };
+    this.#building = { index, logSize: replica.logSize, work };
     this.tick(store);
   }
 
@@ -95,9 +101,9 @@ export class Snapshots {
   tick(store: SnapshotStore): void {
     const step = this.#building?.work.next();
     if (this.#building === null || step?.done !== true) return;
-    const { index, logBytes } = this.#building;
+    const { index, logSize } = this.#building;
     this.#building = null;
-    this.#writing = { index, size: step.value.byteLength, logBytes };
+    this.#writing = { index, size: step.value.byteLength, logSize };
     store.snapshot(index, step.value);
     store.log("info", "snapshot", { index, bytes: step.value.byteLength });
   }
@@ -111,8 +117,8 @@ export class Snapshots {
     }
     assert(this.#writing?.index === index, "this snapshot was being written");
     // After a failure, retry once the log has grown by another `afterBytes`.
-    const { size, logBytes } = this.#writing;
-    this.#logBytesAtSnapshot = logBytes;
+    const { size, logSize } = this.#writing;
+    this.#logSizeAtSnapshot = logSize;
     this.#writing = null;
     return isDurable ? { kind: "snapshot-saved", index, bytes: size } : null;
   }
@@ -181,7 +187,7 @@ export class Snapshots {
   takeIncoming(replica: MetadataReplica): Uint8Array | null {
     const bytes = this.#incoming?.bytes ?? null;
     this.#incoming = null;
-    this.#logBytesAtSnapshot = replica.bytes;
+    this.#logSizeAtSnapshot = replica.logSize;
     return bytes;
   }
 }

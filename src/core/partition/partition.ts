@@ -137,6 +137,8 @@ export class Partitions {
   readonly sizeRetention: SizeRetention;
   /** Times that this process has taken over a partition from a previous leader. */
   electionCount = 0;
+  /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
+  hasServed = false;
   readonly #env: Environment;
   readonly #listener: PartitionListener;
   readonly #deposed: DeposedAppends;
@@ -488,6 +490,7 @@ export class Partitions {
 
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
     if (!this.isStored(message.slot) && !kindsWithoutReplica.has(message.kind)) return;
+    this.hasServed = true;
     if (!isReplicationMessage(message) || message.kind === "read-response") {
       this.features.receive(from, message);
       if ("request" in message) this.peers.requests.receive(from, message);
@@ -611,7 +614,7 @@ export class Partitions {
   /** Clears the columns of a deleted partition. */
   resetSlot(slot: Slot): void {
     this.#offsets.reset(slot);
-    this.#started.reset(slot);
+    this.#replicator?.reset(slot);
     this.isr.reset(slot);
   }
 
@@ -648,6 +651,7 @@ export class Partitions {
     if (image.isLoadingSnapshot) return;
     const replicator = new Replicator(record, replicationLimits, []);
     this.#replicator = replicator;
+    this.hasServed = true;
     replicator.onDiskProgress(this.#progress.written, this.#progress.durable, this.#host);
     for (const each of image.nodes()) replicator.applyNode(each, this.#host);
     for (let index = 0; index < image.slotCount; index += 1) {

@@ -5,6 +5,8 @@
 //   2. The recycler waits for all I/O that had started by then, however long that takes.
 //   3. It waits `slotQuarantineMs`, which outlasts every timeout of a peer request.
 //   4. It releases the slots that no feature still uses.
+//
+// Nothing holds a slot while a starting node replays the log, so it skips the waits.
 
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
@@ -21,6 +23,7 @@ export interface PendingRequests {
 interface Logs {
   readonly features: Features;
   readonly diskWatch: { readonly isStalled: boolean };
+  readonly hasServed: boolean;
   pendingRequests(): readonly PendingRequests[];
   resetSlot(slot: Slot): void;
 }
@@ -47,7 +50,9 @@ export class SlotRecycler implements PartitionFeature {
   }
 
   onRemoved(slot: Slot, code: number): void {
-    if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.#deleted.push(slot);
+    if (code !== ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) return;
+    if (this.#logs.hasServed) this.#deleted.push(slot);
+    else this.#release(slot);
   }
 
   tick(): void {

@@ -115,3 +115,11 @@ test("raft: compaction retains some entries below the snapshot (retainedBytes)",
   expect(member.trimmed).toEqual([8]);
   expect(member.raft.machine.log.base).toBe(8);
 });
+
+test("raft: compaction retains no entry from before the previous snapshot", () => {
+  const member = leader({ retainedBytes: 100 * entryBytes });
+  for (let i = 0; i < 9; i += 1) member.propose();
+  member.accept(b, 1, 10);
+  for (const index of [4, 7, 10]) member.step({ kind: "snapshot-saved", index, bytes: 1 });
+  expect(member.raft.machine.log.base).toBe(7);
+});

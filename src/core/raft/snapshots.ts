@@ -19,12 +19,16 @@ export function onSnapshotSaved(raft: RaftState, index: Index, bytes: number): v
   assert(bytes > 0, "a snapshot is not empty");
   const term = log.termAt(index);
   assert(term !== undefined, "the snapshot's last entry is in memory");
+  const previous = log.snapshot.index;
   log.snapshot = { index, term, configuration: log.configurationAt(index), bytes };
-  compactLog(raft);
+  compactLog(raft, previous);
 }
 
-/** Retains some entries so that a slightly lagging follower does not need the snapshot. */
-function compactLog(raft: RaftState): void {
+/**
+ * Retains some entries so that a slightly lagging follower does not need the snapshot. None is from
+ * before the previous snapshot: small entries can be costly to apply, which makes snapshots frequent.
+ */
+function compactLog(raft: RaftState, previous: Index): void {
   const { log, settings } = raft;
   // A follower that lags by more than the snapshot's size catches up sooner with the snapshot.
   const bytesMax = Math.min(
@@ -32,7 +36,7 @@ function compactLog(raft: RaftState): void {
     Math.max(metadataLogBytesMin, log.snapshot.bytes),
   );
   let upTo = log.snapshot.index;
-  for (let bytes = 0; upTo > log.base; upTo -= 1) {
+  for (let bytes = 0; upTo > Math.max(log.base, previous); upTo -= 1) {
     bytes += raft.bytesAt(upTo);
     if (bytes > bytesMax) break;
   }
@@ -134,12 +138,13 @@ export function onSnapshotInstalled(raft: RaftState, index: Index): void {
   assert(incoming.position === incoming.snapshot.bytes, "an installed snapshot is complete");
   raft.incoming = null;
   const { snapshot } = incoming;
-  if (snapshot.index <= raft.log.snapshot.index) return;
+  const previous = raft.log.snapshot.index;
+  if (snapshot.index <= previous) return;
   if (snapshot.index <= raft.applied) raft.log.snapshot = snapshot;
   else restoreSnapshot(raft, snapshot);
   // Applied entries may be unsynced.
   raft.journal.markSnapshotted(snapshot.index);
-  compactLog(raft);
+  compactLog(raft, previous);
   if (raft.leader !== null && raft.leader !== raft.self)
     acknowledge(raft, raft.leader, snapshot.index);
 }

@@ -5,7 +5,7 @@ import { assert } from "../../base/assert.ts";
 import { storedRecordsBytesMaxOf } from "../../contracts/host/memory_plan.ts";
 import { metadataTasks } from "../../contracts/host/remote_tasks.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
-import { metadataSliceBytes } from "../../base/limits.ts";
+import { metadataSliceBytes, partitionWeight } from "../../base/limits.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { RemoteTasks } from "../background/tiered_storage/remote_tasks.ts";
 import type {
@@ -35,8 +35,10 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
   let imageReady = Promise.resolve();
 
   async function applyMetadata(batches: Uint8Array): Promise<void> {
+    const { visitCount } = image;
     readMetadata(batches, (record, index) => image.apply(record, index, image.releaseDeleted));
-    if (batches.length >= metadataSliceBytes) await new Promise(setImmediate);
+    const weight = batches.length + partitionWeight * (image.visitCount - visitCount);
+    if (weight >= metadataSliceBytes) await new Promise(setImmediate);
   }
 
   return ({ task, payload }, respond) => {

@@ -6,7 +6,12 @@ import { formerLeaderAdvertiseMs } from "../../../base/limits.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import type { ControllerState } from "../../../contracts/host/node_contract.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
-import { type Node, type Observations, PartitionStatuses } from "../../metadata/metadata.ts";
+import {
+  type Node,
+  type Observations,
+  PartitionStatuses,
+  type Topic,
+} from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 
 export const sampleMs = 1000;
@@ -79,16 +84,20 @@ export class Availability implements Observations {
     }
   }
 
+  onTopicDeleted(topic: Topic): void {
+    for (const slot of topic.partitionSlots())
+      if (this.#failovers.delete(slot)) this.#classify(slot);
+  }
+
   /** Call every `sampleMs`. Counting samples leaves out the time in which this node was paused. */
   sample(): void {
     const { image } = this.#env;
     for (const [slot, failovers] of this.#failovers) {
-      const exists = image.slotTopic(slot) !== undefined;
-      const isRecovering = exists && image.epochStateOf(slot) !== "open";
+      const isRecovering = image.epochStateOf(slot) !== "open";
       failovers.sinceFirst += 1;
       failovers.sinceLast += 1;
       if (isRecovering) failovers.sinceOpen += 1;
-      else if (!exists || failovers.sinceLast >= resignSamples) this.#failovers.delete(slot);
+      else if (failovers.sinceLast >= resignSamples) this.#failovers.delete(slot);
       this.#classify(slot);
     }
   }

@@ -63,6 +63,12 @@ interface RoundRobin {
 
 export class ClusterImage extends MetadataView {
   /**
+   * The partitions that records have created, deleted, reconfigured or moved without listing them,
+   * once for each record. This work does not show in the size of the log.
+   */
+  visitCount = 0;
+
+  /**
    * While a snapshot is loading: the number of records applied, and the existing topics and nodes
    * that it has not mentioned yet. Those are removed when the snapshot ends.
    */
@@ -274,6 +280,7 @@ export class ClusterImage extends MetadataView {
       const slot = at as Slot; // proof: below the count
       if (this.partitionTable.leaderAt(slot) !== node) continue;
       this.partitionTable.assign(slot, node);
+      this.visitCount += 1;
       onChange({ kind: "epochs-changed", slot });
     }
     this.#readmit(node, onChange);
@@ -315,6 +322,7 @@ export class ClusterImage extends MetadataView {
         const assignment = move?.to[move.count % move.to.length];
         if (move === undefined || assignment === undefined) continue;
         move.count += 1;
+        this.visitCount += 1;
         isApplied = true;
         this.#setDesiredPlacement(
           slot,
@@ -444,6 +452,7 @@ export class ClusterImage extends MetadataView {
         if (this.partitionTable.topicOf(slot) < 0 || on.has(this.partitionTable.desiredOf(slot)))
           continue;
         if (!this.partitionTable.hasAnyPlacement(slot, on)) continue;
+        this.visitCount += 1;
         if (!this.#reassign(slot)) continue;
         isApplied = true;
         onChange({ kind: "epochs-changed", slot });
@@ -565,6 +574,7 @@ export class ClusterImage extends MetadataView {
     }
     topic.slots = slots;
     this.values.partitionCount += count - from;
+    this.visitCount += count - from;
     // In a snapshot, the partition states follow and trigger the notifications.
     if (this.#snapshot !== null) return;
     for (const slot of slots.subarray(from))
@@ -591,6 +601,7 @@ export class ClusterImage extends MetadataView {
       this.reassignmentTable.restore(slot, null);
     }
     this.values.partitionCount -= topic.slots.length;
+    this.visitCount += topic.slots.length;
     onChange({ kind: "topic-deleted", topic, slots: topic.slots });
     return true;
   }
@@ -613,6 +624,7 @@ export class ClusterImage extends MetadataView {
 
   #reconfigure(topic: Topic, onChange: OnChange): void {
     const { durability } = topic;
+    this.visitCount += topic.slots.length;
     topic.configs = this.configs.topicConfigs(this.configs.of(ConfigResource.topic, topic.name));
     onChange({ kind: "configs-changed", topic, slots: topic.slots });
     if (topic.durability === durability) return;
