@@ -70,6 +70,19 @@ test.each([1, 3])("slots: a restart reuses the slots deleted in its log (%d node
   expect(cluster.readAll()).toEqual([1, 1, 1]);
 });
 
+test("slots: a stalled failover is forgotten as soon as its topic is deleted", () => {
+  const cluster = start(3);
+  cluster.fill(1);
+  for (const id of [1, 2]) cluster.partition(id, 3);
+  cluster.partition(1, 2);
+  cluster.fence(3);
+  const { failingOver } = cluster.node(1).node.broker.availability;
+  cluster.tickUntil(() => failingOver.size > 0);
+  cluster.commit({ kind: "delete-topics", topics: [cluster.topic.id] });
+  cluster.runUntilIdle();
+  expect(failingOver.size).toBe(0);
+});
+
 test("slots: a slot is not reused while a read that started before the deletion is pending", () => {
   const cluster = start(1);
   cluster.fill(1);
