@@ -402,6 +402,8 @@ export const repairsInFlightMax = 16;
  * Offsets that a repair compares in one round. Each may be a batch, taking 24 bytes in a digest.
  */
 export const repairOffsetsMax = 2 ** 15;
+/** Digests and lists of missing batches that repair jobs keep while they wait for their turn. */
+export const repairWaitingBytesMax = 16 * 1024 * 1024;
 /** Default repair throttle per node and direction: 64 MB/s. */
 export const repairBytesPerMs = 64_000;
 /** A smaller batch counts as this many bytes toward the throttle, because it costs as much CPU. */

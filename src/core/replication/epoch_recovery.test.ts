@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
-import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, slot } from "./fixture.ts";
+import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import { replicationLimits } from "./settings.ts";
 
 const recovering = epochsOf({ recoveredBy: 0 });
@@ -160,4 +160,33 @@ test("recovery: a tick retries 256 partitions, and the next starts with the othe
   };
   expect(retried()).toHaveLength(256);
   expect(retried()[0]).toBe(256);
+});
+
+function heldBatches(node: Fixture): number | undefined {
+  return node.replicator.recoveryOf(slot)?.["tail"].filter(({ replica }) => replica).length;
+}
+
+test("recovery: a batch is not kept once it has enough replicas", () => {
+  const node = repairing();
+  node.receive(2, batchResponse);
+  expect(heldBatches(node)).toBe(1);
+  node.receive(0, stored);
+  node.receive(2, batchResponse);
+  expect(heldBatches(node)).toBe(0);
+});
+
+test("recovery: a batch is not kept or requested while no node is online to store it", () => {
+  const node = new Fixture(epochsOf({ recoveredBy: 0, placement: placementOf([[0, 1]]) }));
+  node.register(1, 1, "fenced");
+  node.receive(0, sealed(0));
+  node.receive(0, batchResponse);
+  expect(heldBatches(node)).toBe(1);
+  for (let retry = 0; retry < 20; retry += 1) node.tick();
+  expect([heldBatches(node), node.takeSent("batch-request").length]).toEqual([0, 1]);
+  node.register(1, 1);
+  node.tick();
+  expect(node.takeSent()).toMatchObject([{ node: 0, kind: "batch-request" }]);
+  node.receive(0, batchResponse);
+  node.receive(1, stored);
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 1, lossPossible: false }]);
 });

@@ -49,6 +49,7 @@ interface TailBatch {
   readonly count: number;
   /** Members and spares that store the batch durably. */
   readonly storedOn: Set<NodeId>;
+  /** Kept only while the batch needs another replica and a node can take it. */
   replica: ReplicaBatch | null;
   /** Requests for the batch that got no response. */
   attempts: number;
@@ -306,6 +307,10 @@ export class EpochRecovery {
     for (const batch of isUnclean ? [] : this.tail) {
       if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
       isDone = false;
+      if (this.isBlocked(batch, effects)) {
+        releaseReplica(batch);
+        continue;
+      }
       if (requested === this.limits.repairsInFlightMax) break;
       requested += 1;
       if (batch.replica === null) this.requestBatch(batch, effects);
@@ -314,6 +319,15 @@ export class EpochRecovery {
     if (!isDone) return;
     this.state = "committing";
     this.propose(effects);
+  }
+
+  /** Whether only offline nodes could store the batch, and they have had time to respond. */
+  private isBlocked({ base, storedOn }: TailBatch, effects: ReplicationEffects): boolean {
+    if (this.retries < attemptsMax) return false;
+    const candidates = effects.hasSparesAndLimboGaps ? this.spareCandidates : [];
+    return [...copysetAt(this.target.placement, base), ...candidates].every(
+      (node) => storedOn.has(node) || this.offline.has(node),
+    );
   }
 
   private requestBatch(batch: TailBatch, effects: ReplicationEffects): void {
@@ -387,6 +401,7 @@ export class EpochRecovery {
   ): void {
     const batch = this.tail.find((each) => each.base === base);
     if (batch === undefined || batch.replica !== null) return;
+    if (replica !== null && batch.storedOn.size >= this.target.placement.writeQuorum) return;
     // Keep a late batch: one that takes longer than `attemptsMax` retries to transfer always arrives
     // while sealing. The message's bytes are valid only during this step.
     if (replica !== null) batch.replica = { ...replica, batch: new Uint8Array(replica.batch) };
@@ -406,7 +421,9 @@ export class EpochRecovery {
     const isMember = positionOf(this.target.placement.table, copyset, from) >= 0;
     if (!isMember && !this.spareCandidates.includes(from)) return;
     batch.storedOn.add(from);
-    if (batch.storedOn.size >= this.target.placement.writeQuorum) this.replicateTail(effects);
+    if (batch.storedOn.size < this.target.placement.writeQuorum) return;
+    releaseReplica(batch);
+    this.replicateTail(effects);
   }
 
   assertInvariants(): void {
@@ -441,6 +458,11 @@ export class EpochRecovery {
       sparesFrom,
     });
   }
+}
+
+function releaseReplica(batch: TailBatch): void {
+  batch.replica = null;
+  batch.attempts = 0;
 }
 
 /** Returns the record count of the digest's batch at this base offset, or 0 if there is none. */

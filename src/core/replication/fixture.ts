@@ -113,8 +113,8 @@ export class Fixture {
     if (epochs !== null) this.apply(epochs);
   }
 
-  register(node: number, incarnation: number): void {
-    const record = { node: nodeId(node), incarnation, state: "active", isLimbo: false } as const;
+  register(node: number, incarnation: number, state: "active" | "fenced" = "active"): void {
+    const record = { node: nodeId(node), incarnation, state, isLimbo: false } as const;
     this.replicator.applyNode(record, this.effects);
   }
 

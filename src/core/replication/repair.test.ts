@@ -313,3 +313,113 @@ test("repair: a node verifies its stripes before the replication factor is lower
   node.tick();
   expect(node.reads).toHaveLength(1);
 });
+
+/** Node 0 lacks the second batch of ten partitions. The limit has room for one compared window. */
+function crowded(): Fixture {
+  const node = new Fixture(null, { repairWaitingBytesMax: 320 });
+  const epochs = epochsOf({ ends: [2], placement: placementOf([[0, 1]]) });
+  for (let index = 0; index < 10; index += 1) node.apply(epochs, slotOf(index));
+  return node;
+}
+
+/** Returns the number of disk reads. */
+function runTicks(node: Fixture, count: number, digest: Float64Array, respond = () => {}): number {
+  let reads = 0;
+  for (let tick = 0; tick < count; tick += 1) {
+    node.tick(1000);
+    for (; node.reads.length > 0; reads += 1) node.finishDigest(digest);
+    respond();
+  }
+  return reads;
+}
+
+function respondTo(node: Fixture, requests: ReturnType<Fixture["takeSent"]>): void {
+  for (const request of requests) {
+    if (request.kind === "digest-request")
+      node.receive(1, { ...digestResponse(2, digestOf(0, 1)), slot: request.slot });
+    if (request.kind === "batch-request")
+      node.receive(1, { ...batchResponse(request.base), slot: request.slot });
+  }
+  node.sync();
+}
+
+/** The bytes of digests and the missing batches in all unfinished jobs. */
+function held(node: Fixture): { digestBytes: number; missing: number } {
+  const total = { digestBytes: 0, missing: 0 };
+  for (const jobs of node.replicator.repair["jobs"].values())
+    for (const { localDigest, digests, missing } of jobs) {
+      total.digestBytes += localDigest?.byteLength ?? 0;
+      for (const { digest } of digests.values()) total.digestBytes += digest.byteLength;
+      total.missing += missing.size;
+    }
+  return total;
+}
+
+test.each<[string, (node: Fixture) => void, number]>([
+  ["returns", (node) => node.register(1, 1), 10],
+  ["responds anyway", () => {}, 10],
+  ["is removed", (node) => node.replicator.removeNode(nodeId(1)), 0],
+])("repair: blocked jobs hold and read little until the offline node %s", (_, unblock, pulled) => {
+  const node = new Fixture(null, { repairWaitingBytesMax: 48 });
+  node.register(1, 1, "fenced");
+  const epochs = epochsOf({ ends: [2], placement: placementOf([[0, 1]]) });
+  for (let index = 0; index < 10; index += 1) node.apply(epochs, slotOf(index));
+  expect(runTicks(node, 100, digestOf(0))).toBe(10);
+  expect(held(node).digestBytes).toBeLessThanOrEqual(48 + 2 * 24);
+  node.takeSent();
+  unblock(node);
+  runTicks(node, 100, digestOf(0), () => respondTo(node, node.takeSent()));
+  expect(node.appended).toEqual(Array(pulled).fill(1));
+  expect(node.replicator.repair.pendingCount).toBe(0);
+});
+
+test("repair: jobs that cannot store their batches keep few lists, and lose no batch", () => {
+  const node = crowded();
+  const respond = () => respondTo(node, node.takeSent());
+  node.isDiskFull = true;
+  runTicks(node, 200, digestOf(0), () => {
+    respond();
+    expect(held(node).missing).toBeLessThanOrEqual(3);
+  });
+  node.isDiskFull = false;
+  runTicks(node, 100, digestOf(0), respond);
+  expect(node.appended).toEqual(Array(10).fill(1));
+  expect(node.replicator.repair.pendingCount).toBe(0);
+});
+
+test("repair: a peer that is slower than a turn suffices, even if stuck jobs took the room", () => {
+  const node = crowded();
+  const delayed: ReturnType<Fixture["takeSent"]>[] = Array(8).fill([]);
+  runTicks(node, 2000, digestOf(0), () => {
+    const sent = node.takeSent();
+    delayed.push(sent.filter((each) => each.kind !== "batch-request" || each.slot >= 5));
+    respondTo(node, delayed.shift() ?? []);
+  });
+  expect(node.appended).toEqual(Array(5).fill(1));
+  expect(node.replicator.repair.pendingCount).toBe(5);
+});
+
+test("repair: jobs that wait for a sync keep no digests", () => {
+  const node = comparing(2);
+  node.receive(1, digestResponse(2, digestOf(0, 1)));
+  for (const base of [0, 1]) node.receive(1, batchResponse(base));
+  node.receive(2, digestResponse(2, digestOf(0, 1)));
+  node.replicator.repair.prioritize(slot, 0);
+  node.tick();
+  expect([held(node).digestBytes, node.reads]).toEqual([0, []]);
+  expect(node.replicator.repair.pendingCount).toBe(1);
+  node.sync();
+  expect(node.replicator.repair.pendingCount).toBe(0);
+});
+
+test("repair: jobs that become urgent keep few digests", () => {
+  const node = crowded();
+  node.tick();
+  for (let index = 0; index < 10; index += 1) {
+    node.finishDigest(digestOf(0));
+    node.receive(1, { ...digestResponse(2, digestOf(0, 1)), slot: slotOf(index) });
+    node.replicator.repair.prioritize(slotOf(index), 0);
+    node.tick(0);
+  }
+  expect(held(node).missing).toBe(3);
+});

@@ -8,7 +8,8 @@
 // Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; a range is
 // complete only when the digests cover every committed batch and all pulled batches are durable; a
 // node that may have lost data gives up on an offset only with a digest from every other member of
-// its copyset; each queue has at most one local disk read in flight, which never times out.
+// its copyset; each queue has at most one local disk read in flight, which never times out; the
+// windows of all jobs but the two active ones and one more take at most `repairWaitingBytesMax`.
 
 import { elementAt } from "../../base/arrays.ts";
 import {
@@ -35,12 +36,14 @@ import type { Member } from "./member.ts";
 import { type MessageOf, noDigest } from "./messages.ts";
 import {
   addSource,
+  closeWindow,
   findMissing,
   isFullyListed,
   type Job,
   type MissingBatch,
   newJob,
   openWindow,
+  windowBytes,
 } from "./repair_job.ts";
 import type { ReplicationLimits } from "./settings.ts";
 import { Throttle } from "./throttle.ts";
@@ -63,6 +66,7 @@ interface Queue {
     readonly request: number;
     readonly job: Job;
     readonly from: number;
+    readonly to: number;
     readonly startedAt: number;
   } | null;
   restUntil: number;
@@ -90,6 +94,7 @@ export class Repair {
   private readonly node: NodeId;
   private readonly limits: ReplicationLimits;
   private readonly member: Member;
+  private readonly offline: ReadonlySet<NodeId>;
   private readonly urgent = newQueue("urgent");
   private readonly routine = newQueue("routine");
   /** The unfinished jobs of each partition that has any. */
@@ -103,11 +108,21 @@ export class Repair {
   private readonly registered = new Set<NodeId>();
   /** Nodes that missed a request. They are still queried, but not counted on. */
   private readonly unresponsive = new Set<NodeId>();
+  /** The sum of `Job.waitingBytes`. */
+  private waitingBytes = 0;
+  /** Jobs that found no room for their window, oldest first. The first needs none, so none starves. */
+  private readonly overflowed = new Set<Job>();
   private now = 0;
   private lastRequestId = 0;
   private durable = 0;
 
-  constructor(node: NodeId, limits: ReplicationLimits, member: Member) {
+  constructor(
+    node: NodeId,
+    limits: ReplicationLimits,
+    member: Member,
+    offline: ReadonlySet<NodeId>,
+  ) {
+    this.offline = offline;
     this.node = node;
     this.limits = limits;
     this.member = member;
@@ -192,7 +207,10 @@ export class Repair {
       if (from > job.to) {
         this.add(newJob({ ...job, from }), this.urgent);
         job.end = from;
-      } else enqueue(job, this.urgent);
+      } else {
+        enqueue(job, this.urgent);
+        this.limitWindow(job);
+      }
     }
   }
 
@@ -207,10 +225,65 @@ export class Repair {
 
   private finish(job: Job): void {
     job.priority = null;
+    this.overflowed.delete(job);
+    this.release(job);
     this.unsynced.delete(job);
     const rest = this.jobsOf(job.slot).filter((each) => each !== job);
     if (rest.length === 0) this.jobs.delete(job.slot);
     else this.jobs.set(job.slot, rest);
+  }
+
+  private release(job: Job): void {
+    closeWindow(job);
+    this.setWaitingBytes(job, 0);
+  }
+
+  private setWaitingBytes(job: Job, bytes: number): void {
+    this.waitingBytes += bytes - job.waitingBytes;
+    job.waitingBytes = bytes;
+  }
+
+  /**
+   * A waiting job keeps its window if there is room, because it needs that to accept late responses.
+   * Without them, a peer that takes longer than one turn to respond could never help.
+   */
+  private limitWindow(job: Job): void {
+    this.setWaitingBytes(job, this.queueOf(job).jobs[0] === job ? 0 : windowBytes(job));
+    if (this.waitingBytes <= this.limits.repairWaitingBytesMax) return;
+    this.overflowed.add(job);
+    if (this.isFirstOverflowed(job)) this.setWaitingBytes(job, 0);
+    else this.release(job);
+  }
+
+  private isFirstOverflowed(job: Job): boolean {
+    return this.overflowed.values().next().value === job;
+  }
+
+  /** Moves the active job to the back. If room is short, stalled jobs take turns to use it. */
+  private yieldTurn(job: Job, queue: Queue, isBlocked: boolean): void {
+    queue.jobs.shift();
+    queue.jobs.push(job);
+    const isContended = this.overflowed.size > 0 && queue.jobs.length > 1;
+    if (job.blockedInputs !== null || (job.isStalled && isContended)) {
+      this.release(job);
+      if (this.isFirstOverflowed(job)) this.overflowed.delete(job);
+    } else {
+      job.isStalled = true;
+      this.limitWindow(job);
+    }
+    if (!isBlocked || job.to > job.from) return;
+    job.blockedInputs = this.inputsOf(job);
+    this.overflowed.delete(job);
+  }
+
+  /**
+   * What a comparison depends on, other than the digests. A blocked job does not read its window from
+   * disk again until this changes or an offline node responds.
+   */
+  private inputsOf(job: Job): string {
+    const peers = this.peersOf(job).map((node) => `${node}:${this.offline.has(node)}`);
+    const logStart = this.member.epochsOf(job.slot)?.logStart;
+    return [logStart, job.end, this.member.limboEpochOf(job.slot), ...peers].join();
   }
 
   private isMemberOf({ table }: Placement): boolean {
@@ -218,16 +291,16 @@ export class Repair {
   }
 
   /** Refills the throttle and retries requests that got no response. */
-  tick(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): void {
+  tick(now: number, effects: ReplicationEffects): void {
     this.throttle.tick(now - this.now);
     this.now = now;
     if (this.suspects.size > 0 && now - this.bumpsRequestedAt >= this.limits.gapEpochMsMin)
       this.requestBumps(effects);
-    this.tickQueue(this.urgent, offline, effects);
-    this.tickQueue(this.routine, offline, effects);
+    this.tickQueue(this.urgent, effects);
+    this.tickQueue(this.routine, effects);
   }
 
-  private tickQueue(queue: Queue, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): void {
+  private tickQueue(queue: Queue, effects: ReplicationEffects): void {
     this.advance(queue, effects);
     const [job] = queue.jobs;
     if (job === undefined) return;
@@ -235,7 +308,8 @@ export class Repair {
       job.reportAt = Infinity;
       effects.reportGap(job.slot, { node: this.node, from: job.from, epoch: 0 });
     }
-    const awaitsPeer = job.isCompared ? job.requested >= 0 : job.localDigest !== null;
+    const wasBlocked = job.blockedInputs !== null;
+    const awaitsPeer = job.isCompared ? job.requested >= 0 : job.localDigest !== null || wasBlocked;
     if (!awaitsPeer) queue.progressAt = this.now;
     if (this.now - queue.progressAt < this.limits.retryIntervalMs * queue.backoff) return;
     queue.progressAt = this.now;
@@ -246,18 +320,17 @@ export class Repair {
     job.queried.clear();
     const awaited = job.isCompared
       ? []
-      : this.peersOf(job).filter((node) => !job.digests.has(node));
+      : this.peersOf(job).filter((node) =>
+          wasBlocked ? this.offline.has(node) : !job.digests.has(node),
+        );
     // Backing off protects a slow node. Waiting for an offline one would only delay other jobs.
-    const isBlocked = awaited.length > 0 && awaited.every((node) => offline.has(node));
+    const isBlocked = awaited.length > 0 && awaited.every((node) => this.offline.has(node));
     queue.backoff = isBlocked ? 1 : Math.min(queue.backoff + 1, backoffMax);
     // The nodes whose digests were compared may have failed since. Others may have the batches too.
     if (job.isCompared && job.retries % retriesBeforeYield === 0)
       this.requestDigests(job, this.peersOf(job), effects);
     if (!job.isCompared) this.requestDigests(job, isBlocked ? awaited : this.peersOf(job), effects);
-    if (isBlocked || job.retries % retriesBeforeYield === 0) {
-      queue.jobs.shift();
-      queue.jobs.push(job);
-    }
+    if (isBlocked || job.retries % retriesBeforeYield === 0) this.yieldTurn(job, queue, isBlocked);
     this.advance(queue, effects);
   }
 
@@ -277,11 +350,21 @@ export class Repair {
     for (let job = queue.jobs[0]; job !== undefined; job = queue.jobs[0]) {
       if (job.priority === queue.priority) {
         if (!this.runJob(job, queue, effects)) return;
-        if (job.logPosition > this.durable) this.unsynced.add(job);
+        if (job.logPosition > this.durable) this.awaitSync(job);
         else this.finish(job);
       }
       queue.jobs.shift();
     }
+  }
+
+  /** Leaves the job with an empty, finished window, in case `prioritize` queues it again. */
+  private awaitSync(job: Job): void {
+    this.overflowed.delete(job);
+    this.release(job);
+    job.to = job.end;
+    job.localDigest = noDigest;
+    job.isCompared = true;
+    this.unsynced.add(job);
   }
 
   /** Returns true once every missing batch is staged. */
@@ -302,12 +385,14 @@ export class Repair {
   private compare(job: Job, queue: Queue, effects: ReplicationEffects): boolean {
     const { slot, epoch, from, to } = job;
     if (job.isCompared) return true;
+    if (job.blockedInputs !== null && job.blockedInputs === this.inputsOf(job)) return false;
+    job.blockedInputs = null;
     if (job.localDigest === null) {
       if (queue.digestRead !== null || this.now < queue.restUntil) return false;
       // The digest would omit these batches, and they would be pulled again.
       if (this.member.isStoring(slot, epoch)) return false;
       this.lastRequestId -= 1; // Negative, to distinguish it from the member's request ids.
-      queue.digestRead = { request: this.lastRequestId, job, from, startedAt: this.now };
+      queue.digestRead = { request: this.lastRequestId, job, from, to, startedAt: this.now };
       effects.readDigest(this.lastRequestId, slot, epoch, offset(from), offset(to));
       return false;
     }
@@ -326,7 +411,7 @@ export class Repair {
     // The target of a reassignment is not in the ISR yet, and a small gap closes in an instant.
     if (job.missing.size > 0 && job.target === null)
       job.reportAt ??= this.now + this.limits.laggingMs;
-    this.onProgress(queue);
+    this.onProgress(job);
     return true;
   }
 
@@ -392,24 +477,27 @@ export class Repair {
   ): boolean {
     for (const queue of [this.urgent, this.routine]) {
       if (queue.digestRead?.request !== request) continue;
-      const { job, from, startedAt } = queue.digestRead;
+      const { job, from, to, startedAt } = queue.digestRead;
       queue.digestRead = null;
       queue.restUntil =
         this.now + Math.min(restRatio[queue.priority] * (this.now - startedAt), restMsMax);
       queue.progressAt = this.now;
-      if (job.from === from && job.localDigest === null) {
+      if (job.from === from && job.to === to && job.localDigest === null) {
         // After a failed read, every batch of the window counts as possibly lost.
         job.localDigest = digest ?? noDigest;
         job.isCorrupt = !isConclusive;
         job.isCompared =
           isConclusive && job.digests.size === 0 && isFullyListed(job, job.localDigest);
+        this.limitWindow(job);
       }
       this.advance(queue, effects);
     }
     return request < 0;
   }
 
-  private onProgress(queue: Queue): void {
+  private onProgress(job: Job): void {
+    const queue = this.queueOf(job);
+    job.isStalled = false;
     queue.progressAt = this.now;
     queue.backoff = Math.ceil(queue.backoff / 2);
   }
@@ -432,10 +520,13 @@ export class Repair {
     const job = this.jobsOf(slot).find(
       (each) => each.epoch === epoch && each.from === message.from,
     );
-    if (job?.to !== message.to) return;
+    if (job === undefined || this.unsynced.has(job)) return;
+    if (this.offline.has(from)) job.blockedInputs = null;
+    if (job.to !== message.to) return;
     if (job.isCompared && !job.digests.has(from)) addSource(job, from, digest);
     job.digests.set(from, { limbo, digest });
     if (limbo && !job.isCompared) this.requestDigests(job, this.peersOf(job), effects);
+    this.limitWindow(job);
     this.advance(this.queueOf(job), effects);
   }
 
@@ -470,7 +561,7 @@ export class Repair {
     if (job.missing.has(base)) return;
     job.requested = -1;
     this.countProgress(job);
-    this.onProgress(this.queueOf(job));
+    this.onProgress(job);
     this.advance(this.queueOf(job), effects);
   }
 

@@ -12,6 +12,9 @@ export interface MissingBatch {
   readonly sources: NodeId[];
 }
 
+/** An estimate for a `MissingBatch` and its entry in the map. */
+const missingBatchBytes = 160;
+
 interface JobRange {
   readonly slot: Slot;
   readonly epoch: LeaderEpoch;
@@ -27,7 +30,7 @@ interface JobRange {
 export interface Job extends JobRange {
   /** The queue that runs the job, or null once it has finished or been canceled. */
   priority: "urgent" | "routine" | null;
-  /** The end of the window that starts at `from`. Equal to it before the first window. */
+  /** The end of the window that starts at `from`. Equal to it while no window is open. */
   to: number;
   /** No batch starts in [from, nextBase), because one from an earlier window extends that far. */
   nextBase: number;
@@ -47,6 +50,12 @@ export interface Job extends JobRange {
   retries: number;
   /** When to report that this replica has a gap. Null until one is found. */
   reportAt: number | null;
+  /** The size of the window when the job last had to wait for its turn. */
+  waitingBytes: number;
+  /** The job has yielded with this window, and made no progress since. */
+  isStalled: boolean;
+  /** Set if the window was closed while only offline nodes could help. See `Repair.inputsOf`. */
+  blockedInputs: string | null;
 }
 
 export function newJob({ slot, epoch, source, target, from, end }: JobRange): Job {
@@ -70,6 +79,9 @@ export function newJob({ slot, epoch, source, target, from, end }: JobRange): Jo
     logPosition: 0,
     retries: 0,
     reportAt: null,
+    waitingBytes: 0,
+    isStalled: false,
+    blockedInputs: null,
   };
 }
 
@@ -81,14 +93,27 @@ export function openWindow(job: Job, from: number, offsetsMax: number): void {
     ...job.digests.values().map(({ digest }) => endOf(digest)),
   );
   job.from = from;
+  closeWindow(job);
   // A mirrored batch can span two billion offsets.
   job.to = Math.min(job.end, Math.max(from + offsetsMax, job.nextBase));
+}
+
+/** Discards what is known about the window. `nextBase` stays, so that it is compared again in full. */
+export function closeWindow(job: Job): void {
+  job.to = job.from;
+  job.isStalled = false;
   job.digests.clear();
   job.queried.clear();
   job.missing.clear();
   job.requested = -1;
   job.localDigest = null;
   job.isCompared = false;
+}
+
+export function windowBytes({ localDigest, digests, missing }: Job): number {
+  let bytes = (localDigest?.byteLength ?? 0) + missing.size * missingBatchBytes;
+  for (const { digest } of digests.values()) bytes += digest.byteLength;
+  return bytes;
 }
 
 function endOf(digest: Float64Array): number {

@@ -114,7 +114,7 @@ export class Replicator {
     this.isSyncedDataIntact = self.isSyncedDataIntact ?? false;
     this.member = new Member(self.node, self.incarnation, limits);
     this.reads = new MemberReads(self.node, this.member);
-    this.repair = new Repair(self.node, limits, this.member);
+    this.repair = new Repair(self.node, limits, this.member, this.offline);
     this.repairSource = new RepairSource(this.reads, limits.repairBytesPerMs);
     this.windows = new SendWindows(self.node, self.incarnation, limits);
     for (const stream of streams) this.member.restore(stream);
@@ -401,7 +401,7 @@ export class Replicator {
     }
     this.releaseRound(effects);
     this.recover(now, effects);
-    this.repair.tick(now, this.offline, effects);
+    this.repair.tick(now, effects);
     this.repairSource.tick(elapsedMs, effects);
     if (this.isLimbo) this.proposeRepaired(effects);
     else this.closeLimboGaps();

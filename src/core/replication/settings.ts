@@ -26,6 +26,7 @@ export interface ReplicationLimits {
   readonly earlyBytesMax: number;
   readonly repairsInFlightMax: number;
   readonly repairOffsetsMax: number;
+  readonly repairWaitingBytesMax: number;
   readonly repairBytesPerMs: number;
   readonly repairBatchCostMin: number;
   readonly repairTailOffsets: number;
@@ -55,6 +56,7 @@ export const replicationLimits: ReplicationLimits = {
   earlyBytesMax: limits.earlyBytesMax,
   repairsInFlightMax: limits.repairsInFlightMax,
   repairOffsetsMax: limits.repairOffsetsMax,
+  repairWaitingBytesMax: limits.repairWaitingBytesMax,
   repairBytesPerMs: limits.repairBytesPerMs,
   repairBatchCostMin: limits.repairBatchCostMin,
   repairTailOffsets: limits.repairTailOffsets,

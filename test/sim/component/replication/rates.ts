@@ -21,6 +21,7 @@ export const limits: ReplicationLimits = {
   earlyBytesMax: 48,
   repairsInFlightMax: 2,
   repairOffsetsMax: 16,
+  repairWaitingBytesMax: 256,
   repairBytesPerMs: 8,
   repairBatchCostMin: 0,
   repairTailOffsets: 24,
