@@ -18,6 +18,8 @@ import type { Reads } from "../reads.ts";
 
 /** A partition exceeds its limit by about one range. */
 const rangesPerLimit = 16;
+/** A partition with more ranges forgets the expired ones without waiting for the next check. */
+const dropAboveRanges = 4 * rangesPerLimit;
 /** Bounds what the next leader has to read. */
 const unsavedBytesMax = 256 * 1024 * 1024;
 const readBytes = 1024 * 1024;
@@ -51,6 +53,18 @@ export function hasStripes({ image }: Pick<Environment, "image">, slot: Slot): b
 export function isSizeCounted({ image }: Pick<Environment, "image">, slot: Slot): boolean {
   const topic = image.slotTopic(slot);
   return topic !== undefined && topic.retentionBytes >= 0 && hasStripes({ image }, slot);
+}
+
+/** Failovers and changes of the limit leave small ranges. Returns new objects. */
+function mergeSmall(ranges: readonly SizeRange[], limit: number): Count["ranges"] {
+  const merged: Count["ranges"] = [];
+  for (const range of ranges) {
+    const last = merged.at(-1);
+    const fits = last?.end === range.start && last.bytes + range.bytes < limit / rangesPerLimit;
+    if (fits) Object.assign(last, { end: range.end, bytes: last.bytes + range.bytes });
+    else merged.push({ ...range });
+  }
+  return merged;
 }
 
 export class SizeRetention implements PartitionFeature {
@@ -101,11 +115,11 @@ export class SizeRetention implements PartitionFeature {
     // After the limit was lowered, a range may hold far more than it allows, and is counted again.
     const isUsable = (range: SizeRange): boolean =>
       range.end <= end && range.bytes > 0 && range.bytes <= limit / 8 + 2 * topic.maxMessageBytes;
-    const ranges = (known?.ranges ?? image.sizesOf(slot))
-      .filter(isUsable)
-      .map((range) => ({ ...range }));
+    const ranges = mergeSmall((known?.ranges ?? image.sizesOf(slot)).filter(isUsable), limit);
     ranges.push({ start: end, end, bytes: 0 });
-    this.#counts.set(slot, { slot, limit, ranges, unsavedBytes: 0, isBlocked: false });
+    const count = { slot, limit, ranges, unsavedBytes: 0, isBlocked: false };
+    if (ranges.length > dropAboveRanges) this.#dropExpired(count);
+    this.#counts.set(slot, count);
     this.#incomplete.add(slot);
   }
 
@@ -119,7 +133,7 @@ export class SizeRetention implements PartitionFeature {
     if (count.unsavedBytes >= unsavedBytesMax) this.#due.add(slot);
     if (last.bytes < count.limit / rangesPerLimit) return;
     count.ranges.push({ start: last.end, end: last.end, bytes: 0 });
-    if (count.ranges.length > 4 * rangesPerLimit) this.#dropExpired(count);
+    if (count.ranges.length > dropAboveRanges) this.#dropExpired(count);
   }
 
   tick(): void {
@@ -170,15 +184,7 @@ export class SizeRetention implements PartitionFeature {
     const { slot } = count;
     const to = offset(this.#dropExpired(count));
     if (this.#logs.canExpire(slot, to)) this.#logs.trim(slot, to);
-    // Failovers and a raised limit leave small ranges.
-    const merged: Count["ranges"] = [];
-    for (const range of count.ranges) {
-      const last = merged.at(-1);
-      const fits =
-        last?.end === range.start && last.bytes + range.bytes < count.limit / rangesPerLimit;
-      if (fits) Object.assign(last, { end: range.end, bytes: last.bytes + range.bytes });
-      else merged.push(range);
-    }
+    const merged = mergeSmall(count.ranges, count.limit);
     count.ranges = merged;
     const topic = image.slotTopic(slot)?.id;
     if (count.unsavedBytes === 0 || topic === undefined) return;
