@@ -4,6 +4,7 @@
 import { NameMap } from "../../../base/name_map.ts";
 import type { Acl, AclFilter } from "../../../contracts/access/acls.ts";
 import { topicNameMax } from "../../../base/limits.ts";
+import { entryWeight, textWeightOf } from "../metadata_weights.ts";
 
 /** The ACLs of one resource pattern, by principal. Never empty. */
 export type PatternAcls = Map<string, Set<Acl>>;
@@ -22,6 +23,8 @@ class TypeIndex {
 export class AclSet {
   /** The sum of `nameCharsOf`. */
   nameChars = 0;
+  /** The sum of `aclWeightOf`. */
+  weight = 0;
   readonly #byKey = new NameMap<string, Acl>();
   readonly #byType = new Map<Acl["resourceType"], TypeIndex>();
 
@@ -42,6 +45,7 @@ export class AclSet {
     if (this.has(acl)) return;
     this.#byKey.set(keyOf(acl), acl);
     this.nameChars += nameCharsOf(acl);
+    this.weight += aclWeightOf(acl);
     const index = this.#byType.get(acl.resourceType) ?? new TypeIndex();
     const pattern: PatternAcls = index[acl.patternType].get(acl.resourceName) ?? new NameMap();
     pattern.set(acl.principal, (pattern.get(acl.principal) ?? new Set<Acl>()).add(acl));
@@ -56,6 +60,7 @@ export class AclSet {
     if (stored === undefined) return;
     this.#byKey.delete(keyOf(acl));
     this.nameChars -= nameCharsOf(acl);
+    this.weight -= aclWeightOf(acl);
     const index = this.#byType.get(acl.resourceType);
     index?.matches.clear();
     const patterns = index?.[acl.patternType];
@@ -95,6 +100,11 @@ export class AclSet {
 
 export function nameCharsOf({ resourceName, principal, host }: Acl): number {
   return resourceName.length + principal.length + host.length;
+}
+
+/** Measures the key, in which an escaped character takes up to six. */
+export function aclWeightOf(acl: Acl): number {
+  return entryWeight + textWeightOf(keyOf(acl));
 }
 
 export function isExact(filter: AclFilter): boolean {

@@ -9,6 +9,7 @@ import {
   type QuotaEntity,
   type QuotaKey,
 } from "../../../contracts/access/quotas.ts";
+import { entryWeight, textWeightOf } from "../metadata_weights.ts";
 
 interface QuotaEntry {
   readonly entity: EntityComponents;
@@ -26,10 +27,13 @@ export class QuotaTable {
   readonly entries = new NameMap<string, QuotaEntry>();
   /** The total length of those keys. */
   keyChars = 0;
+  /** The sum of `quotaWeightOf`. */
+  weight = 0;
 
   clear(): void {
     this.entries.clear();
     this.keyChars = 0;
+    this.weight = 0;
   }
 
   apply({ entity, ops }: QuotaChange): void {
@@ -39,7 +43,9 @@ export class QuotaTable {
       if (remove) entry.values.delete(key);
       else entry.values.set(key, value);
     }
-    this.keyChars += id.length * (Number(entry.values.size > 0) - Number(this.entries.has(id)));
+    const added = Number(entry.values.size > 0) - Number(this.entries.has(id));
+    this.keyChars += added * id.length;
+    this.weight += added * quotaWeightOf(entry.entity);
     if (entry.values.size === 0) this.entries.delete(id);
     else this.entries.set(id, entry);
   }
@@ -65,6 +71,10 @@ export class QuotaTable {
     const limit = entry?.values.get("connection_creation_rate");
     return limit === undefined ? null : { limit, group: ip };
   }
+}
+
+export function quotaWeightOf(entity: EntityComponents): number {
+  return entryWeight + textWeightOf(entity.map(({ entityName }) => entityName).join(""));
 }
 
 const absent = "-";

@@ -13,6 +13,7 @@ import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../ba
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
+import { configsWeightOf } from "../metadata_weights.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import {
   booleanOf,
@@ -245,6 +246,8 @@ export class Configs {
   #parsedGroups = new WeakMap<ReadonlyMap<string, string>, ParsedGroup>();
   /** The sum of `excessCharsOf` over all resources. */
   excessChars = 0;
+  /** The sum of `configsWeightOf` over all resources. */
+  weight = 0;
 
   constructor(settings: Settings) {
     this.#settings = settings;
@@ -330,20 +333,25 @@ export class Configs {
     }
     const values = byName.get(name) ?? new NameMap<string, string>();
     this.#parsedGroups.delete(values);
-    this.excessChars -= excessCharsOf(name, values);
+    this.#addToTotals(name, values, -1);
     for (const change of changes) {
       if (change.value === null) values.delete(change.name);
       else values.set(change.name, change.value);
     }
-    this.excessChars += excessCharsOf(name, values);
+    this.#addToTotals(name, values, 1);
     if (values.size === 0) byName.delete(name);
     else byName.set(name, values);
     if (resource === ConfigResource.broker) this.#reparse();
   }
 
   drop(resource: number, name: string): void {
-    this.excessChars -= excessCharsOf(name, this.of(resource, name));
+    this.#addToTotals(name, this.of(resource, name), -1);
     this.#dynamic.get(resource)?.delete(name);
+  }
+
+  #addToTotals(name: string, values: ReadonlyMap<string, string>, sign: 1 | -1): void {
+    this.excessChars += sign * excessCharsOf(name, values);
+    this.weight += sign * configsWeightOf(name, values);
   }
 
   /** Returns the effective value of a broker config, or null if it is unset and has no default. */

@@ -20,6 +20,7 @@ import {
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { boundedMetadataLevel, stripingLevel } from "../plan/plan_features.ts";
 import { ConfigResource } from "../configs/configs.ts";
+import { textWeightOf } from "../metadata_weights.ts";
 import { EpochMoves } from "./epoch_moves.ts";
 import type { RecordedGap } from "./gaps.ts";
 import { sparesOf, type PlacementList } from "../placement/placement_table.ts";
@@ -525,6 +526,7 @@ export class ClusterImage extends MetadataView {
     topic.pendingReplicationFactor = record.pendingReplicationFactor;
     this.topicsByNumber[number] = topic;
     this.topicsByName.set(name, topic);
+    this.values.topicNamesWeight += textWeightOf(name);
     this.topicsById.set(topicId, topic);
     if (canCollide(name)) this.collisions.set(collisionKey(name), name);
     this.sortedNames.onChange(name);
@@ -586,6 +588,7 @@ export class ClusterImage extends MetadataView {
     if (topic === undefined) return false;
     this.topicsById.delete(id);
     this.topicsByName.delete(topic.name);
+    this.values.topicNamesWeight -= textWeightOf(topic.name);
     this.topicsByNumber[topic.number] = undefined;
     this.#freeTopicNumbers.push(topic.number);
     // A snapshot may add a colliding topic before this one is deleted.

@@ -117,6 +117,7 @@ export abstract class MetadataView {
     featureLevel: 0,
     rebalance: noRebalance,
     partitionCount: 0,
+    topicNamesWeight: 0,
     nextProducerId: 0,
     bucketMarker: "",
     restoreState: neverRestored,
@@ -194,6 +195,10 @@ export abstract class MetadataView {
   }
   get partitionCount(): number {
     return this.values.partitionCount;
+  }
+  /** The sum of `textWeightOf` over the topic names. */
+  get topicNamesWeight(): number {
+    return this.values.topicNamesWeight;
   }
   /** The number of slots ever allocated, including those of deleted topics. */
   get slotCount(): number {

@@ -70,11 +70,11 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "allocate-producer-ids":
       return planProducerIds(image, command);
     case "create-acls":
-      return planCreateAcls(image.authorizer.acls, command.acls);
+      return planCreateAcls(image, command.acls);
     case "delete-acls":
       return planDeleteAcls(image.authorizer.acls, command.filters);
     case "alter-quotas":
-      return planQuotas(image.quotas, command.changes, command.validateOnly);
+      return planQuotas(image, command.changes, command.validateOnly);
     case "update-features":
       return planFeatures(image, command);
     case "commit-seals":

@@ -9,7 +9,9 @@ import {
   aclsMax,
   aclsPerCommandMax,
 } from "../../../base/limits.ts";
-import { type AclSet, isExact, nameCharsOf } from "../access/acl_set.ts";
+import { type AclSet, aclWeightOf, isExact, nameCharsOf } from "../access/acl_set.ts";
+import type { ClusterImage } from "../image/image.ts";
+import { MetadataSpace } from "./metadata_space.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 /** Filters times ACLs in one command, which runs on the thread that sends heartbeats. */
@@ -26,8 +28,10 @@ const tooMany: Plan = {
   },
 };
 
-export function planCreateAcls(existing: AclSet, acls: readonly Acl[]): Plan {
+export function planCreateAcls(image: ClusterImage, acls: readonly Acl[]): Plan {
   if (acls.length > aclsPerCommandMax) return tooMany;
+  const existing = image.authorizer.acls;
+  const space = new MetadataSpace(image, "acls");
   const added: Acl[] = [];
   let { nameChars } = existing;
   const changes = acls.map((acl) => {
@@ -44,6 +48,8 @@ export function planCreateAcls(existing: AclSet, acls: readonly Acl[]): Plan {
         ErrorCode.POLICY_VIOLATION,
         `the names in all ACLs are limited to ${accessNameCharsMax} characters; delete some or use prefixes`,
       );
+    const full = space.reserve(aclWeightOf(acl));
+    if (full !== null) return full;
     nameChars += nameCharsOf(acl);
     added.push(acl);
     return success;

@@ -29,6 +29,8 @@ import {
   specOf,
 } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
+import { configsWeightOf } from "../metadata_weights.ts";
+import { MetadataSpace } from "./metadata_space.ts";
 import { updatePlacements, updateWriteQuorums } from "./plan_partitions.ts";
 import { validateTopicName } from "../image/topic_names.ts";
 import { EntrySize } from "../placement/placement_table.ts";
@@ -54,7 +56,7 @@ export function planConfigs(
   const changes: CommandResult[] = [];
   /** By type, the number of resources that get their first config from this command. */
   const added = new Map<ConfigChange["resource"], number>();
-  const space = new ConfigSpace(image);
+  const space = new ConfigSpace(image, new MetadataSpace(image, "configs"));
   const size = new EntrySize();
   for (const change of command.changes) {
     const before = image.configs.of(resources[change.resource], change.name);
@@ -132,12 +134,14 @@ function longListCharsOf(
   return chars;
 }
 
-/** The room that one command has left for large configs. */
+/** The room that one command has left for configs. */
 export class ConfigSpace {
+  readonly #memory: MetadataSpace;
   #freeChars: number;
   #listCharsLeft = longListCharsPerCommandMax;
 
-  constructor({ configs }: ClusterImage) {
+  constructor({ configs }: ClusterImage, memory: MetadataSpace) {
+    this.#memory = memory;
     this.#freeChars = configExcessCharsMax - configs.excessChars;
   }
 
@@ -164,8 +168,9 @@ export class ConfigSpace {
       const message = `Large configs have used up their ${configExcessCharsMax} characters in this cluster; delete some, or keep this resource's configs within ${configCharsPerResource} characters`;
       return { code: ErrorCode.POLICY_VIOLATION, message };
     }
-    this.#freeChars -= growth;
-    return null;
+    const full = this.#memory.reserve(configsWeightOf(name, after) - configsWeightOf(name, before));
+    if (full === null) this.#freeChars -= growth;
+    return full;
   }
 }
 

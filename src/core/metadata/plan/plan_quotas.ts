@@ -11,14 +11,18 @@ import {
   type QuotaChange,
   quotaKeys,
 } from "../../../contracts/access/quotas.ts";
-import { entityKey, type QuotaTable } from "../access/quota_table.ts";
+import { entityKey, quotaWeightOf } from "../access/quota_table.ts";
+import type { ClusterImage } from "../image/image.ts";
+import { MetadataSpace } from "./metadata_space.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 export function planQuotas(
-  { entries, keyChars }: QuotaTable,
+  image: ClusterImage,
   requested: readonly QuotaChange[],
   validateOnly: boolean,
 ): Plan {
+  const { entries, keyChars } = image.quotas;
+  const space = new MetadataSpace(image, "quotas");
   const accepted = new NameMap<string, QuotaChange>();
   let addedChars = 0;
   const changes = requested.map((change) => {
@@ -27,17 +31,20 @@ export function planQuotas(
     const key = entityKey(entityOf(change.entity));
     if (accepted.has(key))
       return errorResult(ErrorCode.INVALID_REQUEST, "duplicate entity in the request");
-    if (!entries.has(key) && entries.size + accepted.size >= quotaEntitiesMax)
+    const isNew = !entries.has(key) && change.ops.some(({ remove }) => !remove);
+    if (isNew && entries.size + accepted.size >= quotaEntitiesMax)
       return errorResult(
         ErrorCode.POLICY_VIOLATION,
         `${quotaEntitiesMax} entities have quotas; delete some or use defaults`,
       );
-    if (!entries.has(key) && keyChars + addedChars + key.length > accessNameCharsMax)
+    if (isNew && keyChars + addedChars + key.length > accessNameCharsMax)
       return errorResult(
         ErrorCode.POLICY_VIOLATION,
         `the names in all quotas are limited to ${accessNameCharsMax} characters; delete some or use defaults`,
       );
-    if (!entries.has(key)) addedChars += key.length;
+    const full = isNew ? space.reserve(quotaWeightOf(change.entity)) : null;
+    if (full !== null) return full;
+    if (isNew) addedChars += key.length;
     accepted.set(key, change);
     return success;
   });

@@ -15,6 +15,8 @@ import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import { partitionWeight, textWeightOf } from "../metadata_weights.ts";
+import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
 import { mirrorLevel } from "./plan_features.ts";
 import { internalTopicLayout } from "../configs/configs.ts";
@@ -68,14 +70,20 @@ export function planCreateTopics(
   const records: MetadataRecord[] = [];
   const topics: CreatedTopic[] = [];
   const pending = new PendingNames();
-  const space = new ConfigSpace(image);
+  const memory = new MetadataSpace(image, "topics");
+  const space = new ConfigSpace(image, memory);
   const size = new EntrySize();
-  const limitError = validatePartitionLimits(image, requestedPartitions(image, command.topics));
+  const limitError = validatePartitionLimits(
+    image,
+    requestedPartitions(image, command.topics),
+    memory,
+  );
   for (const topic of command.topics) {
     const result =
       limitError ??
       space.admitLists("topic", topic.configs) ??
       validateNewTopic(image, topic, pending) ??
+      memory.reserve(textWeightOf(topic.name)) ??
       space.reserve(topic.name, valuesOf(topic));
     if (result !== null) {
       topics.push({
@@ -124,16 +132,17 @@ export function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): 
   return image.configs.brokerNumber("default.replication.factor");
 }
 
-/** An idle partition takes about an eighth of this on every node, outside the pools. */
-const memoryBytesPerPartition = 10_000;
-
 /** The most partitions that this node's memory limit allows in the cluster. */
 export function partitionLimitOf(image: ClusterImage): number {
-  const affordable = (image.settings.memory?.limit ?? Infinity) / memoryBytesPerPartition;
+  const affordable = (image.settings.memory?.limit ?? Infinity) / partitionWeight;
   return Math.min(partitionsMax, Math.floor(affordable));
 }
 
-function validatePartitionLimits(image: ClusterImage, added: number): CommandResult | null {
+function validatePartitionLimits(
+  image: ClusterImage,
+  added: number,
+  memory: MetadataSpace,
+): CommandResult | null {
   if (image.isRestoring) {
     const message = 'A restore is in progress; if it was interrupted, run "pyralog restore" again';
     return { code: ErrorCode.POLICY_VIOLATION, message };
@@ -150,7 +159,7 @@ function validatePartitionLimits(image: ClusterImage, added: number): CommandRes
     const message = `The cluster has ${image.partitionCount} partitions and is limited to ${countMax}${remedy}`;
     return { code: ErrorCode.POLICY_VIOLATION, message };
   }
-  return null;
+  return memory.reserve(added * partitionWeight);
 }
 
 function validateNewTopic(
@@ -336,7 +345,7 @@ export function planCreatePartitions(
       increase.count - (image.topicByName(increase.name)?.slots.length ?? increase.count),
     );
   }
-  const limitError = validatePartitionLimits(image, added);
+  const limitError = validatePartitionLimits(image, added, new MetadataSpace(image, "topics"));
   for (const increase of command.topics) {
     const result = limitError ?? validateIncrease(image, increase);
     topics.push(result ?? success);

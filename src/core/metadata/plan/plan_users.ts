@@ -6,6 +6,8 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { usersMax } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import type { ClusterImage } from "../image/image.ts";
+import { userWeight } from "../metadata_weights.ts";
+import { MetadataSpace } from "./metadata_space.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 export function planUsers(
@@ -13,6 +15,7 @@ export function planUsers(
   { kind, users }: Extract<Command, { kind: "alter-users" }>,
 ): Plan {
   const records: MetadataRecord[] = [];
+  const space = new MetadataSpace(image, "users");
   let count = image.users.size;
   const changes = users.map(({ name, credentials, deletions }) => {
     const next = new NameMap(
@@ -20,11 +23,14 @@ export function planUsers(
     );
     if (!deletions.every((mechanism) => next.delete(mechanism)))
       return errorResult(ErrorCode.RESOURCE_NOT_FOUND, "the credential does not exist");
-    if (image.users.get(name) === undefined && ++count > usersMax)
+    const isNew = image.users.get(name) === undefined;
+    if (isNew && ++count > usersMax)
       return errorResult(
         ErrorCode.POLICY_VIOLATION,
         `the cluster has ${usersMax} users; delete some`,
       );
+    const full = isNew ? space.reserve(userWeight) : null;
+    if (full !== null) return full;
     for (const each of credentials) next.set(each.mechanism, each);
     const sorted = [...next.values()].sort((a, b) => a.mechanism - b.mechanism);
     records.push({ kind: "user", name, credentials: sorted });

@@ -1,0 +1,26 @@
+// What each entry of the metadata counts against `server.memory_limit`, in bytes. A weight covers the
+// images of the data thread and the control thread, a snapshot that is being built, and garbage, and
+// leaves part of the limit for the runtime. docs/operations/memory.md lists them.
+
+/** An idle partition takes about an eighth of this. It also covers a topic of one partition. */
+export const partitionWeight = 10_000;
+/** Assumes both mechanisms and the longest name and salts, so that a password change adds nothing. */
+export const userWeight = 40_000;
+/** An ACL, a quota entity or a resource with configs, apart from its text. */
+export const entryWeight = 6000;
+const configWeight = 600;
+const byteWeight = 16;
+/** Replacing a number with a longer one adds nothing. */
+const valueWeightMin = 24 * byteWeight;
+
+/** One character beyond ASCII can double the size of the whole string, and takes up to 3 in UTF-8. */
+export function textWeightOf(text: string): number {
+  return byteWeight * text.length * (/[\u0080-\uffff]/.test(text) ? 3 : 1);
+}
+
+export function configsWeightOf(resourceName: string, values: ReadonlyMap<string, string>): number {
+  let weight = values.size === 0 ? 0 : entryWeight + textWeightOf(resourceName);
+  for (const [name, text] of values)
+    weight += configWeight + textWeightOf(name) + Math.max(valueWeightMin, textWeightOf(text));
+  return weight;
+}
