@@ -131,10 +131,15 @@ export class OutboundConnection implements FrameSink {
     const { host, port } = this.#address;
     const probe = connectTcp({ host, port });
     const proceed = (): void => {
-      probe.destroy();
-      if (this.#attempt === attempt) this.#open(attempt);
+      if (this.#attempt !== attempt || this.#probe === null) return;
+      this.#probe = null;
+      this.#open(attempt);
     };
-    this.#probe = probe.on("connect", proceed).on("error", proceed);
+    this.#probe = probe.on("error", proceed).on("connect", () => {
+      // A TLS listener would log an orderly close as a failed handshake.
+      probe.resetAndDestroy();
+      proceed();
+    });
   }
 
   #open(attempt: Attempt): void {

@@ -487,6 +487,19 @@ test.each(["another CA", "another host", "plaintext", "another secret"])(
   },
 );
 
+test("server: a TLS peer does not log a probe as a failed handshake", async () => {
+  const authority = await createAuthority();
+  const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
+  const tls = { ...certificate, ca: authority.cert };
+  const [local, peer] = [new TestNode({ node: one, tls }), new TestNode({ node: two, tls })];
+  using hanging = spyOn(Bun, "connect").mockImplementationOnce(() => new Promise<never>(() => {}));
+  local.peers.setPeers([peer.address]);
+  expect(hanging).toHaveBeenCalledTimes(1);
+  peer.peers.setPeers([local.address]);
+  await until("the peer is connected", () => local.events.includes("up 2"));
+  expect(peer.lines.join()).not.toContain("peer-rejected");
+});
+
 test.each(["control", "request"] as const)(
   "server: a corrupt %s frame is not delivered",
   async (channel) => {
