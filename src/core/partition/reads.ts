@@ -186,7 +186,7 @@ export class Reads implements PartitionFeature {
   #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client?: Client): void {
     const id = this.local.add(
       (outcomes) => {
-        if (outcomes.every(isFinal) && !parts.some(this.#isCompacted)) done(outcomes);
+        if (outcomes.every(isFinal) && !parts.some(this.#isInPrefix)) done(outcomes);
         else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, client);
       },
       () => parts.map((part) => empty("failed", part)),
@@ -207,6 +207,10 @@ export class Reads implements PartitionFeature {
     const remote = new Map<number, ReadPart>();
     const elsewhere: { index: number; part: ReadPart; status: ReadStatus }[] = [];
     for (const [i, requested] of parts.entries()) {
+      if (this.#isInPrefix(requested) && this.#isDeleted(requested)) {
+        outcomes[i] = empty("out-of-range", requested);
+        continue;
+      }
       const local = elementAt(outcomes, i);
       const isCompacted = this.#isCompacted(requested);
       if (isFinal(local) && !isCompacted) {
@@ -322,8 +326,12 @@ export class Reads implements PartitionFeature {
   }
 
   /** The store may still have such an offset, but its records may be deleted ones. */
-  readonly #isCompacted = ({ slot, offset: from }: ReadPart): boolean =>
-    this.prefix.overlaps(slot, from) && from >= this.#env.image.logStartOf(slot);
+  readonly #isInPrefix = ({ slot, offset: from }: ReadPart): boolean =>
+    this.prefix.overlaps(slot, from);
+
+  #isCompacted(part: ReadPart): boolean {
+    return this.#isInPrefix(part) && !this.#isDeleted(part);
+  }
 
   *#readElsewhere(part: ReadPart, localStatus: ReadStatus): Steps<ReadOutcome> {
     if (this.#isCompacted(part)) return yield* this.#readCompacted(part);

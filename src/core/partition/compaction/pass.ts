@@ -447,18 +447,16 @@ export class Pass {
   /** Like `#read`, and keeps the producer state up to date. */
   *#readToFilter(from: number, to: number): Steps<ReadOutcome | string> {
     const { env } = this.#host;
-    // Retention may overtake the pass. A skipped marker must not leave its transaction open.
-    if (
-      !this.#isDownload &&
-      env.image.tailStartOf(this.plan.slot) > Math.max(from, this.#tailStart)
-    )
-      this.#producers = new ProducerTable();
     const isTail = Math.max(from, this.#logStart) >= this.#tailStart;
     const read = yield* this.#read(from, isTail ? to : Math.min(to, this.#tailStart));
     if (typeof read === "string" || !isTail) return read;
     this.#mappedBytes -= read.records.byteLength;
     // The state was loaded as of the end of the remote prefix.
     if (this.#isDownload) return read;
+    // Retention may overtake the pass during any wait, even that of the read. A skipped marker must
+    // not leave its transaction open.
+    if (env.image.tailStartOf(this.plan.slot) > Math.max(from, this.#tailStart))
+      this.#producers = new ProducerTable();
     for (const batch of batchesOf(read.records))
       if (hasProducer(batch)) replayHeader(this.#producers, viewOf(batch), env.wall);
     this.#producers.pruneAborted(read.nextOffset);
@@ -540,22 +538,26 @@ export class Pass {
   *#read(from: number, limit: number): Steps<ReadOutcome | string> {
     const { env, reads, stats, throttle, ticked } = this.#host;
     const { configs } = env.image;
-    while (!throttle.hasCredit) yield* ticked.wait();
-    // The log may start inside the first batch.
-    const start = Math.max(from, this.#logStart);
-    if (start >= limit) return "the log changed during the pass";
-    const bytesMax = Math.min(readBytesMax, configs.brokerNumber("log.cleaner.io.buffer.size"));
-    const part = { slot: this.plan.slot, offset: offset(start), limit: offset(limit), bytesMax };
-    const read = yield* this.#readCharged(
-      "batches",
-      () => reads.readOne(part),
-      ({ records }) => records.byteLength,
-    );
-    if (read.records.byteLength === 0) return `offset ${start} cannot be read (${read.status})`;
-    this.#readBytes += read.records.byteLength;
-    stats.readBytes += read.records.byteLength;
-    throttle.take(read.records.byteLength);
-    return read;
+    for (;;) {
+      while (!throttle.hasCredit) yield* ticked.wait();
+      // The log may start inside the first batch.
+      const start = Math.max(from, this.#logStart);
+      if (start >= limit) return "the log changed during the pass";
+      const bytesMax = Math.min(readBytesMax, configs.brokerNumber("log.cleaner.io.buffer.size"));
+      const part = { slot: this.plan.slot, offset: offset(start), limit: offset(limit), bytesMax };
+      const read = yield* this.#readCharged(
+        "batches",
+        () => reads.readOne(part),
+        ({ records }) => records.byteLength,
+      );
+      // Retention has overtaken the read, which may have waited long for memory.
+      if (start < this.#logStart) continue;
+      if (read.records.byteLength === 0) return `offset ${start} cannot be read (${read.status})`;
+      this.#readBytes += read.records.byteLength;
+      stats.readBytes += read.records.byteLength;
+      throttle.take(read.records.byteLength);
+      return read;
+    }
   }
 
   /** Commits the last step, from which the mapped tombstones age. */
