@@ -4,8 +4,12 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { noTopicId, slot } from "../../src/base/ids.ts";
-import { producerLoadRetryMs, producerLoadsMax } from "../../src/base/limits.ts";
+import { keyedProducerIdMin, noTopicId, slot } from "../../src/base/ids.ts";
+import {
+  keyedProducersPerPartitionMax,
+  producerLoadRetryMs,
+  producerLoadsMax,
+} from "../../src/base/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
@@ -68,6 +72,21 @@ describe("producer state after a restart", () => {
     expect(produce(node, batchOf(-1, -1))).toBe(7);
     expect(node.heldReads).toEqual([]);
     expect(node.store.headersRead).toEqual([]);
+  });
+
+  test("evicted idempotency keys trigger a snapshot once they would double the table", () => {
+    const node = withTopic();
+    produce(node, batchOf(7, 0));
+    const table = node.node.broker.partitions.producers.tableOf(slot(0));
+    const snapshots = spyOn(table, "snapshot");
+    let count = 0;
+    const snapshotsAfter = (keys: number): number => {
+      for (; count < keys * keyedProducersPerPartitionMax; count += 1)
+        table.recordBatch(keyedProducerIdMin + count, 0, 0, 1, 0, 0, count * 1000);
+      produce(node, batchOf(-1, -1));
+      return snapshots.mock.calls.length;
+    };
+    expect([1.9, 2.1, 2.9].map(snapshotsAfter)).toEqual([0, 1, 1]);
   });
 
   test("a partition that never had a batch has no producers to load", () => {

@@ -239,9 +239,9 @@ export class Partitions {
   isLagging(slot: Slot, node: NodeId): boolean {
     return this.#leaders.get(slot)?.isLagging(node) === true;
   }
-  /** Whether ticks still have partitions to open in the background. */
+  /** Whether ticks still have partitions to open or producer state to replay. */
   get hasBacklog(): boolean {
-    return this.#streams.hasBacklog;
+    return this.#streams.hasBacklog || this.#loader.hasBacklog;
   }
   /** The leader epoch of an open partition. */
   epochOf(slot: Slot): LeaderEpoch {

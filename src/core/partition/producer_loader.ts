@@ -5,12 +5,23 @@
 // valid only up to the sealed end of its epoch. Without a readable one, all headers are replayed.
 // Compacted batches are never replayed: the last chunk has the state at the end of the prefix.
 // Headers that cover every offset need no quorum, because no other replica could add one (ADR 60).
+//
+// A replica that is ahead of the replay is paused while the pages of all loads exceed a shared bound.
+// A replica that the replay has reached needs no room, so no load waits for another load's pages.
 
+import { elementAt } from "../../base/arrays.ts";
 import type { Budget } from "../../base/budget.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { copysetAt } from "../../contracts/log/copyset.ts";
-import type { PartitionEpochs } from "../../contracts/log/epochs.ts";
-import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import type { EpochRecord, PartitionEpochs } from "../../contracts/log/epochs.ts";
+import {
+  keyedProducerIdMin,
+  type LeaderEpoch,
+  type NodeId,
+  type Offset,
+  offset,
+  type Slot,
+} from "../../base/ids.ts";
 import { abortedPerPartitionMax, producerLoadsMax, retryIntervalMs } from "../../base/limits.ts";
 import {
   batchAttributes,
@@ -45,6 +56,10 @@ interface Progress {
   isConclusive: boolean;
   /** Its last read ended in an I/O error. */
   hasFailed: boolean;
+  /** Its next page has not been requested yet. */
+  isPaused: boolean;
+  /** Its pages that have not been applied in full, including those of an earlier attempt. */
+  pages: { readonly end: number; readonly bytes: number }[];
 }
 
 interface Load {
@@ -55,17 +70,23 @@ interface Load {
   /** When the load began. */
   readonly epochs: PartitionEpochs;
   readonly done: (load: Load | null) => void;
-  phase: "snapshot" | "prefix" | "headers";
+  /** In the last phase, only `backlog` remains to be applied. */
+  phase: "snapshot" | "prefix" | "headers" | "backlog";
   /** Only kept by a load that needs no headers. */
   snapshot: MessageOf<"producer-snapshot"> | null;
-  /** The state after all batches below `replayedTo`. */
+  /** The state after all batches below `replayedTo`, once `backlog` is empty. */
   table: ProducerTable;
+  /** Headers below `replayedTo` in offset order. `table` has the first `appliedCount` of them. */
+  backlog: (DataView | "trimmed")[];
+  appliedCount: number;
+  /** The size of the `pages` of all replicas. */
+  pageBytes: number;
   /** The bytes in `table` of producers that have only a marker. They are charged when the load ends. */
   markerBytes: number;
   replayedTo: number;
   /** The snapshot and the received headers cover every retained offset below this one. */
   contiguousTo: number;
-  /** The offsets of received headers that `contiguousTo` has not reached. Ranges may overlap. */
+  /** The offsets of received headers that `contiguousTo` has not reached. New ranges may overlap. */
   ranges: { readonly base: number; end: number }[];
   readonly replicas: Map<NodeId, Progress>;
   /** Headers with a producer id at or above `replayedTo`, by base offset. */
@@ -74,6 +95,12 @@ interface Load {
 
 /** The aborted transactions of all running loads take at most about a quarter of the pool's size. */
 const poolBytesPerLoadedAborted = 512;
+/** The pages of all loads may take this part of the pool's size. Parsed, they are three times larger. */
+const pageShare = 1 / 16;
+/** The headers that one step applies, for all loads. A page has about half as many. */
+export const headersPerStepMax = 32_768;
+/** Moving this many entries of a table's index takes about as long as applying a header. */
+const movesPerHeader = 2048;
 
 export class ProducerLoader implements PartitionFeature {
   readonly #env: Environment;
@@ -83,6 +110,10 @@ export class ProducerLoader implements PartitionFeature {
   readonly #loads = new Map<Slot, Load>();
   /** The reassignment, by metadata index, for which the newest snapshot was last pulled. */
   readonly #pulled = new Map<Slot, number>();
+  /** The loads that have a backlog, in the order of their next turn. */
+  readonly #backlogged = new Set<Load>();
+  /** What is left of `headersPerStepMax`. A tick or a page renews it. */
+  #headersLeft = headersPerStepMax;
 
   constructor(
     env: Environment,
@@ -145,6 +176,9 @@ export class ProducerLoader implements PartitionFeature {
       phase: "snapshot",
       snapshot: null,
       table: new ProducerTable(),
+      backlog: [],
+      appliedCount: 0,
+      pageBytes: 0,
       markerBytes: 0,
       replayedTo: 0,
       contiguousTo: 0,
@@ -159,8 +193,25 @@ export class ProducerLoader implements PartitionFeature {
   }
 
   cancel(slot: Slot): void {
-    this.#loads.get(slot)?.request.end();
+    const load = this.#loads.get(slot);
+    if (load === undefined) return;
+    load.request.end();
     this.#loads.delete(slot);
+    this.#backlogged.delete(load);
+  }
+
+  get hasBacklog(): boolean {
+    return this.#backlogged.size > 0;
+  }
+
+  tick(): void {
+    this.#headersLeft = headersPerStepMax;
+    // A load that uses up the step moves to the end of the set.
+    for (const load of this.#backlogged) {
+      if (this.#headersLeft <= 0) return;
+      this.#applyBacklog(load);
+      this.#resume(load, this.#advance(load));
+    }
   }
 
   onRemoved(slot: Slot): void {
@@ -170,17 +221,43 @@ export class ProducerLoader implements PartitionFeature {
 
   #sendRequests(load: Load): void {
     const { slot, request, limit } = load;
-    for (const to of this.#advance(load)) {
-      // An uncertain replica may have repaired itself since it finished.
+    const members = this.#advance(load);
+    const resumed = this.#resume(load, members);
+    for (const to of members) {
+      if (resumed.includes(to)) continue;
+      // An uncertain replica may have repaired itself since it finished or was paused.
       const last = load.replicas.get(to);
-      if (last !== undefined && last.next >= limit) {
+      if (last !== undefined && (last.next >= limit || last.isPaused)) {
+        if (last.next < limit && load.backlog.length > 0) continue;
         if (last.isConclusive) continue;
         load.replicas.delete(to);
+        if (load.phase === "headers") this.#progressOf(load, to).pages = last.pages;
       }
       if (load.phase === "snapshot")
         this.#peers.send(to, { kind: "snapshot-request", slot, request: request.id });
       else this.#requestHeaders(load, to);
     }
+  }
+
+  /** Requests the next page from the paused `members` that may continue, and returns them. */
+  #resume(load: Load, members: readonly NodeId[]): readonly NodeId[] {
+    const hasRoom = this.#hasRoom();
+    const resumed = members.filter((node) => {
+      const progress = load.replicas.get(node);
+      if (progress?.isPaused !== true) return false;
+      return hasRoom || (progress.next <= load.replayedTo && load.backlog.length === 0);
+    });
+    for (const node of resumed) {
+      this.#progressOf(load, node).isPaused = false;
+      this.#requestHeaders(load, node);
+    }
+    return resumed;
+  }
+
+  #hasRoom(): boolean {
+    let room = this.#env.budgets.producers.capacity * pageShare;
+    for (const { pageBytes } of this.#loads.values()) room -= pageBytes;
+    return room > 0;
   }
 
   #requestHeaders(load: Load, to: NodeId): void {
@@ -191,7 +268,7 @@ export class ProducerLoader implements PartitionFeature {
 
   #progressOf({ slot, replicas, replayedTo }: Load, node: NodeId): Progress {
     const next = offset(Math.max(this.#env.image.tailStartOf(slot), replayedTo));
-    const progress = replicas.get(node) ?? { next, isConclusive: true, hasFailed: false };
+    const progress = replicas.get(node) ?? progressAt(next, true);
     replicas.set(node, progress);
     return progress;
   }
@@ -221,12 +298,13 @@ export class ProducerLoader implements PartitionFeature {
         load.contiguousTo = at;
       }
     }
-    load.replicas.set(from, { next: load.limit, isConclusive, hasFailed: false });
+    load.replicas.set(from, progressAt(load.limit, isConclusive));
     this.#advance(load);
   }
 
   #onHeaders(load: Load, from: NodeId, message: MessageOf<"headers-response">): void {
     if (load.phase !== "headers") return;
+    this.#headersLeft = headersPerStepMax;
     const epochs = this.#env.image.epochsOf(load.slot);
     const { buffer } = new Uint8Array(message.headers);
     for (let at = 0; at + batchHeaderBytes <= buffer.byteLength; ) {
@@ -246,14 +324,17 @@ export class ProducerLoader implements PartitionFeature {
     if (message.next > progress.next) {
       progress.next = message.next;
       progress.isConclusive &&= message.isConclusive;
-      if (progress.next < load.limit) this.#requestHeaders(load, from);
+      progress.isPaused = progress.next < load.limit;
+      if (progress.next > (progress.pages.at(-1)?.end ?? 0))
+        progress.pages.push({ end: progress.next, bytes: buffer.byteLength });
     }
-    this.#advance(load);
+    this.#resume(load, this.#advance(load));
   }
 
   /** Ends the phase if enough replicas have responded. Otherwise returns the replicas to query. */
   #advance(load: Load): readonly NodeId[] {
-    if (load.phase === "prefix") return [];
+    if (load.phase === "backlog") this.#finish(load, true);
+    if (load.phase === "prefix" || load.phase === "backlog") return [];
     if (load.phase === "snapshot") return this.#advanceSnapshot(load);
     if (!this.#prefix.overlaps(load.slot, load.replayedTo)) return this.#advanceHeaders(load);
     this.#loadPrefix(load);
@@ -280,7 +361,8 @@ export class ProducerLoader implements PartitionFeature {
     const isTransactional = this.#env.image.isTransactional(slot);
     if (isTransactional) this.#skipTrimmed(load);
     this.#replayContiguous(load);
-    const { epochs, members, isDone, hasQuorum, isExhausted } = this.#tally(load);
+    countPages(load);
+    const { epochs, members, isDone, isPending, hasQuorum, isExhausted } = this.#tally(load);
     if (load.contiguousTo >= limit || hasQuorum) {
       this.#replay(load, limit);
       this.#finish(load, true);
@@ -297,13 +379,44 @@ export class ProducerLoader implements PartitionFeature {
       logPartition(this.#env, slot, level, "producers-not-loaded", { because });
       this.#finish(load, false);
     } else {
-      // Replaying what every member has sent bounds the buffer, but must not skip a lost marker.
-      const isConclusive = (node: NodeId): boolean => replicas.get(node)?.isConclusive === true;
-      if (!isTransactional || isCovered(epochs, isConclusive))
-        this.#replay(load, Math.min(...members.map((node) => this.#progressOf(load, node).next)));
-      return members;
+      const to = this.#settledTo(load, epochs, members);
+      if (to > load.replayedTo) {
+        this.#replay(load, to);
+        return this.#advanceHeaders(load);
+      }
+      const isAhead = (node: NodeId): boolean => {
+        const { isPaused, next } = this.#progressOf(load, node);
+        return isPaused && next > load.replayedTo;
+      };
+      if (members.some((node) => isPending(node) && !isAhead(node)) || this.#hasRoom())
+        return members;
+      // Later pages could neither fill the gap nor complete a read quorum.
+      const because = `batches from offset ${load.replayedTo} are missing, and too many replicas are offline or have lost data`;
+      logPartition(this.#env, slot, "error", "producers-not-loaded", { because });
+      this.#finish(load, false);
     }
     return [];
+  }
+
+  /**
+   * The offset below which no further header is awaited, because a read quorum has passed it. It is
+   * also enough that every member has, unless the replay could then skip a lost marker.
+   */
+  #settledTo(load: Load, epochs: readonly EpochRecord[], members: readonly NodeId[]): number {
+    const ends = members.map((node) => this.#progressOf(load, node).next).sort((a, b) => b - a);
+    const hasQuorumAt = (end: number): boolean =>
+      isCovered(epochs, (node) => {
+        const progress = load.replicas.get(node);
+        return progress?.isConclusive === true && progress.next >= end;
+      });
+    const settled = ends.find((end) => end > load.replayedTo && hasQuorumAt(end));
+    if (settled !== undefined || this.#env.image.isTransactional(load.slot)) return settled ?? 0;
+    // Earlier attempts count, or slow uncertain replicas could start over in turns forever.
+    const reachedBy = (node: NodeId): number => {
+      const { next, pages } = this.#progressOf(load, node);
+      return Math.max(next, pages.findLast(({ end }) => end < load.limit)?.end ?? 0);
+    };
+    return Math.min(...members.map(reachedBy));
   }
 
   /** Counts the responses of the current phase from the replicas of the offsets not yet replayed. */
@@ -321,10 +434,9 @@ export class ProducerLoader implements PartitionFeature {
     // Every member has finished, failed or gone offline, so waiting cannot add anything.
     // Headers can replace a snapshot, so an impaired disk is not awaited for one.
     const canRespond = load.phase === "snapshot" && load.needsHeaders ? isResponsive : isOnline;
-    const isExhausted = members.every(
-      (node) => isDone(node) || replicas.get(node)?.hasFailed || !canRespond(this.#env, node),
-    );
-    return { epochs, members, isDone, hasQuorum, isExhausted };
+    const isPending = (node: NodeId): boolean =>
+      !isDone(node) && replicas.get(node)?.hasFailed !== true && canRespond(this.#env, node);
+    return { epochs, members, isDone, isPending, hasQuorum, isExhausted: !members.some(isPending) };
   }
 
   /** Continues from the end of the prefix. */
@@ -345,6 +457,8 @@ export class ProducerLoader implements PartitionFeature {
       load.contiguousTo = end;
       load.replicas.clear();
       load.headers.clear();
+      load.backlog = [];
+      load.appliedCount = 0;
       load.ranges = [];
       load.request.send();
     });
@@ -358,40 +472,69 @@ export class ProducerLoader implements PartitionFeature {
     const start = offset(Math.min(load.limit, this.#env.image.tailStartOf(load.slot)));
     if (start <= load.replayedTo) return;
     this.#replay(load, start);
-    load.table.transactions.open.clear();
+    load.backlog.push("trimmed");
+    this.#applyBacklog(load);
     for (const progress of load.replicas.values()) if (progress.next < start) progress.next = start;
   }
 
   /** Replays up to the first offset for which no replica has sent a header. */
   #replayContiguous(load: Load): void {
     let next = Math.max(load.contiguousTo, this.#env.image.tailStartOf(load.slot));
-    for (const { base, end } of load.ranges.toSorted((a, b) => a.base - b.base))
+    const merged: Load["ranges"] = [];
+    for (const { base, end } of load.ranges.toSorted((a, b) => a.base - b.base)) {
       if (base <= next) next = Math.max(next, end);
-    load.ranges = load.ranges.filter(({ end }) => end > Math.max(next, load.replayedTo));
+      if (end <= Math.max(next, load.replayedTo)) continue;
+      const last = merged.at(-1);
+      if (last !== undefined && base <= last.end) last.end = Math.max(last.end, end);
+      else merged.push({ base, end });
+    }
+    load.ranges = merged;
     load.contiguousTo = Math.min(next, load.limit);
     this.#replay(load, load.contiguousTo);
   }
 
-  /** Applies buffered headers below `to`, in offset order. */
+  /** Moves buffered headers below `to` to the backlog, and starts to apply them. */
   #replay(load: Load, to: number): void {
     if (to <= load.replayedTo) return;
-    const ready = [...load.headers].filter(([base]) => base < to).sort(([a], [b]) => a - b);
+    const ready: [number, DataView][] = [];
+    load.headers.forEach((header, base) => base < to && ready.push([base, header]));
+    for (const [base, header] of ready.sort(([a], [b]) => a - b)) {
+      load.headers.delete(base);
+      load.backlog.push(header);
+    }
+    load.replayedTo = to;
+    this.#applyBacklog(load);
+  }
+
+  /** Later ticks apply what this step has no time for. */
+  #applyBacklog(load: Load): void {
+    const { table, backlog } = load;
     let markerRoom = markerRoomOf(this.#env.budgets.producers);
     for (const { markerBytes } of this.#loads.values()) markerRoom -= markerBytes;
-    for (const [base, header] of ready) {
-      load.table.bytesSinceSnapshot += batchBytes(header, 0);
-      load.headers.delete(base);
+    for (; load.appliedCount < backlog.length && this.#headersLeft > 0; load.appliedCount += 1) {
+      const header = elementAt(backlog, load.appliedCount);
+      this.#headersLeft -= 1;
+      if (header === "trimmed") {
+        load.table.transactions.open.clear();
+        continue;
+      }
+      table.bytesSinceSnapshot += batchBytes(header, 0);
       const isMarker = (batchAttributes(header, 0) & Attribute.control) !== 0;
       // The previous leader may have had no room for this producer either.
-      if (isMarker && !load.table.has(batchProducerId(header, 0))) {
+      if (isMarker && !table.has(batchProducerId(header, 0))) {
         if (markerRoom <= 0) continue;
         markerRoom -= rowBytes;
         load.markerBytes += rowBytes;
       }
+      const { movedCount } = table;
       replayHeader(load.table, header, this.#env.wall);
+      this.#headersLeft -= (table.movedCount - movedCount) / movesPerHeader;
     }
     this.#pruneAborted(load);
-    load.replayedTo = to;
+    this.#backlogged.delete(load);
+    if (load.appliedCount < backlog.length) return void this.#backlogged.add(load);
+    load.backlog = [];
+    load.appliedCount = 0;
   }
 
   /** A load keeps its equal share, or what the others have left. `AbortScans` finds the rest. */
@@ -406,10 +549,28 @@ export class ProducerLoader implements PartitionFeature {
 
   #finish(load: Load, isOk: boolean): void {
     const { slot, limit, needsHeaders, done } = load;
+    if (isOk && load.backlog.length > 0) {
+      load.phase = "backlog";
+      return;
+    }
     if (needsHeaders && hasMoved(load.epochs, this.#env.image.epochsOf(slot)))
       return this.#start(slot, limit, needsHeaders, done);
     this.cancel(slot);
     done(isOk ? load : null);
+  }
+}
+
+function progressAt(next: Offset, isConclusive: boolean): Progress {
+  return { next, isConclusive, hasFailed: false, isPaused: false, pages: [] };
+}
+
+/** Forgets the pages that have been applied, and updates `pageBytes`. */
+function countPages(load: Load): void {
+  load.pageBytes = 0;
+  for (const progress of load.replicas.values()) {
+    if (load.backlog.length === 0)
+      progress.pages = progress.pages.filter(({ end }) => end > load.replayedTo);
+    for (const { bytes } of progress.pages) load.pageBytes += bytes;
   }
 }
 
@@ -442,8 +603,10 @@ export function replayHeader(
     table.transactions.recordBatch(batchProducerId(header, 0), base, wall);
   }
   const isAppendTime = (batchAttributes(header, 0) & Attribute.logAppendTime) !== 0;
+  const producerId = batchProducerId(header, 0);
+  if (producerId >= keyedProducerIdMin) table.prepareReplayedKey(producerId);
   table.recordBatch(
-    batchProducerId(header, 0),
+    producerId,
     batchProducerEpoch(header, 0),
     batchBaseSequence(header, 0),
     batchLastOffsetDelta(header, 0) + 1,

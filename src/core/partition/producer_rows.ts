@@ -35,6 +35,8 @@ function grownCapacity(capacity: number): number {
 export class ProducerRows {
   /** The number of producers. */
   count = 0;
+  /** The index entries that inserts and removals have moved, which is most of their cost. */
+  movedCount = 0;
   #wide = new Float64Array(0);
   #narrow = new Int32Array(0);
   #cellCount = 0;
@@ -95,6 +97,7 @@ export class ProducerRows {
     this.setWide(row, Wide.id, id);
     this.#index.copyWithin(position + 1, position, this.count);
     this.#index[position] = row;
+    this.movedCount += this.count - position;
     this.count += 1;
     return row;
   }
@@ -104,6 +107,7 @@ export class ProducerRows {
     const position = this.#positionOf(this.wide(row, Wide.id));
     this.#index.copyWithin(position, position + 1, this.count);
     this.count -= 1;
+    this.movedCount += this.count - position;
     this.#release(row);
   }
 

@@ -76,6 +76,17 @@ describe("partition: idempotent producers", () => {
     expect([0, 1].map((n) => table.has(keyedProducerIdMin + n))).toEqual([false, true]);
   });
 
+  test("eviction continues with the oldest key after an expiry or an empty table", () => {
+    const table = new ProducerTable();
+    const add = (n: number): void => table.recordBatch(keyedProducerIdMin + n, 0, 7, 1, n, 0, n);
+    [0, 1, 2].forEach(add);
+    expect(table.evictKey(Infinity)).toBe(true);
+    table.expire(2);
+    expect([table.evictKey(Infinity), table.evictKey(Infinity)]).toEqual([true, false]);
+    add(3);
+    expect([table.evictKey(Infinity), table.count]).toEqual([true, 0]);
+  });
+
   test("idle producers expire", () => {
     const table = new ProducerTable();
     table.recordBatch(1, 0, 0, 1, 0, 0, 100);

@@ -26,6 +26,7 @@ import {
   keyedProducersPerPartitionMax,
   batchesPerProducerMax,
   producersPerPartitionMax,
+  producerSnapshotIntervalRatio,
 } from "../../base/limits.ts";
 import { NameSet } from "../../base/name_map.ts";
 import type { Signal, Steps } from "../../base/steps.ts";
@@ -71,6 +72,11 @@ function sequenceAdd(sequence: number, count: number): number {
 
 /** The entry of an idempotency key in `#keyed`, with its alias. */
 const keyBytes = 80;
+/**
+ * A load restores the keys that were evicted since the last snapshot. Each counts as this many
+ * appended bytes, so that a snapshot is due once they would double the table.
+ */
+const evictedKeyBytes = producerSnapshotIntervalRatio * (producerBytes + batchBytes);
 
 /** The low bits of a row's flags. The others are its index in `#owners`. */
 const Flag = { hasMarker: 1, endsWithMarker: 2, ownerShift: 2 } as const;
@@ -79,12 +85,14 @@ export class ProducerTable {
   #rows = new ProducerRows();
   /** The producer ids that are derived from an idempotency key, oldest first. */
   readonly #keyed = new NameSet<number>();
+  /** The first of `#keyed`, if known. A new iterator would have to skip every evicted entry. */
+  #oldest: { id: number | undefined; readonly rest: SetIterator<number> } | null = null;
   #batchCount = 0;
   /** Who is charged for rows, and for how many bytes. Index 0 has the rows that were loaded. */
   readonly #owners = [{ name: nodeOwner, bytes: 0 }];
   #onResize: ((owner: string, bytes: number) => void) | null = null;
 
-  /** Bytes appended to the partition since the last snapshot. May be an overestimate. */
+  /** Bytes appended to the partition since the last snapshot, plus `evictedKeyBytes` per eviction. */
   bytesSinceSnapshot = 0;
   /** The monotonic ms by which those bytes get a snapshot, however few they are. */
   snapshotDueAt = Infinity;
@@ -191,6 +199,11 @@ export class ProducerTable {
 
   get count(): number {
     return this.#rows.count;
+  }
+
+  /** Grows with the work of adding and evicting producers. */
+  get movedCount(): number {
+    return this.#rows.movedCount;
   }
 
   get abortedCount(): number {
@@ -323,12 +336,29 @@ export class ProducerTable {
 
   /** Evicts the oldest idempotency key. Returns false if there is none that is old enough. */
   evictKey(wall: number): boolean {
-    const row = this.#rows.find(this.#keyed.values().next().value ?? -1);
+    if (this.#oldest?.id === undefined) {
+      const rest = this.#keyed.values();
+      this.#oldest = { id: rest.next().value, rest };
+    }
+    const row = this.#rows.find(this.#oldest.id ?? -1);
     if (row === noCell || wall - this.#rows.wide(row, Wide.lastSeen) < idempotencyKeyMsMin)
       return false;
     this.#release(row);
     this.#rows.remove(row);
+    this.bytesSinceSnapshot += evictedKeyBytes;
+    this.#oldest.id = this.#oldest.rest.next().value;
     return true;
+  }
+
+  /**
+   * Call before replaying a batch of this key. A replay cannot tell the age of a key, but no leader
+   * holds more than `producersPerPartitionMax`, so the leader had evicted any key that has this many
+   * newer ones. A key that the leader stored again after its eviction becomes the newest.
+   */
+  prepareReplayedKey(producerId: number): void {
+    if (this.#oldest?.id === producerId) this.#oldest = null;
+    if (this.#keyed.delete(producerId)) this.#keyed.add(producerId);
+    else if (this.#keyed.size >= producersPerPartitionMax) this.evictKey(Infinity);
   }
 
   /** Drops aborted transactions that end below `tailStart` or exceed the limit. */
@@ -351,6 +381,7 @@ export class ProducerTable {
   expire(wall: number): void {
     const rows = this.#rows;
     const kept: number[] = [];
+    this.#oldest = null;
     for (let position = 0; position < rows.count; position += 1) {
       const row = rows.rowAt(position);
       const isActive = rows.wide(row, Wide.lastSeen) >= wall;

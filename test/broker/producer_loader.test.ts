@@ -1,0 +1,232 @@
+// What a producer state load buffers, keeps and applies per step, against scripted replicas.
+
+import { describe, expect, spyOn, test } from "bun:test";
+import { elementAt, noBytes, viewOf } from "../../src/base/arrays.ts";
+import { keyedProducerIdMin, offset, type Slot } from "../../src/base/ids.ts";
+import { producersPerPartitionMax } from "../../src/base/limits.ts";
+import { batchHeaderBytes } from "../../src/wire/batch.ts";
+import { epochsOf, placementOf } from "../../src/core/replication/fixture.ts";
+import { headersPerStepMax, ProducerLoader } from "../../src/core/partition/producer_loader.ts";
+import { ProducerTable } from "../../src/core/partition/producers.ts";
+
+const wall = 1.8e12;
+
+/** Headers of batches with one record, whose sequence is their offset. */
+function pageOf(bases: readonly number[], producerOf: (base: number) => number): Uint8Array {
+  const page = new Uint8Array(batchHeaderBytes * bases.length);
+  for (const [index, base] of bases.entries()) {
+    const view = viewOf(page.subarray(index * batchHeaderBytes));
+    view.setBigInt64(0, BigInt(base));
+    view.setInt32(12, 1);
+    view.setBigInt64(43, BigInt(producerOf(base)));
+    view.setInt32(53, base);
+  }
+  return page;
+}
+
+interface Plan {
+  send(): void;
+  onResponse(from: number, message: object): void;
+}
+
+/** Loads from replicas that respond when the test lets them. Offsets alternate between copysets. */
+class Loads {
+  readonly tables = new Map<number, ProducerTable | null>();
+  readonly offline = new Set<number>();
+  /** The headers that the replicas have sent. */
+  sentCount = 0;
+  /** The start of the last page. */
+  readFrom = 0;
+  pageSize = 10;
+  isTransactional = false;
+  isConclusive = true;
+  /** An offset that no replica has. */
+  gap = -1;
+  producerOf = (base: number): number => base % 7;
+  readonly #loader: ProducerLoader;
+  readonly #copysets: number[][];
+  readonly #plans = new Map<number, Plan>();
+  readonly #requests = new Map<string, { to: number; request: number; from?: number }>();
+  #limit = 0;
+
+  /** The loads share room for 100 headers. */
+  constructor(copysets: number[][], writeQuorum: number) {
+    this.#copysets = copysets;
+    const epochs = epochsOf({ placement: placementOf(copysets, writeQuorum), leader: 0 });
+    const image = {
+      epochsOf: () => epochs,
+      epochEnd: () => ({ end: Infinity }),
+      tailStartOf: () => 0,
+      isTransactional: () => this.isTransactional,
+      nodeOf: (node: number) => (this.offline.has(node) ? undefined : { state: "active" }),
+      slotTopic: () => undefined,
+      slotPartition: () => 0,
+    };
+    const budgets = { producers: { capacity: 16 * 100 * batchHeaderBytes, heldBy: () => 0 } };
+    const effects = { disk: { bytesOf: () => 0 }, log: () => {} };
+    let count = 0;
+    const peers = {
+      send: (to: number, message: { request: number }) =>
+        this.#requests.set(`${message.request}/${to}`, { to, ...message }),
+      requests: {
+        open: (plan: Plan) => {
+          const id = count++;
+          this.#plans.set(id, plan);
+          return { id, send: () => plan.send(), end: () => this.#plans.delete(id) };
+        },
+      },
+    };
+    const env = { wall, image, budgets, effects, settings: { nodeId: 0 } };
+    const prefix = { overlaps: () => false };
+    this.#loader = new ProducerLoader(env as never, peers as never, null as never, prefix as never);
+  }
+
+  start(slot: number, limit: number): void {
+    this.#limit = limit;
+    this.#loader.load(slot as Slot, offset(limit), (table) => this.tables.set(slot, table));
+  }
+
+  /** Responds to the outstanding requests, except those for headers that `isDelayed` selects. */
+  respond(isDelayed: (node: number, request: number) => boolean = () => false): void {
+    for (const [key, { to, request, from }] of [...this.#requests]) {
+      if (from !== undefined && (isDelayed(to, request) || this.offline.has(to))) continue;
+      this.#requests.delete(key);
+      const snapshot = { kind: "snapshot-response", at: 0, state: noBytes, isConclusive: true };
+      this.#plans
+        .get(request)
+        ?.onResponse(to, from === undefined ? snapshot : this.#read(to, from));
+    }
+  }
+
+  #read(node: number, from: number): object {
+    const bases: number[] = [];
+    let next = from;
+    for (; next < this.#limit && bases.length < this.pageSize; next += 1) {
+      const copyset = elementAt(this.#copysets, next % this.#copysets.length);
+      if (copyset.includes(node) && next !== this.gap) bases.push(next);
+    }
+    this.sentCount += bases.length;
+    this.readFrom = from;
+    const headers = pageOf(bases, this.producerOf);
+    return { kind: "headers-response", headers, next, isConclusive: this.isConclusive };
+  }
+
+  /** Also resends every request. */
+  tick(): void {
+    this.#loader.tick();
+    for (const plan of [...this.#plans.values()]) plan.send();
+  }
+
+  run(isDelayed?: (node: number, request: number) => boolean): void {
+    for (let round = 0; round < 1000; round += 1) {
+      this.respond(isDelayed);
+      if (round % 5 === 4) this.tick();
+    }
+  }
+
+  expectLoaded(slot: number): void {
+    const table = new ProducerTable();
+    for (let base = 0; base < this.#limit; base += 1)
+      if (base !== this.gap) table.recordBatch(this.producerOf(base), 0, base, 1, base, 0, wall);
+    expect(this.tables.get(slot)?.snapshot()).toEqual(table.snapshot());
+  }
+}
+
+describe("producer loader", () => {
+  test("loads share a bound on the headers that wait for a delayed replica", () => {
+    const loads = new Loads([[0], [1]], 1);
+    for (const slot of [0, 1, 2]) loads.start(slot, 2000);
+    loads.run((node) => node === 0);
+    expect(loads.sentCount).toBeLessThanOrEqual(100 + 3 * loads.pageSize);
+    // The other loads keep the room.
+    loads.run((node, request) => node === 0 && request !== 2);
+    expect([...loads.tables.keys()]).toEqual([2]);
+    loads.run();
+    for (const slot of [0, 1, 2]) loads.expectLoaded(slot);
+  });
+
+  test.each([false, true])(
+    "a read quorum passes a gap without a delayed replica (transactional: %p)",
+    (isTransactional) => {
+      const loads = Object.assign(new Loads([[0, 1, 2]], 2), { gap: 15, isTransactional });
+      loads.start(0, 2000);
+      loads.run((node) => node === 2);
+      loads.expectLoaded(0);
+    },
+  );
+
+  test("a load fails without reading on if only an offline replica can fill a gap", () => {
+    const loads = new Loads([[0], [1]], 1);
+    loads.offline.add(1);
+    loads.start(0, 2000);
+    loads.run();
+    expect(loads.tables.get(0)).toBeNull();
+    expect(loads.sentCount).toBeLessThanOrEqual(100 + loads.pageSize);
+  });
+
+  test.each([false, true])(
+    "a load ends if a batch is lost (transactional: %p)",
+    (isTransactional) => {
+      const faults = { gap: 15, isConclusive: false, isTransactional };
+      const loads = Object.assign(new Loads([[0], [1]], 1), faults);
+      loads.start(0, 2000);
+      loads.run();
+      if (isTransactional) expect(loads.tables.get(0)).toBeNull();
+      else loads.expectLoaded(0);
+    },
+  );
+
+  test("uncertain replicas that respond in turns pass a gap", () => {
+    const faults = { gap: 15, isConclusive: false, pageSize: 200 };
+    const loads = Object.assign(new Loads([[0], [1]], 1), faults);
+    loads.start(0, 2000);
+    for (let round = 0; round < 100; round += 1) {
+      loads.respond((node) => node === round % 2);
+      loads.tick();
+    }
+    expect(loads.readFrom).toBeGreaterThan(1500);
+    loads.run();
+    loads.expectLoaded(0);
+  });
+
+  test("a paused replica that has repaired a gap is read again", () => {
+    const loads = Object.assign(new Loads([[0, 1]], 1), { gap: 15, isConclusive: false });
+    loads.start(0, 2000);
+    loads.run((node) => node === 1);
+    Object.assign(loads, { gap: -1, isConclusive: true });
+    loads.run((node) => node === 1);
+    loads.expectLoaded(0);
+  });
+
+  test.each([
+    ["known producers", (base: number) => base % 7, headersPerStepMax],
+    ["descending ids", (base: number) => keyedProducerIdMin - 1 - base, headersPerStepMax / 2],
+  ])("a step applies a bounded number of headers (%s)", (_, producerOf, countMax) => {
+    const loads = Object.assign(new Loads([[0]], 1), { pageSize: 40_000, producerOf });
+    const applied = spyOn(ProducerTable.prototype, "recordBatch");
+    let worst = 0;
+    loads.start(0, 40_000);
+    for (let step = 0; step < 100; step += 1) {
+      if (step < 2) loads.respond();
+      else loads.tick();
+      worst = Math.max(worst, applied.mock.calls.length);
+      applied.mockClear();
+    }
+    applied.mockRestore();
+    expect(worst).toBeLessThanOrEqual(countMax);
+    loads.expectLoaded(0);
+  });
+
+  test("a replay keeps only as many idempotency keys as a leader can hold, the newest", () => {
+    const loads = new Loads([[0]], 1);
+    loads.pageSize = 20_000;
+    // Key 0 is stored again, as after an eviction.
+    loads.producerOf = (base) => keyedProducerIdMin + (base === 1000 ? 0 : base);
+    loads.start(0, producersPerPartitionMax + 11);
+    loads.run();
+    const table = loads.tables.get(0);
+    expect(table?.count).toBe(producersPerPartitionMax);
+    const isKept = [0, 1, 10, 11].map((key) => table?.has(keyedProducerIdMin + key));
+    expect(isKept).toEqual([true, false, false, true]);
+  });
+});
