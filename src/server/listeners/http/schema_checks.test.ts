@@ -1,3 +1,4 @@
+import { heapStats } from "bun:jsc";
 import { expect, spyOn, test } from "bun:test";
 import { Type } from "@sinclair/typebox";
 import { Elysia } from "elysia";
@@ -76,4 +77,21 @@ test("http: the logged stack of a bug is abbreviated", async () => {
   const { lines, get } = createApp();
   expect((await get("/bug")).status).toBe(500);
   expect(String(lines[0]?.["error"]).length).toBeLessThanOrEqual(4096);
+});
+
+test("http: a query value that is kept does not keep its URL", async () => {
+  const kept: string[] = [];
+  const query = strictObject({ name: Type.String() });
+  const app = new Elysia().get("/keep", ({ query }) => kept.push(query.name), { query });
+  addSchemaChecks(app.routes, { debug() {}, info() {}, warn() {}, error() {} });
+  const keep = (i: number) =>
+    app.handle(
+      new Request(`http://localhost/keep?name=${"n".repeat(40)}${i}${"&".repeat(15_000)}`),
+    );
+  await keep(0);
+  const heapBytes = () => (Bun.gc(true), heapStats().heapSize);
+  const before = heapBytes();
+  for (let i = 1; i < 1000; i += 1) await keep(i);
+  expect(heapBytes() - before).toBeLessThan(5_000_000);
+  expect(kept).toHaveLength(1000);
 });

@@ -45,11 +45,18 @@ function requestChecks(schemas: RouteHooks): Hook[] {
   });
   add("query", (check) => ({ query }) => {
     check(query);
+    copyValues(query);
   });
   add("body", (check) => ({ body }) => {
     check(body);
   });
   return hooks;
+}
+
+/** A substring keeps its whole URL alive, and a cache that stores it counts only its own length. */
+function copyValues(query: Record<string, unknown>): void {
+  for (const [name, value] of Object.entries(query))
+    if (typeof value === "string") query[name] = Buffer.from(value).toString();
 }
 
 function requestCheck(part: Part, schema: TSchema): (value: unknown) => void {
