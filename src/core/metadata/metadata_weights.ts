@@ -1,8 +1,17 @@
-// What each entry of the metadata counts against `server.memory_limit`, in bytes. A weight covers the
-// images of the data thread and the control thread, a snapshot that is being built, and garbage, and
-// leaves part of the limit for the runtime. docs/operations/memory.md lists them.
+// The memory that each entry of the metadata can take, in bytes. A weight covers the images of the data
+// thread and the control thread, a snapshot that is being built, and garbage.
+// docs/operations/memory.md lists them.
 
-/** An idle partition takes about an eighth of this. It also covers a topic of one partition. */
+import type { Settings } from "../../contracts/host/settings.ts";
+
+/** The part of `server.memory_limit` that the weights may add up to. The pools need the rest. */
+export const metadataShare = 0.4;
+
+export function metadataWeightMaxOf({ memory }: Pick<Settings, "memory">): number {
+  return metadataShare * (memory?.limit ?? Infinity);
+}
+
+/** A topic of one partition takes about 6.6 KB of resident memory once it has records. */
 export const partitionWeight = 10_000;
 /** Assumes both mechanisms and the longest name and salts, so that a password change adds nothing. */
 export const userWeight = 40_000;

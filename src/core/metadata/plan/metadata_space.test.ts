@@ -3,11 +3,12 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
 import type { ClusterImage } from "../metadata.ts";
+import { metadataShare } from "../metadata_weights.ts";
 
 const { NONE, POLICY_VIOLATION } = ErrorCode;
 
 function limitedTo(limit: number, cluster = new MetadataFixture()): MetadataFixture {
-  Object.assign(cluster.settings, { memory: { limit } });
+  Object.assign(cluster.settings, { memory: { limit: limit / metadataShare } });
   return cluster;
 }
 

@@ -1,10 +1,10 @@
-// Keeps the metadata that clients create within the controller's `server.memory_limit`. Only planning
-// checks it, so an image above the limit still loads.
+// Keeps the metadata that clients create within its part of the controller's `server.memory_limit`. Only
+// planning checks it, so an image above the limit still loads.
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import type { ClusterImage } from "../image/image.ts";
-import { partitionWeight, userWeight } from "../metadata_weights.ts";
+import { metadataWeightMaxOf, partitionWeight, userWeight } from "../metadata_weights.ts";
 
 /**
  * The part of the limit by which configs, ACLs, quotas and users may exceed it, and which each of them
@@ -17,7 +17,7 @@ export class MetadataSpace {
   #free: number;
 
   constructor(image: ClusterImage, kind: "topics" | "configs" | "acls" | "quotas" | "users") {
-    const limit = image.settings.memory?.limit ?? Infinity;
+    const limit = metadataWeightMaxOf(image.settings);
     const weights = {
       topics: image.partitionCount * partitionWeight + image.topicNamesWeight,
       configs: image.configs.weight,
@@ -41,5 +41,5 @@ export class MetadataSpace {
 const full: CommandResult = {
   code: ErrorCode.POLICY_VIOLATION,
   message:
-    "The cluster's metadata would exceed server.memory_limit; raise it, or delete topics, configs, ACLs, quotas or users",
+    "The cluster's metadata would exceed its part of server.memory_limit; raise it, or delete topics, configs, ACLs, quotas or users",
 };

@@ -15,7 +15,7 @@ import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
-import { partitionWeight, textWeightOf } from "../metadata_weights.ts";
+import { metadataWeightMaxOf, partitionWeight, textWeightOf } from "../metadata_weights.ts";
 import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
 import { mirrorLevel } from "./plan_features.ts";
@@ -134,7 +134,7 @@ export function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): 
 
 /** The most partitions that this node's memory limit allows in the cluster. */
 export function partitionLimitOf(image: ClusterImage): number {
-  const affordable = (image.settings.memory?.limit ?? Infinity) / partitionWeight;
+  const affordable = metadataWeightMaxOf(image.settings) / partitionWeight;
   return Math.min(partitionsMax, Math.floor(affordable));
 }
 
