@@ -146,3 +146,49 @@ test("metadata space: above the limit, the metadata loads, shrinks and can be ad
   for (const record of snapshotOf(cluster.image)) restored.apply(record, restored.index + 1);
   expect(weightsOf(restored)).toEqual(shrunk);
 });
+
+/** As after an upgrade, or after the limit was lowered. */
+function aboveLimit(kind: "partitions" | "users"): MetadataFixture {
+  const cluster = new MetadataFixture();
+  cluster.create("t", kind === "partitions" ? 200 : 1);
+  if (kind === "users") for (let i = 0; i < 30; i += 1) add.user(cluster, `${i}`);
+  return limitedTo(1e6, cluster);
+}
+
+test.each(["partitions", "users"] as const)(
+  "metadata space: above the limit, internal topics are still created (%s)",
+  (kind) => {
+    const layout = { partitions: 50, replicationFactor: 1, assignments: [] };
+    const configs = [{ name: "cleanup.policy", value: "compact" }];
+    const topics = [{ name: "__transaction_state", ...layout, configs, internal: true }];
+    const outcome = aboveLimit(kind).run({ kind: "create-topics", topics, validateOnly: false });
+    expect(outcome).toMatchObject({ topics: [{ code: NONE }] });
+  },
+);
+
+test.each(["partitions", "users"] as const)(
+  "metadata space: above the limit, a client learns that its topic exists (%s)",
+  (kind) => {
+    const cluster = aboveLimit(kind);
+    expect(cluster.create("t")?.code).toBe(ErrorCode.TOPIC_ALREADY_EXISTS);
+    expect(cluster.create("new")?.code).toBe(POLICY_VIOLATION);
+    const topics = [{ name: "t", count: cluster.image.partitionCount, assignments: null }];
+    expect(cluster.run({ kind: "create-partitions", topics, validateOnly: false })).toMatchObject({
+      topics: [{ code: ErrorCode.INVALID_PARTITIONS }],
+    });
+  },
+);
+
+test("metadata space: the topics of one command count together", () => {
+  const cluster = limitedTo(1e6);
+  const layout = { replicationFactor: 1, assignments: [], configs: [], internal: false };
+  const topics = [40, 70, 40].map((partitions, i) => ({ name: `t${i}`, partitions, ...layout }));
+  const full = { code: POLICY_VIOLATION, message: expect.stringContaining("limited to 100") };
+  expect(cluster.run({ kind: "create-topics", topics, validateOnly: false })).toMatchObject({
+    topics: [{ code: NONE }, full, { code: NONE }],
+  });
+  const increases = ["t0", "t2"].map((name) => ({ name, count: 55, assignments: null }));
+  expect(
+    cluster.run({ kind: "create-partitions", topics: increases, validateOnly: false }),
+  ).toMatchObject({ topics: [{ code: NONE }, full] });
+});

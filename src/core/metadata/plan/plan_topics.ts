@@ -73,18 +73,25 @@ export function planCreateTopics(
   const memory = new MetadataSpace(image, "topics");
   const space = new ConfigSpace(image, memory);
   const size = new EntrySize();
-  const limitError = validatePartitionLimits(
-    image,
-    requestedPartitions(image, command.topics),
-    memory,
-  );
+  const commandError = validateCommand(image, requestedPartitions(image, command.topics));
+  let total = image.partitionCount;
+  const reserve = (topic: TopicToCreate): CommandResult | null => {
+    const count = partitionCountOf(image, topic);
+    // There are only three, and groups and transactions cannot work without them.
+    if (topic.internal) return validatePartitionCount(total, count, partitionsMax);
+    return (
+      validatePartitionCount(total, count, partitionLimitOf(image)) ??
+      memory.reserve(count * partitionWeight + textWeightOf(topic.name)) ??
+      space.reserve(topic.name, valuesOf(topic))
+    );
+  };
   for (const topic of command.topics) {
+    // The limits come last, because clients create a topic at every start and ignore that it exists.
     const result =
-      limitError ??
+      commandError ??
       space.admitLists("topic", topic.configs) ??
       validateNewTopic(image, topic, pending) ??
-      memory.reserve(textWeightOf(topic.name)) ??
-      space.reserve(topic.name, valuesOf(topic));
+      reserve(topic);
     if (result !== null) {
       topics.push({
         ...result,
@@ -97,6 +104,7 @@ export function planCreateTopics(
     }
     pending.add(topic.name);
     const record = topicRecord(image, topic, random);
+    total += record.partitions;
     for (const table of record.tables) size.addTable(table);
     if (size.isTooLarge) return tooLargePlan;
     records.push(record);
@@ -138,11 +146,7 @@ export function partitionLimitOf(image: ClusterImage): number {
   return Math.min(partitionsMax, Math.floor(affordable));
 }
 
-function validatePartitionLimits(
-  image: ClusterImage,
-  added: number,
-  memory: MetadataSpace,
-): CommandResult | null {
+function validateCommand(image: ClusterImage, added: number): CommandResult | null {
   if (image.isRestoring) {
     const message = 'A restore is in progress; if it was interrupted, run "pyralog restore" again';
     return { code: ErrorCode.POLICY_VIOLATION, message };
@@ -153,13 +157,18 @@ function validatePartitionLimits(
       message: `One request can add at most ${partitionsPerCommandMax} partitions`,
     };
   }
-  const countMax = partitionLimitOf(image);
-  if (image.partitionCount + added > countMax) {
-    const remedy = countMax < partitionsMax ? "; raise server.memory_limit or delete topics" : "";
-    const message = `The cluster has ${image.partitionCount} partitions and is limited to ${countMax}${remedy}`;
-    return { code: ErrorCode.POLICY_VIOLATION, message };
-  }
-  return memory.reserve(added * partitionWeight);
+  return null;
+}
+
+function validatePartitionCount(
+  total: number,
+  added: number,
+  countMax: number,
+): CommandResult | null {
+  if (total + added <= countMax) return null;
+  const remedy = countMax < partitionsMax ? "; raise server.memory_limit or delete topics" : "";
+  const message = `The cluster has ${total} partitions and is limited to ${countMax}${remedy}`;
+  return { code: ErrorCode.POLICY_VIOLATION, message };
 }
 
 function validateNewTopic(
@@ -345,13 +354,20 @@ export function planCreatePartitions(
       increase.count - (image.topicByName(increase.name)?.slots.length ?? increase.count),
     );
   }
-  const limitError = validatePartitionLimits(image, added, new MetadataSpace(image, "topics"));
+  const commandError = validateCommand(image, added);
+  const memory = new MetadataSpace(image, "topics");
+  let total = image.partitionCount;
   for (const increase of command.topics) {
-    const result = limitError ?? validateIncrease(image, increase);
-    topics.push(result ?? success);
     const topic = image.topicByName(increase.name);
+    const count = increase.count - (topic?.slots.length ?? 0);
+    const result =
+      commandError ??
+      validateIncrease(image, increase) ??
+      validatePartitionCount(total, count, partitionLimitOf(image)) ??
+      memory.reserve(count * partitionWeight);
+    topics.push(result ?? success);
     if (result !== null || topic === undefined) continue;
-    const count = increase.count - topic.slots.length;
+    total += count;
     const assignments = assignPartitions(
       image,
       rulesOf(topic),
