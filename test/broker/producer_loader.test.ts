@@ -4,6 +4,7 @@ import { describe, expect, spyOn, test } from "bun:test";
 import { elementAt, noBytes, viewOf } from "../../src/base/arrays.ts";
 import { keyedProducerIdMin, offset, type Slot } from "../../src/base/ids.ts";
 import { producersPerPartitionMax } from "../../src/base/limits.ts";
+import { waitFor } from "../../src/base/steps.ts";
 import { batchHeaderBytes } from "../../src/wire/batch.ts";
 import { epochsOf, placementOf } from "../../src/core/replication/fixture.ts";
 import { headersPerStepMax, ProducerLoader } from "../../src/core/partition/producer_loader.ts";
@@ -24,7 +25,15 @@ function pageOf(bases: readonly number[], producerOf: (base: number) => number):
   return page;
 }
 
+interface Request {
+  readonly to: number;
+  readonly slot: number;
+  readonly request: number;
+  readonly from?: number;
+}
+
 interface Plan {
+  readonly resendMs: number;
   send(): void;
   onResponse(from: number, message: object): void;
 }
@@ -35,18 +44,21 @@ class Loads {
   readonly offline = new Set<number>();
   /** The headers that the replicas have sent. */
   sentCount = 0;
-  /** The start of the last page. */
-  readFrom = 0;
   pageSize = 10;
   isTransactional = false;
   isConclusive = true;
   /** An offset that no replica has. */
   gap = -1;
+  /** A node that cannot read the batch at offset 15. */
+  corruptNode = -1;
+  /** The end of the compacted prefix, and the state there. */
+  prefix: { end: number; state: Uint8Array } = { end: 0, state: noBytes };
   producerOf = (base: number): number => base % 7;
+  finishPrefixRead = (): void => {};
   readonly #loader: ProducerLoader;
   readonly #copysets: number[][];
   readonly #plans = new Map<number, Plan>();
-  readonly #requests = new Map<string, { to: number; request: number; from?: number }>();
+  readonly #requests = new Map<string, Request>();
   #limit = 0;
 
   /** The loads share room for 100 headers. */
@@ -66,8 +78,8 @@ class Loads {
     const effects = { disk: { bytesOf: () => 0 }, log: () => {} };
     let count = 0;
     const peers = {
-      send: (to: number, message: { request: number }) =>
-        this.#requests.set(`${message.request}/${to}`, { to, ...message }),
+      send: (to: number, message: Omit<Request, "to">) =>
+        this.#requests.set(`${message.slot}/${to}`, { to, ...message }),
       requests: {
         open: (plan: Plan) => {
           const id = count++;
@@ -77,7 +89,14 @@ class Loads {
       },
     };
     const env = { wall, image, budgets, effects, settings: { nodeId: 0 } };
-    const prefix = { overlaps: () => false };
+    const prefix = {
+      overlaps: (_: Slot, from: number) => from < this.prefix.end,
+      readProducers: () =>
+        waitFor((done) => {
+          const { end, state } = this.prefix;
+          this.finishPrefixRead = () => done({ status: "ok", bytes: state, searchedTo: end });
+        }),
+    };
     this.#loader = new ProducerLoader(env as never, peers as never, null as never, prefix as never);
   }
 
@@ -87,15 +106,27 @@ class Loads {
   }
 
   /** Responds to the outstanding requests, except those for headers that `isDelayed` selects. */
-  respond(isDelayed: (node: number, request: number) => boolean = () => false): void {
-    for (const [key, { to, request, from }] of [...this.#requests]) {
-      if (from !== undefined && (isDelayed(to, request) || this.offline.has(to))) continue;
-      this.#requests.delete(key);
-      const snapshot = { kind: "snapshot-response", at: 0, state: noBytes, isConclusive: true };
-      this.#plans
-        .get(request)
-        ?.onResponse(to, from === undefined ? snapshot : this.#read(to, from));
+  respond(isDelayed: (node: number, slot: number) => boolean = () => false): void {
+    for (const [key, request] of [...this.#requests]) {
+      const { to, slot, from } = request;
+      if (from !== undefined && (isDelayed(to, slot) || this.offline.has(to))) continue;
+      if (this.#requests.get(key) === request) this.#requests.delete(key);
+      this.respondTo(request);
     }
+  }
+
+  respondTo({ to, request, from }: Request): void {
+    const snapshot = { kind: "snapshot-response", at: 0, state: noBytes, isConclusive: true };
+    this.#plans.get(request)?.onResponse(to, from === undefined ? snapshot : this.#read(to, from));
+  }
+
+  /** The outstanding request of the first load. */
+  requestTo(node: number): Request {
+    return this.#requests.get(`0/${node}`) as Request;
+  }
+
+  get openCount(): number {
+    return this.#plans.size;
   }
 
   #read(node: number, from: number): object {
@@ -105,30 +136,35 @@ class Loads {
       const copyset = elementAt(this.#copysets, next % this.#copysets.length);
       if (copyset.includes(node) && next !== this.gap) bases.push(next);
     }
-    this.sentCount += bases.length;
-    this.readFrom = from;
-    const headers = pageOf(bases, this.producerOf);
-    return { kind: "headers-response", headers, next, isConclusive: this.isConclusive };
+    const readable = bases.filter((base) => node !== this.corruptNode || base !== 15);
+    this.sentCount += readable.length;
+    const headers = pageOf(readable, this.producerOf);
+    const isConclusive = this.isConclusive && readable.length === bases.length;
+    return { kind: "headers-response", headers, next, isConclusive };
   }
 
   /** Also resends every request. */
   tick(): void {
     this.#loader.tick();
-    for (const plan of [...this.#plans.values()]) plan.send();
+    for (const plan of [...this.#plans.values()]) if (plan.resendMs < Infinity) plan.send();
   }
 
-  run(isDelayed?: (node: number, request: number) => boolean): void {
+  run(isDelayed?: (node: number, slot: number) => boolean): void {
     for (let round = 0; round < 1000; round += 1) {
       this.respond(isDelayed);
       if (round % 5 === 4) this.tick();
     }
   }
 
-  expectLoaded(slot: number): void {
+  stateAt(end: number): Uint8Array {
     const table = new ProducerTable();
-    for (let base = 0; base < this.#limit; base += 1)
+    for (let base = 0; base < end; base += 1)
       if (base !== this.gap) table.recordBatch(this.producerOf(base), 0, base, 1, base, 0, wall);
-    expect(this.tables.get(slot)?.snapshot()).toEqual(table.snapshot());
+    return table.snapshot();
+  }
+
+  expectLoaded(slot: number): void {
+    expect(this.tables.get(slot)?.snapshot()).toEqual(this.stateAt(this.#limit));
   }
 }
 
@@ -139,7 +175,7 @@ describe("producer loader", () => {
     loads.run((node) => node === 0);
     expect(loads.sentCount).toBeLessThanOrEqual(100 + 3 * loads.pageSize);
     // The other loads keep the room.
-    loads.run((node, request) => node === 0 && request !== 2);
+    loads.run((node, slot) => node === 0 && slot !== 2);
     expect([...loads.tables.keys()]).toEqual([2]);
     loads.run();
     for (const slot of [0, 1, 2]) loads.expectLoaded(slot);
@@ -176,17 +212,58 @@ describe("producer loader", () => {
     },
   );
 
-  test("uncertain replicas that respond in turns pass a gap", () => {
-    const faults = { gap: 15, isConclusive: false, pageSize: 200 };
-    const loads = Object.assign(new Loads([[0], [1]], 1), faults);
-    loads.start(0, 2000);
-    for (let round = 0; round < 100; round += 1) {
-      loads.respond((node) => node === round % 2);
-      loads.tick();
+  test.each([
+    [false, 2000],
+    [true, 2000],
+    [true, 20],
+  ])(
+    "a load ends if uncertain replicas respond in turns (transactional: %p, %d batches)",
+    (isTransactional, limit) => {
+      const faults = { gap: 15, isConclusive: false, pageSize: 200, isTransactional };
+      const loads = Object.assign(new Loads([[0], [1]], 1), faults);
+      loads.start(0, limit);
+      for (let round = 0; round < 100; round += 1) {
+        loads.respond((node) => node === round % 2);
+        loads.tick();
+      }
+      if (isTransactional) expect(loads.tables.get(0)).toBeNull();
+      else loads.expectLoaded(0);
+    },
+  );
+
+  test.each([
+    ["finished", 40],
+    ["paused", 2000],
+  ])("a late duplicate page does not make a %s replica conclusive", (_, limit) => {
+    const loads = Object.assign(new Loads([[0, 1]], 2), { corruptNode: 0 });
+    loads.producerOf = (base) => base;
+    loads.start(0, limit);
+    loads.respond();
+    let last = loads.requestTo(0);
+    while (loads.requestTo(0) !== undefined) {
+      last = loads.requestTo(0);
+      loads.respond((node) => node === 1);
     }
-    expect(loads.readFrom).toBeGreaterThan(1500);
+    loads.tick();
+    loads.respondTo(last);
     loads.run();
     loads.expectLoaded(0);
+    expect(loads.openCount).toBe(0);
+  });
+
+  test("a page that was requested before a compaction does not skip the headers before it", () => {
+    const loads = new Loads([[0], [1]], 1);
+    loads.producerOf = (base) => base;
+    loads.start(0, 40);
+    for (let round = 0; round < 3; round += 1) loads.respond((node) => node === 1);
+    const late = loads.requestTo(0);
+    loads.prefix = { end: 5, state: loads.stateAt(5) };
+    loads.tick();
+    loads.finishPrefixRead();
+    loads.respondTo(late);
+    loads.run();
+    loads.expectLoaded(0);
+    expect(loads.openCount).toBe(0);
   });
 
   test("a paused replica that has repaired a gap is read again", () => {

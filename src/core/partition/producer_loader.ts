@@ -89,6 +89,8 @@ interface Load {
   /** The offsets of received headers that `contiguousTo` has not reached. New ranges may overlap. */
   ranges: { readonly base: number; end: number }[];
   readonly replicas: Map<NodeId, Progress>;
+  /** Each replica's current attempt to send its headers. See `endAttempt`. */
+  readonly attempts: Map<NodeId, PeerRequest>;
   /** Headers with a producer id at or above `replayedTo`, by base offset. */
   readonly headers: Map<number, DataView>;
 }
@@ -161,13 +163,11 @@ export class ProducerLoader implements PartitionFeature {
     const load: Load = {
       slot,
       request: this.#peers.requests.open({
-        responses: ["snapshot-response", "headers-response"],
+        responses: ["snapshot-response"],
         resendMs: retryIntervalMs,
         send: () => this.#sendRequests(load),
-        onResponse: (from, message: MessageOf<"snapshot-response" | "headers-response">) =>
-          message.kind === "headers-response"
-            ? this.#onHeaders(load, from, message)
-            : this.#onSnapshot(load, from, message),
+        onResponse: (from, message: MessageOf<"snapshot-response">) =>
+          this.#onSnapshot(load, from, message),
       }),
       limit,
       needsHeaders,
@@ -184,6 +184,7 @@ export class ProducerLoader implements PartitionFeature {
       contiguousTo: 0,
       ranges: [],
       replicas: new Map(),
+      attempts: new Map(),
       headers: new Map(),
     };
     // Without a snapshot, the whole log counts toward writing the next one.
@@ -196,6 +197,7 @@ export class ProducerLoader implements PartitionFeature {
     const load = this.#loads.get(slot);
     if (load === undefined) return;
     load.request.end();
+    for (const attempt of load.attempts.values()) attempt.end();
     this.#loads.delete(slot);
     this.#backlogged.delete(load);
   }
@@ -230,7 +232,7 @@ export class ProducerLoader implements PartitionFeature {
       if (last !== undefined && (last.next >= limit || last.isPaused)) {
         if (last.next < limit && load.backlog.length > 0) continue;
         if (last.isConclusive) continue;
-        load.replicas.delete(to);
+        endAttempt(load, to);
         if (load.phase === "headers") this.#progressOf(load, to).pages = last.pages;
       }
       if (load.phase === "snapshot")
@@ -261,9 +263,22 @@ export class ProducerLoader implements PartitionFeature {
   }
 
   #requestHeaders(load: Load, to: NodeId): void {
-    const { slot, request, limit } = load;
-    const from = this.#progressOf(load, to).next;
-    this.#peers.send(to, { kind: "headers-request", slot, request: request.id, from, limit });
+    const { slot, limit } = load;
+    const attempt: PeerRequest =
+      load.attempts.get(to) ??
+      this.#peers.requests.open({
+        responses: ["headers-response"],
+        // `#sendRequests` decides when to resend.
+        resendMs: Infinity,
+        send: () => {
+          const from = this.#progressOf(load, to).next;
+          this.#peers.send(to, { kind: "headers-request", slot, request: attempt.id, from, limit });
+        },
+        onResponse: (from, message: MessageOf<"headers-response">) =>
+          this.#onHeaders(load, from, message),
+      });
+    load.attempts.set(to, attempt);
+    attempt.send();
   }
 
   #progressOf({ slot, replicas, replayedTo }: Load, node: NodeId): Progress {
@@ -384,10 +399,7 @@ export class ProducerLoader implements PartitionFeature {
         this.#replay(load, to);
         return this.#advanceHeaders(load);
       }
-      const isAhead = (node: NodeId): boolean => {
-        const { isPaused, next } = this.#progressOf(load, node);
-        return isPaused && next > load.replayedTo;
-      };
+      const isAhead = (node: NodeId): boolean => reachedBy(load, node) > load.replayedTo;
       if (members.some((node) => isPending(node) && !isAhead(node)) || this.#hasRoom())
         return members;
       // Later pages could neither fill the gap nor complete a read quorum.
@@ -405,18 +417,10 @@ export class ProducerLoader implements PartitionFeature {
   #settledTo(load: Load, epochs: readonly EpochRecord[], members: readonly NodeId[]): number {
     const ends = members.map((node) => this.#progressOf(load, node).next).sort((a, b) => b - a);
     const hasQuorumAt = (end: number): boolean =>
-      isCovered(epochs, (node) => {
-        const progress = load.replicas.get(node);
-        return progress?.isConclusive === true && progress.next >= end;
-      });
+      isCovered(epochs, (node) => isConclusiveTo(load, node, end));
     const settled = ends.find((end) => end > load.replayedTo && hasQuorumAt(end));
     if (settled !== undefined || this.#env.image.isTransactional(load.slot)) return settled ?? 0;
-    // Earlier attempts count, or slow uncertain replicas could start over in turns forever.
-    const reachedBy = (node: NodeId): number => {
-      const { next, pages } = this.#progressOf(load, node);
-      return Math.max(next, pages.findLast(({ end }) => end < load.limit)?.end ?? 0);
-    };
-    return Math.min(...members.map(reachedBy));
+    return Math.min(...members.map((node) => reachedBy(load, node)));
   }
 
   /** Counts the responses of the current phase from the replicas of the offsets not yet replayed. */
@@ -426,11 +430,8 @@ export class ProducerLoader implements PartitionFeature {
     const members = membersOf(epochs);
     // A member whose first page would start at the limit is done without a request.
     if (load.phase === "headers") for (const node of members) this.#progressOf(load, node);
-    const isDone = (node: NodeId): boolean => (replicas.get(node)?.next ?? -1) >= limit;
-    const hasQuorum = isCovered(
-      epochs,
-      (node) => isDone(node) && replicas.get(node)?.isConclusive === true,
-    );
+    const isDone = (node: NodeId): boolean => reachedBy(load, node) >= limit;
+    const hasQuorum = isCovered(epochs, (node) => isConclusiveTo(load, node, limit));
     // Every member has finished, failed or gone offline, so waiting cannot add anything.
     // Headers can replace a snapshot, so an impaired disk is not awaited for one.
     const canRespond = load.phase === "snapshot" && load.needsHeaders ? isResponsive : isOnline;
@@ -455,7 +456,7 @@ export class ProducerLoader implements PartitionFeature {
       load.table = table ?? new ProducerTable();
       load.replayedTo = end;
       load.contiguousTo = end;
-      load.replicas.clear();
+      for (const node of load.replicas.keys()) endAttempt(load, node);
       load.headers.clear();
       load.backlog = [];
       load.appliedCount = 0;
@@ -562,6 +563,31 @@ export class ProducerLoader implements PartitionFeature {
 
 function progressAt(next: Offset, isConclusive: boolean): Progress {
   return { next, isConclusive, hasFailed: false, isPaused: false, pages: [] };
+}
+
+/**
+ * A response does not say where its page starts, so the next attempt needs another request ID:
+ *
+ * 1. A replica skips a corrupt batch in its first page, and gets the request for the second twice.
+ * 2. It sends the second page, and the load starts to read it again from the corrupt batch.
+ * 3. The duplicate of the second page would now prove that the replica never had that batch.
+ */
+function endAttempt({ attempts, replicas }: Load, node: NodeId): void {
+  attempts.get(node)?.end();
+  attempts.delete(node);
+  replicas.delete(node);
+}
+
+/** Earlier attempts count, or slow uncertain replicas could start over in turns forever. */
+function reachedBy({ replicas }: Load, node: NodeId): number {
+  const progress = replicas.get(node);
+  return progress === undefined ? -1 : Math.max(progress.next, progress.pages.at(-1)?.end ?? 0);
+}
+
+/** Whether the replica's current attempt counts toward a read quorum for the offsets below `end`. */
+function isConclusiveTo({ replicas }: Load, node: NodeId, end: number): boolean {
+  const progress = replicas.get(node);
+  return progress?.isConclusive === true && progress.next >= end;
 }
 
 /** Forgets the pages that have been applied, and updates `pageBytes`. */
