@@ -17,7 +17,7 @@ const registry = new SchemaRegistry(new MemoryLog(), run, async () => {
 });
 const registryOf = spyOn(loader, "registryOf").mockResolvedValue(registry);
 afterAll(() => registryOf.mockRestore());
-const session = { isAllowed: () => true } as unknown as Session;
+const session = { isAllowed: () => true, gateway: { memoryLimit: 512e6 } } as unknown as Session;
 
 const proto = (body = "") => source("PROTOBUF", `syntax="proto3";${body}`);
 const referencesTo = (subject: string, count: number) =>
@@ -77,4 +77,17 @@ test("registry: a write walks each unusable version once, and yields after it", 
   expect(await registry.register(request).catch(String)).toContain("different schema");
   // One turn is that of the request itself.
   expect(turns - before).toBe(2);
+});
+
+test("registry: the JSON of one request is bounded by the memory limit", async () => {
+  const items = { type: "enum", name: "E", symbols: ["A".repeat(1000)] };
+  const { id } = await registry.register(
+    requestOf("enums", source("AVRO", { type: "array", items })),
+  );
+  // One block of 5,000 items.
+  const frame = frameWithSchemaId(id, Uint8Array.of(0x90, 0x4e, ...new Uint8Array(5001)));
+  expect(await decodeFramed(session, [frame, frame])).toMatchObject([
+    { json: expect.stringContaining("AAA") },
+    { error: expect.stringContaining("request fewer") },
+  ]);
 });

@@ -4,7 +4,7 @@
 import { heapSize } from "bun:jsc";
 import { NameMap } from "../../base/name_map.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
-import { registryLimits, type Source } from "../contract.ts";
+import type { Source } from "../contract.ts";
 import { avro } from "./avro/avro.ts";
 import { attempt, boundPath, type Format, type Outcome, reportCharsMax } from "./format.ts";
 import { jsonSchema } from "./json_schema/json_schema.ts";
@@ -99,9 +99,7 @@ export const tasks = {
         const json = chars > charsMax ? "" : decode(payload);
         chars += json.length;
         if (chars <= charsMax) return json;
-        throw new Error(
-          `the records decode to more than ${registryLimits.decodedBytesMax} bytes; request fewer`,
-        );
+        throw new Error("the records decode to too much JSON for one request; request fewer");
       }),
     );
   },

@@ -89,7 +89,8 @@ export async function decodeFramed(
   if (byId.size === 0) return results;
   const registry = await registryOf(session);
   const state = await stateWith(session, [...byId.keys()]);
-  let charsLeft: number = registryLimits.decodedBytesMax;
+  // The worker and this thread each hold a result before it can be charged.
+  let charsLeft = Math.min(registryLimits.decodedBytesMax, session.gateway.memoryLimit / 64);
   for (const [id, group] of byId) {
     const version = findReadable(session, state, id);
     const known = version?.id ?? id;

@@ -4,6 +4,11 @@ import { attempt, type Outcome, tasks } from "../../registry/formats/tasks.ts";
 import { serveTasks } from "../process/worker_pool.ts";
 import type { SchemaTask } from "../registry/schema_worker.ts";
 
+/** A long task can leave much garbage, which the limits of the next one would not count. */
+const collectAfterMs = 10;
+
 serveTasks<undefined, SchemaTask, Outcome<unknown>>(() => ({ name, args }, respond) => {
+  const start = performance.now();
   respond(attempt((): unknown => Reflect.apply(tasks[name], undefined, args)));
+  if (performance.now() - start >= collectAfterMs) Bun.gc(true);
 });
