@@ -2,6 +2,7 @@ import { expect, test } from "bun:test";
 import { isWrite } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
 import { hasSplitter } from "./audit_changes.ts";
+import { createSharedLog } from "../observability/log.ts";
 import { AuditLog } from "./audit_log.ts";
 import { createLog } from "../observability/log.ts";
 
@@ -18,7 +19,7 @@ test("audit: a flood is bounded and counted, and hides neither other sources nor
   for (let i = 0; i < 10_000; i += 1)
     audit.record("authentication-failed", { ...alice, principal: `${i}`.repeat(2000) }, {});
   expect(lines.length).toBe(31);
-  expect(String(lines.at(-1)?.["principal"]).length).toBe(2048);
+  expect(String(lines.at(-1)?.["principal"]).length).toBe(1200);
   for (let i = 0; i < 10_000; i += 1)
     audit.record("authentication-failed", { ...alice, clientAddress: `::${i}` }, {});
   expect(lines.length).toBe(1501);
@@ -181,3 +182,20 @@ test("audit: an owner's changes are its backlog until the log has drained, or fo
     expect(audit.backlogOf(alice)).toBe(0);
   }
 });
+
+test.each(["a", '"', "\u0001", "\u3000", "\u{1f600}"])(
+  "audit: nodes that share a pipe write whole changes in lines of at most 4 KiB (%j)",
+  (character) => {
+    const lines: string[] = [];
+    const log = createSharedLog("info", 1, { write: (line) => void lines.push(line) });
+    const caller = { principal: character.repeat(2000), clientAddress: "2001:db8::1" };
+    const names = Array.from({ length: 50 }, (_, i) => `${i}${character.repeat(100)}`);
+    new AuditLog(log).recordChange(caller, "Unknown", { names });
+    const parts = lines.map((line) => (JSON.parse(line) as { request: string }).request);
+    expect(JSON.parse(parts.join(""))).toEqual([{ names }]);
+    expect(parts.every((part) => part.isWellFormed())).toBe(true);
+    log.error("bug", { stack: character.repeat(9000), name: character.repeat(9000), id: "kept" });
+    expect(lines.at(-1)).toContain('"id":"kept"');
+    expect(Math.max(...lines.map((line) => Buffer.byteLength(line)))).toBeLessThanOrEqual(4096);
+  },
+);

@@ -17,6 +17,7 @@ import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata
 import { changesOf } from "./audit_changes.ts";
 import { RateLimiter } from "./quotas/rate_limiter.ts";
 import type { Fields, Log } from "../observability/log.ts";
+import { fitLine, loggedBytesOf, prefixWithin } from "../observability/log_size.ts";
 
 /** Lines per second. */
 const rates = {
@@ -27,7 +28,9 @@ const rates = {
 } as const;
 const burstMs = 30_000;
 const summaryIntervalMs = 10_000;
-const fieldCharsMax = 2048;
+/** Together they leave room for the other fields in a line that is written atomically. */
+const requestBytesMax = 2400;
+const principalBytesMax = 1200;
 /** Holds the longest name of a topic, user or ACL. */
 const stringCharsMax = aclNameCharsMax;
 /** A change to offsets repeats the group ID for every topic. */
@@ -104,21 +107,8 @@ export class AuditLog {
       const bytes = lineOverheadBytes + Buffer.byteLength(String(fields["request"] ?? ""));
       this.#addBacklog({ principal, clientAddress }, bytes);
     }
-    const entries = Object.entries<string | number>({
-      logger: "audit",
-      principal,
-      clientAddress,
-      ...fields,
-    });
-    this.#log.info(
-      event,
-      Object.fromEntries(
-        entries.map(([name, value]) => [
-          name,
-          typeof value === "string" ? value.slice(0, fieldCharsMax) : value,
-        ]),
-      ),
-    );
+    const caller = { principal: prefixWithin(principal, principalBytesMax), clientAddress };
+    this.#log.info(event, fitLine({ logger: "audit", ...caller, ...fields }));
   }
 
   /**
@@ -223,28 +213,35 @@ function resultOf(code: number): string {
 /** Each line is a JSON array of whole changes. Only a change that exceeds a line is split. */
 function* linesOf(changes: readonly unknown[]): Iterable<Fields> {
   let line = "";
+  let lineBytes = 0;
   for (const text of new NameSet(changes.map((change) => serialize(change)))) {
-    if (line !== "" && line.length + text.length + 2 > fieldCharsMax) {
+    const bytes = 1 + loggedBytesOf(text);
+    if (line !== "" && lineBytes + bytes + 1 > requestBytesMax) {
       yield* partsOf(`${line}]`);
       line = "";
+      lineBytes = 0;
     }
+    lineBytes += bytes;
     line += `${line === "" ? "[" : ","}${text}`;
   }
   if (line !== "") yield* partsOf(`${line}]`);
 }
 
 function* partsOf(text: string): Iterable<Fields> {
-  const parts = Math.ceil(text.length / fieldCharsMax);
-  for (let i = 0; i < parts; i += 1)
-    yield {
-      ...(parts > 1 && { part: `${i + 1}/${parts}` }),
-      request: text.slice(i * fieldCharsMax, (i + 1) * fieldCharsMax),
-    };
+  const parts: string[] = [];
+  for (let at = 0; at < text.length; ) {
+    // One more character shows whether a surrogate pair would be split.
+    const part = prefixWithin(text.slice(at, at + requestBytesMax + 1), requestBytesMax);
+    parts.push(part);
+    at += part.length;
+  }
+  for (const [i, request] of parts.entries())
+    yield { ...(parts.length > 1 && { part: `${i + 1}/${parts.length}` }), request };
 }
 
 /** About one line. A request that fails needs no permission, and may have 100 MiB. */
 function summarize(changes: readonly unknown[]): string {
-  return serialize(changes, fieldCharsMax);
+  return serialize(changes, requestBytesMax);
 }
 
 function serialize(change: unknown, charsMax = Infinity): string {

@@ -6,6 +6,7 @@
 
 import pino from "pino";
 import { Loggers } from "../../contracts/operations/loggers.ts";
+import { atomicWriteBytes, fitLine } from "./log_size.ts";
 
 export type LogLevel = "debug" | "info" | "warn" | "error";
 export type Fields = Readonly<Record<string, string | number>>;
@@ -71,9 +72,6 @@ function quote(text: string): string {
   );
 }
 
-/** PIPE_BUF. Processes that share a pipe would mix the lines of longer writes. */
-const atomicWriteBytes = 4096;
-
 function standardError(isShared: boolean): Sink {
   if (!process.stderr.isTTY) {
     const stream = pino.destination({
@@ -94,14 +92,19 @@ function standardError(isShared: boolean): Sink {
 }
 
 /** For one of the nodes that share a machine's standard error. Every line has its `nodeId`. */
-export function createSharedLog(level: LogLevel, nodeId: number): NodeLog {
-  return createLog(level, standardError(true), { nodeId });
+export function createSharedLog(
+  level: LogLevel,
+  nodeId: number,
+  sink = standardError(true),
+): NodeLog {
+  return createLog(level, sink, { nodeId }, fitLine);
 }
 
 export function createLog(
   level: LogLevel,
   sink: Sink = standardError(false),
   base: Fields | null = null,
+  fit = (fields: Fields) => fields,
 ): NodeLog {
   const logger = pino(
     {
@@ -117,7 +120,7 @@ export function createLog(
   loggers.setLevel("root", level.toUpperCase());
   const writer = (at: LogLevel) => (event: string, fields: Fields) => {
     if (loggers.isEnabled(String(fields["logger"] ?? "root"), at.toUpperCase()))
-      logger[at](fields, event);
+      logger[at](fit(fields), event);
   };
   return {
     loggers,
