@@ -242,6 +242,18 @@ describe("transactions", () => {
     expect([errorCode, producer.state]).toEqual([ErrorCode.INVALID_REQUEST, "Empty"]);
   });
 
+  test("a producer cannot add a partition of an internal topic", () => {
+    const producer = new TestProducer(startCluster(), 1);
+    const response = begin(producer.coordinator, "AddPartitionsToTxn", 3, {
+      v3AndBelowTransactionalId: producer.identity.transactionalId,
+      v3AndBelowProducerId: producer.identity.producerId,
+      v3AndBelowProducerEpoch: producer.identity.producerEpoch,
+      v3AndBelowTopics: [{ name: "__transaction_state", partitions: [0] }],
+    })();
+    const code = response.resultsByTopicV3AndBelow[0]?.resultsByPartition[0]?.partitionErrorCode;
+    expect([code, producer.state]).toEqual([ErrorCode.TOPIC_AUTHORIZATION_FAILED, "Empty"]);
+  });
+
   test("at the producer limit, WriteTxnMarkers accepts only known producers", () => {
     const cluster = startCluster();
     const producer = new TestProducer(cluster, 1);

@@ -16,6 +16,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { NameSet } from "../../../base/name_map.ts";
 import { countdown } from "../../coordinator/groups.ts";
+import { isInternalTopic } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { downgradeFenced } from "./producer_fenced.ts";
 
@@ -81,6 +82,9 @@ function add(broker: Broker, call: Call, entry: Entry, done: (result: Result) =>
     done({ transactionalId: entry.transactionalId, topicResults });
   };
   const errors = partitions.map(({ topic, partition }) => {
+    // As in Kafka, a producer adds an offsets partition only with AddOffsetsToTxn.
+    if (version < batchedSince && isInternalTopic(topic))
+      return ErrorCode.TOPIC_AUTHORIZATION_FAILED;
     const denial = version < batchedSince ? broker.access.check(call, "Topic", topic) : null;
     if (denial !== null) return denial.code;
     return broker.image.topicByName(topic)?.slotOf(partition) === undefined
