@@ -23,6 +23,7 @@ type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 /** Source: sys/socket.h, fcntl.h, sys/epoll.h and linux/tcp.h. */
 const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
 const [socketLevel, receiveBuffer, acceptsConnections] = [1, 8, 30];
+const unsentLowWatermark = 25;
 const [epollModify, epollReadable] = [3, 1];
 /** `epoll_event` is packed only on x64. */
 const epollDataAt = process.arch === "x64" ? 4 : 8;
@@ -152,6 +153,11 @@ export class TcpSockets {
   /** Stops the kernel from growing the buffer. It doubles `bytes` for its own overhead. */
   setReceiveBuffer(descriptor: number, bytes: number): void {
     this.#libc.setsockopt(descriptor, socketLevel, receiveBuffer, Int32Array.of(bytes), 4);
+  }
+
+  /** Writes block once this much is unsent. Bytes in flight do not count. Source: TCP_NOTSENT_LOWAT. */
+  limitUnsent(descriptor: number, bytes: number): void {
+    this.#libc.setsockopt(descriptor, tcpLevel, unsentLowWatermark, Int32Array.of(bytes), 4);
   }
 
   /**

@@ -11,6 +11,9 @@ const connectionBytes = { kafka: 4096, http: 4096, grpc: 32_768, tls: 20_480 } a
 /** What Bun reads from a socket at once. */
 const socketReadBytes = 512 * 1024;
 
+/** The default maximum of net.ipv4.tcp_wmem. */
+const sendBufferBytes = 4 * 1024 * 1024;
+
 export function bytesPerConnection(protocol: "kafka" | "http" | "grpc", isTls: boolean): number {
   return connectionBytes[protocol] + (isTls ? connectionBytes.tls : 0);
 }
@@ -39,6 +42,12 @@ export class ConnectionSlots {
     const count =
       owner === null ? this.#loginDescriptors.heldBy(address) : descriptors.heldBy(owner);
     return count * socketReadBytes > requests.capacity;
+  }
+
+  /** Whether the kernel's send buffers of the owner could hold more than `responses`. */
+  hasManySendBuffers(owner: string): boolean {
+    const { descriptors, responses } = this.#budgets;
+    return descriptors.heldBy(owner) * sendBufferBytes > responses.capacity;
   }
 
   /** Always succeeds, by closing the oldest connection of the address that has the most. */

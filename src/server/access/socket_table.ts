@@ -29,6 +29,7 @@ const unacknowledgedBytesMax = 16 * 1024;
  * a callback. A client with many connections therefore gets small receive buffers.
  */
 const crowdedReceiveBytes = 32 * 1024;
+const crowdedUnsentBytes = 16 * 1024;
 
 interface Port {
   readonly requiresLogin: boolean;
@@ -95,6 +96,8 @@ interface Entry extends ClientSocket {
 export class SocketTable {
   readonly #host: SocketHost;
   #system: TcpSockets | null = null;
+  /** Separate from `#system`, which starts the scans. */
+  #options: TcpSockets | null = null;
   readonly #ports = new Map<number, Port>();
   readonly #byKey = new NameMap<string, Entry>();
   readonly #byDescriptor = new Map<number, Entry>();
@@ -144,6 +147,17 @@ export class SocketTable {
     entry.owner = login.owner;
     if (entry.descriptor >= 0 && !entry.isClosed) this.#admit(entry);
     return entry;
+  }
+
+  /**
+   * Call for each admitted connection of any listener. No pool is charged for what the kernel has
+   * accepted, so unread responses beyond a few connections must stay in the node. `owner` is null
+   * before a login.
+   */
+  limitUnsent(descriptor: number, owner: string | null): void {
+    if (descriptor < 0 || owner === null || !this.#host.slots.hasManySendBuffers(owner)) return;
+    this.#options ??= TcpSockets.open();
+    this.#options?.limitUnsent(descriptor, crowdedUnsentBytes);
   }
 
   /** Starts the next scan without waiting for its interval. */
@@ -297,8 +311,9 @@ export class SocketTable {
       owner === null
         ? slots.admitBeforeLogin(address, port.connectionBytes, close)
         : slots.admit(owner, port.connectionBytes, close);
-    if (entry.release === null) close("too many connections");
-    else if (slots.isCrowded(owner, address))
+    if (entry.release === null) return close("too many connections");
+    this.limitUnsent(entry.descriptor, owner);
+    if (slots.isCrowded(owner, address))
       this.#system?.setReceiveBuffer(entry.descriptor, crowdedReceiveBytes);
   }
 

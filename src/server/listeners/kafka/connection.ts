@@ -230,6 +230,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#releaseSlot?.();
       return close("too many connections");
     }
+    this.#host.sockets.limitUnsent(descriptorOf(this.#socket), isEstablished ? owner : null);
     const claim = (pool: "requests" | "responses", reason: string): Claim =>
       budgets[isEstablished ? pool : "logins"].claim(owner, () => close(reason));
     this.#requestMemory = claim("requests", "request memory exhausted");
