@@ -88,6 +88,6 @@ test("registry: the JSON of one request is bounded by the memory limit", async (
   const frame = frameWithSchemaId(id, Uint8Array.of(0x90, 0x4e, ...new Uint8Array(5001)));
   expect(await decodeFramed(session, [frame, frame])).toMatchObject([
     { json: expect.stringContaining("AAA") },
-    { error: expect.stringContaining("request fewer") },
+    { error: expect.stringContaining("request fewer, or raise server.memory_limit") },
   ]);
 });

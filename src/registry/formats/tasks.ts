@@ -99,7 +99,9 @@ export const tasks = {
         const json = chars > charsMax ? "" : decode(payload);
         chars += json.length;
         if (chars <= charsMax) return json;
-        throw new Error("the records decode to too much JSON for one request; request fewer");
+        throw new Error(
+          "the records decode to too much JSON for one request; request fewer, or raise server.memory_limit if it is below 4 GiB",
+        );
       }),
     );
   },
