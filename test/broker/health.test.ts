@@ -3,6 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
+import { totalMetadataWeightOf } from "../../src/core/metadata/metadata.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, fetchPartition, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
@@ -334,4 +335,15 @@ test("health: a hybrid leader is listed outside the ISR if older records have no
   expect(cluster.partitions()).toMatchObject([
     { leaderId: next, replicaNodes: [next, leader], isrNodes: [], offlineReplicas: [leader] },
   ]);
+});
+
+test("health: metadata at 85% of its limit is reported", () => {
+  const { cluster, leader } = start();
+  const { settings, image, health } = cluster.node(leader).node.broker;
+  const codesAt = (ratio: number) => {
+    const limit = totalMetadataWeightOf(image) / ratio / 0.4;
+    Object.assign(settings, { memory: { ...settings.memory, limit } });
+    return Array.from(health.reasons(), ({ code }) => code);
+  };
+  expect([codesAt(0.84), codesAt(0.86)]).toEqual([[], ["pool-full"]]);
 });

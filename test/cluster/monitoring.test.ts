@@ -61,6 +61,15 @@ test("metrics: one node reports a group's lag over the partitions of all leaders
   await expectLag(`${2 + 6}`);
 });
 
+test("metrics: a node reports the weight of the metadata and its limit", async () => {
+  const metrics = await cluster.metrics(1);
+  expect(metrics.get('pyralog_metadata_weight_bytes{kind="topics"}')).toBeGreaterThan(30_000);
+  expect(metrics.get('pyralog_metadata_weight_bytes{kind="acls"}')).toBe(0);
+  expect(metrics.get("pyralog_metadata_weight_limit_bytes")).toBe(
+    Math.floor(0.4 * (metrics.get("pyralog_memory_limit_bytes") ?? 0)),
+  );
+});
+
 test("alerts: each has a runbook section and a test, and uses metrics that exist", async () => {
   const runbook = readFileSync(join(root, "docs/operations/runbook.md"), "utf8");
   expect([...(runbook.match(/(?<=^## )\w+/gm) ?? [])]).toEqual(alertNames);

@@ -6,7 +6,11 @@ import { recordStats } from "./record_stats.ts";
 import { nodeStates } from "../../contracts/host/commands.ts";
 import { healthStatuses, statusOf } from "../../contracts/operations/health.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import { featureLevelMax } from "../../core/metadata/metadata.ts";
+import {
+  featureLevelMax,
+  metadataWeightMaxOf,
+  metadataWeightsOf,
+} from "../../core/metadata/metadata.ts";
 import { consumerLagMetrics } from "./consumer_lag.ts";
 import {
   type NodeRegistry,
@@ -77,7 +81,8 @@ function requestDurationMetric({ counters: { requestDuration } }: MetricSources)
   });
 }
 
-function memoryMetrics({ broker: { budgets, settings } }: MetricSources): Metric[] {
+function memoryMetrics({ broker }: MetricSources): Metric[] {
+  const { budgets, settings } = broker;
   const { descriptors, ...pools } = budgets;
   const perPool = (field: "used" | "capacity" | "evictions") => () =>
     Object.entries(pools).map(([name, budget]): Sample => [name, budget[field]]);
@@ -90,6 +95,17 @@ function memoryMetrics({ broker: { budgets, settings } }: MetricSources): Metric
       "Connections, streams and buffers that a pool has evicted.",
       perPool("evictions"),
       "pool",
+    ),
+    gauge(
+      "metadata_weight_bytes",
+      "Estimated memory of the cluster's topics, configs, ACLs, quotas and users.",
+      () => Object.entries(metadataWeightsOf(broker.image)),
+      "kind",
+    ),
+    gauge(
+      "metadata_weight_limit_bytes",
+      "The limit on their sum while this node is the controller.",
+      () => Math.floor(metadataWeightMaxOf(settings)),
     ),
     gauge(
       "client_descriptors",

@@ -13,7 +13,11 @@ import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
-import type { LocalFaults } from "../../metadata/metadata.ts";
+import {
+  type LocalFaults,
+  metadataWeightMaxOf,
+  totalMetadataWeightOf,
+} from "../../metadata/metadata.ts";
 import { type Availability, sampleMs, stallSamples } from "./availability.ts";
 import type { Shares } from "../share/shares.ts";
 import { type ClusterHealth, nameOf } from "./cluster_health.ts";
@@ -248,6 +252,14 @@ export class NodeHealth {
         `find the cause with "pyralog health --memory", or raise ${limit}`,
       );
     }
+    const metadataRatio = totalMetadataWeightOf(image) / metadataWeightMaxOf(settings);
+    if (metadataRatio >= fullPoolRatio)
+      yield reason(
+        "pool-full",
+        "degraded",
+        `the cluster's metadata uses ${Math.floor(100 * metadataRatio)}% of its limit`,
+        "raise server.memory_limit, or delete topics, configs, ACLs, quotas or users",
+      );
     const { error } = partitions.remote.health();
     if (error !== null)
       yield reason(

@@ -87,6 +87,17 @@ test.each([
   expect(cluster.create("t")?.code).toBe(POLICY_VIOLATION);
 });
 
+test("metadata space: the error gives the use and the limit", () => {
+  const cluster = limitedTo(1e6);
+  cluster.create("t", 80);
+  expect(cluster.create("u", 20)).toMatchObject({
+    code: POLICY_VIOLATION,
+    message: expect.stringContaining(
+      "uses 0.8 MB and would exceed 1.0 MB, 40% of server.memory_limit",
+    ),
+  });
+});
+
 test("metadata space: the entries of one command count together", () => {
   const names = Array.from({ length: 200 }, (_, i) => `${i}`);
   const operations = [

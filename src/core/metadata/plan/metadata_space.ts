@@ -4,7 +4,12 @@
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import type { ClusterImage } from "../image/image.ts";
-import { metadataWeightMaxOf, partitionWeight, userWeight } from "../metadata_weights.ts";
+import {
+  metadataShare,
+  metadataWeightMaxOf,
+  partitionWeight,
+  userWeight,
+} from "../metadata_weights.ts";
 
 /**
  * The part of the limit by which configs, ACLs, quotas and users may exceed it, and which each of them
@@ -12,34 +17,56 @@ import { metadataWeightMaxOf, partitionWeight, userWeight } from "../metadata_we
  */
 const reservedShare = 1 / 32;
 
+type MetadataKind = "topics" | "configs" | "acls" | "quotas" | "users";
+
+/** The weight of each kind of metadata, in bytes. `topics` includes their partitions. */
+export function metadataWeightsOf(image: ClusterImage): Record<MetadataKind, number> {
+  return {
+    topics: image.partitionCount * partitionWeight + image.topicNamesWeight,
+    configs: image.configs.weight,
+    acls: image.authorizer.acls.weight,
+    quotas: image.quotas.weight,
+    users: image.users.size * userWeight,
+  };
+}
+
+export function totalMetadataWeightOf(image: ClusterImage): number {
+  return Object.values(metadataWeightsOf(image)).reduce((sum, weight) => sum + weight, 0);
+}
+
 /** The room that one command has left for its kind of metadata. */
 export class MetadataSpace {
+  readonly #limit: number;
+  #used: number;
   #free: number;
+  /** Shared by all rejected changes of the command. */
+  #full: CommandResult | null = null;
 
-  constructor(image: ClusterImage, kind: "topics" | "configs" | "acls" | "quotas" | "users") {
-    const limit = metadataWeightMaxOf(image.settings);
-    const weights = {
-      topics: image.partitionCount * partitionWeight + image.topicNamesWeight,
-      configs: image.configs.weight,
-      acls: image.authorizer.acls.weight,
-      quotas: image.quotas.weight,
-      users: image.users.size * userWeight,
-    };
-    const free = Object.values(weights).reduce((rest, weight) => rest - weight, limit);
-    this.#free = kind === "topics" ? free : limit * reservedShare + Math.max(free, -weights[kind]);
+  constructor(image: ClusterImage, kind: MetadataKind) {
+    this.#limit = metadataWeightMaxOf(image.settings);
+    this.#used = totalMetadataWeightOf(image);
+    const free = this.#limit - this.#used;
+    const own = metadataWeightsOf(image)[kind];
+    this.#free = kind === "topics" ? free : this.#limit * reservedShare + Math.max(free, -own);
   }
 
   /** Returns an error unless the weight fits. A change that adds nothing always does. */
   reserve(growth: number): CommandResult | null {
     if (growth <= 0) return null;
-    if (growth > this.#free) return full;
+    if (growth > this.#free) {
+      this.#full ??= fullError(this.#used, this.#limit);
+      return this.#full;
+    }
     this.#free -= growth;
+    this.#used += growth;
     return null;
   }
 }
 
-const full: CommandResult = {
-  code: ErrorCode.POLICY_VIOLATION,
-  message:
-    "The cluster's metadata would exceed its part of server.memory_limit; raise it, or delete topics, configs, ACLs, quotas or users",
-};
+function fullError(used: number, limit: number): CommandResult {
+  const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(1)} MB`;
+  return {
+    code: ErrorCode.POLICY_VIOLATION,
+    message: `The cluster's metadata uses ${megabytes(used)} and would exceed ${megabytes(limit)}, ${100 * metadataShare}% of server.memory_limit; raise it, or delete topics, configs, ACLs, quotas or users`,
+  };
+}
