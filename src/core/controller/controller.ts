@@ -9,6 +9,7 @@
 // Invariants: an outcome is delivered after the metadata that it depends on; a committed entry is
 // durable on a majority of voters; a command is planned only when the store can accept it.
 
+import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Command, Outcome, QuorumMember } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -75,8 +76,6 @@ import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
 
 export { encodeImage } from "./image_codec.ts";
-
-const noBytes = new Uint8Array(0);
 
 export type * from "./control_contract.ts";
 export { controlLimits } from "./control_contract.ts";
