@@ -178,6 +178,19 @@ test.each(["partitions", "users"] as const)(
 );
 
 test.each(["partitions", "users"] as const)(
+  "metadata space: above the limit, _schemas is created only if it is small (%s)",
+  (kind) => {
+    const cluster = aboveLimit(kind);
+    const compact = { "cleanup.policy": "compact" };
+    expect([
+      cluster.create("_schemas", 2, compact)?.code,
+      cluster.create("_schemas", 1, { "retention.ms": "1".padEnd(2000) })?.code,
+      cluster.create("_schemas", 1, compact)?.code,
+    ]).toEqual([POLICY_VIOLATION, POLICY_VIOLATION, NONE]);
+  },
+);
+
+test.each(["partitions", "users"] as const)(
   "metadata space: above the limit, a client learns that its topic exists (%s)",
   (kind) => {
     const cluster = aboveLimit(kind);

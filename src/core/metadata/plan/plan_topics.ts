@@ -19,7 +19,7 @@ import { metadataWeightMaxOf, partitionWeight, textWeightOf } from "../metadata_
 import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
 import { mirrorLevel } from "./plan_features.ts";
-import { internalTopicLayout } from "../configs/configs.ts";
+import { excessCharsOf, internalTopicLayout } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import {
   validateReplicaList,
@@ -77,8 +77,8 @@ export function planCreateTopics(
   let total = image.partitionCount;
   const reserve = (topic: TopicToCreate): CommandResult | null => {
     const count = partitionCountOf(image, topic);
-    // There are only three, and groups and transactions cannot work without them.
-    if (topic.internal) return validatePartitionCount(total, count, partitionsMax);
+    if (isExemptFromMemoryLimit(topic, count))
+      return validatePartitionCount(total, count, partitionsMax);
     return (
       validatePartitionCount(total, count, partitionLimitOf(image)) ??
       memory.reserve(count * partitionWeight + textWeightOf(topic.name)) ??
@@ -117,6 +117,15 @@ export function planCreateTopics(
     });
   }
   return { records, outcome: { kind: "create-topics", topics } };
+}
+
+/**
+ * Groups, transactions and the registry cannot work without their topics, of which there are only
+ * four. A client can create `_schemas` too, so only the registry's small layout is exempt.
+ */
+function isExemptFromMemoryLimit(topic: TopicToCreate, partitionCount: number): boolean {
+  if (topic.name !== schemasTopic) return topic.internal;
+  return partitionCount === 1 && excessCharsOf(topic.name, valuesOf(topic)) === 0;
 }
 
 export function requestedPartitions(image: ClusterImage, topics: readonly TopicToCreate[]): number {
