@@ -18,6 +18,7 @@ const bytesPerUnit: ReadonlyMap<string, number> = new Map([
   ["b", 1],
   ...["k", "m", "g", "t"].flatMap((prefix, i): [string, number][] => [
     [prefix, 1024 ** (i + 1)],
+    [`${prefix}i`, 1024 ** (i + 1)],
     [`${prefix}ib`, 1024 ** (i + 1)],
     [`${prefix}b`, 1000 ** (i + 1)],
   ]),
@@ -35,7 +36,7 @@ export function msOf(text: string): number | null {
   return parse(text, (name) => msPerUnit.get(name.replace(/(?<=.{3})s$/, "")));
 }
 
-/** Returns the bytes of "100", "64k", "10GiB" or "2GB", or null. */
+/** Returns the bytes of "100", "64k", "1Gi", "10GiB" or "2GB", or null. */
 export function bytesOf(text: string): number | null {
   return parse(text, (name) => bytesPerUnit.get(name.toLowerCase()));
 }
@@ -67,7 +68,7 @@ const msPerConfigUnit: Readonly<Record<string, number>> = {
 export function withoutUnit(name: string, text: string): string {
   if (!/[a-z]\s*$/i.test(text)) return text;
   const [, timeUnit = ""] = /[._](ms|seconds|minutes|hours)$/.exec(name) ?? [];
-  const isSize = /[._](bytes|size|memory_limit|throttled\.rate)$|[._]bytes[._]/.test(name);
+  const isSize = /[._](bytes|size|throttled[._]rate)$|[._]bytes[._]/.test(name);
   const isMemberCount = /group[._]/.test(name) && /max[._]size$/.test(name);
   const value =
     timeUnit !== ""

@@ -158,7 +158,7 @@ test("server: a type or range error states the expected value", () => {
     'node.toml:2:1: server.node_id must be an integer from 0 to 2147483647, not "one"',
   );
   expect(problem({ set: ["storage.segment_max_size=1000"] }).message).toBe(
-    '--set: storage.segment_max_size must be an integer from 16777216 to 2147483648, a multiple of 4096, not "1000"',
+    '--set: storage.segment_max_size must be a size from 16MiB to 2GiB, in bytes or as a string with a unit such as KiB, MB or GiB, not "1000"',
   );
   expect(problem({ env: { PYRALOG_STORAGE_ENABLE_MMAP: "yes" } }).message).toBe(
     'PYRALOG_STORAGE_ENABLE_MMAP: storage.enable_mmap must be true or false, not "yes"',
@@ -393,4 +393,15 @@ test("server: a Kafka config is answered with our setting, or a warning if it is
     "KAFKA_CFG_NODE_ID is ignored; use PYRALOG_SERVER_NODE_ID",
     "kafka.replica_fetch_max_bytes (--set) has no effect: leaders push batches to their replicas",
   ]);
+});
+
+test("server: every size takes the same units, and is rounded down to its step", () => {
+  const sizes = [...keyByPath].filter(([, { documentation }]) => /\bbytes\b/i.test(documentation));
+  expect(sizes.length).toBeGreaterThanOrEqual(9);
+  for (const [path] of sizes) {
+    const texts = path.endsWith("index_interval") ? ["1MB", "1Mi"] : ["1GB", "1Gi", "0.5 GiB"];
+    for (const text of texts) load({ toml: `${path} = "${text}"` });
+  }
+  const { storage } = load({ toml: 'storage.cache.max_size = "1GB"' }).config;
+  expect(storage.cache.max_size).toBe(999_997_440);
 });

@@ -12,6 +12,7 @@ import {
 } from "../../base/limits.ts";
 import { memoryLimitMin } from "../../contracts/host/memory_plan.ts";
 import { saslMechanisms } from "../../contracts/access/sasl.ts";
+import { bytesOf } from "../../text/units.ts";
 
 /** The result of validating one value. */
 export type Parsed<T> =
@@ -74,21 +75,23 @@ function invalid(expected: string): { readonly kind: "invalid"; readonly expecte
 interface Range {
   readonly min: number;
   readonly max: number;
-  /** The value is a multiple of this. */
+}
+
+interface SizeRange {
+  readonly min: number;
+  readonly max?: number;
+  /** The value is rounded down to a multiple of this. */
   readonly step?: number;
 }
 
-function readInteger(range: Range, raw: unknown): Parsed<number> {
-  const { min, max, step = 1 } = range;
-  const multiple = step === 1 ? "" : `, a multiple of ${step}`;
-  const expected = invalid(`an integer from ${min} to ${max}${multiple}`);
+function readInteger({ min, max }: Range, raw: unknown): Parsed<number> {
+  const expected = invalid(`an integer from ${min} to ${max}`);
   if (typeof raw !== "number" || !Number.isSafeInteger(raw)) return expected;
-  return raw < min || raw > max || raw % step !== 0 ? expected : value(raw);
+  return raw < min || raw > max ? expected : value(raw);
 }
 
-function integerSchema({ min, max, step }: Range): Readonly<Record<string, unknown>> {
-  const multiple = step === undefined ? {} : { multipleOf: step };
-  return { type: "integer", minimum: min, maximum: max, ...multiple };
+function integerSchema({ min, max }: Range): Readonly<Record<string, unknown>> {
+  return { type: "integer", minimum: min, maximum: max };
 }
 
 function integerOfText(text: string): unknown {
@@ -117,19 +120,36 @@ function optionalInteger(
   return key<number | null>(null, documentation, { ...options, schema }, read, integerOfText);
 }
 
-/** Null until it is set. Accepts bytes, or text with a decimal or binary unit: "512MB", "2GiB", "2Gi". */
-function byteSize(min: number, documentation: string): Key<number | null> {
-  const read = (raw: unknown): Parsed<number | null> => {
-    const [, digits, prefix = "", binary] = /^([\d.]+) ?([KMGT])(i)?B?$/.exec(String(raw)) ?? [];
-    const unit = (binary === undefined ? 1000 : 1024) ** ("KMGT".indexOf(prefix) + 1);
-    const bytes = digits === undefined ? raw : Math.floor(Number(digits) * unit);
-    const size = readInteger({ min, max: Number.MAX_SAFE_INTEGER }, bytes);
+/** Exact, such as "16MiB" or "512MB". */
+function sizeText(bytes: number): string {
+  const texts = ["GiB", "MiB", "MB"].map((unit) => `${bytes / (bytesOf(`1${unit}`) ?? 1)}${unit}`);
+  return texts.find((text) => /^[1-9]\d*[GM]/.test(text)) ?? String(bytes);
+}
+
+/** Accepts bytes, or text with a unit. */
+function byteSize(
+  fallback: number,
+  { min, max = Number.MAX_SAFE_INTEGER, step = 1 }: SizeRange,
+  documentation: string,
+): Key<number> {
+  const bounds =
+    max === Number.MAX_SAFE_INTEGER
+      ? `of at least ${sizeText(min)}`
+      : `from ${sizeText(min)} to ${sizeText(max)}`;
+  const read = (raw: unknown): Parsed<number> => {
+    const size = readInteger({ min, max }, typeof raw === "string" ? bytesOf(raw) : raw);
     return size.kind === "value"
-      ? size
-      : invalid(`a size of at least ${min / 1e6}MB, such as "2GiB"`);
+      ? value(size.value - (size.value % step))
+      : invalid(`a size ${bounds}, in bytes or as a string with a unit such as KiB, MB or GiB`);
   };
-  const schema = { type: ["integer", "string"] };
-  return key<number | null>(null, documentation, { schema }, read, integerOfText);
+  const schema = { ...integerSchema({ min, max }), type: ["integer", "string"] };
+  const note = step === 1 ? "" : ` Rounded down to a multiple of ${step}.`;
+  return key(fallback, documentation + note, { schema }, read, integerOfText);
+}
+
+/** Null until it is set. */
+function optionalByteSize(range: SizeRange, documentation: string): Key<number | null> {
+  return optional(byteSize(0, range, documentation));
 }
 
 function nodeCount(documentation: string): Key<number | "auto"> {
@@ -373,12 +393,12 @@ export const configKeys = {
       (text) => text !== "" && !text.includes("\0"),
       "a list of directories",
     ),
-    memory_limit: byteSize(
-      memoryLimitMin,
+    memory_limit: optionalByteSize(
+      { min: memoryLimitMin },
       "Memory that the node may use, in bytes or as text such as \"2GiB\". The nodes of a machine divide it equally. Every pool and cache takes its size from it. Defaults to 75% of the container's limit, or half of the machine's memory, and is at least 512 MB per node.",
     ),
-    producer_state_size: byteSize(
-      1_000_000,
+    producer_state_size: optionalByteSize(
+      { min: 1_000_000 },
       "The part of a node's memory_limit that holds the state of idempotent and transactional producers, in bytes or as text. Defaults to 8% of the pools. Raise it for jobs that use many producer IDs.",
     ),
     advertised_addr: advertisedAddress(
@@ -407,7 +427,7 @@ export const configKeys = {
     ),
   },
   storage: {
-    segment_max_size: integer(
+    segment_max_size: byteSize(
       268_435_456,
       { min: segmentBytesMin, max: 2_147_483_648, step: 4096 },
       "Size in bytes of a segment of the log, which all partitions share. At least 16 MiB.",
@@ -417,7 +437,7 @@ export const configKeys = {
       { min: 0, max: 1024 },
       "Most freed segment files kept for reuse, which makes syncs faster. A node keeps enough for 30 seconds of writes, and none when idle.",
     ),
-    index_interval: integer(
+    index_interval: byteSize(
       4096,
       { min: 512, max: 1_048_576 },
       "Bytes of adjacent batches of a partition per segment index entry.",
@@ -441,12 +461,12 @@ export const configKeys = {
       { min: erasureIntervalMs.min, max: 31_536_000_000 },
       "How long deleted, expired and compacted records may stay in this node's files. A compacted topic uses its max.compaction.lag.ms if that is lower.",
     ),
-    merge_rate: integer(
+    merge_rate: byteSize(
       67_108_864,
       { min: 0, max: 4_294_967_295 },
       "Bytes per second that segment merges write, unless the disk is full. 0 disables merging, and with it the erasure of shared segments.",
     ),
-    scrub_rate: integer(
+    scrub_rate: byteSize(
       8_388_608,
       { min: 0, max: 4_294_967_295 },
       "Bytes per second at which sealed segments, and separately chunk files, are checked for corruption. 0 disables scrubbing.",
@@ -457,7 +477,7 @@ export const configKeys = {
       "Time between the starts of two scrub passes.",
     ),
     cache: {
-      max_size: optionalInteger(
+      max_size: optionalByteSize(
         { min: stagingBytesMin, max: 4_294_967_296, step: 4096 },
         "Size in bytes of the staging ring, which buffers writes and caches the newest records. Defaults to 64 MiB, or 32 MiB if server.memory_limit is below 1 GiB.",
       ),
@@ -484,12 +504,12 @@ export const configKeys = {
       region: optionalText(
         "Region of an S3 bucket. Defaults to AWS_REGION, AWS_DEFAULT_REGION or us-east-1.",
       ),
-      chunk_size: integer(
+      chunk_size: byteSize(
         33_554_432,
         { min: 65_536, max: 1_073_741_824 },
         "Size in bytes of an object. An object is built in memory, so a low server.memory_limit reduces this size.",
       ),
-      cache_size: optionalInteger(
+      cache_size: optionalByteSize(
         { min: 1_048_576, max: 68_719_476_736 },
         "Bytes of memory for remote reads. Up to half is used for read-ahead. Defaults to a share of server.memory_limit.",
       ),

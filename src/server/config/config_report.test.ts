@@ -84,7 +84,7 @@ test("server: the JSON schema has every key with its range and default", () => {
     expect<unknown>(at(path)["default"] ?? null).toEqual(always);
   }
   expect(at("server.node_id")).toMatchObject({ type: "integer", minimum: 0, maximum: 2147483647 });
-  expect(at("storage.segment_max_size")).toMatchObject({ multipleOf: 4096 });
+  expect(at("storage.segment_max_size")).toMatchObject({ type: ["integer", "string"] });
   expect(at("replication.durability")).toMatchObject({ enum: ["fsync", "os"] });
   expect(at("security.insecure_listeners")).toMatchObject({ type: "array" });
   expect(at("server")).toMatchObject({ type: "object", additionalProperties: false });
