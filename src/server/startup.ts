@@ -17,6 +17,7 @@ import { ExitCode, FatalError } from "./process/exit.ts";
 import { probePorts } from "./process/ports.ts";
 import { createLoopStats } from "./observability/event_loop_monitor.ts";
 import { ConfigError } from "./config/config_error.ts";
+import { isAuthenticationEnabled } from "./config/listeners.ts";
 import type { RemoteSettings } from "../contracts/host/remote_tasks.ts";
 
 /** Exists while `pyralog recover` replaces the contents of a data directory. */
@@ -229,9 +230,7 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
       allowsUnprotected: config.security.allow_everyone_if_no_acl_found,
     },
     copysetStrategy: config.replication.copyset_strategy,
-    isAuthenticationEnabled: [config.security, ...Object.values(config.listeners)].some(
-      ({ authentication }) => authentication !== null && authentication.length > 0,
-    ),
+    isAuthenticationEnabled: isAuthenticationEnabled(config, config.listeners),
     // DescribeLogDirs names the directory by the absolute path that tools expect.
     kafka: new Map([...config.kafkaSettings, ["log.dirs", resolve(config.server.data_dir)]]),
     ...(config.storage.remote.url !== null && { remote: remoteSettingsOf(config) }),

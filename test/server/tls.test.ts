@@ -196,6 +196,7 @@ test("[system] server: certificates are validated, and TLS with authentication a
     "server.bind_addr=0.0.0.0:9092",
     "server.http_addr=0.0.0.0:8080",
     "security.authentication=PLAIN",
+    "security.super_users=User:admin",
     ...pair,
   ];
   const checked = await cli(["config", "check", ...all.flatMap((each) => ["--set", each])]);

@@ -405,3 +405,13 @@ test("server: every size takes the same units, and is rounded down to its step",
   const { storage } = load({ toml: 'storage.cache.max_size = "1GB"' }).config;
   expect(storage.cache.max_size).toBe(999_997_440);
 });
+
+test("server: logins and ACLs without a super user cause a warning", () => {
+  const warningsOf = (...set: string[]) => load({ set }).warnings;
+  const logins = "security.authentication=SCRAM-SHA-256";
+  for (const setting of [logins, "listeners.http.authentication=SCRAM-SHA-256"])
+    expect(warningsOf(setting)).toEqual([expect.stringContaining("super_users is empty")]);
+  expect(warningsOf(logins, "security.super_users=User:admin")).toEqual([]);
+  expect(warningsOf(logins, "security.authorization=off")).toEqual([]);
+  expect(warningsOf("security.authorization=on")).toEqual([]);
+});

@@ -27,6 +27,7 @@ import {
   type ListenerConfig,
   resolveListeners,
   securityProtocolOf,
+  superUsersWarningOf,
   validateListeners,
 } from "./listeners.ts";
 import {
@@ -36,7 +37,7 @@ import {
   positionVariable,
   settingsOfNode,
 } from "./machine.ts";
-import { memoryPlanOf } from "./memory.ts";
+import { memoryPlanOf, memoryWarningOf } from "./memory.ts";
 import type { MemoryPlan } from "../../contracts/host/memory_plan.ts";
 import { counterpartOf, replacedKafkaConfigs, settingFor } from "./kafka_properties.ts";
 import { withoutUnit } from "../../text/units.ts";
@@ -604,10 +605,16 @@ export function explainConfig(input: ConfigInput): {
     const name = kafkaPaths.get(`kafka.${snake}`) ?? "";
     return numberOf(rawPath.kafka.get(name) ?? brokerConfigByName.get(name)?.default ?? "");
   };
+  const memory = memoryPlanOf(values, count);
+  for (const warning of [
+    memoryWarningOf(values, count, memory),
+    superUsersWarningOf(machine.values, machine.listeners, machineListeners),
+  ])
+    if (warning !== null) input.warn(warning);
   const config = {
     ...values,
     ...security,
-    memory: memoryPlanOf(values, count),
+    memory,
     machineNodes,
     listeners,
     clientListeners,

@@ -64,6 +64,28 @@ export function validateListeners(
     warn('security.oidc has no effect: add "OAUTHBEARER" to security.authentication');
 }
 
+/** Whether `security.authorization = "auto"` enforces ACLs. */
+export function isAuthenticationEnabled({ security }: Sections, named: Named): boolean {
+  return [security, ...Object.values(named)].some(
+    ({ authentication }) => authentication !== null && authentication.length > 0,
+  );
+}
+
+/** Returns a warning if users log in and ACLs apply, but no user is exempt from them. */
+export function superUsersWarningOf(
+  sections: Sections,
+  named: Named,
+  listeners: readonly ListenerConfig[],
+): string | null {
+  const { authorization: mode, super_users: superUsers, bootstrap_user: user } = sections.security;
+  const hasAcls = mode === "auto" ? isAuthenticationEnabled(sections, named) : mode === "on";
+  const hasLogins = listeners.some(
+    ({ tls, mechanisms }) => tls === "mutual" || mechanisms.length > 0,
+  );
+  if (!hasAcls || !hasLogins || superUsers.length > 0) return null;
+  return `security.super_users is empty, so ACLs can lock out every administrator, and none can use the reserved connections and memory of an overloaded node; add one, such as "User:${user}"`;
+}
+
 function bindings({ server, observability }: Sections, named: Named): readonly Binding[] {
   const { metrics_host: host, metrics_port: port } = observability;
   const builtIn = [

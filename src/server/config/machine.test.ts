@@ -86,7 +86,7 @@ test("machine: a node that has data is never dropped or emptied silently", () =>
   expect(load([...set, "server.nodes=auto"]).machineNodes).toHaveLength(3);
   const warnings: string[] = [];
   load([...set, "server.nodes=2"], undefined, warnings);
-  expect(warnings).toEqual([expect.stringContaining("does not run node 2001")]);
+  expect(warnings).toContainEqual(expect.stringContaining("does not run node 2001"));
   expect(() => load([...set, "server.nodes=3", "server.extra_data_dirs=/b,/c"])).toThrow(
     "gives /c to node 2001, but its data is in",
   );

@@ -1,9 +1,13 @@
 import { expect, test } from "bun:test";
 import { type Config, loadConfig } from "./config.ts";
-import { defaultMemoryLimit } from "./memory.ts";
+import { defaultMemoryLimit, memoryWarningOf } from "./memory.ts";
+
+function load(set: readonly string[], warn: (line: string) => void = () => {}): Config {
+  return loadConfig({ file: null, set, env: {}, readFile: () => "", warn });
+}
 
 function planOf(...set: string[]): Config["memory"] {
-  return loadConfig({ file: null, set, env: {}, readFile: () => "", warn() {} }).memory;
+  return load(set).memory;
 }
 
 test("memory: the default is 75% of a container's limit, or half of the machine", () => {
@@ -39,4 +43,22 @@ test("memory: a limit that is too small is rejected", () => {
   expect(() => planOf("server.memory_limit=512MB", "storage.cache.max_size=268435456")).toThrow(
     "raise it to",
   );
+});
+
+test("memory: a limit above the memory of the machine or container causes a warning", () => {
+  const warningOf = (machineBytes: number, containerBytes: number, ...set: string[]) => {
+    const config = load(set);
+    const { machineNodes, memory } = config;
+    return memoryWarningOf(config, machineNodes.length, memory, machineBytes, containerBytes);
+  };
+  const limit = "server.memory_limit=4GB";
+  expect(warningOf(4e9, 0, limit)).toBeNull();
+  expect(warningOf(3e9, 2 ** 64, limit)).toContain("(4000 MB) exceeds this machine's memory (3000");
+  expect(warningOf(8e9, 3e9, limit, "server.nodes=2")).toContain(
+    "(4000 MB for 2 nodes) exceeds this container's memory (3000 MB)",
+  );
+  expect(warningOf(8e9, 1e9, "server.nodes=2")).toContain("lower server.nodes");
+  const warnings: string[] = [];
+  load(["server.memory_limit=1000TB"], (line) => warnings.push(line));
+  expect(warnings).toEqual([expect.stringContaining("lower it, or add memory")]);
 });

@@ -5,13 +5,18 @@ import { memoryLimitMin, type MemoryPlan, planMemory } from "../../contracts/hos
 import { ConfigError } from "./config_error.ts";
 import type { Sections } from "./config_keys.ts";
 
+function isContainer(machineBytes: number, containerBytes: number): boolean {
+  return containerBytes > 0 && containerBytes < machineBytes;
+}
+
 /** Leaves the rest to the page cache, and on a machine also to other processes. */
 export function defaultMemoryLimit(
   machineBytes = totalmem(),
   containerBytes = process.constrainedMemory(),
 ): number {
-  const isContainer = containerBytes > 0 && containerBytes < machineBytes;
-  return Math.floor(isContainer ? containerBytes * 0.75 : machineBytes / 2);
+  return Math.floor(
+    isContainer(machineBytes, containerBytes) ? containerBytes * 0.75 : machineBytes / 2,
+  );
 }
 
 /** Returns the plan of one node on a machine that runs `nodeCount`. */
@@ -36,4 +41,27 @@ export function memoryPlanOf({ server, storage }: Sections, nodeCount = 1): Memo
   throw new ConfigError(
     `server.memory_limit = ${limit} is too small for server.producer_state_size, storage.cache.max_size and storage.remote.cache_size; raise it to ${neededBytes}, or remove those settings`,
   );
+}
+
+/** Returns a warning if the nodes of this machine may together use more memory than it has. */
+export function memoryWarningOf(
+  { server }: Sections,
+  nodeCount: number,
+  plan: MemoryPlan,
+  machineBytes = totalmem(),
+  containerBytes = process.constrainedMemory(),
+): string | null {
+  const [place, bytes] = isContainer(machineBytes, containerBytes)
+    ? ["container", containerBytes]
+    : ["machine", machineBytes];
+  const limit = server.memory_limit ?? nodeCount * plan.limit;
+  if (limit <= bytes) return null;
+  const megabytes = (size: number): string => `${Math.floor(size / 1e6)} MB`;
+  const nodes = nodeCount > 1 ? ` for ${nodeCount} nodes` : "";
+  const lower = nodeCount > 1 ? "server.nodes or the cache sizes" : "the cache sizes";
+  const [subject, remedy] =
+    server.memory_limit === null
+      ? ["the smallest possible server.memory_limit", `lower ${lower}`]
+      : ["server.memory_limit", "lower it"];
+  return `${subject} (${megabytes(limit)}${nodes}) exceeds this ${place}'s memory (${megabytes(bytes)}), so the kernel may kill a node under load; ${remedy}, or add memory`;
 }
