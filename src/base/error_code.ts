@@ -113,6 +113,15 @@ export const ErrorCode = {
 
 export type ErrorCode = (typeof ErrorCode)[keyof typeof ErrorCode];
 
+const errorNames = Object.fromEntries(
+  Object.entries(ErrorCode).map(([name, code]) => [code, name]),
+);
+
+/** Returns Kafka's name of the code, or its digits if it is unknown. */
+export function errorNameOf(code: number): string {
+  return errorNames[code] ?? String(code);
+}
+
 const messageCharsMax = 1000;
 
 /** Shortens an error message. Messages quote client input, and protocol strings are limited. */

@@ -306,6 +306,8 @@ test("access: the topics of one request succeed and fail separately, and auto-cr
   });
   expect(topics.map(({ errorCode }) => errorCode)).toEqual([29, 29, 0]);
   expect((await root.admin.cluster(["uncreated", "hidden"])).topics).toEqual([]);
+  await awaitAudit(/"api":"Metadata","operation":"Create".*"uncreated".*"authorization-denied"/);
+  await awaitAudit(/"api":"Metadata","operation":"Describe".*"hidden".*"authorization-denied"/);
   const produced = await session.query("Produce", 12, {
     acks: -1,
     timeoutMs: 15_000,

@@ -66,6 +66,18 @@ describe("metadata", () => {
     expect(JSON.stringify(audit.mock.calls)).toMatch(/admin-change.*late.*REQUEST_TIMED_OUT/);
   });
 
+  test("an automatic creation that fails is audited with its reason", () => {
+    const node = withTopics();
+    Object.assign(node.node.broker.image.settings, { memory: { limit: 100_000 } });
+    const audit = spyOn(node, "recordAudit");
+    const [topic] = metadata(node, 9, { topics: byName("new") }).topics;
+    expect(topic?.errorCode).toBe(ErrorCode.POLICY_VIOLATION);
+    const reason = expect.stringContaining("raise server.memory_limit");
+    expect<unknown>(audit.mock.calls).toMatchObject([
+      ["admin-change-failed", {}, { createdTopic: "new", result: "POLICY_VIOLATION", reason }],
+    ]);
+  });
+
   const rejected: readonly (readonly [string, Record<string, string>, boolean, string, number])[] =
     [
       ["request forbids it", {}, false, "new", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],

@@ -349,6 +349,19 @@ test.each([
   expect(failure?.reason).toEndWith(reason);
 });
 
+test("dead letters: a failed creation of the topic is reported with its reason", () => {
+  const cluster = startQueue(copies);
+  configure(cluster, { "errors.deadletterqueue.auto.create.topics.enable": "true" }, 4, "");
+  enqueue(cluster, 1);
+  const worker = new Worker(cluster, "a");
+  worker.take();
+  Object.assign(worker.node.node.broker.image.settings, { memory: { limit: 100_000 } });
+  worker.settle(0, 0, "reject");
+  cluster.tick(1500, 250);
+  const [failure] = worker.node.node.broker.shares.deadLetters.failures.values();
+  expect(failure?.reason).toMatch(/^topic dlq.t cannot be created: .*server.memory_limit/);
+});
+
 test("dead letters: the creation of the topic is audited even if the partition is dropped meanwhile", () => {
   const cluster = startQueue(copies);
   configure(cluster, { "errors.deadletterqueue.auto.create.topics.enable": "true" }, 4, "");

@@ -7,7 +7,7 @@ import type {
   OffsetCommitResponse,
 } from "../../../proto/kafka/08_offset_commit.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
-import { ErrorCode } from "../../base/error_code.ts";
+import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
 import { aclNameCharsMax } from "../../base/limits.ts";
 import { NameMap, NameSet } from "../../base/name_map.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
@@ -206,8 +206,7 @@ function changesByResult(api: string, request: unknown, response: unknown): Map<
 }
 
 function resultOf(code: number): string {
-  if (code === ErrorCode.NONE) return "OK";
-  return Object.entries(ErrorCode).find(([, each]) => each === code)?.[0] ?? String(code);
+  return code === ErrorCode.NONE ? "OK" : errorNameOf(code);
 }
 
 /** Each line is a JSON array of whole changes. Only a change that exceeds a line is split. */

@@ -21,6 +21,7 @@ import {
   type Topic,
   validateTopicName,
 } from "../../metadata/metadata.ts";
+import { auditAutoCreation } from "../access/auto_creation.ts";
 import { addressOf, operationsNotRequested, describeTopic } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PairSet } from "./partition_set.ts";
@@ -49,18 +50,10 @@ function handle(broker: Broker, call: MetadataCall): void {
     (outcome) => {
       const results =
         outcome.kind === "rejected"
-          ? missing.map((name) => ({ name, code: outcome.result.code }))
+          ? missing.map((name) => ({ name, ...outcome.result }))
           : outcome.topics;
-      for (const { name, code } of results) {
-        const fields = { api: "Metadata", createdTopic: name };
-        if (code === ErrorCode.NONE) broker.effects.recordAudit("admin-change", call, fields);
-        // A creation that timed out may still take effect.
-        else if (code === ErrorCode.REQUEST_TIMED_OUT)
-          broker.effects.recordAudit("admin-change", call, {
-            ...fields,
-            result: "REQUEST_TIMED_OUT",
-          });
-      }
+      for (const each of results)
+        auditAutoCreation(broker.effects, call, { api: "Metadata", createdTopic: each.name }, each);
       confirmLeaders(broker, call, new NameMap([...denied, ...failedCreations(missing, outcome)]));
     },
   );

@@ -6,7 +6,10 @@ import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { viewOf } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { ErrorCode, errorNameOf } from "../../../base/error_code.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
+import { auditAutoCreation } from "../access/auto_creation.ts";
 import { FairQueue } from "../../../base/fair_queue.ts";
 import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
 import { deadLettersPerBatchMax } from "../../../base/limits.ts";
@@ -170,20 +173,17 @@ export class DeadLetters {
       const topics = [{ name, ...layout, configs, internal: false }];
       const command = { kind: "create-topics", topics, validateOnly: false } as const;
       // The write ends after the wait if its partition was dropped, but the topic is still created.
-      yield* waitFor((done) =>
+      const { code, message } = yield* waitFor<CommandResult>((done) =>
         this.#host.propose(command, (outcome) => {
-          const { code } = (outcome.kind === "rejected" ? outcome.result : outcome.topics[0]) ?? {};
-          const isInDoubt = code === ErrorCode.REQUEST_TIMED_OUT;
-          if (code === ErrorCode.NONE || isInDoubt)
-            this.#host.effects.recordAudit("admin-change", internalCaller, {
-              api: "ShareAcknowledge",
-              group,
-              createdTopic: name,
-              ...(isInDoubt && { result: "REQUEST_TIMED_OUT" }),
-            });
-          done(outcome);
+          const result =
+            outcome.kind === "rejected" ? outcome.result : elementAt(outcome.topics, 0);
+          const fields = { api: "ShareAcknowledge", group, createdTopic: name };
+          auditAutoCreation(this.#host.effects, internalCaller, fields, result);
+          done(result);
         }),
       );
+      if (code !== ErrorCode.NONE && image.topicByName(name) === undefined)
+        return `topic ${name} cannot be created: ${message ?? errorNameOf(code)}`;
     }
     const topic = image.topicByName(name);
     if (topic === undefined)
