@@ -2,6 +2,7 @@
 // loaded only on failure, because it imports the client library.
 
 import {
+  ConnectionRejectedError,
   CorruptBatchError,
   KafkaError,
   LoginRequiredError,
@@ -107,6 +108,12 @@ export function toCommandError(error: unknown): CommandError | null {
       CommandExit.unreachable,
       error.message,
       "log in with --username and --password-file, or use --profile",
+    );
+  if (error instanceof ConnectionRejectedError)
+    return new CommandError(
+      CommandExit.unreachable,
+      error.message,
+      'close unused ones; the node logs the limit as "connections-rejected" · behind a proxy, check that the node is running',
     );
   if (error instanceof UnreachableError) {
     const suggestion = advice[error.lastError ?? ""];

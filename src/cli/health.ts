@@ -6,6 +6,7 @@ import { accessSync, constants, readFileSync, statfsSync } from "node:fs";
 import { plural } from "../text/plural.ts";
 import {
   Client,
+  ConnectionRejectedError,
   type HealthReport,
   KafkaError,
   LoginRequiredError,
@@ -208,10 +209,13 @@ async function checkReachable(
   } catch (error) {
     const failure = toCommandError(error);
     if (failure === null) throw error;
-    // A node that rejects the TLS settings or the login is running, so `next` does not apply.
-    const isRunning = [TlsMismatchError, LoginRequiredError, KafkaError].some(
-      (type) => error instanceof type,
-    );
+    // A node that rejects the TLS settings, login or connection is running, so `next` does not apply.
+    const isRunning = [
+      TlsMismatchError,
+      LoginRequiredError,
+      ConnectionRejectedError,
+      KafkaError,
+    ].some((type) => error instanceof type);
     return {
       check,
       status: "bad",

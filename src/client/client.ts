@@ -47,6 +47,7 @@ export type {
 } from "./consumer.ts";
 export {
   codeName,
+  ConnectionRejectedError,
   KafkaError,
   LoginRequiredError,
   NotKafkaError,

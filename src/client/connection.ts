@@ -17,6 +17,7 @@ import {
 import { DecodeRejection } from "../wire/rejection.ts";
 import { Writer } from "../wire/writer.ts";
 import {
+  ConnectionRejectedError,
   KafkaError,
   LoginRequiredError,
   NotKafkaError,
@@ -55,6 +56,8 @@ interface PendingRequest {
   readonly fail: (error: Error) => void;
 }
 
+const loginApis: readonly AnyApi[] = [apis.ApiVersions, apis.SaslHandshake, apis.SaslAuthenticate];
+
 export class Connection implements Endpoint {
   readonly address: string;
   /** Called before a request that has timed out fails. */
@@ -80,6 +83,8 @@ export class Connection implements Endpoint {
   #sessionWaiterCount = 0;
   /** The node has responded to ApiVersions and to nothing else. */
   #mayNeedLogin = false;
+  /** The node has responded to nothing after the login. That is when it applies a user's limits. */
+  #isNew = true;
 
   private constructor(address: string, options: ConnectionOptions) {
     this.address = address;
@@ -327,6 +332,7 @@ export class Connection implements Endpoint {
         drain: () => this.#flush(),
         close: () => {
           if (this.#mayNeedLogin) this.#fail(new LoginRequiredError(address));
+          else if (this.#isNew) this.#fail(new ConnectionRejectedError(address));
           else this.#fail(new UnreachableError(address, "the node closed the connection"));
         },
         error: (_, error) => this.#fail(new UnreachableError(address, error.message)),
@@ -404,6 +410,7 @@ export class Connection implements Endpoint {
     }
     this.#slotWaiters.shift()?.();
     this.#mayNeedLogin = pending.api === apis.ApiVersions && this.#options.sasl === undefined;
+    this.#isNew &&= loginApis.includes(pending.api);
     let version = pending.version;
     // Only this response can have a different version than its request; see #negotiate.
     if (pending.api === apis.ApiVersions && frame[5] === ErrorCode.UNSUPPORTED_VERSION) version = 0;

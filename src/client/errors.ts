@@ -155,6 +155,16 @@ export class LoginRequiredError extends UnreachableError {
   }
 }
 
+/** The node disconnected before it served a request. The protocol cannot say why. */
+export class ConnectionRejectedError extends UnreachableError {
+  constructor(address: string) {
+    super(
+      address,
+      "the node closed the connection at once; this user or address may have too many",
+    );
+  }
+}
+
 /** An invalid call, such as naming a nonexistent partition or using a closed client. */
 export class UsageError extends Error {
   override readonly name = "UsageError";

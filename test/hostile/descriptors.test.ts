@@ -1,13 +1,17 @@
-// Bursts of HTTP connections that take every descriptor of a node (ADR 79).
+// Connections that take every descriptor of a node, such as bursts over HTTP (ADR 79).
 
 import { expect, test } from "bun:test";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
+import { toCommandError } from "../../src/cli/error_advice.ts";
+import { Connection as ClientConnection } from "../../src/client/connection.ts";
 import { createTopic, produce } from "../harness/kafka/apis.ts";
 import { encodeBatch } from "../harness/kafka/batch.ts";
 import { Connection } from "../harness/kafka/connection.ts";
+import { rejectionOf } from "../harness/rejection.ts";
 import { nodeCommand } from "../harness/servers/pyralog.ts";
+import { admin, saslSettings } from "../harness/servers/secured.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { batchOf, targetOf } from "./target.ts";
@@ -76,6 +80,36 @@ test("isolation: a burst of HTTP connections fails no worker, segment or topic",
     expect((await fetch(`http://127.0.0.1:${targetOf(server).http}/v1/topics/b`)).status).toBe(200);
     expect(server.log()).not.toContain('"level":"error"');
   } finally {
+    await server.dispose();
+  }
+}, 60_000);
+
+test("isolation: the client and the log explain a connection over its share", async () => {
+  const server = await Server.create({ node: saslSettings });
+  const limit = `ulimit -n ${descriptorsMax}; exec "$@"`;
+  server.executable = ["sh", "-c", limit, "sh", ...nodeCommand()];
+  const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
+  const timeouts = { connectTimeoutMs: 30_000, requestTimeoutMs: 30_000 };
+  const options = { clientId: "t", tls: false, sasl, ...timeouts };
+  const connections: ClientConnection[] = [];
+  const exhaust = async (): Promise<void> => {
+    while (connections.length < descriptorsMax) {
+      const connection = await ClientConnection.open(server.address, options);
+      connections.push(connection);
+      await connection.call("DescribeHealth", { includeCluster: false });
+    }
+  };
+  try {
+    await server.start();
+    expect(toCommandError(await rejectionOf(exhaust()))).toMatchObject({
+      message: expect.stringContaining("may have too many"),
+      next: expect.stringContaining("connections-rejected"),
+    });
+    await until("the rejection is logged", () =>
+      /User:admin has used its share.*open file limit.*connections-rejected/.test(server.log()),
+    );
+  } finally {
+    for (const connection of connections) connection.close();
     await server.dispose();
   }
 }, 60_000);

@@ -571,3 +571,13 @@ test("http: no route leaves a check to Elysia, whose errors print the value", ()
   });
   expect(unchecked.map(({ method, path }) => `${method} ${path}`)).toEqual([]);
 });
+
+test("gateway: a stream over its owner's share names the owner and the limit", () => {
+  const { capacity } = connections;
+  connections.charge("User:alice", capacity);
+  try {
+    expect(() => gateway.admitStream("User:alice")).toThrow(/User:alice .* server.memory_limit/);
+  } finally {
+    connections.charge("User:alice", -capacity);
+  }
+});

@@ -18,9 +18,13 @@ export function bytesPerConnection(protocol: "kafka" | "http" | "grpc", isTls: b
   return connectionBytes[protocol] + (isTls ? connectionBytes.tls : 0);
 }
 
+type SharedPool = "descriptors" | "connections";
+
 export class ConnectionSlots {
   readonly #budgets: Budgets;
   readonly #loginDescriptors = new Budget(unauthenticatedConnectionsMax);
+  /** The connections closed for exceeding a share since `takeRejections`, and the last one's cause. */
+  #rejections: { count: number; owner: string; pool: SharedPool } | null = null;
 
   constructor(budgets: Budgets) {
     this.#budgets = budgets;
@@ -60,9 +64,29 @@ export class ConnectionSlots {
   /** Returns the function that releases the slot, or null if the owner already has its share. */
   admit(owner: string, bytes: number, close: (reason: string) => void): (() => void) | null {
     const { descriptors, connections } = this.#budgets;
-    if (!descriptors.makeRoom(owner, 1) || !connections.makeRoom(owner, bytes)) return null;
-    const evict = (): void => close("too many connections");
-    return hold(descriptors.claim(owner, evict), connections.claim(owner, evict), bytes);
+    if (!descriptors.makeRoom(owner, 1)) return this.#reject(owner, "descriptors");
+    if (!connections.makeRoom(owner, bytes)) return this.#reject(owner, "connections");
+    const claim = (pool: SharedPool): Claim =>
+      this.#budgets[pool].claim(owner, () => {
+        this.#reject(owner, pool);
+        close("too many connections");
+      });
+    return hold(claim("descriptors"), claim("connections"), bytes);
+  }
+
+  #reject(owner: string, pool: SharedPool): null {
+    this.#rejections = { count: (this.#rejections?.count ?? 0) + 1, owner, pool };
+    return null;
+  }
+
+  /** Returns the fields of a log line, or null. The client sees only a closed connection. */
+  takeRejections(): { readonly count: number; readonly reason: string } | null {
+    if (this.#rejections === null) return null;
+    const { count, owner, pool } = this.#rejections;
+    this.#rejections = null;
+    const limit = pool === "descriptors" ? "the open file limit" : "server.memory_limit";
+    const reason = `${owner} has used its share of the ${pool} pool; close its unused connections, give each application its own user, or raise ${limit}`;
+    return { count, reason };
   }
 
   /** For a connection's unsent bytes. `owner` is null before a login. */

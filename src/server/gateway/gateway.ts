@@ -20,7 +20,7 @@ import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
 import { expireBodies, type PendingBody } from "./bodies.ts";
-import { busy, shuttingDown } from "./problems.ts";
+import { busy, shuttingDown, tooManyStreams } from "./problems.ts";
 import { Router } from "./router.ts";
 
 /** A long-lived request or response: NDJSON, server-sent events, a WebSocket or an RPC stream. */
@@ -178,7 +178,7 @@ export class Gateway {
 
   /** Throws `busy` unless the owner may open another stream. */
   admitStream(owner: string): void {
-    if (!this.budgets.connections.makeRoom(owner, streamBytes)) throw busy();
+    if (!this.budgets.connections.makeRoom(owner, streamBytes)) throw tooManyStreams(owner);
   }
 
   /** Call `admitStream` first, and `removeStream` when it has ended. */

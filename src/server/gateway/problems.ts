@@ -276,6 +276,14 @@ export function busy(): Problem {
   });
 }
 
+export function tooManyStreams(owner: string): Problem {
+  return new Problem(
+    "busy",
+    `${owner} has used its share of this node's connections and streams. Close unused ones, give each application its own user, or raise server.memory_limit.`,
+    { retryable: true },
+  );
+}
+
 /** For a request that would not fit even on an idle node. */
 export function exceedsShare(bytesMax: number): Problem {
   return new Problem(

@@ -199,6 +199,8 @@ export class Listeners {
   sweep(now: number): void {
     this.#updateDescriptorLimit();
     for (const each of [this.kafka, ...this.#http, ...this.#grpc]) each.sweep(now);
+    const rejections = this.#host.slots.takeRejections();
+    if (rejections !== null) this.#host.log("warn", "connections-rejected", rejections);
   }
 
   #updateDescriptorLimit(): void {

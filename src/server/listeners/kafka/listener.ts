@@ -198,6 +198,7 @@ export class KafkaListener {
       this.#host.log("warn", "connections-rejected", {
         count: this.#rejectedCount,
         max: this.#connectionsMax,
+        reason: "close unused connections, or raise max.connections or max.connections.per.ip",
       });
       this.#rejectedCount = 0;
     }
