@@ -274,6 +274,7 @@ test("access: permissions on the cluster neither create nor delete _schemas, nor
     allow("operator", ["Create", "Cluster"], "kafka-cluster"),
     allow("operator", ["Delete", "Cluster"], "kafka-cluster"),
   ]);
+  await awaitMetadata();
   await http(admin, "POST", `${baseOf(1)}/registry/subjects/kept/versions`, { schema: '"int"' });
   const session = connect(user, 1);
   const { topics } = await session.query("CreateTopics", 7, {

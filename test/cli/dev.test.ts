@@ -181,7 +181,7 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
   expect((await run(["topic", "delete", "m", "--yes", ...all])).code).toBe(0);
   const isolation = await three("partition", "2");
   expect(isolation.err).toMatch(
-    /^node 2 is isolated from 1 and 3\. .*\n {2}undo it: pyralog dev heal\n$/,
+    /^(waiting.*\n)*node 2 is isolated from 1 and 3\. .*\n {2}undo it: pyralog dev heal\n$/,
   );
   expect(JSON.parse((await three("status", "-o", "json")).out)).toMatchObject([
     ...[{ isolatedFrom: [2] }, { isolatedFrom: [1, 3] }, { isolatedFrom: [2] }],

@@ -100,10 +100,13 @@ test("cli: bench stays within its duration and memory with large records", async
 
 test("cli: an interrupted bench prints its report and deletes its topic", async () => {
   const run = new RunningCli(["bench", "-d", "60s", "--rate", "100", "-b", server.address]);
-  await until("its topic exists", async () =>
-    (await runOk(["topic", "list"])).includes("pyralog-bench"),
-  );
-  await Bun.sleep(300);
+  // It handles signals only once it produces.
+  await until("its topic has records", async () => {
+    const topics: { name: string; records: number }[] = JSON.parse(
+      await runOk(["topic", "list", "-o", "json"]),
+    );
+    return topics.some(({ name, records }) => name.startsWith("pyralog-bench") && records > 0);
+  });
   run.signal("SIGINT");
   expect(await run.waitForExit()).toBe(1);
   expect(run.out).toContain("records ");

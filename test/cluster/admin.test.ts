@@ -1,8 +1,6 @@
 // Reassignment under load and the admin tools, on four real processes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readdirSync, readFileSync } from "node:fs";
-import { join } from "node:path";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { Client } from "../../src/client/client.ts";
 import { Connection } from "../../src/client/connection.ts";
@@ -102,17 +100,6 @@ test("cluster: a partition is reassigned to a new leader under load", async () =
   expect(found).toEqual(Array.from({ length: sent }, (_, i) => i));
 });
 
-/** Returns the nodes whose data files contain the text. */
-function holders(text: string): number[] {
-  return ids.filter((id) => {
-    const { dataDir } = cluster.server(id);
-    const files = readdirSync(dataDir, { recursive: true, withFileTypes: true });
-    return files.some(
-      (file) => file.isFile() && readFileSync(join(file.parentPath, file.name)).includes(text),
-    );
-  });
-}
-
 async function tool(id: number, ...args: readonly string[]): Promise<unknown> {
   const [, http = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(id).log()) ?? [];
   const run = await cli([...args, "--http", http, "-o", "json"]);
@@ -139,7 +126,7 @@ test.each([...copysetStrategies])(
       const named = [...nodes].sort();
       await until(
         "the expected nodes store the record",
-        () => holders(value).join() === named.join(),
+        () => cluster.nodesStoring(value).join() === named.join(),
       );
       return named;
     };

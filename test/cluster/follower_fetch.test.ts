@@ -67,7 +67,8 @@ test.each([...copysetStrategies])(
   "[system] cluster: kcat reads from the node in its rack (%s)",
   async (strategy) => {
     const topic = `near-${strategy}`;
-    const configs = { "pyralog.copyset.strategy": strategy };
+    // With a smaller quorum the follower could lag, and the leader would then serve the consumer.
+    const configs = { "pyralog.copyset.strategy": strategy, "min.insync.replicas": "3" };
     await client.admin.createTopic({ name: topic, partitions: 1, configs });
     await produce(topic, 0, count);
     const leader = await leaderOf(topic);

@@ -16,6 +16,7 @@ beforeAll(async () => {
   cluster = await Cluster.start(ids.length, { node: { "server.http_addr": "127.0.0.1:0" } });
   client = new Client({ bootstrap: [cluster.server(1).address] });
   await client.admin.createTopic({ name: "t", partitions });
+  await cluster.waitForTopic("t");
 });
 afterAll(async () => {
   await client?.close();

@@ -21,6 +21,7 @@ beforeAll(async () => {
   cluster = await Cluster.start(3, { node: { "server.http_addr": "127.0.0.1:0" } });
   client = new Client({ bootstrap: [cluster.server(1).address] });
   await client.admin.createTopic({ name: "t", partitions: 1 });
+  await cluster.waitForTopic("t");
   first = await leader();
   [next = 0, entryNode = 0] = [1, 2, 3].filter((id) => id !== first);
   [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(entryNode).log()) ?? [];

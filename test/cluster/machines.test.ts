@@ -5,6 +5,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
+import { raftTimeoutsEnv } from "../harness/servers/cluster.ts";
 import { nodeCommand } from "../harness/servers/pyralog.ts";
 import { until } from "../harness/until.ts";
 
@@ -54,6 +55,7 @@ class Machine {
     ];
     this.#child = new Child({
       command: [...nodeCommand(), ...all.flatMap((each) => ["--set", each])],
+      env: raftTimeoutsEnv,
       logPath: join(this.folder, `${++this.#starts}.log`),
     });
   }

@@ -301,13 +301,15 @@ test("console: a filtered tail reports its lag, and catches up without skipping"
   await ui.see("Waiting for records");
   await ui.page.waitForResponse(/search/);
   const [produced, shown] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const held = Promise.withResolvers<void>();
   // Without time to search, the node responds after one turn.
   await ui.page.route(/search/, async (route) => {
     const body = route.request().postDataJSON();
+    held.resolve();
     await (body.ranges === undefined ? produced : shown).promise;
     await route.continue({ postData: { ...body, timeoutMs: 0 } });
   });
-  await ui.page.waitForRequest(/search/);
+  await held.promise;
   const records = Array.from({ length: 5000 }, (_, i) => ({ value: i % 1000 ? "hay" : "needle" }));
   await node.call("POST", "/v1/topics/secret/records?partition=1", { records });
   produced.resolve();

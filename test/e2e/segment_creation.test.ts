@@ -33,7 +33,7 @@ test("e2e: a failure to create a segment is logged, and writes resume once it is
     await until("the failure is logged", () => server.log().includes("segment-creation-failed"));
     for (const path of blockedPaths) rmdirSync(path);
     await until("writes resume", async () => (await send()) === 0);
-    expect(server.log()).toContain("disk-recovered");
+    await until("the recovery is logged", () => server.log().includes("disk-recovered"));
     connection.close();
   } finally {
     await server.dispose();

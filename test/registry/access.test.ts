@@ -97,15 +97,23 @@ test("registry: a deleted user's queued writes fail, and its WebSocket is closed
     } as never);
     const closed = new Promise((resolve) => (socket.onclose = ({ code }) => resolve(code)));
     await until("the socket is open", () => socket.readyState === WebSocket.OPEN);
-    const writes = Array.from({ length: 200 }, () =>
-      send(`${base}/registry/config/t`, "PUT", { compatibility: "NONE" }, eve),
-    );
-    await Promise.race(writes);
+    const write = () => send(`${base}/registry/config/t`, "PUT", { compatibility: "NONE" }, eve);
+    const first = Array.from({ length: 200 }, write);
+    // The queue stays full however long the deletion takes.
+    const writes = first.map(async (pending) => {
+      let result = await pending;
+      while (result.status === 200) result = await write();
+      return result;
+    });
+    await Promise.race(first);
     await send(`${base}/v1/users/eve`, "DELETE", undefined, asAdmin);
     expect((await Promise.all(writes)).map(({ status }) => status)).toContain(401);
     expect(await closed).toBe(1008);
+    // The log is written asynchronously. Its first such line is the user's creation.
+    const parts = () => server.log().split("AlterUserScramCredentials");
+    await until("the deletion is logged", () => parts().length > 2);
     // Only an append that was in flight may follow the deletion.
-    const later = server.log().split("AlterUserScramCredentials").at(-1) ?? "";
+    const later = parts().at(-1) ?? "";
     expect(later.split("AlterSchemaConfig").length).toBeLessThanOrEqual(2);
   } finally {
     await server.dispose();

@@ -7,13 +7,21 @@ import { version } from "../../package.json" with { type: "json" };
 import { stepsOf } from "../docs/markdown.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Sandbox } from "../harness/process/sandbox.ts";
+import { raftTimeoutsEnv } from "../harness/servers/cluster.ts";
 import { needTool, root, run } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 
 const folder = scratchDir("securing");
 const name = `pyralog-v${version}-linux-${process.arch}`;
 const unpacked = join(folder, name);
-const environment = `XDG_CONFIG_HOME=${folder} PYRALOG_OBSERVABILITY_LOG_LEVEL=debug PYRALOG_SERVER_GRPC_ADDR=127.0.0.1:0`;
+const environment = Object.entries({
+  ...raftTimeoutsEnv,
+  XDG_CONFIG_HOME: folder,
+  PYRALOG_OBSERVABILITY_LOG_LEVEL: "debug",
+  PYRALOG_SERVER_GRPC_ADDR: "127.0.0.1:0",
+})
+  .map((entry) => entry.join("="))
+  .join(" ");
 let sandbox: Sandbox;
 
 afterAll(() => {

@@ -2,9 +2,24 @@
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { metadata } from "../kafka/apis.ts";
+import { Connection } from "../kafka/connection.ts";
 import { freePort, freePorts } from "../process/child.ts";
+import { until } from "../until.ts";
 import { node } from "./pyralog.ts";
 import { Server } from "./server.ts";
+
+/**
+ * Nodes share cores and a disk with other tests. A pause must not cause an election or fence a node.
+ * Crashes are still detected immediately, by refused connections.
+ */
+const [heartbeatIntervalMs, electionTimeoutMs] = [500, 2000];
+
+/** The same timeouts for nodes that `Cluster` does not start. */
+export const raftTimeoutsEnv = {
+  PYRALOG_RAFT_HEARTBEAT_INTERVAL_MS: `${heartbeatIntervalMs}`,
+  PYRALOG_RAFT_ELECTION_TIMEOUT_MS: `${electionTimeoutMs}`,
+};
 
 export interface ClusterOptions {
   /** Settings of every node, such as "raft.election_timeout_ms". */
@@ -117,10 +132,8 @@ export class Cluster {
       "server.replication_addr": `${this.#peerHost}:0`,
       "cluster.bootstrap_servers": this.#peers,
       "storage.segment_max_size": 16 * 1024 * 1024,
-      // Nodes share cores and a disk with other tests. A pause must not cause an election or fence
-      // a node. Crashes are still detected immediately, by refused connections.
-      "raft.heartbeat_interval_ms": 500,
-      "raft.election_timeout_ms": 2000,
+      "raft.heartbeat_interval_ms": heartbeatIntervalMs,
+      "raft.election_timeout_ms": electionTimeoutMs,
       ...(this.#options.hasRacks === true && { "kafka.broker_rack": `r${id}` }),
       ...(this.#options.canRebalance !== true && {
         "kafka.pyralog_auto_rebalance_delay_ms": 86_400_000,
@@ -144,6 +157,28 @@ export class Cluster {
 
   async whenReady(): Promise<void> {
     await Promise.all([...this.servers.values()].map((server) => server.whenReady()));
+  }
+
+  /** Waits until every node has the topic. Its creation waits only for the node that responds. */
+  async waitForTopic(name: string): Promise<void> {
+    for (const [id, { address }] of this.servers) {
+      const connection = await Connection.open(address);
+      await until(`node ${id} has topic ${name}`, async () => {
+        const [topic] = await metadata(connection, [name]);
+        return topic?.error === 0;
+      }).finally(() => connection.close());
+    }
+  }
+
+  /** Returns the running nodes whose log segments contain `text`. */
+  nodesStoring(text: string): readonly number[] {
+    return [...this.servers].flatMap(([id, { running, dataDir }]) => {
+      if (!running) return [];
+      const folder = join(dataDir, "log");
+      // The node renames its other files, such as a new checkpoint, while they are listed.
+      const segments = readdirSync(folder).filter((name) => name.endsWith(".seg"));
+      return segments.some((name) => readFileSync(join(folder, name)).includes(text)) ? [id] : [];
+    });
   }
 
   /** The ID of the controller with the highest term in the logs of running nodes, or 0. */

@@ -2,8 +2,6 @@
 // their replicas both in the nodes' files and through the CLI.
 
 import { expect } from "bun:test";
-import { readdirSync, readFileSync } from "node:fs";
-import { join } from "node:path";
 import { until } from "../until.ts";
 import { Client } from "../../../src/client/client.ts";
 import { cli } from "../process/cli.ts";
@@ -68,15 +66,8 @@ export class ClusterFixture {
     return (JSON.parse(out) as readonly NodeStatus[]).find((row) => row.node === node);
   }
 
-  /** Returns the running nodes whose log files contain `text`. */
   nodesStoring(text: string): readonly number[] {
-    return this.running.filter((id) => {
-      const { dataDir } = this.cluster.server(id);
-      const files = readdirSync(join(dataDir, "log"), { withFileTypes: true });
-      return files.some(
-        (file) => file.isFile() && readFileSync(join(file.parentPath, file.name)).includes(text),
-      );
-    });
+    return this.cluster.nodesStoring(text);
   }
 
   /** Returns the replicas that `pyralog explain` reports for an offset of partition 0. */
