@@ -50,7 +50,10 @@ function record<F extends Fields>(name: string, fields: F): Message<F> {
 }
 
 /** From feature level 3. `Spares` in src/contracts/log/copyset.ts documents the fields. */
-export const spares = { spares: array(node).tag(0), sparesFrom: int64.tag(1) };
+const spares = { spares: array(node).tag(0), sparesFrom: int64.tag(1) };
+
+/** From feature level 3: how a seal changes its epoch's placement. A quorum of 0 changes nothing. */
+export const sealPlacement = { ...spares, writeQuorum: int8.tag(2) };
 
 /** Copyset tables and placements. Other fields of the same record refer to them by index. */
 const placementList = {
@@ -261,7 +264,7 @@ const SealsRecord = record("SealsRecord", {
       end: offset,
       /** Offsets from `end` on may have been acknowledged, but no replica has them anymore. */
       lossPossible: bool,
-      ...spares,
+      ...sealPlacement,
     }),
   }),
 });

@@ -108,6 +108,7 @@ const samples: readonly MetadataRecord[] = [
             lossPossible: true,
             spares: [],
             sparesFrom: 0,
+            writeQuorum: 0,
           },
         ],
       },

@@ -33,7 +33,17 @@ function depose() {
       const epochs = { target: image.targetOf(slot), epoch: image.epochOf(slot) };
       fixture.run({
         kind: "commit-seals",
-        seals: [{ ...name, ...epochs, end: offset(end), lossPossible, spares: [], sparesFrom: 0 }],
+        seals: [
+          {
+            ...name,
+            ...epochs,
+            end: offset(end),
+            lossPossible,
+            spares: [],
+            sparesFrom: 0,
+            writeQuorum: 0,
+          },
+        ],
       });
     },
     trim: (to: number) =>

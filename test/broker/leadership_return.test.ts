@@ -43,6 +43,7 @@ test.each([...copysetStrategies])(
         lossPossible: false,
         spares: [],
         sparesFrom: 0,
+        writeQuorum: 0,
       };
       fixture.run({ kind: "commit-seals", seals: [{ ...seal, ...epochs }] });
     }

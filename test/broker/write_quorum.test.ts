@@ -1,4 +1,4 @@
-// The majority floor of the write quorum, spares, and partitions that stay in limbo (ADR 62).
+// The majority floor of the write quorum, spares, and partitions that stay in limbo (ADR 62, 107).
 
 import { expect, test } from "bun:test";
 import { nodeId, type Slot } from "../../src/base/ids.ts";
@@ -6,7 +6,7 @@ import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { snapshotBatches } from "../../src/core/controller/image_codec.ts";
 import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
-import { batchOf, createTopic, listOffset, produceBatch } from "./data_requests.ts";
+import { batchOf, createTopic, listOffset, produceBatch, produceRequest } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
 const noFloor = { "pyralog.write.quorum.floor": "none" };
@@ -125,6 +125,47 @@ test("spares: a node that returns during the failover becomes the spare", () => 
   cluster.restart(spare);
   cluster.tickUntil(isOpen);
   expect(cluster.readAll()).toEqual([1]);
+});
+
+const everyReplica = copysetStrategies.map((strategy) => ({ strategy, writeQuorum: 3 }));
+
+test.each(everyReplica)("no spare: a lower min.insync.replicas ends the wait (%j)", (options) => {
+  const { cluster, stop, isOpen, leader, epochs } = start(3, options);
+  stop(leader);
+  cluster.tick(5000, 50);
+  expect(isOpen()).toBe(false);
+  cluster.configure("topic", "min.insync.replicas", "2");
+  cluster.tickUntil(isOpen);
+  cluster.fill(1);
+  expect(cluster.readAll()).toEqual([2]);
+  expect(epochs()[0]).toMatchObject({ lossPossible: false, placement: { writeQuorum: 2 } });
+  cluster.restart(leader, { losesDisk: true });
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+  expect(cluster.storedBatches(leader)).toBe(2);
+});
+
+test("no spare: a failover does not lower the write quorum below a majority", () => {
+  const { cluster, stop, isOpen, leader, copyset } = start(3, { writeQuorum: 3, kafka: noFloor });
+  stop(leader);
+  stop(copyset.find((id) => id !== leader) ?? 0);
+  cluster.configure("topic", "min.insync.replicas", "1");
+  cluster.tick(5000, 50);
+  expect(isOpen()).toBe(false);
+});
+
+test.each(everyReplica)("no spare: the leader serves reads without a follower (%j)", (options) => {
+  const { cluster, leader, copyset, epochs } = start(3, options);
+  const follower = copyset.find((id) => id !== leader) ?? 0;
+  cluster.kill(follower);
+  cluster.leader().send("Produce", 9, produceRequest(batchOf(["in flight"])));
+  cluster.fence(follower);
+  cluster.tick(60_000, 50);
+  expect(epochs().map(({ state }) => state)).toEqual(["open"]);
+  expect(cluster.readAll()).toEqual([1]);
+  expect(cluster.reasons()).toContain("partitions-unavailable");
+  cluster.restart(follower);
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+  expect(produceBatch(cluster.leader(), batchOf(["y"]))).toMatchObject({ errorCode: 0 });
 });
 
 test("limbo: a partition that cannot fail over holds up neither others nor readiness", () => {

@@ -213,6 +213,8 @@ export type PlannedCommand =
         /** The nodes that store batches from `sparesFrom` on in place of unreachable members. */
         readonly spares: readonly NodeId[];
         readonly sparesFrom: number;
+        /** The lower write quorum of `target` from now on, or 0 if it keeps its own (ADR 107). */
+        readonly writeQuorum: number;
       })[];
     }
   /**

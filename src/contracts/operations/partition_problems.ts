@@ -8,7 +8,7 @@ export interface PartitionProblem {
 }
 
 const startNodes = "start the offline nodes";
-const startNodesOrElect = `${startNodes}, or give up their records: pyralog topic elect-unclean TOPIC/PARTITION`;
+const elect = "give up their records: pyralog topic elect-unclean TOPIC/PARTITION";
 const checkReplicas = "check the disks of the replicas, and the replication port between the nodes";
 const restoreQuorum = "start any offline nodes, or wait until their replicas are rebuilt";
 
@@ -28,7 +28,7 @@ export const leaderProblems = {
   failoverBlocked: {
     code: "failover-blocked",
     reason: "cannot fail over: too few replicas of the latest records are online and intact",
-    remedy: startNodesOrElect,
+    remedy: `${startNodes}, lower min.insync.replicas if it is above a majority, or ${elect}`,
   },
   failoverStalled: {
     code: "failover-stalled",
@@ -47,7 +47,7 @@ export const replicaProblems = {
   recordsOffline: {
     code: "records-offline",
     reason: "cannot be read completely: too few replicas of some records are online",
-    remedy: startNodesOrElect,
+    remedy: `${startNodes}, or ${elect}`,
   },
   leadersResigning: {
     code: "leaders-resigning",

@@ -118,6 +118,7 @@ const commands: ByKind<Command> = {
         lossPossible: true,
         spares: [node],
         sparesFrom: 7,
+        writeQuorum: 2,
       },
     ],
   },

@@ -107,7 +107,7 @@ describe("metadata: epochs of a partition", () => {
               };
               fixture.run({
                 kind: "commit-seals",
-                seals: [{ ...seal, spares: [], sparesFrom: 0 }],
+                seals: [{ ...seal, spares: [], sparesFrom: 0, writeQuorum: 0 }],
               });
               model.seal(of, by, each.at, lossPossible);
               break;
@@ -247,7 +247,7 @@ describe("metadata: epochs of a partition", () => {
     };
     fixture.run({
       kind: "commit-seals",
-      seals: [{ ...seal, lossPossible: false, spares: [], sparesFrom: 0 }],
+      seals: [{ ...seal, lossPossible: false, spares: [], sparesFrom: 0, writeQuorum: 0 }],
     });
     const owners = [0, 9, 10, 24, 25, 99].map((at) => ownerOf(image.epochsOf(slot), at)?.epoch);
     expect(owners).toEqual([1, 1, 2, 2, 3, 3] as never);

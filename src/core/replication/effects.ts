@@ -29,6 +29,8 @@ export type Proposal =
       readonly lossPossible: boolean;
       readonly spares: readonly NodeId[];
       readonly sparesFrom: number;
+      /** The epoch's lower write quorum, or 0 if it keeps its own. */
+      readonly writeQuorum: number;
     }
   | {
       readonly kind: "soft-bump";
@@ -54,7 +56,7 @@ export type Proposal =
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number };
 
 export interface ReplicationEffects {
-  /** Whether the cluster's feature level allows spares in a seal and `limboEpoch` in a gap. */
+  /** Whether the feature level allows spares and a quorum in a seal, and `limboEpoch` in a gap. */
   readonly hasSparesAndLimboGaps: boolean;
   /** Whether it allows `window-probe`, and `lastBase` in an acknowledgment. */
   readonly hasWindowsAndRanges: boolean;

@@ -4,6 +4,8 @@
 //
 // If too few members of a copyset are reachable, nodes of the next epoch store the batches instead.
 // The seal records them as the epoch's spares (ADR 62). They never take part in finding the end.
+// Without a spare, recovery waits until a member returns or the topic's write quorum is lowered. The
+// seal then records the lower quorum (ADR 107).
 //
 // After an unclean election, recovery does not wait for abandoned nodes. It still ends the epoch
 // without loss if it can. Otherwise it keeps whatever the survivors have (ADR 63).
@@ -15,7 +17,7 @@
 // Invariants: the end is the first offset that so many members of its copyset report absent that
 // fewer than W remain; a member in limbo never counts as absent; nothing below any member's high
 // watermark is truncated; the end is proposed only when every batch below it has W durable
-// replicas.
+// replicas, where W is the quorum that the seal records.
 
 import { f64At } from "../../base/arrays.ts";
 import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
@@ -306,11 +308,13 @@ export class EpochRecovery {
     const isUnclean = this.lossPossible && this.abandoned !== undefined;
     for (const batch of isUnclean ? [] : this.tail) {
       if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
-      isDone = false;
       if (this.isBlocked(batch, effects)) {
         releaseReplica(batch);
+        if (!effects.hasSparesAndLimboGaps || batch.storedOn.size < this.loweredQuorum)
+          isDone = false;
         continue;
       }
+      isDone = false;
       if (requested === this.limits.repairsInFlightMax) break;
       requested += 1;
       if (batch.replica === null) this.requestBatch(batch, effects);
@@ -319,6 +323,12 @@ export class EpochRecovery {
     if (!isDone) return;
     this.state = "committing";
     this.propose(effects);
+  }
+
+  /** The topic's current write quorum, but at least a majority, which repair needs to finish. */
+  private get loweredQuorum(): number {
+    const majority = Math.floor(this.target.placement.table.width / 2) + 1;
+    return Math.max(majority, this.epochs.placement.writeQuorum);
   }
 
   /** Whether only offline nodes could store the batch, and they have had time to respond. */
@@ -441,7 +451,9 @@ export class EpochRecovery {
     const { placement } = this.target;
     const spares = new Set<NodeId>();
     let sparesFrom = 0;
+    let replicasMin = placement.writeQuorum;
     for (const { base, storedOn } of this.tail) {
+      replicasMin = Math.min(replicasMin, storedOn.size);
       const outsiders = storedOn.difference(new Set(copysetAt(placement, base)));
       if (outsiders.size === 0 || storedOn.size - outsiders.size >= placement.writeQuorum) continue;
       if (spares.size === 0) sparesFrom = base;
@@ -456,6 +468,7 @@ export class EpochRecovery {
       lossPossible: this.lossPossible,
       spares: [...spares],
       sparesFrom,
+      writeQuorum: replicasMin < placement.writeQuorum ? replicasMin : 0,
     });
   }
 }

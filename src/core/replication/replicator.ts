@@ -8,7 +8,7 @@
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { isOffline, type NodeState } from "../../contracts/host/commands.ts";
-import { nodesetOf, samePlacement } from "../../contracts/log/copyset.ts";
+import { minCopysetOverlap, nodesetOf, samePlacement } from "../../contracts/log/copyset.ts";
 import {
   epochRecord,
   type Gap,
@@ -396,7 +396,7 @@ export class Replicator {
       }
       this.appendParked(slot, effects);
       this.assertInvariants(slot);
-      if (leader.isBelowQuorum(now))
+      if (leader.isBelowQuorum(now) && this.hasOnlineQuorum(slot))
         effects.propose({ kind: "resign", slot, epoch: leader.currentEpoch });
     }
     this.releaseRound(effects);
@@ -406,6 +406,17 @@ export class Replicator {
     if (this.isLimbo) this.proposeRepaired(effects);
     else this.closeLimboGaps();
     this.proposeCaughtUp(effects);
+  }
+
+  /**
+   * Whether enough replicas are online for any leader to commit. Otherwise this one stays and serves
+   * consumers, because a successor could not finish its epoch recovery (ADR 107).
+   */
+  private hasOnlineQuorum(slot: Slot): boolean {
+    const placement = this.member.epochsOf(slot)?.placement;
+    assert(placement !== undefined, "a leader has metadata");
+    const online = nodesetOf(placement.table).filter((node) => !this.offline.has(node));
+    return minCopysetOverlap(placement.table, online) >= placement.writeQuorum;
   }
 
   /** All partitions at once, so that each follower is woken only once. */

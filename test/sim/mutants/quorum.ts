@@ -83,6 +83,40 @@ export const quorumBugs: readonly ScriptedBug[] = [
     violation,
   },
   {
+    name: "quorum-lowered-unasked",
+    description: "recovery without a spare settles for a majority, although the topic needs more",
+    edits: [
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "Math.max(majority, this.epochs.placement.writeQuorum)",
+        "majority",
+      ],
+    ],
+    test: [quorumTests, "a lower min.insync.replicas ends the wait"],
+    violation,
+  },
+  {
+    name: "lowered-quorum-not-recorded",
+    description: "the seal keeps a write quorum that its last batches do not have",
+    edits: [["src/core/metadata/image/image.ts", "? 1 : seal.writeQuorum", "? 1 : 0"]],
+    test: [quorumTests, "a lower min.insync.replicas ends the wait"],
+    violation,
+  },
+  {
+    name: "quorum-lowered-below-majority",
+    description: "recovery seals with a single replica",
+    edits: [["src/core/replication/epoch_recovery.ts", "Math.max(majority, ", "Math.max(1, "]],
+    test: [quorumTests, "below a majority"],
+    violation,
+  },
+  {
+    name: "resigns-without-successor",
+    description: "a leader resigns although no other could commit, which stops consumers",
+    edits: [["src/core/replication/replicator.ts", " && this.hasOnlineQuorum(slot)", ""]],
+    test: [quorumTests, "serves reads without a follower"],
+    violation,
+  },
+  {
     name: "limbo-waits-for-every-partition",
     description: "one stuck partition keeps its node in limbo",
     edits: [["src/core/replication/replicator.ts", "if (!isStalled || ", "if (true || "]],

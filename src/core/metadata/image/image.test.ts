@@ -206,7 +206,10 @@ function perform(fixture: MetadataFixture, of: Action): void {
         end: of.end as Offset,
         lossPossible: of.end % 2 === 1,
       }; // proof: a natural number
-      fixture.run({ kind: "commit-seals", seals: [{ ...seal, spares: [], sparesFrom: 0 }] });
+      fixture.run({
+        kind: "commit-seals",
+        seals: [{ ...seal, spares: [], sparesFrom: 0, writeQuorum: 0 }],
+      });
       return;
     }
     case "trim": {
@@ -449,6 +452,7 @@ describe("metadata: 100,000 partitions", () => {
         epoch: 2 as LeaderEpoch,
         spares: [],
         sparesFrom: 0,
+        writeQuorum: 0,
         end: 9 as Offset,
       })); // proof: constants in range
       fixture.run({ kind: "commit-seals", seals });
@@ -482,6 +486,7 @@ describe("metadata: 100,000 partitions", () => {
       epoch: 2 as LeaderEpoch,
       spares: [],
       sparesFrom: 0,
+      writeQuorum: 0,
       end: 0 as Offset,
     })); // proof: constants in range
     fixture.run({ kind: "commit-seals", seals });

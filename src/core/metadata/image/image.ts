@@ -347,16 +347,18 @@ export class ClusterImage extends MetadataView {
     // The batch that contains the log start offset may be among the lost ones.
     if (isUnclean) partitionTable.lowerLogStart(slot, end);
     let placement = partitionTable.targetPlacementOf(slot);
-    if (isUnclean || seal.spares.length > 0)
+    // An unclean recovery keeps batches that have a single replica.
+    const writeQuorum = isUnclean ? 1 : seal.writeQuorum;
+    const hasNewPlacement = writeQuorum > 0 || seal.spares.length > 0;
+    if (hasNewPlacement)
       placement = placementTable.numberOf({
         ...placementTable.at(placement),
         ...sparesOf(seal),
-        // An unclean recovery keeps batches that have a single replica.
-        ...(isUnclean && { writeQuorum: 1 }),
+        ...(writeQuorum > 0 && { writeQuorum }),
       });
     if (!partitionTable.seal(slot, target, epoch, end, lossPossible, placement)) return false;
-    // With spares, the epoch has a placement that no move refers to yet.
-    const hasNewSource = seal.spares.length > 0 && this.reassignmentTable.movesOf(slot) !== null;
+    // No move refers to the new placement yet.
+    const hasNewSource = hasNewPlacement && this.reassignmentTable.movesOf(slot) !== null;
     if (isUnclean || hasNewSource) this.#reassign(slot);
     return true;
   }

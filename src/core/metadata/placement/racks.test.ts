@@ -87,6 +87,7 @@ class RackFixture extends MetadataFixture {
               lossPossible: false,
               spares: [],
               sparesFrom: 0,
+              writeQuorum: 0,
             },
           ],
         });

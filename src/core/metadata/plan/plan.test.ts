@@ -678,6 +678,7 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
       lossPossible: false,
       spares: [],
       sparesFrom: 0,
+      writeQuorum: 0,
     });
     const { length } = fixture.log;
     fixture.run({

@@ -592,7 +592,10 @@ describe("metadata: reassignment of sealed epochs", () => {
       const end = () => offset(image.targetStartOf(slot) + 5);
       const [epoch, target] = [image.epochOf(slot), image.targetOf(slot)];
       const seal = { ...partitionName, target, epoch, end: end(), lossPossible: false };
-      fixture.run({ kind: "commit-seals", seals: [{ ...seal, spares: [], sparesFrom: 0 }] });
+      fixture.run({
+        kind: "commit-seals",
+        seals: [{ ...seal, spares: [], sparesFrom: 0, writeQuorum: 0 }],
+      });
       const bootId = incarnation(fixture, image.leaderOf(slot));
       const bump = {
         isTransactional: false,

@@ -71,8 +71,8 @@ export function planSeals(
   assert(command.seals.length <= sealsPerCommandMax, "seals per command are within the limit");
   const topics = groupByTopic(
     command.seals,
-    ({ partition, target, epoch, end, lossPossible, spares, sparesFrom }) => ({
-      ...{ partition, target, epoch, end, lossPossible, spares, sparesFrom },
+    ({ partition, target, epoch, end, lossPossible, spares, sparesFrom, writeQuorum }) => ({
+      ...{ partition, target, epoch, end, lossPossible, spares, sparesFrom, writeQuorum },
     }),
   );
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "seals", topics }];

@@ -228,6 +228,9 @@ export class Checker {
     const { epoch, start, end, lossPossible, placement } = record;
     if (lossPossible && this.clusterPowerCuts === 0 && this.lossyFailures < placement.writeQuorum)
       fail("I2", `a loss is flagged after ${this.lossyFailures} lossy failures`);
+    const opened = this.#metadata().opened[slot]?.get(epoch) ?? placement;
+    if (placement.writeQuorum < Math.min(opened.writeQuorum, partition.placement.writeQuorum))
+      fail("I13", `slot ${slot} epoch ${epoch} is sealed with a quorum below the topic's`);
     if (lossPossible) {
       for (const base of [...model.visible.keys()]) if (base >= end) model.visible.delete(base);
       model.acked = model.acked.filter((acked) => acked.epoch !== epoch || acked.base < end);

@@ -233,7 +233,7 @@ export class Metadata {
   apply(proposal: Proposal): void {
     switch (proposal.kind) {
       case "commit-seal": {
-        const { slot, target, by, end, lossPossible, spares, sparesFrom } = proposal;
+        const { slot, target, by, end, lossPossible, spares, sparesFrom, writeQuorum } = proposal;
         const seal = {
           ...this.nameOf(slot),
           target,
@@ -242,6 +242,7 @@ export class Metadata {
           lossPossible,
           spares,
           sparesFrom,
+          writeQuorum,
         };
         const { current } = this.partition(slot);
         const wasOpen = this.current(slot).state === "open";
@@ -288,7 +289,11 @@ export class Metadata {
   }
 
   setStrategy(slot: Slot, value: CopysetStrategy): void {
-    const operation = { name: "pyralog.copyset.strategy", operation: "set", value } as const;
+    this.configure(slot, "pyralog.copyset.strategy", value);
+  }
+
+  configure(slot: Slot, name: string, value: string): void {
+    const operation = { name, operation: "set", value } as const;
     const change = { name: `t${slot}`, replace: false, operations: [operation] };
     const changes = [{ resource: "topic", ...change }] as const;
     this.run({ kind: "alter-configs", changes, validateOnly: false });

@@ -577,14 +577,20 @@ export class Simulation implements Environment {
     );
   }
 
-  /** One unreachable node must not block writes, unless other replicas have lost data. */
+  /**
+   * One unreachable node must not block writes, unless other replicas have lost data. If a
+   * commit needs every node, an operator lowers the write quorum.
+   */
   #stopOneNode(): Host | null {
     const { writeQuorum, width, durability } = this.#metadata.rules;
     const isLossless = this.#checker.lossyFailures === 0 && this.#checker.clusterPowerCuts === 0;
     const host = this.#random.pick(this.#hosts);
     const spares = this.#metadata.nodes().filter(({ state }) => !isLeaving(state)).length - width;
-    const isTolerated = writeQuorum > 1 && (writeQuorum < width || spares > 0);
+    const needsLowerQuorum = writeQuorum === width && spares <= 0;
+    const isTolerated = writeQuorum > (needsLowerQuorum ? 2 : 1);
     if (!isLossless || !isTolerated || durability === "os" || !host.isUp) return null;
+    for (const slot of needsLowerQuorum ? this.#slots : [])
+      this.#metadata.configure(slot, "min.insync.replicas", "2");
     this.#trace?.(`away ${host.node}`);
     host.stop();
     host.store.crash();
