@@ -478,6 +478,8 @@ assert(jsonBytesMax < batchBytesMax, "the record of a JSON body fits in a batch"
 export const missedHeartbeatsMax = 5;
 /** The longest heartbeat timeout of a node that has paused, and how long after a pause it applies. */
 export const pausedTimeoutMsMax = 3000;
+/** A leader that needs every online replica resigns only after a failed one would have been fenced. */
+export const tightQuorumResignAfterMs = pausedTimeoutMsMax + leaderResignAfterMs;
 export const pauseMemoryMs = 300_000;
 /**
  * Election timeouts without contact after which a node reports that it has no controller. An

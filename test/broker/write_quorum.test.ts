@@ -1,10 +1,13 @@
 // The majority floor of the write quorum, spares, and partitions that stay in limbo (ADR 62, 107).
 
 import { expect, test } from "bun:test";
-import { nodeId, type Slot } from "../../src/base/ids.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
+import { pausedTimeoutMsMax } from "../../src/base/limits.ts";
 import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { snapshotBatches } from "../../src/core/controller/image_codec.ts";
+import { findLeaderTransfers } from "../../src/core/metadata/metadata.ts";
 import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, createTopic, listOffset, produceBatch, produceRequest } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
@@ -166,6 +169,69 @@ test.each(everyReplica)("no spare: the leader serves reads without a follower (%
   cluster.restart(follower);
   cluster.tickUntil(() => cluster.reasons().length === 0);
   expect(produceBatch(cluster.leader(), batchOf(["y"]))).toMatchObject({ errorCode: 0 });
+});
+
+/** Every replica must acknowledge, and a batch is waiting for a follower that is not fenced yet. */
+function stallOnFollower() {
+  const started = start(3, { writeQuorum: 3 });
+  const { cluster, leader, copyset } = started;
+  const [other = 0, follower = 0] = copyset.filter((id) => id !== leader);
+  cluster.kill(follower);
+  cluster.leader().send("Produce", 9, produceRequest(batchOf(["in flight"])), 900);
+  return { ...started, other, follower };
+}
+
+test("no spare: the leader stays through a late fence, a false return and a restart", () => {
+  const { cluster, follower, epochs, leader } = stallOnFollower();
+  cluster.tick(pausedTimeoutMsMax, 50);
+  cluster.fence(follower);
+  cluster.tick(60_000, 50);
+  cluster.unfence(follower);
+  cluster.tick(500, 50);
+  cluster.fence(follower);
+  cluster.tick(60_000, 50);
+  expect(epochs().map(({ state }) => state)).toEqual(["open"]);
+  cluster.restart(follower);
+  cluster.tick(1000, 50);
+  expect(cluster.readAll()).toEqual([2]);
+  cluster.tick(10_000, 50);
+  expect(epochs().map((each) => each.leader)).toEqual(epochs().map(() => leader));
+});
+
+test("no spare: a leader that waits for an offline follower rejects further batches", () => {
+  const { cluster, follower, slot } = stallOnFollower();
+  cluster.fence(follower);
+  cluster.tick(2000, 50);
+  expect(produceBatch(cluster.leader(), batchOf(["y"]))).toMatchObject({
+    errorCode: ErrorCode.NOT_ENOUGH_REPLICAS,
+  });
+  expect<number>(cluster.leader().node.broker.partitions.endOf(slot)).toBe(2);
+});
+
+test("no spare: a lower min.insync.replicas ends the wait for an online follower", () => {
+  const { cluster, leader, copyset, isOpen } = start(3, { writeQuorum: 3 });
+  const [other = 0, follower = 0] = copyset.filter((id) => id !== leader);
+  for (const id of [leader, other]) cluster.partition(follower, id);
+  cluster.leader().send("Produce", 9, produceRequest(batchOf(["in flight"])));
+  cluster.tick(8000, 50);
+  expect(isOpen()).toBe(false);
+  cluster.configure("topic", "min.insync.replicas", "2");
+  cluster.tickUntil(isOpen);
+  expect(cluster.readAll()).toEqual([2]);
+});
+
+test("no spare: the leadership returns to its preferred node only with a write quorum", () => {
+  const { cluster, leader, copyset, stop } = start(3, { writeQuorum: 3 });
+  const [other = 0, follower = 0] = copyset.filter((id) => id !== leader);
+  const partitions = [
+    { topic: cluster.topic.id, partition: partitionIndex(0), leader: nodeId(other) },
+  ];
+  cluster.commit({ kind: "transfer", partitions });
+  cluster.tick(1000, 50);
+  const periodic = () => findLeaderTransfers(cluster.image, 10, () => true);
+  expect(periodic()).toHaveLength(1);
+  stop(follower);
+  expect(periodic()).toEqual([]);
 });
 
 test("limbo: a partition that cannot fail over holds up neither others nor readiness", () => {

@@ -13,6 +13,7 @@ import { leadershipReturnIntervalMs, leadershipReturnsMax } from "../../base/lim
 import {
   canLead,
   type ClusterImage,
+  hasOnlineQuorum,
   hasRecords,
   leaderPool,
   type Node,
@@ -103,7 +104,7 @@ function canMoveStripes(image: ClusterImage, slot: Slot): boolean {
 }
 
 function isReady(image: ClusterImage, slot: Slot, node: NodeId): boolean {
-  if (image.epochStateOf(slot) !== "open") return false;
+  if (image.epochStateOf(slot) !== "open" || !hasOnlineQuorum(image, slot)) return false;
   if (preferredLeaderOf(image, slot) !== null) return hasRecords(image, slot, node);
   return image.gaps.find(slot, node) === undefined;
 }

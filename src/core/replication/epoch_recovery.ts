@@ -308,10 +308,11 @@ export class EpochRecovery {
     const isUnclean = this.lossPossible && this.abandoned !== undefined;
     for (const batch of isUnclean ? [] : this.tail) {
       if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
-      if (this.isBlocked(batch, effects)) {
+      const isEnough = effects.hasSparesAndLimboGaps && batch.storedOn.size >= this.loweredQuorum;
+      // An online node may never store the batch either, for example with a full disk.
+      if (this.isBlocked(batch, effects) || (isEnough && this.retries >= 2 * attemptsMax)) {
         releaseReplica(batch);
-        if (!effects.hasSparesAndLimboGaps || batch.storedOn.size < this.loweredQuorum)
-          isDone = false;
+        isDone &&= isEnough;
         continue;
       }
       isDone = false;

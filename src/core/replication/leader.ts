@@ -29,7 +29,7 @@ import {
 } from "../../contracts/log/copyset.ts";
 import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { diskStallMs, transferBytesPerMs } from "../../base/limits.ts";
+import { diskStallMs, tightQuorumResignAfterMs, transferBytesPerMs } from "../../base/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
 import { type SendWindows, unsent } from "./send_windows.ts";
@@ -96,6 +96,8 @@ export class Leader {
   private drainMs = 0;
   private proposedAt = -Infinity;
   private committedAt: number;
+  /** The last tick at which commits were stalled and no write quorum was online. */
+  private quorumOfflineAt = -Infinity;
   /** The high watermark in the last `release` message. */
   private releasedHighWatermark = -1;
   private releasedAt: number;
@@ -424,6 +426,26 @@ export class Leader {
         (acks & (1 << at)) !== 0 || this.windows.isAdvancing(node, elementAt(marks, at), now),
     );
     return reachable.length < placement.writeQuorum;
+  }
+
+  /**
+   * Call at each tick while `isBelowQuorum`. `surplus` is the number of online replicas beyond the
+   * write quorum, which is negative if too few are online. A successor could then not finish its
+   * epoch recovery, so this leader stays and serves consumers (ADR 107).
+   */
+  onStall(now: number, surplus: number, effects: ReplicationEffects): void {
+    if (surplus < 0) {
+      this.quorumOfflineAt = now;
+      return;
+    }
+    const stalledMs = now - Math.max(this.committedAt, this.quorumOfflineAt);
+    if (surplus > 0 || stalledMs >= tightQuorumResignAfterMs)
+      effects.propose({ kind: "resign", slot: this.slot, epoch: this.currentEpoch });
+  }
+
+  /** Whether the tick at `now` found that new batches could only wait for an offline replica. */
+  isQuorumOffline(now: number): boolean {
+    return this.quorumOfflineAt === now;
   }
 
   private transferMs(bytes: number): number {

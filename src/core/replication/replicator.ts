@@ -396,8 +396,7 @@ export class Replicator {
       }
       this.appendParked(slot, effects);
       this.assertInvariants(slot);
-      if (leader.isBelowQuorum(now) && this.hasOnlineQuorum(slot))
-        effects.propose({ kind: "resign", slot, epoch: leader.currentEpoch });
+      if (leader.isBelowQuorum(now)) leader.onStall(now, this.onlineSurplus(slot), effects);
     }
     this.releaseRound(effects);
     this.recover(now, effects);
@@ -408,15 +407,12 @@ export class Replicator {
     this.proposeCaughtUp(effects);
   }
 
-  /**
-   * Whether enough replicas are online for any leader to commit. Otherwise this one stays and serves
-   * consumers, because a successor could not finish its epoch recovery (ADR 107).
-   */
-  private hasOnlineQuorum(slot: Slot): boolean {
+  /** The online replicas of the weakest copyset, less the write quorum. */
+  private onlineSurplus(slot: Slot): number {
     const placement = this.member.epochsOf(slot)?.placement;
     assert(placement !== undefined, "a leader has metadata");
     const online = nodesetOf(placement.table).filter((node) => !this.offline.has(node));
-    return minCopysetOverlap(placement.table, online) >= placement.writeQuorum;
+    return minCopysetOverlap(placement.table, online) - placement.writeQuorum;
   }
 
   /** All partitions at once, so that each follower is woken only once. */
@@ -529,8 +525,12 @@ export class Replicator {
     this.repairSource.onRead(request, bytes, effects);
   }
 
-  /** Whether the partition's queue of waiting batches has no capacity for one of this size. */
+  /**
+   * Whether the partition's queue of waiting batches has no capacity for one of this size. It has
+   * none while it waits for an offline replica, so that other partitions keep their memory.
+   */
   isFull(slot: Slot, bytes: number): boolean {
+    if (this.offline.size > 0 && this.leaders.get(slot)?.isQuorumOffline(this.now)) return true;
     const queue = this.parked.get(slot);
     if (queue === undefined) return false;
     const { parkedBatchesMax, parkedBytesMax } = this.limits;

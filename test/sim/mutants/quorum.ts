@@ -112,7 +112,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "resigns-without-successor",
     description: "a leader resigns although no other could commit, which stops consumers",
-    edits: [["src/core/replication/replicator.ts", " && this.hasOnlineQuorum(slot)", ""]],
+    edits: [["src/core/replication/leader.ts", "if (surplus < 0) {", "if (surplus < -9) {"]],
     test: [quorumTests, "serves reads without a follower"],
     violation,
   },

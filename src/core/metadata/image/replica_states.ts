@@ -43,6 +43,15 @@ export function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boole
   return image.placementsOf(slot).every(({ table }) => hasMember(table, node));
 }
 
+/** Whether a write quorum is online. Without one, a new leader could not finish its epoch recovery. */
+export function hasOnlineQuorum(image: ClusterImage, slot: Slot): boolean {
+  const { table, writeQuorum } = image.placementOf(slot);
+  const online = nodesetOf(table).filter(
+    (node) => !isOffline(image.nodeOf(node)?.state ?? "fenced"),
+  );
+  return minCopysetOverlap(table, online) >= writeQuorum;
+}
+
 /** Valid until the image changes. Results are shared, because a response may have 100,000. */
 export class ReplicaStates {
   readonly #image: ClusterImage;

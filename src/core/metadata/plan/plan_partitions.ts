@@ -44,7 +44,7 @@ import {
   withoutPin,
 } from "../placement/placement_table.ts";
 import { leastCrowded, locationLookup } from "../placement/failure_domains.ts";
-import { hasRecords } from "../image/replica_states.ts";
+import { hasOnlineQuorum, hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic, writeQuorumOf } from "../image/topics.ts";
 import { success, type Plan, errorResult, tooLargePlan } from "./plan_result.ts";
 import { schemasTopic } from "../image/topic_names.ts";
@@ -250,6 +250,7 @@ export function findLeaderTransfers(
       const preferred = memberAt(table, 0, 0);
       if (table.strategy !== "per_partition" || preferred === leader) continue;
       if (!eligible.has(preferred) || !hasRecords(image, slot, preferred)) continue;
+      if (!hasOnlineQuorum(image, slot)) continue;
       found.push({ topic: topic.id, partition: image.slotPartition(slot), leader: preferred });
       if (found.length === countMax) return found;
     }
