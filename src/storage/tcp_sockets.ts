@@ -22,7 +22,7 @@ type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
 /** Source: sys/socket.h, fcntl.h, sys/epoll.h and linux/tcp.h. */
 const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
-const [socketLevel, receiveBuffer, acceptsConnections] = [1, 8, 30];
+const [socketLevel, receiveBuffer, linger, acceptsConnections] = [1, 8, 13, 30];
 const unsentLowWatermark = 25;
 const [epollModify, epollReadable] = [3, 1];
 /** `epoll_event` is packed only on x64. */
@@ -34,6 +34,7 @@ const fallbackTableSize = 65_536;
 
 /** A listening socket in an event loop. */
 export interface PolledListener {
+  readonly descriptor: number;
   /** Has no effect once the socket is closed. */
   setAccepting(isAccepting: boolean): void;
 }
@@ -90,7 +91,7 @@ export class TcpSockets {
           if (linkOf(descriptor) === link)
             this.#libc.epoll_ctl(epoll, epollModify, descriptor, event);
         };
-        return { setAccepting };
+        return { descriptor, setAccepting };
       });
     });
   }
@@ -155,9 +156,17 @@ export class TcpSockets {
     this.#libc.setsockopt(descriptor, socketLevel, receiveBuffer, Int32Array.of(bytes), 4);
   }
 
-  /** Writes block once this much is unsent. Bytes in flight do not count. Source: TCP_NOTSENT_LOWAT. */
+  /**
+   * Writes block once this much is unsent. Bytes in flight do not count. New connections inherit the
+   * limit of their listening socket. Source: TCP_NOTSENT_LOWAT.
+   */
   limitUnsent(descriptor: number, bytes: number): void {
     this.#libc.setsockopt(descriptor, tcpLevel, unsentLowWatermark, Int32Array.of(bytes), 4);
+  }
+
+  /** Makes closing the descriptor discard the send buffer and reset the connection. Source: SO_LINGER. */
+  setResetOnClose(descriptor: number, isOn: boolean): void {
+    this.#libc.setsockopt(descriptor, socketLevel, linger, Int32Array.of(Number(isOn), 0), 8);
   }
 
   /**

@@ -2,7 +2,6 @@
 // That must not slow down other consumers.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
 import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
@@ -74,20 +73,4 @@ test("listener: stalled consumers do not shrink the fetches of a consumer that k
   expect(await sizeAt(healthy, 9)).toBe(fullSize);
   newcomer.close();
   healthy.close();
-}, 60_000);
-
-test("listener: the kernel holds little for a client with many unread connections", async () => {
-  for (const socket of stalledSockets.splice(0)) socket.destroy();
-  const idle = await Promise.all(Array.from({ length: 40 }, () => Connection.open(server.address)));
-  for (const connection of idle) await fetchPartition(connection, topic, 0, batches);
-  await addStalledConsumer();
-  const hex = (port: unknown) => Number(port).toString(16).toUpperCase().padStart(4, "0");
-  const ports = [server.address.split(":")[1], stalledSockets[0]?.localPort].map(hex);
-  const row = new RegExp(`:${ports[0]} \\w+:${ports[1]} \\w+ (\\w+):\\w+ 04:`);
-  // Timer 4 probes a closed window, so the client has stopped taking data.
-  const queueOf = () => row.exec(readFileSync("/proc/net/tcp", "latin1"))?.[1];
-  let queue: string | undefined;
-  await until("the client's window is closed", () => (queue = queueOf()) !== undefined);
-  expect(Number.parseInt(queue ?? "", 16)).toBeLessThan(256 * 1024);
-  for (const connection of idle) connection.close();
 }, 60_000);

@@ -31,7 +31,7 @@ function once<T>(create: () => T): () => T {
   return () => (value ??= create());
 }
 
-function kafka(key: number, version: number, body: BodyWriter): Buffer {
+export function kafka(key: number, version: number, body: BodyWriter): Buffer {
   const frame = new BodyWriter().int16(key).int16(version).int32(1).string("hostile");
   return new BodyWriter().bytes(frame.raw(body.done()).done()).done();
 }
@@ -50,7 +50,7 @@ async function logIn(socket: Socket, name: string): Promise<void> {
   if (first !== undefined) await authenticate(scramFinal(userOf(name).password, bare, first));
 }
 
-function head(user: string, line: string, ...headers: string[]): string {
+export function head(user: string, line: string, ...headers: string[]): string {
   const { authorization } = basic(userOf(user));
   return [
     `${line} HTTP/1.1`,
@@ -66,7 +66,7 @@ function post(user: string, path: string, length: number, type = "application/js
   return head(user, `POST ${path}`, `content-type: ${type}`, `content-length: ${length}`);
 }
 
-function openWebSocket(socket: Socket, user: string): Promise<Buffer> {
+export function openWebSocket(socket: Socket, user: string): Promise<Buffer> {
   const upgrade = ["upgrade: websocket", "connection: upgrade", "sec-websocket-version: 13"];
   return exchange(
     socket,
@@ -75,7 +75,7 @@ function openWebSocket(socket: Socket, user: string): Promise<Buffer> {
 }
 
 /** The header of a text message, masked with zeros. */
-function messageHeader(length: number): Buffer {
+export function messageHeader(length: number): Buffer {
   const header = new BodyWriter().int8(-127);
   if (length < 126)
     return header
@@ -85,13 +85,18 @@ function messageHeader(length: number): Buffer {
   return header.int8(-1).int64(length).int32(0).done();
 }
 
-function http2Frame(type: number, flags: number, stream: number, payload: Uint8Array): Buffer {
+export function http2Frame(
+  type: number,
+  flags: number,
+  stream: number,
+  payload: Uint8Array,
+): Buffer {
   const header = new BodyWriter().int8(0).int16(payload.length).int8(type).int8(flags);
   return header.int32(stream).raw(payload).done();
 }
 
 /** Sends the same request on many streams, with a flow control window of 0 for the responses. */
-function http2Requests(
+export function http2Requests(
   count: number,
   headers: Readonly<Record<string, string>>,
   body: Uint8Array | null = null,
@@ -119,7 +124,7 @@ function http2Requests(
   return Buffer.concat(frames);
 }
 
-function rpc(user: string, method: string, type = "application/grpc") {
+export function rpc(user: string, method: string, type = "application/grpc") {
   const path = `/pyralog.v1.PyralogService/${method}`;
   return { ":method": "POST", ":path": path, "content-type": type, ...basic(userOf(user)) };
 }
@@ -144,7 +149,7 @@ const largeProduce = once(() => produceRequest(encodeBatch(record(0.9 * megabyte
 const compressedProduce = once(() =>
   produceRequest(encodeBatch(record(100 * megabyte), { codec: "zstd" })),
 );
-const largeFetch = once(() => {
+export const largeFetch = once(() => {
   const body = new BodyWriter()
     .int32(-1)
     .int32(0)
@@ -160,7 +165,7 @@ const largeFetch = once(() => {
   return kafka(1, 4, body);
 });
 /** ConsumeRequest { topic: "t-reads" } in protobuf. */
-const consumeMessage = envelope("\n\x07t-reads");
+export const consumeMessage = envelope("\n\x07t-reads");
 const tooManyTopics = once(() => {
   const body = new BodyWriter().int32(499_000);
   return kafka(19, 2, body.raw(zeros.subarray(0, 16 * 499_000 + 5)));
@@ -217,8 +222,13 @@ function overWebSocket(
   };
 }
 
-const readPath = "/v1/topics/t-reads/records?from=earliest";
-const subscription = JSON.stringify({ op: "consume", id: 1, topic: "t-reads", from: "earliest" });
+export const readPath = "/v1/topics/t-reads/records?from=earliest";
+export const subscription = JSON.stringify({
+  op: "consume",
+  id: 1,
+  topic: "t-reads",
+  from: "earliest",
+});
 const encodeBody = JSON.stringify({ subject: "t-slow-value", values: ['"a"'] });
 /** As the keys of an object, these take 1 MB. */
 const integers = [

@@ -29,7 +29,8 @@ const unacknowledgedBytesMax = 16 * 1024;
  * a callback. A client with many connections therefore gets small receive buffers.
  */
 const crowdedReceiveBytes = 32 * 1024;
-const crowdedUnsentBytes = 16 * 1024;
+/** The kernel also fills the last packet that it has started, of up to 64 KiB. */
+const unsentBytesMax = 16 * 1024;
 
 interface Port {
   readonly requiresLogin: boolean;
@@ -125,9 +126,16 @@ export class SocketTable {
     this.findListeners();
   }
 
-  /** Call when a watched port has been bound again. */
+  /**
+   * Call when a watched port has been bound again. All its connections inherit the limit on unsent data,
+   * because Bun can fill a send buffer and close the descriptor before a scan finds it. The kernel then
+   * keeps the data for minutes. A reset on close would truncate responses with `Connection: close`.
+   */
   findListeners(): void {
-    if (this.#system !== null) acceptGate.watch(this.#system, [...this.#ports.keys()]);
+    if (this.#system === null) return;
+    const listeners = this.#system.listenersOn([...this.#ports.keys()]);
+    for (const { descriptor } of listeners) this.#system.limitUnsent(descriptor, unsentBytesMax);
+    acceptGate.watch(listeners);
   }
 
   /** Records a request. `login` is null if it has not logged in. */
@@ -150,14 +158,21 @@ export class SocketTable {
   }
 
   /**
-   * Call for each admitted connection of any listener. No pool is charged for what the kernel has
+   * Call for each admitted Kafka connection. No pool is charged for what the kernel has
    * accepted, so unread responses beyond a few connections must stay in the node. `owner` is null
    * before a login.
    */
   limitUnsent(descriptor: number, owner: string | null): void {
     if (descriptor < 0 || owner === null || !this.#host.slots.hasManySendBuffers(owner)) return;
     this.#options ??= TcpSockets.open();
-    this.#options?.limitUnsent(descriptor, crowdedUnsentBytes);
+    this.#options?.limitUnsent(descriptor, unsentBytesMax);
+  }
+
+  /** For a Kafka connection. While it is on, the kernel keeps no data once the descriptor is closed. */
+  setResetOnClose(descriptor: number, isOn: boolean): void {
+    if (descriptor < 0) return;
+    this.#options ??= TcpSockets.open();
+    this.#options?.setResetOnClose(descriptor, isOn);
   }
 
   /** Starts the next scan without waiting for its interval. */
@@ -312,7 +327,8 @@ export class SocketTable {
         ? slots.admitBeforeLogin(address, port.connectionBytes, close)
         : slots.admit(owner, port.connectionBytes, close);
     if (entry.release === null) return close("too many connections");
-    this.limitUnsent(entry.descriptor, owner);
+    // The connection may be older than the limit of its listener.
+    this.#system?.limitUnsent(entry.descriptor, unsentBytesMax);
     if (slots.isCrowded(owner, address))
       this.#system?.setReceiveBuffer(entry.descriptor, crowdedReceiveBytes);
   }

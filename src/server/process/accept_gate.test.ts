@@ -9,7 +9,7 @@ function run(body: string): string {
     import { residentBytes } from "./memory_watch.ts";
     const serve = () => Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => new Response() });
     const [watched, other] = [serve(), serve()];
-    const slots = { admit: () => () => {}, isCrowded: () => false, hasManySendBuffers: () => false };
+    const slots = { admit: () => () => {}, isCrowded: () => false };
     const table = new SocketTable({ slots, now: () => 0 });
     table.watch(watched.port, { requiresLogin: false, connectionBytes: 0 });
     async function withoutDescriptors(use) {

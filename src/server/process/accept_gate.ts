@@ -2,7 +2,7 @@
 // (ADR 79). While they are paused, new connections wait in the kernel's backlog. Descriptors belong to
 // the process, so there is one gate. On platforms other than Linux it has no listeners.
 
-import type { PolledListener, TcpSockets } from "../../storage/storage.ts";
+import type { PolledListener } from "../../storage/storage.ts";
 import { hasFreeDescriptors } from "./fd_limit.ts";
 import { tickMs } from "./ticker.ts";
 
@@ -15,9 +15,9 @@ class AcceptGate {
   #listeners: readonly PolledListener[] = [];
   #pauseCount = 0;
 
-  /** Call whenever one of the ports has been bound. */
-  watch(system: TcpSockets, ports: readonly number[]): void {
-    this.#listeners = system.listenersOn(ports);
+  /** Call whenever one of their ports has been bound. */
+  watch(listeners: readonly PolledListener[]): void {
+    this.#listeners = listeners;
     if (this.#pauseCount > 0) this.#setAccepting(false);
   }
 

@@ -4,7 +4,7 @@
 import type { Socket } from "bun";
 
 /** `terminate` resets the connection, so the last response gets this long to arrive. */
-const lingerMs = 1000;
+const tlsLingerMs = 1000;
 /** These descriptors have no slot, so they must fit in the node's reserve. */
 export const lingeringSocketsMax = 32;
 /** Oldest first. */
@@ -12,7 +12,15 @@ const lingering = new Map<Socket<unknown>, Timer>();
 
 /** A TLS socket can still deliver data afterward, which the caller must ignore. */
 export function closeSocket(socket: Socket<unknown>, isPlaintext: boolean): void {
-  if (isPlaintext) return void socket.end();
+  if (isPlaintext) socket.end();
+  else closeLingering(socket, tlsLingerMs);
+}
+
+/**
+ * Ends the output, and resets the connection unless the other side closes it within `lingerMs`. The
+ * caller must ignore data that still arrives.
+ */
+export function closeLingering(socket: Socket<unknown>, lingerMs: number): void {
   if (lingering.has(socket)) return;
   lingering.set(socket, setTimeout(terminate, lingerMs, socket).unref());
   socket.shutdown();

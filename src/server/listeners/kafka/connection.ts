@@ -23,6 +23,7 @@ import {
   connectionRequestsMax,
   pipelinedRequestsPerSecondMax,
   frameOverheadBytes,
+  receiveTimeoutMs,
   responseBytesMax,
   smallRequestBytesMax,
   unauthenticatedRequestBytesMax,
@@ -37,7 +38,7 @@ import { Writer } from "../../../wire/writer.ts";
 import type { ClientConnection, Host } from "../../host/host.ts";
 import { receiveFrom } from "../../../storage/storage.ts";
 import { ConnectionThrottle } from "../../access/quotas/connection_throttle.ts";
-import { closeSocket } from "../../sockets/close_socket.ts";
+import { closeLingering, closeSocket } from "../../sockets/close_socket.ts";
 import { descriptorOf } from "../../sockets/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
@@ -62,6 +63,8 @@ const apiVersionsKey = 18;
 const expensiveRequestBytesMin = 64 * 1024;
 /** More output than this is written and charged at once, instead of at the end of the event. */
 const deferredOutputBytesMax = 64 * 1024;
+/** The most that a closed connection can leave in the kernel's send buffer, which no pool counts. */
+const orphanedBytesMax = 64 * 1024;
 const throttleWindowMs = 1000;
 /** The estimate of a connection's memory covers requests up to this size. */
 const unchargedBytesMax = 1024;
@@ -133,6 +136,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #isPaused = false;
   #isClosed = false;
   #isFinishing = false;
+  /** Set in advance, because Bun closes the descriptor itself after a FIN or a TLS error. */
+  #isResetOnClose = false;
   /** When the last byte arrived or the last response was encoded, in monotonic ms. */
   lastActive: number;
   isHandshaking = false;
@@ -263,6 +268,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** Stops starting requests, for shutdown. */
   finish(): void {
     this.#isFinishing = true;
+    this.#updateResetOnClose();
   }
 
   /** Whether a Produce is in flight or a response is unsent. */
@@ -345,8 +351,18 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     this.#host.countRejection(reason, this.peer);
     this.#output.flush();
-    closeSocket(this.#socket, this.#isPlaintext);
+    this.#updateResetOnClose();
+    if (this.#isResetOnClose) closeLingering(this.#socket, receiveTimeoutMs);
+    else closeSocket(this.#socket, this.#isPlaintext);
     this.onClose();
+  }
+
+  /** At shutdown, the kernel must deliver the last responses after the process has exited. */
+  #updateResetOnClose(): void {
+    const isOn = this.#output.sentBytes > orphanedBytesMax && !this.#isFinishing;
+    if (isOn === this.#isResetOnClose || this.#isClosed) return;
+    this.#isResetOnClose = isOn;
+    this.#host.sockets.setResetOnClose(descriptorOf(this.#socket), isOn);
   }
 
   admit(bytes: Uint8Array, start: number, end: number): boolean {
@@ -564,6 +580,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   #write(): void {
     this.#output.flush();
+    this.#updateResetOnClose();
     this.#responseMemory.resize(this.#output.heldBytes + this.#outOfOrderBytes);
   }
 
