@@ -28,7 +28,7 @@ export interface NodeLog extends Log {
   last(event: string): Promise<void>;
 }
 
-const flushTimeoutMs = 100;
+const flushTimeoutMs = 1000;
 /** While the destination is stalled, lines beyond this are dropped. */
 const unwrittenBytesMax = 16 * 1024 * 1024;
 /** Audit lines may use more, and committed changes the most, so that other lines cannot crowd them out. */
