@@ -5,6 +5,7 @@ import { existsSync, mkdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cleanEnvironment, cli } from "../harness/process/cli.ts";
+import { raftTimeoutsEnv } from "../harness/servers/cluster.ts";
 import { nodeCommand } from "../harness/servers/pyralog.ts";
 import { Screen } from "../harness/process/screen.ts";
 import { until } from "../harness/until.ts";
@@ -19,7 +20,12 @@ afterAll(() => {
 function open(name: string, args: readonly string[]): Screen {
   const quoted = [...nodeCommand(), ...args].map((each) => `'${each}'`).join(" ");
   const command = ["sh", "-c", `trap : INT; ${quoted}; echo "ended with $?"; sleep 600`];
-  const screen = Screen.open({ folder: join(folder, name), command, columns: 140 });
+  const screen = Screen.open({
+    folder: join(folder, name),
+    command,
+    env: raftTimeoutsEnv,
+    columns: 140,
+  });
   screens.push(screen);
   return screen;
 }

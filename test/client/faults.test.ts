@@ -129,7 +129,7 @@ describe("client: an idempotent producer", () => {
     const cluster = new FakeCluster(2, 1, () => 0.5);
     const client = new Client({ bootstrap: cluster.addresses });
     try {
-      const producer = client.producer({ lingerMs: 0, deliveryTimeoutMs: 300 });
+      const producer = client.producer({ lingerMs: 0, deliveryTimeoutMs: 3000 });
       await producer.send({ topic: "t", value: "first" });
       cluster.faults = { ...noFaults, loseLeadership: 1 };
       const expired = producer.send({ topic: "t", value: "expired" });

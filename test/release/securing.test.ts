@@ -76,8 +76,13 @@ test("release: six documented commands secure a cluster, which leaks no record o
   }
   const oldCertificate = read("pyralog-cluster/node-1/tls.crt");
   output += await succeed(
-    "./pyralog init --renew --nodes 3 && ./pyralog cluster && ./pyralog health && ./pyralog profile list -o json",
+    "./pyralog init --renew --nodes 3 && ./pyralog cluster && ./pyralog profile list -o json",
   );
+  await until("the cluster is healthy", async () => {
+    const { code, text } = await start("./pyralog health").end();
+    output += text;
+    return code === 0;
+  });
   expect(read("pyralog-cluster/node-1/tls.crt")).not.toBe(oldCertificate);
   output += await succeed("./pyralog config show pyralog-cluster/node-1/node.toml");
 

@@ -190,8 +190,13 @@ export function freePortRange(count: number): number {
   }
 }
 
+/** `pyralog dev` ignores lanes. Node 2 takes the first free ports from these. */
+const devPorts = [27_070, 28_080, 29_092];
+const devPortsEach = 20;
+
 function isFree(port: number): boolean {
   if (allocatedPorts.has(port)) return false;
+  if (devPorts.some((first) => port >= first && port < first + devPortsEach)) return false;
   try {
     Bun.listen({ hostname: "127.0.0.1", port, socket: { data() {} } }).stop(true);
     return true;
