@@ -34,7 +34,6 @@ const batches = 3;
 const valueBytes = 900_000;
 const system = TcpSockets.open();
 const folder = scratchDir("send-buffers");
-const certificate = createCertificate(folder, "node");
 afterAll(() => removeScratchDir(folder));
 
 const windowBytes = 2 ** 30;
@@ -106,12 +105,14 @@ function watch({ remotePort, localPort }: Socket) {
   };
 }
 
-describe.each(["plaintext", "TLS"])("send buffers (%s)", (security) => {
-  const ca = security === "TLS" ? readFileSync(certificate.cert, "utf8") : undefined;
+describe.each(["plaintext", "[system] TLS"])("send buffers (%s)", (security) => {
+  let ca: string | undefined;
   let server: Server;
   let target: Target;
 
   beforeAll(async () => {
+    const tls = security === "plaintext" ? null : createCertificate(folder, "node");
+    if (tls !== null) ca = readFileSync(tls.cert, "utf8");
     server = await Server.start({
       kafka: { "num.partitions": partitions },
       node: {
@@ -119,7 +120,7 @@ describe.each(["plaintext", "TLS"])("send buffers (%s)", (security) => {
         "server.grpc_addr": "127.0.0.1:0",
         "server.registry_addr": "127.0.0.1:0",
         "replication.durability": "os",
-        ...(ca && { "security.tls.cert": certificate.cert, "security.tls.key": certificate.key }),
+        ...(tls && { "security.tls.cert": tls.cert, "security.tls.key": tls.key }),
       },
     });
     target = targetOf(server);
@@ -157,21 +158,24 @@ describe.each(["plaintext", "TLS"])("send buffers (%s)", (security) => {
     return { socket, state, [Symbol.dispose]: () => void socket.destroy() };
   }
 
-  test.each(readers)("a client's FIN leaves little in the kernel (%s)", async (_, ...reader) => {
-    using client = await stall(...reader);
-    client.socket.end();
-    await until("the FIN has arrived", () => client.state()?.isEstablished !== true);
-    await until("little is queued", () => (client.state()?.bytes ?? 0) < queuedBytesMax);
-  });
+  test.each(readers)(
+    "a client's FIN leaves little in the kernel (%s)",
+    async (_, listener, alpn, start) => {
+      using client = await stall(listener, alpn, start);
+      client.socket.end();
+      await until("the FIN has arrived", () => client.state()?.isEstablished !== true);
+      await until("little is queued", () => (client.state()?.bytes ?? 0) < queuedBytesMax);
+    },
+  );
 
   test.each(readers)(
     "a client with many connections leaves little unsent (%s)",
-    async (_, ...reader) => {
+    async (_, listener, alpn, start) => {
       const idle = await Promise.all(
         Array.from({ length: 40 }, () => Connection.open(server.address, ca)),
       );
       for (const connection of idle) await fetchPartition(connection, "t-reads", 0, batches);
-      using client = await stall(...reader);
+      using client = await stall(listener, alpn, start);
       expect(client.state()?.bytes).toBeLessThan(queuedBytesMax);
       for (const connection of idle) connection.close();
     },
