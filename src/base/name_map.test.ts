@@ -79,3 +79,17 @@ test("name map: groups like Map.groupBy", () => {
   const keyOf = (key: unknown, index: number) => (index % 2 === 0 ? key : String(key));
   expect([...NameMap.groupBy(mixedKeys, keyOf)]).toEqual([...Map.groupBy(mixedKeys, keyOf)]);
 });
+
+test("name map: maps do not keep the names that they do not contain", () => {
+  const maps = Array.from(
+    { length: 1000 },
+    () => new NameMap([["a".repeat(hashedCharsMax + 1), 1]]),
+  );
+  const heapBytes = (): number => {
+    Bun.gc(true);
+    return process.memoryUsage().heapUsed;
+  };
+  const before = heapBytes();
+  for (const map of maps) expect(map.has(Buffer.alloc(64_000, "b").toString())).toBe(false);
+  expect(heapBytes() - before).toBeLessThan((maps.length * 64_000) / 4);
+});

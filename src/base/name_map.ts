@@ -35,17 +35,23 @@ class Alias {
 
 /** Where a name is or would be inserted, and its alias if it has one. */
 interface Search {
+  readonly tableId: number;
   name: Name;
   readonly run: number;
   readonly at: number;
   readonly alias: Alias | null;
 }
 
+let tableCount = 0;
+/** Shared by all tables, because no budget is charged for a name that is not stored. */
+let lastMiss: Search | null = null;
+
 class Aliases {
+  readonly #id = ++tableCount;
   /** Sorted by name, and split into nonempty runs so that an insertion moves few aliases. */
   readonly #runs: Alias[][] = [];
-  /** The last search. A handler may look up one long name for each element of a request. */
-  #last: Search | null = null;
+  /** A handler may look up one long name for each element of a request. */
+  #lastHit: Search | null = null;
 
   /** Returns the key itself if it has no alias. */
   find<K>(key: K & Name): K {
@@ -59,7 +65,7 @@ class Aliases {
     aliases.splice(at, 0, alias);
     if (aliases.length > runLengthMax)
       this.#runs.splice(run + 1, 0, aliases.splice(runLengthMax / 2));
-    this.#last = null;
+    this.#lastHit = lastMiss = null;
     return alias as K; // proof: nameOf converts it back
   }
 
@@ -67,22 +73,26 @@ class Aliases {
     const { run, at } = this.#search(name);
     this.#runs[run]?.splice(at, 1);
     if (this.#runs[run]?.length === 0) this.#runs.splice(run, 1);
-    this.#last = null;
+    this.#lastHit = lastMiss = null;
   }
 
   #search(name: Name): Search {
-    if (this.#last?.name === name) {
+    const last =
+      lastMiss?.tableId === this.#id && lastMiss.name === name ? lastMiss : this.#lastHit;
+    if (last?.name === name) {
       // The same string compares by address, but an equal one by all its characters.
-      this.#last.name = name;
-      return this.#last;
+      last.name = name;
+      return last;
     }
     const runs = this.#runs;
     const run = countLeading(runs.length - 1, (i) => isBefore(runs[i]?.at(-1)?.name ?? name, name));
     const aliases = runs[run] ?? [];
     const at = countLeading(aliases.length, (i) => isBefore(aliases[i]?.name ?? name, name));
     const next = aliases[at];
-    this.#last = { name, run, at, alias: next?.name === name ? next : null };
-    return this.#last;
+    const search = { tableId: this.#id, name, run, at, alias: next?.name === name ? next : null };
+    if (search.alias === null) lastMiss = search;
+    else this.#lastHit = search;
+    return search;
   }
 }
 
