@@ -3,6 +3,7 @@
 // results afterward would be too late.
 
 import type { Budget, Claim } from "../../base/budget.ts";
+import { busy } from "./problems.ts";
 import { retryMsMax } from "./router.ts";
 
 /** A page is fetched, decoded, rendered and encoded. */
@@ -78,10 +79,15 @@ export class FetchMemory {
     return false;
   };
 
-  /** Charges a page, which can be larger than its compressed batches. Rendering has its own charge. */
+  /**
+   * Charges a page, which can be larger than its compressed batches. Rendering has its own charge,
+   * which cannot be evicted, so this throws `busy` if the poll is closed and its owner has no room.
+   */
   holdPage({ size, count }: { readonly size: number; readonly count: number }): void {
     const bytes = this.#fetchedBytes + 2 * size + recordOverheadBytes * count;
     if (!this.#isClosed) this.#claim.resize(bytes);
+    // The resize can evict this claim, which closes the poll.
+    if (this.#isClosed && !this.#budget.canCharge(this.#owner, bytes)) throw busy();
   }
 
   /** Adds to the charge of the current page. */
