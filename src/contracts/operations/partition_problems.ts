@@ -8,6 +8,7 @@ export interface PartitionProblem {
 }
 
 const startNodes = "start the offline nodes";
+const lowerQuorum = "lower min.insync.replicas if it is above a majority";
 const elect = "give up their records: pyralog topic elect-unclean TOPIC/PARTITION";
 const checkReplicas = "check the disks of the replicas, and the replication port between the nodes";
 const restoreQuorum = "start any offline nodes, or wait until their replicas are rebuilt";
@@ -28,7 +29,7 @@ export const leaderProblems = {
   failoverBlocked: {
     code: "failover-blocked",
     reason: "cannot fail over: too few replicas of the latest records are online and intact",
-    remedy: `${startNodes}, lower min.insync.replicas if it is above a majority, or ${elect}`,
+    remedy: `${startNodes}, ${lowerQuorum}, or ${elect}`,
   },
   failoverStalled: {
     code: "failover-stalled",
@@ -42,7 +43,7 @@ export const replicaProblems = {
   noWriteQuorum: {
     code: "no-write-quorum",
     reason: "cannot be written: too few replicas are online",
-    remedy: startNodes,
+    remedy: `${startNodes}, or ${lowerQuorum}`,
   },
   recordsOffline: {
     code: "records-offline",
@@ -61,7 +62,7 @@ export const localProblems = {
   writesBlocked: {
     code: "writes-blocked",
     reason: "cannot reach a write quorum",
-    remedy: checkReplicas,
+    remedy: `start any offline nodes; otherwise ${checkReplicas}`,
   },
   diskFailing: {
     code: "disk-failing",
