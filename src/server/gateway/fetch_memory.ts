@@ -79,6 +79,11 @@ export class FetchMemory {
     return false;
   };
 
+  /** Whether the page that was cut from a stored batch fits in an idle pool. If not, it evicts itself. */
+  canHold(stored: Uint8Array, page: Uint8Array): boolean {
+    return stored.length + 2 * page.length <= this.#budget.capacity;
+  }
+
   /**
    * Charges a page, which can be larger than its compressed batches. Rendering has its own charge,
    * which cannot be evicted, so this throws `busy` if the poll is closed and its owner has no room.

@@ -292,6 +292,8 @@ export class Poll {
           ));
         if (typeof part === "string")
           throw new UndecodableRecord(part, this.positions, partition, next);
+        if (!this.#memory.canHold(batch, part.batch))
+          throw new UndecodableRecord("oversized", this.positions, partition, part.next ?? next);
         budget.records -= part.count;
         budget.bytes -= part.decompressedBytes;
         budget.headers -= part.headerCount;
@@ -313,18 +315,22 @@ export class UndecodableRecord extends Problem {
   readonly next: number;
 
   constructor(
-    error: DecompressError,
+    error: DecompressError | "oversized",
     positions: Positions,
     partition: PartitionIndex,
     next: number,
   ) {
     const at = positions.get(partition) ?? 0;
-    const summary = `the record at offset ${at} of partition ${partition} is in a batch that ${decompressReasons[error]}`;
+    const reason =
+      error === "oversized"
+        ? "needs more response memory than server.memory_limit allows"
+        : `is in a batch that ${decompressReasons[error]}`;
+    const summary = `the record at offset ${at} of partition ${partition} ${reason}`;
     const from = formatPositions(new NameMap(positions).set(partition, next));
     const remedy =
-      error === "too-large" ? " To read it, raise that limit or use a Kafka client." : "";
+      error === "malformed" ? "" : " To read it, raise that limit or use a Kafka client.";
     super(
-      "corrupt-batch",
+      error === "oversized" ? "too-expensive" : "corrupt-batch",
       `${summary}.${remedy} To skip it, continue at offset ${next} (from=${from}).`,
       {
         partition,

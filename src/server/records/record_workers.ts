@@ -149,5 +149,11 @@ export async function renderPage(
   }
   session.checkLogin();
   if ("error" in result) throw new Problem("not-acceptable", result.error);
+  // Escapes and schemas make JSON larger than its records. Such a response would evict itself.
+  if (result.body.length > session.gateway.budgets.responses.capacity)
+    throw new Problem(
+      "too-expensive",
+      `in this format, the records take ${result.body.length} bytes, which is more response memory than server.memory_limit allows. Request another format, or raise that limit.`,
+    );
   return result.body;
 }

@@ -3,7 +3,7 @@
 
 import { type BatchRejection, Codec, BatchSummary } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { decodedHeadersMax, jsonHeadersMax } from "../../base/limits.ts";
+import { decodedBytesMax, decodedHeadersMax, jsonHeadersMax } from "../../base/limits.ts";
 import type { LookupBy, PageBounds } from "../../contracts/host/node_contract.ts";
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";
@@ -137,6 +137,8 @@ function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
   while (count < task.countMax && end - start < task.bytesMax && cursor.next()) {
     if (!cursor.hasSafeIntegers) return "malformed";
     if (cursor.offset < task.from) start = cursor.end;
+    // The caller may reject a page of a large record, and must not lose others with it.
+    else if (count > 0 && cursor.end - end > decodedBytesMax) break;
     else if (headerCount + cursor.headerCount > decodedHeadersMax) {
       if (count > 0) break;
       return {

@@ -339,6 +339,8 @@ export class Receive {
       const part =
         tryInline(task) ?? (await this.#session.holdUntil(heldBytes, runOnWorker(task, owner)));
       if (typeof part === "string") return { found, end: first, failedEnd: end };
+      if (!this.#memory.canHold(batch, part.batch))
+        return { found, end: first, failedEnd: Math.min(end, part.next ?? end) };
       const cursor = new RecordCursor(part.batch, part.batch.subarray(batchHeaderBytes));
       const before = found.size;
       while (cursor.next()) if (cursor.offset < end) found.add(cursor.offset);
