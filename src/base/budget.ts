@@ -75,6 +75,8 @@ export class Budget {
   capacity: number;
   /** Claims evicted since the start. */
   evictions = 0;
+  /** The owner that lost the last of them. */
+  lastEvicted = "";
   readonly isPrivileged: (owner: string) => boolean;
   /** Only owners that hold something. */
   readonly #accounts = new Map<string, Account>();
@@ -174,6 +176,7 @@ export class Budget {
         claim.resize(0);
         isEvicted = true;
         this.evictions += 1;
+        this.lastEvicted = owner;
         onEvict();
       },
     };
@@ -193,6 +196,11 @@ export class Budget {
       if (held * this.#accounts.size <= amount && this.#accounts.values().some(isCharged)) return;
       this.#evictFrom(largest);
     }
+  }
+
+  /** The owners that hold something. */
+  protected owners(): Iterable<string> {
+    return this.#accounts.keys();
   }
 
   /** The owners with what they hold, largest first. */

@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { connect } from "node:net";
+import { encodeBatch } from "../harness/kafka/batch.ts";
 import { Connection } from "../harness/kafka/connection.ts";
 import { cli } from "../harness/process/cli.ts";
 import { nodeCommand } from "../harness/servers/pyralog.ts";
@@ -216,6 +217,36 @@ test("isolation: neither a group ID nor empty records multiply the size of a res
   const headers = { "content-type": "application/vnd.kafka.json.v2+json" };
   const produced = call(target.http, "tenant", "POST /topics/t-writes", { records }, headers);
   expect(await produced.catch(String)).toMatch(/: 422 .*10000/);
+});
+
+test("[system] isolation: a record that no response can hold gets an error, and hides no other", async () => {
+  await call(target.http, "admin", "POST /v1/topics", { name: "t-huge", partitions: 1 });
+  const path = "/v1/topics/t-huge/records";
+  const produce = async (...values: Uint8Array[]) => {
+    const records = values.map((value) => ({ key: null, value, timestamp: Date.now() }));
+    const response = await fetch(`http://127.0.0.1:${target.http}${path}?partition=0`, {
+      method: "POST",
+      headers: { ...basic(userOf("tenant")), "content-type": "application/vnd.pyralog.batch" },
+      body: new Uint8Array(encodeBatch(records, { codec: "zstd" })),
+    });
+    expect(response.ok, await response.text()).toBe(true);
+  };
+  await produce(Buffer.from("1"), Buffer.alloc(16e6, "a"), Buffer.from("2"));
+  await produce(Buffer.alloc(13e6, `${'"'.repeat(8)}\u0001`));
+  const read = (rest: string) => call(target.http, "tenant", `GET ${path}?${rest}`).catch(String);
+  expect(await read("from=0:0")).toMatchObject({ records: [{ value: 1 }], next: "0:1" });
+  expect(await read("from=0:1")).toMatch(/: 422 .*offset 1 .*server.memory_limit.*from=0:2/);
+  expect(await read("from=0:2&limit=1")).toMatchObject({ records: [{ value: 2 }] });
+  expect(await read("from=0:3&valueFormat=text")).toMatch(/: 422 .*another format/);
+  await call(target.http, "admin", "DELETE /v1/topics/t-huge");
+});
+
+test("[system] isolation: the log names the user that loses a connection to an eviction", async () => {
+  const start = server.log().length;
+  const stop = launch(target, attacks["unread Kafka fetches"]);
+  await until("the eviction is logged", () =>
+    /User:tenant held the most of the responses.*memory-evicted/.test(server.log().slice(start)),
+  ).finally(stop);
 });
 
 test("isolation: health names the user that holds a pool", async () => {

@@ -1,6 +1,7 @@
 // Divides server.memory_limit among the pools. Every buffer, queue, table and cache that can grow
 // takes its size from one of them, so that their sum is bounded.
 
+import { AddressBudget } from "../../base/address_budget.ts";
 import { Budget } from "../../base/budget.ts";
 import {
   decompressedBatchBytesMax,
@@ -125,7 +126,9 @@ export function canAddState(budget: Budget, owner: string, bytes: number): boole
 }
 
 /** `descriptors` counts client connections. The server sets its capacity. */
-export type Budgets = Readonly<Record<PoolName | "descriptors", Budget>>;
+export type Budgets = Readonly<
+  Record<PoolName | "descriptors", Budget> & { logins: AddressBudget }
+>;
 
 /** The node and the super users may use each pool's reserve. */
 export function createBudgets({
@@ -137,5 +140,9 @@ export function createBudgets({
 }): Budgets {
   const privileged = new Set([nodeOwner, ...(authorization?.superUsers ?? [])]);
   const create = (capacity: number) => new Budget(capacity, (owner) => privileged.has(owner));
-  return { ...mapPools((name) => create(memory.pools[name])), descriptors: create(2 ** 20) };
+  return {
+    ...mapPools((name) => create(memory.pools[name])),
+    logins: new AddressBudget(memory.pools.logins),
+    descriptors: create(2 ** 20),
+  };
 }

@@ -1,7 +1,8 @@
 // Shares descriptors and connection memory among the clients of all listeners. Connections that have
 // not logged in use small pools of their own, shared by address, so they cannot displace a user.
 
-import { Budget, type Claim } from "../../base/budget.ts";
+import { AddressBudget } from "../../base/address_budget.ts";
+import type { Claim } from "../../base/budget.ts";
 import { unauthenticatedConnectionsMax } from "../../base/limits.ts";
 import type { Budgets } from "../../contracts/host/memory_plan.ts";
 
@@ -22,9 +23,12 @@ type SharedPool = "descriptors" | "connections";
 
 export class ConnectionSlots {
   readonly #budgets: Budgets;
-  readonly #loginDescriptors = new Budget(unauthenticatedConnectionsMax);
+  readonly #loginDescriptors = new AddressBudget(unauthenticatedConnectionsMax);
   /** The connections closed for exceeding a share since `takeRejections`, and the last one's cause. */
   #rejections: { count: number; owner: string; pool: SharedPool } | null = null;
+
+  /** The evictions of each pool at the last `takeEvictions`. */
+  readonly #evictions = { requests: 0, responses: 0 };
 
   constructor(budgets: Budgets) {
     this.#budgets = budgets;
@@ -43,8 +47,9 @@ export class ConnectionSlots {
   /** Whether one read from each connection of the owner or address could overflow `requests`. */
   isCrowded(owner: string | null, address: string): boolean {
     const { descriptors, requests } = this.#budgets;
+    const logins = this.#loginDescriptors;
     const count =
-      owner === null ? this.#loginDescriptors.heldBy(address) : descriptors.heldBy(owner);
+      owner === null ? logins.heldBy(logins.ownerOf(address)) : descriptors.heldBy(owner);
     return count * socketReadBytes > requests.capacity;
   }
 
@@ -87,6 +92,18 @@ export class ConnectionSlots {
     const limit = pool === "descriptors" ? "the open file limit" : "server.memory_limit";
     const reason = `${owner} has used its share of the ${pool} pool; close its unused connections, give each application its own user, or raise ${limit}`;
     return { count, reason };
+  }
+
+  /** Returns the fields of a log line for each pool that has evicted something since the last call. */
+  takeEvictions(): { readonly count: number; readonly reason: string }[] {
+    return (["requests", "responses"] as const).flatMap((pool) => {
+      const { evictions, lastEvicted } = this.#budgets[pool];
+      const count = evictions - this.#evictions[pool];
+      this.#evictions[pool] = evictions;
+      if (count === 0) return [];
+      const reason = `${lastEvicted} held the most of the ${pool} pool when memory was short, and lost a connection or buffer; see "pyralog health --memory", use smaller batches, or raise server.memory_limit`;
+      return [{ count, reason }];
+    });
   }
 
   /** For a connection's unsent bytes. `owner` is null before a login. */

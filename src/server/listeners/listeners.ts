@@ -201,6 +201,8 @@ export class Listeners {
     for (const each of [this.kafka, ...this.#http, ...this.#grpc]) each.sweep(now);
     const rejections = this.#host.slots.takeRejections();
     if (rejections !== null) this.#host.log("warn", "connections-rejected", rejections);
+    for (const each of this.#host.slots.takeEvictions())
+      this.#host.log("warn", "memory-evicted", each);
   }
 
   #updateDescriptorLimit(): void {

@@ -102,6 +102,19 @@ test("auth: a flood of passwords neither blocks nor overtakes another address", 
   expect(hashes.mock.calls.length).toBeLessThan(4 * (loginFailuresPerUser.burst + 2));
 });
 
+test("auth: a flood from 800 addresses of one network does not block another network", async () => {
+  const hashes = spyOn(scram, "isPasswordValid").mockImplementation((_, __, password) =>
+    Promise.resolve(password === "right"),
+  );
+  const authenticator = create("", new Budget(Infinity));
+  const flood = Array.from({ length: 800 }, (_, i) =>
+    authenticator.checkPassword({ ...alice, clientAddress: `2001:db8:1::${i}` }, `${i}`),
+  );
+  expect((await authenticator.checkPassword(alice, "right")).kind).toBe("accepted");
+  expect(hashes.mock.calls.findIndex((call) => call[2] === "right")).toBeLessThan(20);
+  await Promise.all(flood);
+});
+
 test("auth: requests that wait for a check or for the delay are charged to their address", async () => {
   const memory = new Budget(10 * gatewayRequestBytes);
   const authenticator = create("", memory);

@@ -2,6 +2,7 @@
 // logged in. Every attempt ends in `conclude`, which applies the failure limits.
 
 import { createHmac, randomBytes } from "node:crypto";
+import { AddressBudget } from "../../../base/address_budget.ts";
 import { assert } from "../../../base/assert.ts";
 import { Budget, type Claim } from "../../../base/budget.ts";
 import {
@@ -88,7 +89,7 @@ export class Authenticator {
   #sweepAt = 0;
   readonly #cacheKey = randomBytes(32);
   /** Counts the checks in progress by address. */
-  readonly #pending = new Budget(loginsPendingMax);
+  readonly #pending = new AddressBudget(loginsPendingMax);
   readonly #hashes = new HashQueue();
   #tokens: Promise<TokenVerifier> | null = null;
 
@@ -223,9 +224,10 @@ export class Authenticator {
       this.#forget(key, entry);
       this.#forgetExpired();
       const eviction = new AbortController();
-      const claim = { budget: this.#pending, address: attempt.clientAddress, amount: 1 };
+      const address = this.#pending.ownerOf(attempt.clientAddress);
+      const claim = { budget: this.#pending, address, amount: 1 };
       const inTurn: InTurn = (check) =>
-        this.#hashes.run(attempt.clientAddress, eviction.signal, async () =>
+        this.#hashes.run(address, eviction.signal, async () =>
           // The attempts before this one may have failed in the meantime.
           this.#isThrottled(attempt, subject) ? throttled : check(),
         );

@@ -1,6 +1,7 @@
 // Requires a login for every path of the HTTP and metrics listeners, except the public ones.
 
 import { Elysia } from "elysia";
+import { unmapAddress } from "../../../base/address.ts";
 import type { Budget } from "../../../base/budget.ts";
 import { gatewayRequestBytes } from "../../../base/limits.ts";
 import { holdUntil } from "../../access/auth/authenticator.ts";
@@ -51,7 +52,7 @@ export async function waitCharged<T extends object>(
   server: Elysia["server"],
   event: Promise<T>,
 ): Promise<T> {
-  const address = server?.requestIP(request)?.address ?? "";
+  const address = unmapAddress(server?.requestIP(request)?.address ?? "");
   const amount = gatewayRequestBytes + headBytesOf(request);
   const result = await holdUntil(event, { budget: logins, address, amount });
   if (result === null) throw busy();

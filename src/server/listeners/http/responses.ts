@@ -200,7 +200,7 @@ export function trackRequests(
     return new Response(chargedStream(shared, null, hold, { isShared: true }), response);
   };
   const nextSlice = ({ owner, address, close }: ClientSocket) =>
-    gateway.nextSlice(owner ?? address, (endWait) =>
+    gateway.nextSlice(owner ?? budgets.logins.ownerOf(address), (endWait) =>
       (owner === null ? budgets.logins : budgets.requests).claim(owner ?? address, () => {
         endWait();
         close("request memory exhausted");

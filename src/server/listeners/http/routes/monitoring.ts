@@ -2,7 +2,9 @@
 // probes and scrapers often add.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { Budget } from "../../../../base/budget.ts";
+import { unmapAddress } from "../../../../base/address.ts";
+import { AddressBudget } from "../../../../base/address_budget.ts";
+import type { Budget } from "../../../../base/budget.ts";
 import { holdUntil } from "../../../access/auth/authenticator.ts";
 import { findSession, waitCharged } from "../authentication.ts";
 import { respond } from "../responses.ts";
@@ -35,7 +37,7 @@ const statusSchema = Type.Object({ status: Type.String() });
 const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
 
 export function monitoringRoutes(monitoring: Monitoring, logins: Budget) {
-  const restartWaiters = new Budget(restartWaitersMax);
+  const restartWaiters = new AddressBudget(restartWaitersMax);
   /** Concurrent scrapes share it. */
   let rendering: Promise<Uint8Array<ArrayBuffer>> | null = null;
   return new Elysia({ normalize: false, tags: ["Monitoring"] })
@@ -66,7 +68,7 @@ export function monitoringRoutes(monitoring: Monitoring, logins: Budget) {
       "/restartz",
       async ({ query, request, server, status }) => {
         const deadline = performance.now() + 1000 * (query.waitSeconds ?? 0);
-        const address = server?.requestIP(request)?.address ?? "";
+        const address = unmapAddress(server?.requestIP(request)?.address ?? "");
         const slot = { budget: restartWaiters, address, amount: 1 };
         for (;;) {
           const check = await waitCharged(logins, request, server, monitoring.checkRestart());

@@ -1,0 +1,25 @@
+import { expect, test } from "bun:test";
+import { AddressBudget } from "./address_budget.ts";
+
+test.each([
+  ["10.1.*", (i: number) => `10.1.${i >> 8}.${i & 255}`, "10.2.0.1"],
+  ["2001:db8:7:*", (i: number) => `2001:db8:7:${i.toString(16)}::1`, "2001:db8:8::1"],
+  ["2001:db8::*", (i: number) => `2001:db8::${i.toString(16)}`, "::1"],
+])("address budget: a flood from %s evicts no other network", (network, addressOf, other) => {
+  const budget = new AddressBudget(64);
+  budget.claim(other, () => {}).resize(2);
+  for (let i = 0; i < 1000; i += 1) budget.claim(addressOf(i), () => {}).resize(1);
+  expect(budget.holders().slice(0, 2)).toEqual([
+    { owner: network, held: 46 },
+    { owner: other, held: 2 },
+  ]);
+  expect(budget.makeRoom(other, 1)).toBe(true);
+  expect(budget.makeRoom(addressOf(1000), 1)).toBe(false);
+});
+
+test("address budget: a flood from one address evicts none of its neighbors", () => {
+  const budget = new AddressBudget(64);
+  for (let i = 0; i < 1000; i += 1) budget.claim(`10.1.0.${i < 40 ? i : 0}`, () => {}).resize(1);
+  expect(budget.heldBy("10.1.0.1")).toBe(1);
+  expect(budget.heldBy("10.1.*")).toBe(24);
+});
