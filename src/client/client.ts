@@ -92,7 +92,7 @@ export interface ClientOptions {
   readonly bootstrap: readonly string[];
   /** Kafka's client.id, shown in broker logs. Default "pyralog-bun". */
   readonly clientId?: string;
-  /** Default 5 s. */
+  /** Time to connect and, if there are other nodes to try, for the first response. Default 5 s. */
   readonly connectTimeoutMs?: number;
   /** Time to wait for a response, in addition to any long-poll wait. Default 30 s. */
   readonly requestTimeoutMs?: number;

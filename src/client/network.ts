@@ -394,7 +394,13 @@ export class Network {
 
   /** A frozen node accepts connections, and would hold each request for its whole timeout. */
   async #connect(address: string): Promise<Connection> {
-    if (!this.#isInOutage) return Connection.open(address, this.options);
+    const { bootstrap, connectTimeoutMs, requestTimeoutMs } = this.options;
+    if (!this.#isInOutage) {
+      // Giving up early helps only if there is another node to try.
+      const isOnlyNode = bootstrap.length === 1 && this.#nodes.size <= 1;
+      const timeoutMs = Math.min(requestTimeoutMs, isOnlyNode ? Infinity : connectTimeoutMs);
+      return Connection.open(address, this.options, timeoutMs);
+    }
     const startedAt = performance.now();
     if (startedAt - (this.#timedOutAt.get(address) ?? -Infinity) < unresponsiveMs)
       throw new UnreachableError(address, "did not respond to the last connection attempt");

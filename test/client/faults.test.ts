@@ -231,3 +231,16 @@ test("client: without a controller, frozen nodes do not hold up requests for the
     cluster.stop();
   }
 }, 60_000);
+
+test("client: a frozen bootstrap node costs only the connect timeout", async () => {
+  const cluster = new FakeCluster(3, partitions, () => 1);
+  cluster.frozen.add(0);
+  const timeouts = { connectTimeoutMs: 200, requestTimeoutMs: 3_600_000 };
+  const client = new Client({ bootstrap: cluster.addresses, ...timeouts });
+  try {
+    expect((await client.admin.cluster()).nodes).toHaveLength(3);
+  } finally {
+    await client.close();
+    cluster.stop();
+  }
+}, 10_000);
