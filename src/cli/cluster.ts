@@ -21,6 +21,7 @@ export interface ClusterTarget extends Target {
 }
 
 const httpPort = 8080;
+const httpAdvice = "set PYRALOG_HTTP or --http to the server.http_addr of a running node";
 const requestTimeoutMs = 20_000;
 /** Timeout per node while looking for a reachable one. */
 const probeTimeoutMs = 2_000;
@@ -69,13 +70,18 @@ export async function findHttpAddress(target: ClusterTarget): Promise<string> {
         continue;
       }
       const message = `${address} belongs to a different cluster than ${endpoints?.bootstrap.join()}`;
-      failure ??= new CommandError(CommandExit.unreachable, message, "use --http http://HOST:PORT");
+      failure ??= new CommandError(CommandExit.unreachable, message, httpAdvice);
     } catch (error) {
       failure ??= error instanceof Error ? error : new Error(String(error));
     }
   }
   if (staleAddress !== null) return staleAddress;
-  throw failure ?? usageError("no node address given", "use --http http://HOST:PORT");
+  const isGuessed = configured.length === 0 && endpoints?.http === null;
+  if (isGuessed && failure instanceof CommandError && failure.code === CommandExit.unreachable) {
+    const next = `a Kafka address does not give the HTTP port, so ${httpPort} was assumed; ${httpAdvice}`;
+    throw new CommandError(failure.code, failure.message, next);
+  }
+  throw failure ?? usageError("no node address given", httpAdvice);
 }
 
 async function probeNode(target: ClusterTarget, address: string) {
@@ -149,8 +155,7 @@ export async function callApi<T>(
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
     const message = `cannot reach the HTTP API at ${address}: ${reason}`;
-    const next = "use --http http://HOST:PORT with the server.http_addr of a running node";
-    throw new CommandError(CommandExit.unreachable, message, next);
+    throw new CommandError(CommandExit.unreachable, message, httpAdvice);
   } finally {
     clearTimeout(notice);
   }

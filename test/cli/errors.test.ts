@@ -76,6 +76,12 @@ const cases: readonly FailureCase[] = [
     messages: ["is in use by process"],
   },
   {
+    name: "an HTTP API that is not on the default port",
+    args: () => ["cluster", ...bootstrap()],
+    code: 5,
+    messages: [":8080", "Kafka address does not give the HTTP port", "set PYRALOG_HTTP"],
+  },
+  {
     name: "a mirror source that is an HTTP port",
     args: () => ["mirror", "check", "--from", `127.0.0.1:${web.port}`, ...bootstrap()],
     code: 5,
