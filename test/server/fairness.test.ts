@@ -1,7 +1,7 @@
 // A client that pipelines requests gets one response per event loop iteration, so that other
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import {
   namedElementWeight,
@@ -116,4 +116,19 @@ test("server: record errors are charged while their request or an earlier one wa
     node.runUntilIdle();
     expect([responseIds(peer), responses.used]).toEqual([[...requests.keys()], 0]);
   }
+});
+
+test("server: a connection that waits for the disk is resumed once, however often it retried", () => {
+  const node = new InProcessNode({});
+  const connection = node.connect(new MemorySocket());
+  const writer = new Writer();
+  const request = { transactionalId: null, acks: 1, timeoutMs: 0, topics: [] };
+  encodeRequestFrame(apis.Produce, 9, 0, "", writer, request);
+  node.host.canAppend = () => false;
+  node.receive(connection, writer.written());
+  // Each response to an earlier request does the same.
+  for (let i = 0; i < 10; i += 1) node.drain(connection);
+  using resume = spyOn(connection, "resume");
+  node.host.onDiskProgress();
+  expect(resume).toHaveBeenCalledTimes(1);
 });

@@ -174,7 +174,8 @@ export class Host implements Effects {
   #canRead = true;
   #stalledMs = 0;
   #dirty: ClientConnection[] = [];
-  #waiting: Pick<ClientConnection, "resume">[] = [];
+  /** A blocked connection calls `waitForDisk` again after each response that it writes. */
+  #waiting = new Set<Pick<ClientConnection, "resume">>();
 
   constructor(
     settings: Settings,
@@ -373,14 +374,14 @@ export class Host implements Effects {
   }
 
   waitForDisk(client: Pick<ClientConnection, "resume">): void {
-    this.#waiting.push(client);
+    this.#waiting.add(client);
   }
 
   /** Resumes the connections that were waiting for disk credit. */
   onDiskProgress(): void {
-    if (this.#waiting.length > 0) {
+    if (this.#waiting.size > 0) {
       const clients = this.#waiting;
-      this.#waiting = [];
+      this.#waiting = new Set();
       for (const client of clients) client.resume();
     }
     this.flush();
