@@ -121,7 +121,7 @@ function optionalInteger(
 }
 
 /** Exact, such as "16MiB" or "512MB". */
-function sizeText(bytes: number): string {
+export function sizeText(bytes: number): string {
   const texts = ["GiB", "MiB", "MB"].map((unit) => `${bytes / (bytesOf(`1${unit}`) ?? 1)}${unit}`);
   return texts.find((text) => /^[1-9]\d*[GM]/.test(text)) ?? String(bytes);
 }

@@ -55,7 +55,7 @@ test("machine: without a cluster, the nodes connect over loopback and keep one r
 test.each([
   ["server.nodes=17", 'an integer from 1 to 16, or "auto"'],
   ["server.node_id=1000", "a server.node_id below 1000"],
-  ["server.memory_limit=1GB", "too small for 2 nodes; raise it to 1024000000"],
+  ["server.memory_limit=1GB", "too small for server.nodes = 2; raise it to 1024MB"],
   ["server.bind_addr=127.0.0.1:0", "2 nodes cannot share the address 127.0.0.1:0"],
   ["server.bind_addr=127.0.0.1:65530", "specify a port from 1 to 65515"],
   ["observability.metrics_port=9102", "server.bind_addr of node 1001 (127.0.0.1:9102) conflicts"],

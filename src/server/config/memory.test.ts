@@ -32,6 +32,23 @@ test("memory: the pools leave room for the runtime, also beside explicit cache s
   }
 });
 
+test("memory: the limit that an error suggests is accepted", () => {
+  const set = ["server.producer_state_size=256MB", "storage.cache.max_size=256MiB"];
+  const problemOf = (limit: string, nodes: number): string => {
+    try {
+      planOf(`server.memory_limit=${limit}`, `server.nodes=${nodes}`, ...set);
+      return "";
+    } catch (error) {
+      return String(error);
+    }
+  };
+  for (const nodes of [1, 2]) {
+    const problem = problemOf("512MB", nodes);
+    expect(problem).toContain("size = 256MB and storage.cache.max_size = 256MiB;");
+    expect(problemOf(/raise it to (\w+)/.exec(problem)?.[1] ?? "", nodes)).toBe("");
+  }
+});
+
 test("memory: producer state can get a larger part of the limit", () => {
   const size = "server.producer_state_size=256MB";
   expect(planOf("server.memory_limit=1GB", size).pools.producers).toBe(256e6);
@@ -41,7 +58,7 @@ test("memory: producer state can get a larger part of the limit", () => {
 test("memory: a limit that is too small is rejected", () => {
   expect(() => planOf("server.memory_limit=256MB")).toThrow("at least 512MB");
   expect(() => planOf("server.memory_limit=512MB", "storage.cache.max_size=268435456")).toThrow(
-    "raise it to",
+    /^server.memory_limit = 512MB is too small for storage.cache.max_size = 256MiB; raise it to \d+MB, or lower that setting$/,
   );
 });
 

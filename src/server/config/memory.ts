@@ -3,7 +3,7 @@
 import { totalmem } from "node:os";
 import { memoryLimitMin, type MemoryPlan, planMemory } from "../../contracts/host/memory_plan.ts";
 import { ConfigError } from "./config_error.ts";
-import type { Sections } from "./config_keys.ts";
+import { type Sections, sizeText } from "./config_keys.ts";
 
 function isContainer(machineBytes: number, containerBytes: number): boolean {
   return containerBytes > 0 && containerBytes < machineBytes;
@@ -27,19 +27,24 @@ export function memoryPlanOf({ server, storage }: Sections, nodeCount = 1): Memo
     producers: server.producer_state_size,
   };
   const smallest = planMemory(memoryLimitMin);
-  const extraBytes =
-    Math.max(0, (fixed.staging ?? 0) - smallest.staging) +
-    Math.max(0, (fixed.remoteCache ?? 0) - smallest.pools.remoteCache) +
-    Math.max(0, (fixed.producers ?? 0) - smallest.pools.producers);
+  const raised = (
+    [
+      ["server.producer_state_size", fixed.producers ?? 0, smallest.pools.producers],
+      ["storage.cache.max_size", fixed.staging ?? 0, smallest.staging],
+      ["storage.remote.cache_size", fixed.remoteCache ?? 0, smallest.pools.remoteCache],
+    ] as const
+  ).filter(([, bytes, includedBytes]) => bytes > includedBytes);
+  const extraBytes = raised.reduce((sum, [, bytes, included]) => sum + bytes - included, 0);
   const neededBytes = memoryLimitMin + Math.ceil((extraBytes * 8) / 7);
   const limit = server.memory_limit ?? Math.max(nodeCount * neededBytes, defaultMemoryLimit());
   if (limit >= nodeCount * neededBytes) return planMemory(Math.floor(limit / nodeCount), fixed);
-  if (nodeCount > 1)
-    throw new ConfigError(
-      `server.memory_limit = ${limit} is too small for ${nodeCount} nodes; raise it to ${nodeCount * neededBytes}, or lower server.nodes`,
-    );
+  const causes = [
+    ...(nodeCount > 1 ? [`server.nodes = ${nodeCount}`] : []),
+    ...raised.map(([name, bytes]) => `${name} = ${sizeText(bytes)}`),
+  ];
+  const needed = `${Math.ceil((nodeCount * neededBytes) / 1e6)}MB`;
   throw new ConfigError(
-    `server.memory_limit = ${limit} is too small for server.producer_state_size, storage.cache.max_size and storage.remote.cache_size; raise it to ${neededBytes}, or remove those settings`,
+    `server.memory_limit = ${sizeText(limit)} is too small for ${causes.join(" and ")}; raise it to ${needed}, or lower ${causes.length > 1 ? "those settings" : "that setting"}`,
   );
 }
 
