@@ -8,7 +8,7 @@ import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { parseCount, parsePair } from "./format.ts";
 import { confirm, type Format, printMessage, show } from "./terminal.ts";
-import { warnIneffective } from "./topic.ts";
+import { warnBatchSize, warnIneffective } from "./topic.ts";
 import type { WaitNotice } from "./wait_notice.ts";
 
 interface Options {
@@ -164,6 +164,7 @@ export async function brokerConfigs(
       for (const [name, value] of changes) {
         const warning = value === null ? null : configWarning(name, value);
         if (warning !== null) printMessage(warning);
+        if (name === "message.max.bytes") await warnBatchSize(client, name, value, node);
       }
     }
     if (node === null && nodes.length > 1)

@@ -9,8 +9,14 @@ import {
   Time,
   type TopicMetadata,
   type TopicStorage,
+  UnreachableError,
 } from "../client/client.ts";
-import { topicConfigWarning } from "../contracts/operations/ineffective_configs.ts";
+import { largestRequestOf, memoryLimitMin, planMemory } from "../contracts/host/memory_plan.ts";
+import {
+  requestSizeWarning,
+  topicConfigWarning,
+} from "../contracts/operations/ineffective_configs.ts";
+import { bytesOf } from "../text/units.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, formatPartitions, parseCount, parsePair } from "./format.ts";
@@ -149,6 +155,35 @@ export async function warnIneffective(
     const isLimit = name.startsWith("local.retention.") && value !== null && value.trim() !== "-2";
     if (isLimit && tiering?.trim().toLowerCase() !== "true")
       printMessage(`${name} has no effect until remote.storage.enable is true`);
+    if (name === "max.message.bytes") await warnBatchSize(client, name, value);
+  }
+}
+
+/** Warns if a node has too little memory for a batch of this size. Null `node` checks all nodes. */
+export async function warnBatchSize(
+  client: Client,
+  name: string,
+  value: string | null,
+  node: number | null = null,
+): Promise<void> {
+  const size = bytesOf(value ?? "") ?? 0;
+  if (size <= largestRequestOf(planMemory(memoryLimitMin))) return;
+  // The change has succeeded. Kafka has no health report, and a user may lack the ACL for it.
+  const report = await client.admin.health().catch((error: unknown) => {
+    if (error instanceof KafkaError || error instanceof UnreachableError) return null;
+    throw error;
+  });
+  for (const each of report?.nodes ?? []) {
+    const sizeOf = (pool: string): number =>
+      each.pools.find(({ name }) => name === pool)?.capacity ?? Infinity;
+    const pools = { requests: sizeOf("requests"), responses: sizeOf("responses") };
+    const warning = requestSizeWarning(
+      name,
+      size,
+      `node ${each.node}`,
+      largestRequestOf({ pools }),
+    );
+    if (warning !== null && (node ?? each.node) === each.node) return printMessage(warning);
   }
 }
 

@@ -34,7 +34,11 @@ afterEach(() => {
 test("certificates: a Kafka connection ends when its certificate expires", async () => {
   const node = new InProcessNode({});
   node.host.defer = (run) => void setImmediate(run);
-  const listener = new KafkaListener(node.host, { idleMsMax: Infinity, bytesMax: requestBytesMax });
+  const listener = new KafkaListener(node.host, {
+    idleMsMax: Infinity,
+    bytesMax: requestBytesMax,
+    bytesMaxSetting: "",
+  });
   const { address } = listener.bind(
     {
       host: "127.0.0.1",

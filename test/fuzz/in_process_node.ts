@@ -153,6 +153,7 @@ export class InProcessNode {
         listener: undefined,
         advertised: null,
         bytesMax: requestBytesMax,
+        onTooLarge() {},
         isPlaintext: false,
         sasl: null,
       },

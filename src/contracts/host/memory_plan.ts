@@ -85,7 +85,11 @@ export function planMemory(
 }
 
 /** A larger request could hold a batch that fits in no owner's share of the response memory. */
-export function largestRequestOf({ pools }: MemoryPlan): number {
+export function largestRequestOf({
+  pools,
+}: {
+  readonly pools: Pick<MemoryPlan["pools"], "requests" | "responses">;
+}): number {
   return Math.floor(0.75 * Math.min(pools.requests, pools.responses));
 }
 

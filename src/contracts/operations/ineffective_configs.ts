@@ -1,6 +1,8 @@
 // Kafka configs that are accepted for compatibility but do not do what their user expects. The node
 // log, DescribeConfigs, the CLI and the documentation all take their explanation from here.
 
+import { requestBytesMax } from "../../base/limits.ts";
+
 /** Topic and broker config names with the reason that they are ignored. The first match wins. */
 const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
   [
@@ -58,4 +60,15 @@ export function topicConfigWarning(
   if (name === "pyralog.write.quorum.floor" && value.trim() === "none" && replicas > 1)
     return `${name}=none can make the topic less available: with min.insync.replicas=1, a partition cannot fail over while any of its ${replicas} replicas is down`;
   return configWarning(name, value);
+}
+
+/** Returns a warning if server.memory_limit keeps `node` from accepting a request of `bytes`. */
+export function requestSizeWarning(
+  name: string,
+  bytes: number,
+  node: string,
+  largestRequestBytes: number,
+): string | null {
+  if (!(Math.min(bytes, requestBytesMax) > largestRequestBytes)) return null;
+  return `${name} (${bytes} bytes) exceeds the largest Kafka request that ${node} has memory for (${largestRequestBytes} bytes), and a larger request closes its connection; raise server.memory_limit, or lower ${name}`;
 }

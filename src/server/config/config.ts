@@ -38,12 +38,15 @@ import {
   settingsOfNode,
 } from "./machine.ts";
 import { memoryPlanOf, memoryWarningOf } from "./memory.ts";
-import type { MemoryPlan } from "../../contracts/host/memory_plan.ts";
+import { largestRequestOf, type MemoryPlan } from "../../contracts/host/memory_plan.ts";
 import { counterpartOf, replacedKafkaConfigs, settingFor } from "./kafka_properties.ts";
 import { withoutUnit } from "../../text/units.ts";
 import { readSecurity, type SecurityConfig } from "./security.ts";
 import { nearest } from "../../text/suggestion.ts";
-import { configWarning } from "../../contracts/operations/ineffective_configs.ts";
+import {
+  configWarning,
+  requestSizeWarning,
+} from "../../contracts/operations/ineffective_configs.ts";
 
 /** The `[kafka]` settings that the server applies. The core applies the rest. */
 const serverKafkaNames = [
@@ -608,6 +611,11 @@ export function explainConfig(input: ConfigInput): {
   const memory = memoryPlanOf(values, count);
   for (const warning of [
     memoryWarningOf(values, count, memory),
+    ...["message_max_bytes", "socket_request_max_bytes"]
+      .filter((name) => rawPath.origins.has(`kafka.${name}`))
+      .map((name) =>
+        requestSizeWarning(`kafka.${name}`, number(name), "a node", largestRequestOf(memory)),
+      ),
     superUsersWarningOf(machine.values, machine.listeners, machineListeners),
   ])
     if (warning !== null) input.warn(warning);

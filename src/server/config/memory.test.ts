@@ -79,3 +79,19 @@ test("memory: a limit above the memory of the machine or container causes a warn
   load(["server.memory_limit=1000TB"], (line) => warnings.push(line));
   expect(warnings).toEqual([expect.stringContaining("lower it, or add memory")]);
 });
+
+test.each(["kafka.message_max_bytes", "kafka.socket_request_max_bytes"])(
+  "memory: a size above the largest request causes a warning (%s)",
+  (name) => {
+    const warningsOf = (limit: string, size: string): string[] => {
+      const warnings: string[] = [];
+      load([`server.memory_limit=${limit}`, `${name}=${size}`], (line) => warnings.push(line));
+      return warnings.filter((line) => line.includes(name));
+    };
+    expect(warningsOf("512MB", "50MB")).toEqual([
+      expect.stringContaining("raise server.memory_limit"),
+    ]);
+    expect(warningsOf("512MB", "10MB")).toEqual([]);
+    expect(warningsOf("2GB", "50MB")).toEqual([]);
+  },
+);

@@ -235,9 +235,14 @@ function lowestNode(host: Host) {
 }
 
 function limitsOf({ kafka, memory }: Config): KafkaLimits {
+  const bytesMax = Math.min(kafka.socket_request_max_bytes, largestRequestOf(memory));
   return {
     idleMsMax: kafka.connections_max_idle_ms,
-    bytesMax: Math.min(kafka.socket_request_max_bytes, largestRequestOf(memory)),
+    bytesMax,
+    bytesMaxSetting:
+      bytesMax < kafka.socket_request_max_bytes
+        ? "server.memory_limit"
+        : "kafka.socket_request_max_bytes",
   };
 }
 

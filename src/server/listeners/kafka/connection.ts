@@ -79,6 +79,8 @@ export interface ConnectionOptions {
   readonly advertised: Address | null;
   /** Largest request. */
   readonly bytesMax: number;
+  /** Called for a request above `bytesMax`, unless the client has yet to log in. */
+  readonly onTooLarge: (principal: string, bytes: number) => void;
   /** False with TLS, where the socket cannot be read or written directly. */
   readonly isPlaintext: boolean;
   /** Null if the listener does not use SASL. */
@@ -98,6 +100,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   readonly #listener: string | undefined;
   readonly #sasl: SaslSession | null;
   readonly #bytesMax: number;
+  readonly #onTooLarge: ConnectionOptions["onTooLarge"];
   readonly peer: string;
   /** What the connection holds is charged to its principal, or to its address. */
   owner = "";
@@ -152,11 +155,12 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     socket: KafkaSocket,
     pool: AssemblyPool,
     budget: RequestBudget,
-    { listener, advertised, bytesMax, isPlaintext, sasl }: ConnectionOptions,
+    { listener, advertised, bytesMax, onTooLarge, isPlaintext, sasl }: ConnectionOptions,
   ) {
     this.#listener = listener;
     this.#sasl = sasl;
     this.#bytesMax = bytesMax;
+    this.#onTooLarge = onTooLarge;
     this.#host = host;
     this.#socket = socket;
     this.throttle = new ConnectionThrottle(host.quotas, () => {
@@ -410,6 +414,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   onInvalidLength(length: number): void {
     // A TLS handshake record, version 3.x (RFC 8446, section 5.1).
     if (length >>> 16 === 0x1603) return this.close("TLS handshake on a plaintext listener");
+    if (length > this.#bytesMax && this.isEstablished) this.#onTooLarge(this.#principal, length);
     this.close(length > 0 ? "request larger than the limit" : "request length below 1");
   }
 

@@ -3,7 +3,12 @@
 
 import type { TCPSocketListener } from "bun";
 import { type Address, formatAddress, unmapAddress } from "../../../base/address.ts";
-import { receiveTimeoutMs, outputStallMs, readBytesMin } from "../../../base/limits.ts";
+import {
+  receiveTimeoutMs,
+  outputStallMs,
+  readBytesMin,
+  requestBytesMax,
+} from "../../../base/limits.ts";
 import {
   certificateIdentity,
   type PrincipalSource,
@@ -11,16 +16,19 @@ import {
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Host } from "../../host/host.ts";
+import type { Fields } from "../../observability/log.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
 import { closeSocket } from "../../sockets/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
 import { RequestBudget } from "./request_budget.ts";
 
-/** Dynamic configs. A change to the last affects only new connections. */
+/** Dynamic configs. A change to `bytesMax` affects only new connections. */
 export interface KafkaLimits {
   readonly idleMsMax: number;
   /** Largest request. */
   readonly bytesMax: number;
+  /** The setting that decides `bytesMax`. */
+  readonly bytesMaxSetting: string;
 }
 
 /** One named listener. */
@@ -53,6 +61,8 @@ export class KafkaListener {
   limits: KafkaLimits;
   /** Connections rejected since the last sweep, which logs them in one line. */
   #rejectedCount = 0;
+  /** The same for requests above the size limit. The line describes the last one. */
+  #tooLarge: (Fields & { readonly count: number }) | null = null;
   /** By endpoint: one socket per address family. */
   readonly #listeners: ListenSocket[][] = [];
 
@@ -160,10 +170,12 @@ export class KafkaListener {
     }
     socket.setNoDelay(true);
     socket.setKeepAlive(true, 60_000);
+    const { limits } = this;
     const connection = new KafkaConnection(host, socket, this.#pool, this.#budget, {
       listener: endpoint.name,
       advertised: endpoint.advertised,
-      bytesMax: this.limits.bytesMax,
+      bytesMax: limits.bytesMax,
+      onTooLarge: (principal, bytes) => this.#countTooLarge(address, principal, bytes, limits),
       isPlaintext,
       sasl: endpoint.startSasl(address),
     });
@@ -173,6 +185,21 @@ export class KafkaListener {
     connection.isHandshaking = !isPlaintext;
     if (!connection.isEstablished) this.#unauthenticated.set(connection, host.now());
     connection.updateOwner();
+  }
+
+  #countTooLarge(
+    clientAddress: string,
+    principal: string,
+    bytes: number,
+    { bytesMax, bytesMaxSetting }: KafkaLimits,
+  ): void {
+    const count = (this.#tooLarge?.count ?? 0) + 1;
+    // No setting allows more, and the first bytes of a text protocol read as such a length.
+    const remedy =
+      bytes > requestBytesMax
+        ? "send smaller requests, and check that the client uses the Kafka protocol"
+        : `send smaller requests, or raise ${bytesMaxSetting}`;
+    this.#tooLarge = { count, clientAddress, principal, bytes, bytesMax, remedy };
   }
 
   get #connectionsMax(): number {
@@ -202,6 +229,8 @@ export class KafkaListener {
       });
       this.#rejectedCount = 0;
     }
+    if (this.#tooLarge !== null) this.#host.log("warn", "request-too-large", this.#tooLarge);
+    this.#tooLarge = null;
     for (const [connection, openedAt] of this.#unauthenticated) {
       if (connection.isEstablished || connection.closed) this.#unauthenticated.delete(connection);
       else if (now - openedAt > receiveTimeoutMs)

@@ -1,0 +1,53 @@
+// A low server.memory_limit lowers the largest Kafka request, and the user must learn of that.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Server } from "../harness/servers/server.ts";
+import { until } from "../harness/until.ts";
+
+let server: Server;
+
+beforeAll(async () => {
+  server = await Server.start({ node: { "server.memory_limit": "512MB" } });
+});
+
+afterAll(async () => {
+  await server.dispose();
+});
+
+test("listener: requests above the limit are logged together, with the setting to raise", async () => {
+  const requestCount = 50;
+  const send = async (): Promise<void> => {
+    const connection = await Connection.open(server.address);
+    connection.raw(new BodyWriter().int32(50_000_000).done());
+    await connection.whenClosed();
+  };
+  await Promise.all(Array.from({ length: requestCount }, send));
+  const events = (): { count: number }[] =>
+    (server.log().match(/^.*"request-too-large"}$/gm) ?? []).map((line) => JSON.parse(line));
+  await until(
+    "every request is counted",
+    () => events().reduce((sum, { count }) => sum + count, 0) === requestCount,
+  );
+  expect(events().length).toBeLessThan(requestCount);
+  expect(events()[0]).toMatchObject({
+    level: "warn",
+    clientAddress: "127.0.0.1",
+    principal: "User:ANONYMOUS",
+    bytes: 50_000_000,
+    bytesMax: expect.any(Number),
+    remedy: expect.stringContaining("raise server.memory_limit"),
+  });
+});
+
+test("cli: a batch size above the largest request is accepted with a warning", async () => {
+  const messagesOf = async (...args: string[]) => (await cli([...args, "-b", server.address])).err;
+  const warning =
+    /\(50000000 bytes\) exceeds the largest Kafka request that node \d+ .*memory_limit/;
+  expect(await messagesOf("topic", "create", "t", "-c", "max.message.bytes=50MB")).toMatch(warning);
+  expect(await messagesOf("cluster", "config", "--set", "message.max.bytes=50MB")).toMatch(warning);
+  expect(await messagesOf("topic", "config", "t", "--set", "max.message.bytes=10MB")).not.toMatch(
+    warning,
+  );
+});
