@@ -1,13 +1,15 @@
 // The majority floor of the write quorum, spares, and partitions that stay in limbo (ADR 62, 107).
 
 import { expect, test } from "bun:test";
+import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { pausedTimeoutMsMax } from "../../src/base/limits.ts";
 import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import type { Input } from "../../src/contracts/host/node_contract.ts";
+import type { Call, Input } from "../../src/contracts/host/node_contract.ts";
 import { snapshotBatches } from "../../src/core/controller/image_codec.ts";
 import { findLeaderTransfers } from "../../src/core/metadata/metadata.ts";
+import { replicationLimits } from "../../src/core/replication/replication.ts";
 import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, createTopic, listOffset, produceBatch, produceRequest } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
@@ -206,6 +208,95 @@ test("no spare: a leader that waits for an offline follower rejects further batc
     errorCode: ErrorCode.NOT_ENOUGH_REPLICAS,
   });
   expect<number>(cluster.leader().node.broker.partitions.endOf(slot)).toBe(2);
+});
+
+/** Sends requests that would wait for a minute, to a leader whose follower is not fenced yet. */
+function produceWithoutFollower() {
+  const started = start(3, { writeQuorum: 3 });
+  const { cluster, leader, copyset } = started;
+  const follower = copyset.find((id) => id !== leader) ?? 0;
+  const node = cluster.leader();
+  const batch = (baseSequence: number) =>
+    batchOf(["y"], { producerId: 7, producerEpoch: 0, baseSequence });
+  const send = (records: Uint8Array): Call => {
+    const call = node.send("Produce", 9, { ...produceRequest(records), timeoutMs: 60_000 });
+    node.runUntilIdle();
+    return call;
+  };
+  const codesOf = (call: Call) =>
+    node
+      .responseTo<ProduceResponse>(call)
+      ?.topics.map(({ partitions }) => partitions[0]?.errorCode);
+  expect(codesOf(send(batch(0)))).toEqual([0]);
+  cluster.kill(follower);
+  return { ...started, node, follower, batch, send, codesOf };
+}
+
+const afterAppend = ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND;
+
+test.each(["restart", "lower", "depose"])(
+  "no spare: a batch and its retries fail early, and it is stored once (%s)",
+  (remedy) => {
+    const { cluster, node, leader, follower, batch, send, codesOf } = produceWithoutFollower();
+    const { replication } = node.node.broker.budgets;
+    const waiting = [send(batch(1)), send(batch(1))];
+    cluster.fence(follower);
+    cluster.tick(1500, 50);
+    expect(waiting.map(codesOf)).toEqual([[afterAppend], [afterAppend]]);
+    const { used } = replication;
+    expect(used).toBeGreaterThan(0);
+    expect(codesOf(send(batch(1)))).toEqual([afterAppend]);
+    expect(codesOf(send(batch(2)))).toEqual([ErrorCode.NOT_ENOUGH_REPLICAS]);
+    expect(replication.used).toBe(used);
+
+    if (remedy === "depose") cluster.fence(leader);
+    if (remedy === "lower") cluster.configure("topic", "min.insync.replicas", "2");
+    else cluster.restart(follower);
+    if (remedy === "depose") cluster.unfence(leader);
+    cluster.tick(5000, 50);
+    const offsets = [1, 2].map((each) => produceBatch(cluster.leader(), batch(each))?.baseOffset);
+    expect<unknown>(offsets).toEqual([2, 3]);
+    expect(cluster.readAll()).toEqual([4]);
+    expect(node.responses.filter(({ call }) => waiting.includes(call))).toHaveLength(2);
+    expect(replication.used).toBe(0);
+  },
+);
+
+test("no spare: batches that wait for the leader's window fail early too", () => {
+  const { cluster, follower, send, codesOf } = produceWithoutFollower();
+  const { batchesInFlightMax } = replicationLimits;
+  const calls = Array.from({ length: batchesInFlightMax + 1 }, () => send(batchOf(["y"])));
+  cluster.fence(follower);
+  cluster.tick(1500, 50);
+  expect(new Set(calls.flatMap(codesOf))).toEqual(new Set([afterAppend]));
+});
+
+test("no spare: a batch that failed early and then commits does not complete its request", () => {
+  const { cluster, node, follower, send, codesOf } = produceWithoutFollower();
+  const assignments = [{ partitionIndex: 0, brokerIds: [node.machine.id] }];
+  const topics = [
+    { name: "u", numPartitions: -1, replicationFactor: -1, assignments, configs: [] },
+  ];
+  node.request("CreateTopics", 7, { topics, timeoutMs: 1000, validateOnly: false });
+  cluster.fence(follower);
+  cluster.tick(500, 50);
+  send(batchOf(["y"]));
+  // The other partition waits for the leader's disk.
+  node.autoSync = false;
+  const call = node.send("Produce", 9, {
+    ...produceRequest(null),
+    timeoutMs: 60_000,
+    topics: ["t", "u"].flatMap((name) => produceRequest(batchOf(["y"]), { name }).topics),
+  });
+  cluster.tick(1200, 50);
+  cluster.configure("topic", "min.insync.replicas", "2");
+  cluster.restart(follower);
+  cluster.tickUntil(() => cluster.readAll()[0] === 4);
+  expect(codesOf(call)).toBeUndefined();
+  node.autoSync = true;
+  node.sync();
+  cluster.tick(100, 50);
+  expect(codesOf(call)).toEqual([afterAppend, 0]);
 });
 
 test("no spare: a lower min.insync.replicas ends the wait for an online follower", () => {

@@ -88,7 +88,8 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   /**
    * Produce only. Kafka returns NOT_LEADER_OR_FOLLOWER even for a batch that was appended and may
    * still commit. With this flag such a batch gets REQUEST_TIMED_OUT instead, so the caller can
-   * resend after NOT_LEADER_OR_FOLLOWER without creating duplicates.
+   * resend after NOT_LEADER_OR_FOLLOWER without creating duplicates. It also replaces
+   * NOT_ENOUGH_REPLICAS_AFTER_APPEND, which a forwarding node of 0.2.0 reports as safe to retry.
    */
   readonly atMostOnce?: boolean;
   /** Produce only. The gateway sets it, because it alone derives producer ids from idempotency keys. */

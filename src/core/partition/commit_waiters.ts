@@ -12,6 +12,8 @@ export interface CommitWaiter {
   committed(): void;
   /** This node lost leadership first. The next leader may still recover the batch. */
   failed(slot: Slot): void;
+  /** The write quorum is offline. The outcome still follows, possibly after more such calls. */
+  stalled?(): void;
   /** Set to wait for the seal instead of failing with the leadership. */
   readonly afterSeal?: SealWaiter;
 }
@@ -32,7 +34,7 @@ export class CommitWaiters {
   add(slot: Slot, end: Offset, waiter: CommitWaiter): void {
     const entries = this.#entries.get(slot) ?? [];
     this.#entries.set(slot, entries);
-    const index = countLeading(entries.length, (i) => elementAt(entries, i).end < end);
+    const index = indexOf(entries, end);
     const entry = entries[index];
     if (entry?.end === end) entry.waiters.push(waiter);
     else entries.splice(index, 0, { end, waiters: [waiter] });
@@ -46,9 +48,21 @@ export class CommitWaiters {
     if (entries.length === 0) this.#entries.delete(slot);
   }
 
+  /** Notifies the waiters of the batch that ends at `end`. They keep waiting. */
+  stall(slot: Slot, end: Offset): void {
+    const entries = this.#entries.get(slot) ?? [];
+    const entry = entries[indexOf(entries, end)];
+    if (entry?.end === end) for (const waiter of entry.waiters) waiter.stalled?.();
+  }
+
   fail(slot: Slot): void {
     for (const { waiters } of this.#entries.get(slot) ?? [])
       for (const waiter of waiters) waiter.failed(slot);
     this.#entries.delete(slot);
   }
+}
+
+/** Returns the index of the first entry at or above `end`, or the number of entries. */
+function indexOf(entries: readonly Entry[], end: Offset): number {
+  return countLeading(entries.length, (i) => elementAt(entries, i).end < end);
 }

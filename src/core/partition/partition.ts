@@ -239,6 +239,10 @@ export class Partitions {
   isLagging(slot: Slot, node: NodeId): boolean {
     return this.#leaders.get(slot)?.isLagging(node) === true;
   }
+  /** Whether the partition's uncommitted batches can only wait for an offline replica. */
+  isQuorumOffline(slot: Slot): boolean {
+    return this.#started.isQuorumOffline(slot);
+  }
   /** Whether ticks still have partitions to open or producer state to replay. */
   get hasBacklog(): boolean {
     return this.#streams.hasBacklog || this.#loader.hasBacklog;
@@ -366,6 +370,10 @@ export class Partitions {
         if (waiter.afterSeal === undefined) waiter.failed(slot);
         else if (sentIn === null) waiter.afterSeal.discarded(slot);
         else this.#deposed.add(slot, sentIn, assigned, waiter.afterSeal);
+      },
+      stalled: () => {
+        waiter.stalled?.();
+        this.#commitWaiters.stall(slot, offset(assigned + count));
       },
       replicated: () => {
         if (copy !== null) this.#buffers.release(copy, replication.capacity / 4);

@@ -11,6 +11,8 @@ export interface AppendWaiter {
   committed(slot: Slot, base: Offset, end: Offset): void;
   /** The leader has closed. The next one may still recover the batch from `sentIn`, if it was sent. */
   failed(slot: Slot, sentIn: LeaderEpoch | null): void;
+  /** The write quorum is offline. This is not an outcome: the batch still commits or fails later. */
+  stalled?(): void;
   /** Every member has stored the committed batch, so its buffer may be freed. */
   replicated?(): void;
 }

@@ -592,6 +592,11 @@ export class Leader {
     for (const { waiter, epoch } of this.uncommitted()) waiter?.failed(this.slot, epoch);
   }
 
+  /** The waiters of the uncommitted batches, in offset order. */
+  waiters(): readonly (AppendWaiter | null)[] {
+    return this.uncommitted().map(({ waiter }) => waiter);
+  }
+
   private uncommitted(): readonly InFlight[] {
     return this.window.slice(this.committedCount);
   }

@@ -376,6 +376,7 @@ export class Replicator {
     heldBytesMax = Infinity,
   ): void {
     const elapsedMs = Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
+    const lastTick = this.now;
     this.now += elapsedMs;
     this.reads.tick(elapsedMs);
     this.tickedAt = time;
@@ -396,7 +397,9 @@ export class Replicator {
       }
       this.appendParked(slot, effects);
       this.assertInvariants(slot);
+      const wasOffline = leader.isQuorumOffline(lastTick);
       if (leader.isBelowQuorum(now)) leader.onStall(now, this.onlineSurplus(slot), effects);
+      if (!wasOffline && leader.isQuorumOffline(now)) this.reportStall(slot, leader);
     }
     this.releaseRound(effects);
     this.recover(now, effects);
@@ -405,6 +408,12 @@ export class Replicator {
     if (this.isLimbo) this.proposeRepaired(effects);
     else this.closeLimboGaps();
     this.proposeCaughtUp(effects);
+  }
+
+  /** Once per outage is enough, because `isFull` keeps new batches out while it lasts. */
+  private reportStall(slot: Slot, leader: Leader): void {
+    for (const waiter of leader.waiters()) waiter?.stalled?.();
+    for (const { waiter } of this.parked.get(slot)?.batches ?? []) waiter?.stalled?.();
   }
 
   /** The online replicas of the weakest copyset, less the write quorum. */
@@ -525,12 +534,17 @@ export class Replicator {
     this.repairSource.onRead(request, bytes, effects);
   }
 
+  /** Whether the partition's uncommitted batches can only wait for an offline replica. */
+  isQuorumOffline(slot: Slot): boolean {
+    return this.offline.size > 0 && this.leaders.get(slot)?.isQuorumOffline(this.now) === true;
+  }
+
   /**
    * Whether the partition's queue of waiting batches has no capacity for one of this size. It has
    * none while it waits for an offline replica, so that other partitions keep their memory.
    */
   isFull(slot: Slot, bytes: number): boolean {
-    if (this.offline.size > 0 && this.leaders.get(slot)?.isQuorumOffline(this.now)) return true;
+    if (this.isQuorumOffline(slot)) return true;
     const queue = this.parked.get(slot);
     if (queue === undefined) return false;
     const { parkedBatchesMax, parkedBytesMax } = this.limits;

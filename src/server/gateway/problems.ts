@@ -116,6 +116,7 @@ export function errorResponse(
 
 type Mapping = readonly [slug: Slug, remedy: string];
 
+const checkFirst = "Check whether it took effect before you retry.";
 const retryLater = "Retry after a short delay.";
 const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
   [
@@ -134,7 +135,7 @@ const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
   [ErrorCode.LEADER_NOT_AVAILABLE, ["not-leader", retryLater]],
   [ErrorCode.OFFSET_NOT_AVAILABLE, ["not-leader", retryLater]],
   [ErrorCode.NOT_LEADER_OR_FOLLOWER, ["not-leader", retryLater]],
-  [ErrorCode.REQUEST_TIMED_OUT, ["timed-out", "Check whether it took effect before you retry."]],
+  [ErrorCode.REQUEST_TIMED_OUT, ["timed-out", checkFirst]],
   [
     ErrorCode.MESSAGE_TOO_LARGE,
     ["record-too-large", "Send a smaller record, or raise the topic's max.message.bytes."],
@@ -154,7 +155,7 @@ const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
     ],
   ],
   [ErrorCode.NOT_ENOUGH_REPLICAS, ["not-enough-replicas", retryLater]],
-  [ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ["not-enough-replicas", retryLater]],
+  [ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ["timed-out", checkFirst]],
   [
     ErrorCode.INVALID_TIMESTAMP,
     [

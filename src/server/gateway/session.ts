@@ -462,6 +462,7 @@ function produceProblem(topic: Topic, result: AppendResult): Problem {
         "the Idempotency-Key was already used with a different payload. Use a new key for each request.",
       );
     case ErrorCode.REQUEST_TIMED_OUT:
+    case ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND:
       return unknownOutcome(errorMessage ?? "the produce request timed out");
     case ErrorCode.NOT_ENOUGH_REPLICAS:
       if (topic.minInsyncReplicas(replicationFactor) <= replicationFactor) break;

@@ -16,6 +16,13 @@ export const quorumBugs: readonly ScriptedBug[] = [
     violation,
   },
   {
+    name: "failed-batch-completes-request",
+    description: "a batch that failed early is counted again when it commits",
+    edits: [["src/core/broker/produce/pending_produce.ts", "this.#isAbandoned = true;", ""]],
+    test: [quorumTests, "does not complete its request"],
+    violation,
+  },
+  {
     name: "no-spares",
     description: "recovery waits for an offline member instead of using a spare",
     edits: [

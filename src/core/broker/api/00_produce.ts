@@ -16,6 +16,7 @@ import { type Broker, defineHandler } from "../broker.ts";
 import { noHint } from "./leader_hints.ts";
 import {
   type PartitionResult,
+  quorumOfflineMessage,
   replicationTimeoutMessage,
   PendingProduce,
   PendingBatch,
@@ -373,12 +374,14 @@ function chargeWaiter(broker: Broker, owner: string, result: PartitionResult): b
 /** Lets a retried batch wait for its original, which ends at `end`. False if it was rejected. */
 function awaitOriginal(
   broker: Broker,
-  { owner }: PendingProduce,
+  { owner, quorumOfflineCode }: PendingProduce,
   slot: Slot,
   result: PartitionResult,
   end: Offset,
   waiter: PendingBatch,
 ): boolean {
+  if (broker.partitions.isQuorumOffline(slot))
+    return fail(result, quorumOfflineCode, quorumOfflineMessage);
   if (!chargeWaiter(broker, owner, result)) return false;
   waiter.markPending();
   broker.partitions.whenCommitted(slot, end, {
@@ -390,6 +393,7 @@ function awaitOriginal(
       broker.budgets.replication.charge(owner, -waiterBytes);
       waiter.failed(slot);
     },
+    stalled: () => waiter.stalled(),
   });
   return true;
 }

@@ -20,6 +20,7 @@ type TopicResult = Omit<ProduceResponse["topics"][number], "partitions"> & {
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
 export const replicationTimeoutMessage = "not enough replicas acknowledged in time";
+export const quorumOfflineMessage = "too few replicas are online to commit the batch now";
 const leadershipLostMessage = "leadership changed before the batch committed";
 /** Estimated memory of a record error. */
 const recordErrorBytes = 64;
@@ -46,6 +47,8 @@ export class PendingProduce implements Expiring {
   /** Uncommitted batches, plus one until all batches have been submitted. */
   #remaining = 1;
   #isComplete = false;
+  /** Whether the response does not wait for a batch that may still commit. */
+  #hasAbandoned = false;
   #chargedErrorCount = 0;
 
   constructor(broker: Broker, call: Call<ProduceRequest, ProduceResponse>) {
@@ -114,6 +117,13 @@ export class PendingProduce implements Expiring {
     return this.#call.atMostOnce ? ErrorCode.REQUEST_TIMED_OUT : ErrorCode.NOT_LEADER_OR_FOLLOWER;
   }
 
+  /** Error code for a batch that was appended and commits if the offline replicas return. */
+  get quorumOfflineCode(): number {
+    return this.#call.atMostOnce
+      ? ErrorCode.REQUEST_TIMED_OUT
+      : ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND;
+  }
+
   get isComplete(): boolean {
     return this.#isComplete;
   }
@@ -136,7 +146,19 @@ export class PendingProduce implements Expiring {
           replicationTimeoutMessage,
         );
       }
+    this.#hasAbandoned = true;
+    this.#complete();
+  }
+
+  /** Like `completeBatch`, for a batch that has its result but is still uncommitted. */
+  abandonBatch(): void {
+    this.#hasAbandoned = true;
+    this.completeBatch();
+  }
+
+  #complete(): void {
     this.#respond();
+    if (!this.#hasAbandoned) return;
     // An uncommitted batch keeps this object alive, but must not keep the whole request.
     this.#call = { ...this.#call };
     this.#release();
@@ -156,7 +178,7 @@ export class PendingProduce implements Expiring {
 
   completeBatch(): void {
     this.#remaining -= 1;
-    if (this.#remaining === 0 && !this.#isComplete) this.#respond();
+    if (this.#remaining === 0 && !this.#isComplete) this.#complete();
     else if (this.recordErrorCount > this.#chargedErrorCount) this.#keepErrors();
   }
 
@@ -212,6 +234,7 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   readonly #producerId: number;
   readonly #producerEpoch: number;
   readonly #baseSequence: number;
+  #isAbandoned = false;
 
   constructor(
     broker: Broker,
@@ -237,8 +260,22 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
     this.#pending.addBatch();
   }
 
+  /** Whether the result is final, whatever happens to the batch. */
+  get #hasResult(): boolean {
+    return this.#isAbandoned || this.#pending.isComplete;
+  }
+
+  /** Responses are sent in order, so waiting would block the connection's other partitions. */
+  stalled(): void {
+    if (this.#hasResult) return;
+    this.#isAbandoned = true;
+    clearOffsets(this.#result);
+    reject(this.#result, this.#pending.quorumOfflineCode, quorumOfflineMessage);
+    this.#pending.abandonBatch();
+  }
+
   committed(): void {
-    if (this.#pending.isComplete) return;
+    if (this.#hasResult) return;
     this.#result.errorCode = ErrorCode.NONE;
     this.#pending.completeBatch();
   }
@@ -260,7 +297,7 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
       this.#baseSequence,
       this.#pending.owner,
     );
-    if (this.#pending.isComplete) return;
+    if (this.#hasResult) return;
     clearOffsets(this.#result);
     rejectNotLeader(this.#broker, this.#pending, slot, this.#result);
     reject(this.#result, code, leadershipLostMessage);

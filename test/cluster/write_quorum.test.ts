@@ -1,0 +1,48 @@
+// Three real nodes and a topic that needs all of them, without one follower (ADR 107).
+
+import { expect, test } from "bun:test";
+import { ClusterFixture } from "../harness/servers/cluster_fixture.ts";
+import { until } from "../harness/until.ts";
+
+async function startStrict() {
+  const fixture = await ClusterFixture.start(3, 1);
+  const { admin } = fixture.client;
+  const configs = { "min.insync.replicas": "3" };
+  await admin.createTopic({ name: "t", partitions: 1, replicas: 3, configs });
+  await fixture.cluster.waitForTopic("t");
+  const leader = (await admin.topic("t")).partitions[0]?.leader ?? -1;
+  // The follower that stops is not the controller.
+  const { controller } = fixture.cluster;
+  const follower = [1, 2, 3].find((id) => id !== leader && id !== controller) ?? 0;
+  const other = 6 - leader - follower;
+  const [, base = ""] = /HTTP\s+(http:\S+)/.exec(fixture.cluster.server(other).log()) ?? [];
+  /** Produces through a node that forwards the batch. */
+  const write = async (value: string, key?: string) => {
+    const headers = { "content-type": "application/json", ...(key && { "idempotency-key": key }) };
+    const init = { method: "POST", headers, body: JSON.stringify({ value }) };
+    const response = await fetch(`${base}/v1/topics/t/records`, init);
+    return { status: response.status, text: await response.text() };
+  };
+  return { fixture, follower, write };
+}
+
+test("[system] cluster: without a write quorum, appended batches fail early with an unknown outcome", async () => {
+  const { fixture, follower, write } = await startStrict();
+  try {
+    expect((await write("first", "a")).status).toBe(200);
+    await fixture.cluster.server(follower).kill9();
+    const inFlight = await Promise.all([write("keyed", "b"), write("plain")]);
+    for (const { status, text } of [...inFlight, await write("keyed", "b")]) {
+      expect(text).toMatch(/too few replicas are online.*the outcome is unknown/);
+      expect(status).toBe(504);
+    }
+    expect((await write("rejected")).status).toBe(503);
+
+    await fixture.cluster.server(follower).start();
+    await until("the retry succeeds", async () => (await write("keyed", "b")).status === 200);
+    expect((await write("last")).status).toBe(200);
+    await fixture.expectRecordCount("t", 4);
+  } finally {
+    await fixture.dispose();
+  }
+}, 120_000);
