@@ -33,6 +33,16 @@ function risksOf(cluster: OperatedCluster): string[] {
   return typeof value === "number" ? ["unfinished"] : value.map(({ message }) => message);
 }
 
+test("racks: a lower min.insync.replicas ends the risk for older records too", () => {
+  const cluster = new OperatedCluster(5, { racks: "abcab", replicationFactor: 5, writeQuorum: 4 });
+  cluster.createTopic("t", 1);
+  cluster.fill(1);
+  expect(risksOf(cluster)).toHaveLength(2);
+  cluster.configure("topic", "min.insync.replicas", "3");
+  cluster.tick(500);
+  expect(risksOf(cluster)).toEqual([]);
+});
+
 test.each([...copysetStrategies])(
   "racks: records written without a rack spread when it returns (%s)",
   (strategy) => {

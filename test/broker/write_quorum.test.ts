@@ -311,6 +311,48 @@ test("no spare: a lower min.insync.replicas ends the wait for an online follower
   expect(cluster.readAll()).toEqual([2]);
 });
 
+test.each(everyReplica)("no spare: health follows a lower min.insync.replicas (%j)", (options) => {
+  const { cluster, leader, copyset, stop, epochs } = start(3, options);
+  const [other = 0, follower = 0] = copyset.filter((id) => id !== leader);
+  const underMinIsr = () => cluster.leader().node.broker.clusterHealth.census().counts.underMinIsr;
+  stop(follower);
+  expect(cluster.reasons()).toContain("under-min-isr");
+  cluster.configure("topic", "min.insync.replicas", "2");
+  cluster.tick(1000, 50);
+  cluster.fill(1);
+  expect(epochs().map(({ placement }) => placement.writeQuorum)).toEqual([3, 2]);
+  expect(cluster.reasons()).toEqual(["node-offline", "under-replicated"]);
+  expect(underMinIsr()).toBe(0);
+  expect(cluster.checkRestart(other).reasons.join()).toContain("fewer in-sync replicas");
+
+  cluster.restart(follower);
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+  expect(cluster.checkRestart(leader)).toEqual({ safe: true, reasons: [], warnings: [] });
+  // The check is right: the records of both epochs are readable, and writes continue.
+  stop(leader);
+  cluster.tick(2000, 50);
+  cluster.fill(1);
+  expect(cluster.readAll()).toEqual([3]);
+});
+
+test("no spare: one replica serves the records of an epoch that needed all three", () => {
+  const { cluster, leader, copyset, stop } = start(3, { writeQuorum: 3 });
+  cluster.configure("topic", "min.insync.replicas", "2");
+  cluster.tick(1000, 50);
+  for (const id of copyset) if (id !== leader) stop(id);
+  expect(cluster.readAll()).toEqual([1]);
+  expect(cluster.reasons()).toContain("under-min-isr");
+});
+
+test("no spare: an unsealed epoch counts with its own write quorum", () => {
+  const { cluster, leader, copyset, stop } = start(3, { writeQuorum: 3, kafka: noFloor });
+  for (const id of copyset.slice(0, 2)) stop(id);
+  expect(cluster.leader().machine.id).not.toBe(leader);
+  cluster.configure("topic", "min.insync.replicas", "1");
+  cluster.tick(5000, 50);
+  expect(cluster.reasons()).toContain("under-min-isr");
+});
+
 test("no spare: the leadership returns to its preferred node only with a write quorum", () => {
   const { cluster, leader, copyset, stop } = start(3, { writeQuorum: 3 });
   const [other = 0, follower = 0] = copyset.filter((id) => id !== leader);

@@ -46,3 +46,29 @@ test("[system] cluster: without a write quorum, appended batches fail early with
     await fixture.dispose();
   }
 }, 120_000);
+
+test("[system] cluster: health and the restart check follow a lower min.insync.replicas", async () => {
+  const { fixture, follower, write } = await startStrict();
+  const { cluster, client } = fixture;
+  const underMinIsr = async () =>
+    (await cluster.metrics(cluster.controller)).get('pyralog_partitions{state="under_min_isr"}');
+  try {
+    expect((await write("old")).status).toBe(200);
+    await cluster.server(follower).kill9();
+    await until("the partition is under the minimum", async () => (await underMinIsr()) === 1);
+    await client.admin.configureTopic("t", { "min.insync.replicas": "2" });
+    await until("writes resume", async () => (await write("new", "a")).status === 200);
+    await until("the metric follows", async () => (await underMinIsr()) === 0, 10_000);
+    const { reasons } = await client.admin.health();
+    expect(reasons.map(({ code }) => code)).not.toContain("under-min-isr");
+
+    await cluster.server(follower).start();
+    await until("it is healthy", async () => (await client.admin.health()).status === "healthy");
+    expect(await fixture.runCli("cluster", "shutdown", String(follower))).toMatchObject({
+      code: 0,
+    });
+    await fixture.expectRecordCount("t", 2);
+  } finally {
+    await fixture.dispose();
+  }
+}, 120_000);

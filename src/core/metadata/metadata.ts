@@ -83,7 +83,7 @@ export {
   type Observations,
   PartitionStatuses,
 } from "./image/partition_status.ts";
-export { hasOnlineQuorum, hasRecords, ReplicaStates } from "./image/replica_states.ts";
+export { hasOnlineQuorum, hasRecords, minIsrOf, ReplicaStates } from "./image/replica_states.ts";
 export { snapshotRecords, snapshotSteps } from "./image/snapshot.ts";
 export { topicConfigs } from "./configs/topic_configs.ts";
 export { isInternalTopic, schemasTopic, validateTopicName } from "./image/topic_names.ts";

@@ -406,7 +406,7 @@ export class ClusterHealth {
         .filter(
           (placement) =>
             running.some((node) => hasMember(placement.table, node)) &&
-            states.stateOf(slot, placement).isUnderMinIsr,
+            states.isUnderMinIsr(slot, placement),
         );
       // Waiting helps only if a replica on another node is out of sync.
       if (

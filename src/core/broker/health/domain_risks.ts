@@ -8,10 +8,10 @@
 import { type CopysetList, minCopysetOverlap } from "../../../contracts/log/copyset.ts";
 import { negativeQuorum, type Placement } from "../../../contracts/log/copyset.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
-import { type MemberId, type NodeId, none } from "../../../base/ids.ts";
+import { type MemberId, type NodeId, none, type Slot } from "../../../base/ids.ts";
 import { pluralWithExample } from "../../../text/plural.ts";
 import type { Job } from "../../coordinator/coordinator.ts";
-import type { ClusterImage, Node } from "../../metadata/metadata.ts";
+import { type ClusterImage, minIsrOf, type Node } from "../../metadata/metadata.ts";
 import { visitPartitions } from "./survey.ts";
 
 interface Domain {
@@ -54,18 +54,19 @@ export function* findDomainRisks(
   if (domains.length === 0) return [];
   const risks = domains.map((domain) => ({ ...domain, count: 0, example: "" }));
 
-  const byPlacement = new Map<Placement, typeof risks>();
-  const risksOf = (placement: Placement): typeof risks => {
-    let found = byPlacement.get(placement);
-    if (found === undefined) {
-      const quorum = Math.max(placement.writeQuorum, negativeQuorum(placement));
-      found = risks.filter(({ survivors }) => losesQuorum(placement.table, quorum, survivors));
-      byPlacement.set(placement, found);
-    }
-    return found;
+  /** Each array is indexed by the quorum. */
+  const byPlacement = new Map<Placement, (typeof risks)[]>();
+  const risksOf = (slot: Slot, placement: Placement): typeof risks => {
+    const quorum = Math.max(minIsrOf(image, slot, placement), negativeQuorum(placement));
+    const byQuorum = byPlacement.get(placement) ?? [];
+    byPlacement.set(placement, byQuorum);
+    byQuorum[quorum] ??= risks.filter(({ survivors }) =>
+      losesQuorum(placement.table, quorum, survivors),
+    );
+    return byQuorum[quorum];
   };
   yield* visitPartitions(image, () => (slot) => {
-    for (const risk of new Set(image.placementsOf(slot).flatMap(risksOf))) {
+    for (const risk of new Set(image.placementsOf(slot).flatMap((each) => risksOf(slot, each)))) {
       risk.count += 1;
       risk.example ||= `${image.slotTopic(slot)?.name}/${image.slotPartition(slot)}`;
     }

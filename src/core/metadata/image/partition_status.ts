@@ -62,7 +62,7 @@ export class PartitionStatuses {
     for (const placement of image.placementsOf(slot)) {
       const state = this.replicas.stateOf(slot, placement);
       isUnderReplicated ||= state.deficit > 0;
-      isUnderMinIsr ||= state.isUnderMinIsr;
+      isUnderMinIsr ||= this.replicas.isUnderMinIsr(slot, placement);
       isReadable &&= this.#isReadable(slot, placement, state);
     }
     const leaderProblem = this.#leaderProblem(slot);

@@ -31,7 +31,6 @@ interface CopysetState {
   readonly onlineCount: number;
   /** Members outside the ISR. */
   readonly deficit: number;
-  readonly isUnderMinIsr: boolean;
   readonly isWritable: boolean;
   readonly isReadable: boolean;
 }
@@ -50,6 +49,16 @@ export function hasOnlineQuorum(image: ClusterImage, slot: Slot): boolean {
     (node) => !isOffline(image.nodeOf(node)?.state ?? "fenced"),
   );
   return minCopysetOverlap(table, online) >= writeQuorum;
+}
+
+/**
+ * How many replicas of one of the partition's placements must be in sync. A sealed epoch takes no
+ * writes, and a higher write quorum only means that more replicas stored its records. So it needs no
+ * more than the topic requires now.
+ */
+export function minIsrOf(image: ClusterImage, slot: Slot, placement: Placement): number {
+  if (placement === image.targetPlacementOf(slot)) return placement.writeQuorum;
+  return Math.min(placement.writeQuorum, image.placementOf(slot).writeQuorum);
 }
 
 /** Valid until the image changes. Results are shared, because a response may have 100,000. */
@@ -98,6 +107,11 @@ export class ReplicaStates {
     // The oldest placement wins a tie, because members of later ones may lack its records.
     const older = placements.slice(1).reverse();
     return { from: older.length === 0 ? to : this.#weakest(slot, older).replicaNodes, to };
+  }
+
+  isUnderMinIsr(slot: Slot, placement: Placement): boolean {
+    const inSyncMin = placement.table.width - this.stateOf(slot, placement).deficit;
+    return inSyncMin < minIsrOf(this.#image, slot, placement);
   }
 
   /** Whether the topic's min.insync.replicas exceeds the replication factor, so acks=all fails. */
@@ -163,7 +177,6 @@ export class ReplicaStates {
         replicas: { replicaNodes, isrNodes, offlineReplicas },
         onlineCount: online.length,
         deficit: table.width - inSyncMin,
-        isUnderMinIsr: inSyncMin < writeQuorum,
         // A replica with a gap still stores new batches, and serves the old ones that it has.
         isWritable: onlineMin >= writeQuorum,
         isReadable: inSyncMin > 0 || onlineMin - offlineSpares.length >= negativeQuorum(placement),
