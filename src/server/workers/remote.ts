@@ -26,6 +26,7 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
   const recordsBytesMax = storedRecordsBytesMaxOf(settings.memory);
   const tasks = new RemoteTasks(bucket, image, settings.remote, recordsBytesMax);
   const buffers = new SharedBuffers(memory);
+  tasks.reads.results = buffers;
   const collectWhenIdle = setTimeout(() => {
     tasks.spareBuffers.length = 0;
     Bun.gc(true);

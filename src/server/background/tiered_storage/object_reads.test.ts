@@ -1,4 +1,4 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { zstdCompressSync } from "node:zlib";
 import { noBytes } from "../../../base/arrays.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
@@ -12,6 +12,7 @@ import { buildBatch } from "../../../wire/records.ts";
 import type { Bucket } from "./bucket.ts";
 import { ObjectWriter } from "./object_format.ts";
 import { RemoteTasks } from "./remote_tasks.ts";
+import { type Payload, SharedBuffers } from "./shared_buffers.ts";
 
 const resolved = resolveLibrary(".");
 if (resolved.kind === "found") library(resolved.path);
@@ -57,11 +58,13 @@ function start(producers = noBytes, { isCompressed = false, recordsBytesMax = 1e
   let step = 0;
   return {
     inFlight,
-    read(query: Extract<RemoteQuery, { from: number }>): void {
+    reads,
+    read(query: Extract<RemoteQuery, { from: number }>, onResult = (_: Uint8Array) => {}): void {
       const range = { ...place, clusters: ["c"], from: query.from, chunks: [chunk] };
-      run(reads.read({ kind: "read", range, query, skipsAborted: true }), ({ length }) =>
-        results.push({ query, bytes: length, step }),
-      );
+      run(reads.read({ kind: "read", range, query, skipsAborted: true }), (bytes) => {
+        results.push({ query, bytes: bytes.length, step });
+        onResult(bytes);
+      });
     },
     finish() {
       for (; waits.length > 0; step += 1) for (const resume of waits.splice(0)) resume();
@@ -85,6 +88,32 @@ test.each([
     );
   expect(object.finish().filter(({ bytes }) => bytes > 0)).toHaveLength(count);
   expect(object.inFlight.bytesMax).toBeLessThan(cacheSizesOf(cacheBytes).rangeBytes);
+});
+
+test("object reads: large results wait until the data thread has released the earlier ones", async () => {
+  const object = start();
+  const buffers = new SharedBuffers();
+  const payloads: Payload[] = [];
+  object.reads.results = buffers;
+  for (let at = count - 1; at >= 0; at -= 1)
+    object.read({ kind: "batches", from: at, bytesMax: 1 }, (bytes) =>
+      payloads.push(buffers.write(bytes)),
+    );
+  while (object.finish().length < count) {
+    const bytes = payloads.reduce((sum, { length }) => sum + length, 0);
+    for (const payload of payloads.splice(0)) buffers.release(payload);
+    expect(bytes).toBeLessThan(2 * cacheSizesOf(cacheBytes).rangeBytes);
+    await Bun.sleep(1);
+  }
+  expect(payloads.length).toBeLessThan(count);
+});
+
+test("object reads: lookups and reads copy batches into the same buffer", () => {
+  using concatenations = spyOn(Bun, "concatArrayBuffers");
+  const object = start();
+  for (let at = 0; at < count; at += 1) object.read({ kind: "timestamp", from: 0, value: at });
+  expect(object.finish()).toHaveLength(count);
+  expect(concatenations).not.toHaveBeenCalled();
 });
 
 test("object reads: owners take turns to look up, with one lookup per turn of the event loop", () => {

@@ -64,6 +64,9 @@ class RangeMiss extends Error {
 
 export class ObjectReads {
   readonly cache: RangeCache;
+  /** The results that the data thread has yet to receive. Null if it runs the queries itself. */
+  results: { drainTo(bytesMax: number): Steps } | null = null;
+  readonly #rangeBytes: number;
   readonly #readAhead: ReadAhead;
   readonly #readBytesMax: number;
   readonly #recordsBytesMax: number;
@@ -72,7 +75,7 @@ export class ObjectReads {
   /** A lookup decompresses a batch, which holds up the whole thread. */
   readonly #lookups = new Turns(1);
   #readCount = 0;
-  /** Reused by all queries for batches. */
+  /** Reused by all queries of chunks, because this thread frees its garbage late. */
   #buffer: Uint8Array = noBytes;
 
   /** `recordsBytesMax` limits the decompressed size of a batch. */
@@ -81,6 +84,7 @@ export class ObjectReads {
     const { rangeBytes, readBytesMax } = cacheSizesOf(cacheBytes);
     this.cache = new RangeCache(bucket, rangeBytes);
     this.#readAhead = new ReadAhead(this.cache, rangeBytes / 2, this.#trailerOf);
+    this.#rangeBytes = rangeBytes;
     this.#readBytesMax = readBytesMax;
     this.#bucket = bucket;
     this.#memory = new Turns(rangeBytes);
@@ -180,6 +184,8 @@ export class ObjectReads {
     held.turnBytes = bytes;
     // Even cached bytes take time to copy and verify.
     yield* this.#bucket.pause();
+    // A result outlives its turn, and this thread can produce them faster than they are sent.
+    if (this.results !== null) yield* this.results.drainTo(this.#rangeBytes);
   }
 
   #release({ ranges, turnBytes }: Hold, isCorrupt: boolean): void {
@@ -192,12 +198,12 @@ export class ObjectReads {
   }
 
   *#readProducers(held: Hold, object: RemoteObject): Steps<Uint8Array> {
-    const reader = yield* this.#open(held, object, false);
+    const reader = yield* this.#open(held, object);
     return yield* this.#load(held, "index", () => decodeState(reader.producers()).producers);
   }
 
   *#lookUpIn(held: Hold, object: RemoteObject, query: Lookup): Steps<Uint8Array> {
-    const reader = yield* this.#open(held, object, false);
+    const reader = yield* this.#open(held, object);
     for (;;) {
       yield* this.#lookups.take(held.owner, 1);
       let missing: ByteRange;
@@ -221,7 +227,7 @@ export class ObjectReads {
     { from, bytesMax, skipsAborted }: { from: number; bytesMax: number; skipsAborted: boolean },
   ): Steps<Uint8Array> {
     if (object.bytes <= bytesMax) yield* this.cache.load(wholeOf(object), "read", held.ranges);
-    const reader = yield* this.#open(held, object, true);
+    const reader = yield* this.#open(held, object);
     const aborted = skipsAborted
       ? yield* this.#load(held, "index", () => decodeState(reader.producers()).aborted)
       : new Float64Array(0);
@@ -233,12 +239,12 @@ export class ObjectReads {
     return removeAborted(aborted, batches);
   }
 
-  *#open(held: Hold, object: RemoteObject, reusesBuffer: boolean): Steps<ChunkReader> {
+  *#open(held: Hold, object: RemoteObject): Steps<ChunkReader> {
     const key = objectKey(object);
     const files = {
       size: () => object.bytes,
       read: (_: string, start: number, size: number) =>
-        this.#copy(held, { key, start, end: start + size }, reusesBuffer),
+        this.#copy(held, { key, start, end: start + size }, true),
     };
     if (held.ranges.length === 0)
       yield* this.cache.load(this.#trailerOf(object), "index", held.ranges);

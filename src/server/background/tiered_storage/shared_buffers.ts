@@ -4,6 +4,7 @@
 // freed at once. During a replay, the data thread would collect many times per second.
 
 import { freeBuffer } from "../../../base/arrays.ts";
+import type { Steps } from "../../../base/steps.ts";
 
 const bufferCount = 16;
 /** Only the pages that have been used take memory. */
@@ -17,14 +18,18 @@ export class SharedBuffers {
   readonly memory: SharedArrayBuffer;
   /** 1 from the sender's `write` to the receiver's `release`. */
   readonly #inUse: Uint8Array;
+  /** One element: the size of all such payloads, including the copies. */
+  readonly #unreleasedBytes: Int32Array<SharedArrayBuffer>;
 
-  constructor(memory = new SharedArrayBuffer(bufferCount * (bufferBytes + 1))) {
+  constructor(memory = new SharedArrayBuffer(bufferCount * (bufferBytes + 1) + 4)) {
     this.memory = memory;
-    this.#inUse = new Uint8Array(memory, bufferCount * bufferBytes);
+    this.#inUse = new Uint8Array(memory, bufferCount * bufferBytes, bufferCount);
+    this.#unreleasedBytes = new Int32Array(memory, bufferCount * (bufferBytes + 1));
   }
 
   /** Copies `bytes`. */
   write(bytes: Uint8Array): Payload {
+    Atomics.add(this.#unreleasedBytes, 0, bytes.length);
     for (let index = 0; index < bufferCount && bytes.length <= bufferBytes; index += 1) {
       if (Atomics.exchange(this.#inUse, index, 1) === 1) continue;
       const payload = { index, length: bytes.length };
@@ -41,7 +46,19 @@ export class SharedBuffers {
   }
 
   release(payload: Payload): void {
+    Atomics.sub(this.#unreleasedBytes, 0, payload.length);
+    Atomics.notify(this.#unreleasedBytes, 0);
     if (payload instanceof Uint8Array) freeBuffer(payload);
     else Atomics.store(this.#inUse, payload.index, 0);
+  }
+
+  /** Waits until the payloads that have been written and not released take at most `bytesMax`. */
+  *drainTo(bytesMax: number): Steps {
+    for (;;) {
+      const bytes = Atomics.load(this.#unreleasedBytes, 0);
+      if (bytes <= bytesMax) return;
+      const wait = Atomics.waitAsync(this.#unreleasedBytes, 0, bytes);
+      if (wait.async) yield (resume) => void wait.value.then(resume);
+    }
   }
 }
