@@ -9,19 +9,23 @@ import { BucketFetches, readsMax } from "./bucket_fetches.ts";
 const partitionCount = 1000;
 
 /** A consumer of many partitions, whose every read returns one tiny batch. */
-function startConsumer() {
+function startConsumer(batchBytes = 69) {
   const cacheBytes = 48 * 1024 * 1024;
   const log = { chunks: [{ end: 1e9, bytes: 1000 }] };
   const env = {
     now: 0,
     settings: { remote: { cacheBytes } },
-    budgets: { remoteCache: new Budget(cacheBytes) },
+    budgets: { remoteCache: new Budget(cacheBytes), responses: new Budget(cacheBytes) },
     image: { configs: { brokerNumber: () => 500 }, remoteLogOf: () => log, slotTopic: () => {} },
   };
   const pending: (() => void)[] = [];
   const read = (part: ReadPart) =>
     waitFor<ReadOutcome>((done) => {
-      const outcome = { status: "ok", records: new Uint8Array(69), nextOffset: part.offset + 1 };
+      const outcome = {
+        status: "ok",
+        records: new Uint8Array(batchBytes),
+        nextOffset: part.offset + 1,
+      };
       pending.push(() => done(outcome as ReadOutcome));
     });
   const fetches = new BucketFetches(env as unknown as Environment, read, () => {});
@@ -43,13 +47,25 @@ function startConsumer() {
     return served;
   };
   const all = Array.from({ length: partitionCount }, (_, index) => index);
-  return { all, fetch, isUsing: (index: number) => fetches.isUsing(slot(index)) };
+  return { all, fetch, fetches, pending, isUsing: (index: number) => fetches.isUsing(slot(index)) };
 }
 
 test("bucket fetches: tiny results that no fetch takes count toward the number of reads", () => {
   const { all, fetch, isUsing } = startConsumer();
   for (let at = 0; at < partitionCount; at += 200) fetch(all.slice(at, at + 200), 0, true);
   expect(all.filter(isUsing).length).toBeWithin(1, readsMax + 1);
+});
+
+test("bucket fetches: one result fills at most the response memory for each owner that shares it", () => {
+  const { fetches, pending } = startConsumer(20e6);
+  const part = { slot: slot(0), offset: offset(0), limit: offset(1), bytesMax: 1, canDefer: true };
+  const served: string[] = [];
+  for (const owner of [...Array<string>(100).fill("a"), "b"]) {
+    const done = (outcomes: readonly unknown[]) => outcomes.length > 0 && served.push(owner);
+    fetches.start({ parts: [part], bytesMax: 1, connection: 1, owner, done });
+  }
+  pending.pop()?.();
+  expect([served, pending, fetches.isUsing(slot(0))]).toEqual([["a", "a", "b"], [], false]);
 });
 
 test.each([false, true])(

@@ -5,7 +5,8 @@
 // fetch has returned is kept for the next one, so a slow bucket does not make the node download twice.
 //
 // Invariant: the reads in flight and the kept results fit `fetchBytes`, as far as their size is known.
-// Results that are larger than expected exceed it by at most `overshootMax` and one result.
+// Results that are larger than expected exceed it by at most `overshootMax` and one result. The worker
+// holds back further large results until this thread has received the earlier ones.
 
 import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
 import { FairQueue } from "../../../base/fair_queue.ts";
@@ -41,7 +42,7 @@ export interface BucketRequest {
   readonly owner: string;
   /**
    * The records are valid only during this call. A part without an outcome was not read in time. The
-   * list is empty if the connection has closed.
+   * list is empty if the connection has closed, or if the owner has no memory for another response.
    */
   done(outcomes: readonly (ReadOutcome | undefined)[]): void;
 }
@@ -75,6 +76,8 @@ export class BucketFetches {
   readonly #kept = new Set<BucketRead>();
   /** The size of each partition's last result. Its first batch can exceed any limit. */
   readonly #lastBytes = new Map<Slot, number>();
+  /** The bytes that each owner's fetches have received in the current event. */
+  readonly #deliveredBytes = new Map<string, number>();
   #bytes = 0;
   #lastResponse = { connection: 0, at: 0 };
 
@@ -92,6 +95,7 @@ export class BucketFetches {
   /** A slow bucket must not hold up a fetch's other partitions for longer than Kafka allows. */
   start(request: BucketRequest): void {
     const { now, image } = this.#env;
+    this.#deliveredBytes.clear();
     const waitMs = image.configs.brokerNumber("remote.fetch.max.wait.ms");
     const { canDefer } = elementAt(request.parts, 0);
     const deadline = now + (canDefer ? waitMs : Math.max(waitMs, peerRequestMsMax));
@@ -104,6 +108,7 @@ export class BucketFetches {
 
   tick(): void {
     const { now } = this.#env;
+    this.#deliveredBytes.clear();
     for (const job of this.#fetches) {
       if (now < job.deadline) continue;
       this.#respond(job);
@@ -277,6 +282,7 @@ export class BucketFetches {
   #finish(read: BucketRead, outcome: ReadOutcome): void {
     const { slot } = read.part;
     const { status, records } = outcome;
+    this.#deliveredBytes.clear();
     // Without room for the result, its fetches return at once, or the next one reads it again.
     const hasRoom =
       records.byteLength <= read.bytes || this.#bytes <= overshootMax * this.#sizes.fetchBytes;
@@ -300,13 +306,20 @@ export class BucketFetches {
     if (this.#fetches.delete(job)) this.#count(job.owner, -1);
     this.#waiting.take(job);
     this.#lastResponse = { connection: job.connection, at: this.#env.now };
-    job.done(outcomes);
+    // Hundreds of fetches can share one large result, and each response copies it.
+    const delivered = this.#deliveredBytes.get(job.owner) ?? 0;
+    const bytes = outcomes.reduce((sum, each) => sum + (each?.records.byteLength ?? 0), 0);
+    const isDropped =
+      bytes > 0 && delivered > 0 && delivered + bytes > this.#env.budgets.responses.capacity;
+    if (!isDropped) this.#deliveredBytes.set(job.owner, delivered + bytes);
+    job.done(isDropped ? [] : outcomes);
     for (const read of job.reads.values()) {
       read.fetches.delete(job);
       if (read.fetches.size > 0) continue;
       if (read.outcome === null) this.#kept.add(read);
       else this.#release(read);
     }
+    if (isDropped) this.#wake(elementAt(job.parts, 0).slot);
   }
 
   #release(read: BucketRead): void {
