@@ -1,12 +1,20 @@
 // Entry point of a chunk worker: runs the log cleaner's passes and the I/O on chunk files.
 
-import { run } from "../../base/steps.ts";
-import type { ChunkResult } from "../../contracts/host/chunk_tasks.ts";
+import { noBytes } from "../../base/arrays.ts";
+import { run, type Steps } from "../../base/steps.ts";
+import type { ChunkResult, ChunkTask } from "../../contracts/host/chunk_tasks.ts";
 import { ChunkDirectory } from "../background/chunks/chunk_files.ts";
 import { ChunkTasks } from "../background/chunks/chunk_tasks.ts";
-import type { ChunkSetup, ChunkWork } from "../background/chunks/chunk_workers.ts";
+import {
+  type ChunkSetup,
+  type ChunkWork,
+  resultBytesOf,
+  unacknowledgedBytesMax,
+} from "../background/chunks/chunk_workers.ts";
 import { Turns } from "../process/turns.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
+
+type ReadTask = Extract<ChunkTask, { kind: "read" }>;
 
 /** An idle worker would otherwise keep the key map and the buffers of its last tasks. */
 const collectWhenIdle = setTimeout(() => Bun.gc(true), 1000);
@@ -20,15 +28,42 @@ serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax }) 
   /** By pass, its tasks in order. The first one is running or paused. */
   const queues = new Map<number, (() => void)[]>();
   const lookups = new Turns(1);
+  /** Taken during a read, and afterward while too many results are unacknowledged. */
+  const reads = new Turns(1);
+  let unacknowledgedBytes = 0;
+  const isFull = (): boolean => unacknowledgedBytes >= unacknowledgedBytesMax;
+
+  function* read(task: ReadTask, respond: (result: ChunkResult) => void): Steps {
+    const { query, chunk } = task;
+    const isLookup = "value" in query;
+    const owner = (isLookup ? query.owner : undefined) ?? chunk.topic;
+    if (isLookup) {
+      // A lookup decompresses a batch, so the tasks that have arrived in the meantime go first.
+      yield* lookups.take(owner, 1);
+      yield (resume) => void setImmediate(resume);
+    }
+    yield* reads.take(owner, 1);
+    const result = tasks.run(task);
+    unacknowledgedBytes += resultBytesOf(result);
+    respond(result);
+    collectWhenIdle.refresh();
+    if (!isFull()) reads.release(1);
+    if (isLookup) lookups.release(1);
+  }
+
   return (task, respond) => {
-    // A lookup decompresses a batch, so the tasks that have arrived in the meantime go first.
-    if (task.kind === "read" && "value" in task.query)
-      return run(lookups.take(task.query.owner ?? task.chunk.topic, 1), () =>
-        setImmediate(() => {
-          respond(tasks.run(task));
-          collectWhenIdle.refresh();
-          lookups.release(1);
-        }),
+    if (task.kind === "acknowledge") {
+      const wasFull = isFull();
+      // The size may include results of a worker that has crashed.
+      unacknowledgedBytes = Math.max(0, unacknowledgedBytes - task.size);
+      respond({ kind: "read", bytes: noBytes });
+      if (wasFull && !isFull()) reads.release(1);
+      return;
+    }
+    if (task.kind === "read")
+      return run(
+        read(task, (result) => respond(result, transferList(result))),
+        () => {},
       );
     files.reservedBytes = task.reservedBytes;
     // Only the tasks of a pass pause, so the others never wait.

@@ -33,7 +33,7 @@ import { compressRecords, decompressRecords } from "../../validation/compression
 import { ChunkDirectory } from "./chunk_files.ts";
 import { chunkFileName, ChunkWriter } from "./chunk_format.ts";
 import { ChunkTasks } from "./chunk_tasks.ts";
-import { ChunkWorkers } from "./chunk_workers.ts";
+import { ChunkWorkers, unacknowledgedBytesMax } from "./chunk_workers.ts";
 
 const resolved = resolveLibrary(".");
 if (resolved.kind === "found") library(resolved.path);
@@ -430,6 +430,33 @@ test("chunk workers: one owner's lookups hold up neither reads nor other owners"
     workers.close();
   }
 }, 60_000);
+
+test.each([
+  [1.5, 1],
+  [0.3, 4],
+])(
+  "chunk workers: reads wait while the data thread is busy (%p of the bound each)",
+  async (fraction, readCount) => {
+    const workers = new ChunkWorkers(directory);
+    const files = new ChunkDirectory(join(directory, "chunks"));
+    const writer = new ChunkWriter(files, "large.tmp");
+    writer.append(single(0, "a", "v".repeat(fraction * unacknowledgedBytesMax)));
+    writer.finish(chunk, noBytes);
+    const task = { kind: "read", chunk, query: { kind: "batches", from: 0, bytesMax: 1 } } as const;
+    const submit = () => new Promise<ChunkResult>((resolve) => workers.run(task, resolve));
+    try {
+      const results = Array.from({ length: 20 }, submit);
+      await results[0];
+      // Gives the worker time to run ahead. Only the reads that it has made by then find the file.
+      Bun.sleepSync(200);
+      files.remove(chunkFileName(chunk));
+      const found = (await Promise.all(results)).filter(({ kind }) => kind === "read");
+      expect(found.length).toBeLessThanOrEqual(readCount);
+    } finally {
+      workers.close();
+    }
+  },
+);
 
 /** A batch in which `value` supersedes another record. */
 function superseding(value: Uint8Array, codec: number, compress: (of: Uint8Array) => Uint8Array) {

@@ -1,5 +1,9 @@
 // Runs chunk tasks off the data thread. Reads have their own worker, so that a consumer never waits
 // for a cleaning pass or an fsync. Each worker starts on first use. The core bounds the tasks in flight.
+//
+// Only the worker learns the size of a read, so it enforces the bound on their memory: it starts no
+// read while `unacknowledgedBytesMax` of results are unacknowledged. The data thread acknowledges in a
+// later turn of its event loop, because Bun polls no socket while messages keep arriving.
 
 import { statSync } from "node:fs";
 import { resolve } from "node:path";
@@ -7,7 +11,18 @@ import type { ChunkResult, ChunkTask } from "../../../contracts/host/chunk_tasks
 import { type MemoryPlan, storedRecordsBytesMaxOf } from "../../../contracts/host/memory_plan.ts";
 import { type WorkerError, WorkerPool } from "../../process/worker_pool.ts";
 
-export type ChunkWork = ChunkTask & { readonly reservedBytes: number };
+export type ChunkWork =
+  | (ChunkTask & { readonly reservedBytes: number })
+  /** The data thread has consumed results of this total `resultBytesOf`. */
+  | { readonly kind: "acknowledge"; readonly size: number };
+
+/** The results of reads, of all owners and peers together, exceed this by at most one result. */
+export const unacknowledgedBytesMax = 4 * 1024 * 1024;
+
+/** A result keeps the whole blocks that it was read from. */
+export function resultBytesOf(result: ChunkResult): number {
+  return result.kind === "read" ? result.bytes.buffer.byteLength : 0;
+}
 
 export interface ChunkSetup {
   readonly directory: string;
@@ -20,6 +35,7 @@ export class ChunkWorkers {
   readonly #directory: string;
   readonly #reader: WorkerPool<ChunkWork, ChunkResult>;
   readonly #writer: WorkerPool<ChunkWork, ChunkResult>;
+  #consumedBytes = 0;
   #isClosed = false;
 
   constructor(dataDirectory: string, memory?: MemoryPlan) {
@@ -38,16 +54,30 @@ export class ChunkWorkers {
     if (task.kind === "list" && isMissing(this.#directory))
       return onResult({ kind: "list", chunks: [] });
     const pool = task.kind === "read" ? this.#reader : this.#writer;
-    void pool
-      .run({ ...task, reservedBytes: this.reservedBytes })
-      .then(onResult, ({ message }: WorkerError) =>
+    void pool.run({ ...task, reservedBytes: this.reservedBytes }).then(
+      (result) => {
+        this.#acknowledge(resultBytesOf(result));
+        onResult(result);
+      },
+      ({ message }: WorkerError) =>
         // The worker holds only uncommitted work, so its crash does not have to stop the node.
         onResult({
           kind: "error",
           status: "failed",
           message: `the chunk worker crashed: ${message}`,
         }),
-      );
+    );
+  }
+
+  #acknowledge(resultBytes: number): void {
+    this.#consumedBytes += resultBytes;
+    const size = this.#consumedBytes;
+    if (size < unacknowledgedBytesMax / 4) return;
+    this.#consumedBytes = 0;
+    setImmediate(() => {
+      // A crash is reported by the reads that it fails, and the next worker starts from zero.
+      if (!this.#isClosed) this.#reader.run({ kind: "acknowledge", size }).catch(() => {});
+    });
   }
 
   /** Abandons all tasks. The next start removes their temporary files. */
