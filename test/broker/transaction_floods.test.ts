@@ -3,6 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
+import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
 import {
   begin,
@@ -111,23 +112,34 @@ test.each([1, 2] as const)(
   },
 );
 
-test("transaction floods: an owner's markers start over several ticks", () => {
-  const cluster = startCluster();
-  cluster.createTopic("wide", 1000);
+/** Aborts `count` transactions of one owner, each with all 2,000 partitions of a new topic. */
+function abortWide(cluster: ScriptedCluster, count: number, beforeEnd = () => {}) {
+  cluster.createTopic("wide", 2000);
   cluster.tick(500);
-  const node = leaderOf(cluster, "wide");
-  const topics = [{ name: "wide", partitions: Array.from({ length: 1000 }, (_, i) => i) }];
-  const producers = Array.from({ length: 7 }, (_, i) => new TestProducer(cluster, 1, `tx-${i}`));
+  const node = leaderOf(cluster, "__transaction_state");
+  const topics = [{ name: "wide", partitions: Array.from({ length: 2000 }, (_, i) => i) }];
+  const producers = Array.from({ length: count }, (_, i) => new TestProducer(cluster, 1, `w${i}`));
   for (const { identity } of producers)
     begin(node, "AddPartitionsToTxn", 5, { transactions: [{ ...identity, topics }] })();
-  const deliveries = spyOn(node.node.broker.transactions.markerWriter, "onRequest");
+  beforeEnd();
   for (const { identity } of producers) begin(node, "EndTxn", 4, { ...identity, committed: false });
-  node.runUntilIdle();
-  const started = () => new Set(deliveries.mock.calls.map(([, , { request }]) => request)).size;
-  expect(started()).toBe(5);
-  cluster.tick(50);
-  expect(started()).toBe(7);
-  expect(producers.map(({ state }) => state)).toEqual(producers.map(() => "CompleteAbort"));
+  return producers;
+}
+
+function markedCount(cluster: ScriptedCluster, leader = cluster.node(1)): number {
+  const slots = Array.from({ length: 2000 }, (_, i) => slotOf(cluster, "wide", i));
+  return slots.filter((slot) => leader.node.broker.partitions.endOf(slot) > 0).length;
+}
+
+test("transaction floods: the markers of one transaction start over several ticks", () => {
+  const cluster = startCluster();
+  const producers = abortWide(cluster, 2);
+  const states = () => producers.map(({ state }) => state);
+  cluster.tick(10, 10);
+  expect(markedCount(cluster)).toBeWithin(1, 1001);
+  expect(states()).toEqual(["PrepareAbort", "PrepareAbort"]);
+  cluster.tick(300, 10);
+  expect([markedCount(cluster), ...states()]).toEqual([2000, "CompleteAbort", "CompleteAbort"]);
 });
 
 test("producer floods: one request adds a bounded number of producers to a large table", () => {
@@ -231,17 +243,34 @@ test("transaction floods: transactions that time out together are aborted over s
   expect(ongoing()).toBe(0);
 });
 
-test("transaction floods: an owner has a bounded number of markers in flight", () => {
+test("transaction floods: an owner's markers in flight follow the memory limit, and delay no other owner", () => {
   const cluster = startCluster();
-  cluster.createTopic("wide", 1000);
-  const node = leaderOf(cluster, "wide");
-  const topics = [{ name: "wide", partitions: Array.from({ length: 1000 }, (_, i) => i) }];
-  const producers = Array.from({ length: 55 }, (_, i) => new TestProducer(cluster, 1, `tx-${i}`));
-  for (const { identity } of producers)
-    begin(node, "AddPartitionsToTxn", 5, { transactions: [{ ...identity, topics }] })();
-  const { markerWriter } = node.node.broker.transactions;
-  const deliveries = spyOn(markerWriter, "onRequest").mockImplementation(() => {});
-  for (const { identity } of producers) begin(node, "EndTxn", 4, { ...identity, committed: false });
+  const node = cluster.node(1);
+  const { budgets, transactions } = node.node.broker;
+  budgets.replication.capacity = 3000 * 4096;
+  const requests = spyOn(transactions.markerWriter, "onRequest").mockImplementation(() => {});
+  abortWide(cluster, 3);
   cluster.tick(200, 10);
-  expect(deliveries).toHaveBeenCalledTimes(50);
+  expect(requests.mock.calls.flatMap(([, , { partitions }]) => partitions)).toHaveLength(3000);
+
+  requests.mockRestore();
+  const other = new TestProducer(cluster, 1, "other");
+  const createCall = node.createCall.bind(node);
+  node.createCall = (...call) => ({ ...createCall(...call), principal: "User:other" });
+  expect([other.add(0), other.end("abort")]).toEqual([0, 0]);
+  cluster.tick(100, 10);
+  expect(other.state).toBe("CompleteAbort");
+});
+
+test("transaction floods: markers for an offline leader do not hold back the others", () => {
+  const cluster = startCluster(3, { "default.replication.factor": "1" });
+  const node = leaderOf(cluster, "__transaction_state");
+  const offline = cluster.node((node.machine.id % 3) + 1);
+  node.node.broker.budgets.replication.capacity = 500 * 4096;
+  abortWide(cluster, 1, () => {
+    offline.transmit = () => {};
+    cluster.fence(offline.machine.id);
+  });
+  cluster.tick(300, 10);
+  expect(markedCount(cluster, node)).toBeWithin(666, 668);
 });

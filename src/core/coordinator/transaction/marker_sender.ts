@@ -1,14 +1,18 @@
 // The coordinator's side of the second phase: sends a prepared transaction's markers until each is
-// committed or its topic is deleted. One request carries all markers for one leader.
+// committed or its topic is deleted. One request carries the due markers for one leader.
+//
+// A marker in flight takes far more memory and time than its transaction is charged for. So each
+// owner has a window, which its transactions enter in order, and a large one over several ticks.
 
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
-import { logPartition, type PeerRequest } from "../../partition/partition.ts";
+import { isOnline, logPartition, type PeerRequest } from "../../partition/partition.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
 import type { Transaction } from "./records.ts";
+import type { TopicPartition } from "./shard.ts";
 
 interface Target {
   readonly slot: Slot;
@@ -24,21 +28,26 @@ interface Delivery {
   readonly shard: Slot;
   readonly request: PeerRequest;
   readonly message: Omit<TransactionMessage<"marker-request">, "partitions">;
+  /** The markers that have started and are not committed. */
   readonly remaining: Map<Slot, Target>;
+  /** The partitions that wait for room in the window, or null once all have started. */
+  unstarted: Iterator<TopicPartition> | null;
   readonly done: () => void;
 }
 
-/** Once an owner has started this many markers in a tick, its other transactions wait for the next. */
-const markersPerTickMax = 5000;
-/** Or this many are uncommitted. A marker in flight takes far more memory than its transaction is charged. */
-const markersInFlightMax = 50_000;
-/** Completing a transaction costs as much as several markers, even if it has none. */
-const transactionCost = 10;
+/** The markers that an owner may start in one tick. Their leader appends them in one step. */
+const markersPerTickMax = 500;
+/** The owners divide a window of one marker for this many bytes of the `replication` pool. */
+const poolBytesPerMarker = 4096;
+/** An owner's uncommitted markers, including those for offline leaders, which are outside its window. */
+const startedMarkersMax = 50_000;
 
 /** The markers of one owner. */
 interface Pace {
   /** How many more it may start before the next tick. */
   room: number;
+  /** The delivery that used up the room before all its markers had started. */
+  partial: Delivery | null;
   waiting: Prepared[];
   /** Until the tick after they end. */
   readonly deliveries: Set<Delivery>;
@@ -65,25 +74,23 @@ export class MarkerSender {
     const [shard, transaction, owner, done] = prepared;
     const pace: Pace = this.#owners.get(owner) ?? {
       room: markersPerTickMax,
+      partial: null,
       waiting: [],
       deliveries: new NameSet(),
     };
     this.#owners.set(owner, pace);
     if (pace.room <= 0) return void pace.waiting.push(prepared);
-    const count = transaction.partitions.values().reduce((sum, { size }) => sum + size, 0);
-    pace.room -= Math.max(count, transactionCost);
-    pace.deliveries.add(this.#deliver(shard, transaction, done));
+    const delivery = this.#open(shard, transaction, done);
+    pace.deliveries.add(delivery);
+    this.#startMarkers(pace, delivery);
   }
 
   tick(): void {
     for (const [owner, pace] of this.#owners) {
-      let inFlight = 0;
-      for (const delivery of pace.deliveries) {
-        inFlight += delivery.remaining.size;
-        if (delivery.remaining.size === 0) pace.deliveries.delete(delivery);
-      }
-      if (pace.waiting.length + inFlight === 0) this.#owners.delete(owner);
-      pace.room = Math.min(markersPerTickMax, markersInFlightMax - inFlight);
+      for (const each of pace.deliveries) if (isDone(each)) pace.deliveries.delete(each);
+      if (pace.waiting.length + pace.deliveries.size === 0) this.#owners.delete(owner);
+      pace.room = this.#roomOf(pace);
+      if (pace.room > 0 && pace.partial !== null) this.#startMarkers(pace, pace.partial);
       while (pace.room > 0) {
         const next = pace.waiting.shift();
         if (next === undefined) break;
@@ -92,25 +99,41 @@ export class MarkerSender {
     }
   }
 
-  #deliver(shard: Slot, transaction: Transaction, done: () => void): Delivery {
-    const { image, partitions, settings } = this.#host;
-    const remaining = new Map<Slot, Target>();
-    for (const [name, indexes] of transaction.partitions) {
-      // A coordinator adds only partitions that it knows, so an unknown one has been deleted.
-      const topic = image.topicByName(name);
-      if (topic === undefined) continue;
-      for (const partition of indexes) {
-        const slot = topic.slotOf(partition);
-        if (slot !== undefined)
-          remaining.set(slot, {
-            slot,
-            topicId: topic.id,
-            partition,
-            leaderEpoch: none,
-            retryAt: 0,
-          });
-      }
+  #roomOf({ deliveries }: Pace): number {
+    const { budgets, image } = this.#host;
+    let started = 0;
+    let inFlight = 0;
+    for (const { remaining } of deliveries) {
+      started += remaining.size;
+      for (const slot of remaining.keys())
+        if (isOnline(this.#host, image.leaderOf(slot))) inFlight += 1;
     }
+    const share = budgets.replication.capacity / poolBytesPerMarker / (this.#owners.size || 1);
+    const window = Math.max(markersPerTickMax, Math.floor(share));
+    return Math.min(markersPerTickMax, window - inFlight, startedMarkersMax - started);
+  }
+
+  /** Finding the end of the partitions takes room too, so a transaction without any is paced. */
+  #startMarkers(pace: Pace, delivery: Delivery): void {
+    for (; pace.room > 0 && delivery.unstarted !== null; pace.room -= 1) {
+      const next = delivery.unstarted.next();
+      if (next.done === true) delivery.unstarted = null;
+      else this.#addTarget(delivery, next.value);
+    }
+    pace.partial = delivery.unstarted === null ? null : delivery;
+    delivery.request.send();
+  }
+
+  #addTarget({ remaining }: Delivery, { topic: name, partition }: TopicPartition): void {
+    const topic = this.#host.image.topicByName(name);
+    const slot = topic?.slotOf(partition);
+    // A coordinator adds only partitions that it knows, so an unknown one has been deleted.
+    if (topic === undefined || slot === undefined) return;
+    remaining.set(slot, { slot, topicId: topic.id, partition, leaderEpoch: none, retryAt: 0 });
+  }
+
+  #open(shard: Slot, transaction: Transaction, done: () => void): Delivery {
+    const { partitions, settings } = this.#host;
     const request = partitions.peers.requests.open({
       slot: shard,
       responses: ["marker-response"],
@@ -131,14 +154,15 @@ export class MarkerSender {
       isCommit: transaction.state === "PrepareCommit",
       transactionVersion: transaction.version,
     };
-    const delivery: Delivery = { shard, request, message, remaining, done };
-    request.send();
+    const unstarted = partitionsOf(transaction);
+    const delivery: Delivery = { shard, request, message, remaining: new Map(), unstarted, done };
     return delivery;
   }
 
   /** The shard was unloaded. Its next load starts the deliveries again. */
   cancel(shard: Slot): void {
     for (const pace of this.#owners.values()) {
+      if (pace.partial?.shard === shard) pace.partial = null;
       pace.waiting = pace.waiting.filter(([each]) => each !== shard);
       for (const each of pace.deliveries) if (each.shard === shard) pace.deliveries.delete(each);
     }
@@ -183,9 +207,18 @@ export class MarkerSender {
     this.#finishIfDone(delivery);
   }
 
-  #finishIfDone({ remaining, request, done }: Delivery): void {
-    if (remaining.size > 0) return;
-    request.end();
-    done();
+  #finishIfDone(delivery: Delivery): void {
+    if (!isDone(delivery)) return;
+    delivery.request.end();
+    delivery.done();
   }
+}
+
+function isDone({ remaining, unstarted }: Delivery): boolean {
+  return remaining.size === 0 && unstarted === null;
+}
+
+function* partitionsOf({ partitions }: Transaction): Iterator<TopicPartition> {
+  for (const [topic, indexes] of partitions)
+    for (const partition of indexes) yield { topic, partition };
 }
