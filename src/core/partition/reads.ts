@@ -186,8 +186,12 @@ export class Reads implements PartitionFeature {
   #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client?: Client): void {
     const id = this.local.add(
       (outcomes) => {
-        if (outcomes.every(isFinal) && !parts.some(this.#isInPrefix)) done(outcomes);
-        else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, client);
+        if (outcomes.every(isFinal) && !parts.some(this.#isInPrefix)) return done(outcomes);
+        // `#fillIn` replaces what the store still has of the prefix, so that needs no copy.
+        const kept = outcomes.map((outcome, i) =>
+          this.#isInPrefix(elementAt(parts, i)) ? outcome : retained(outcome),
+        );
+        this.#fillIn(parts, bytesMax, kept, done, client);
       },
       () => parts.map((part) => empty("failed", part)),
     );

@@ -1,6 +1,6 @@
 // Runs chunk tasks on this node's host, and chunk reads on any node.
 
-import { noBytes } from "../../../base/arrays.ts";
+import { freeBuffer, noBytes } from "../../../base/arrays.ts";
 import { Budget } from "../../../base/budget.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type {
@@ -51,13 +51,16 @@ export class ChunkIo {
     return { topic, partition: image.slotPartition(slot), epoch, sequence };
   }
 
+  /** The batches that a read returns are freed at the caller's next wait. */
   *run<T extends ChunkTask>(task: T): Steps<ChunkResultOf<T>> {
-    const result = yield* waitFor<ChunkResult>((done) =>
-      this.#env.effects.runChunkTask(
-        this.local.add(done, task.kind === "read" ? stalledRead : null),
-        task,
-      ),
-    );
+    const result = yield* waitFor<ChunkResult>((done) => {
+      const complete = (outcome: ChunkResult): void => {
+        done(outcome);
+        if (outcome.kind === "read" && isBatchRead(task)) freeBuffer(outcome.bytes);
+      };
+      const request = this.local.add(complete, task.kind === "read" ? stalledRead : null);
+      this.#env.effects.runChunkTask(request, task);
+    });
     return result as ChunkResultOf<T>; // proof: matched by request id
   }
 
@@ -88,6 +91,10 @@ export class ChunkIo {
     else logPartition(this.#env, slot, "warn", "chunk-read-failed", { because: result.message });
     return { status: result.status, bytes: noBytes };
   }
+}
+
+function isBatchRead(task: ChunkTask): boolean {
+  return task.kind === "read" && task.query.kind === "batches";
 }
 
 function stalledRead(): ChunkResult {
