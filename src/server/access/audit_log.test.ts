@@ -145,6 +145,17 @@ test("audit: a reset has each partition once, and its rate limit counts lines", 
   expect(lines.length).toBeWithin(600, 800);
 });
 
+test("audit: a repeated change is logged where it takes effect", () => {
+  const { lines, audit } = setUp();
+  const topics = [5, 9, 5].map((startOffset) => ({
+    topicName: "t",
+    partitions: [{ partitionIndex: 0, startOffset }],
+  }));
+  const response = { errorCode: 0, responses: [] };
+  audit.recordChange(alice, "AlterShareGroupOffsets", { groupId: "g", topics }, response);
+  expect(JSON.stringify(lines)).toMatch(/startOffset\W+9.*startOffset\W+5/);
+});
+
 test("audit: escapes, a long group ID and repeated changes do not multiply a request", () => {
   const { lines, audit } = setUp();
   const groupId = "\u0001".repeat(1024);

@@ -213,7 +213,9 @@ function resultOf(code: number): string {
 function* linesOf(changes: readonly unknown[]): Iterable<Fields> {
   let line = "";
   let lineBytes = 0;
-  for (const text of new NameSet(changes.map((change) => serialize(change)))) {
+  // Of identical entries, the last one takes effect.
+  const texts = [...new NameSet(changes.map((change) => serialize(change)).reverse())].reverse();
+  for (const text of texts) {
     const bytes = 1 + loggedBytesOf(text);
     if (line !== "" && lineBytes + bytes + 1 > requestBytesMax) {
       yield* partsOf(`${line}]`);
