@@ -29,6 +29,7 @@ import type { Call } from "../../contracts/host/node_contract.ts";
 import {
   type ClusterImage,
   ConfigResource,
+  configsOf,
   partitionLimitOf,
   replicationFactorOf,
   requestedPartitions,
@@ -358,15 +359,15 @@ function storedBytesOf(image: ClusterImage, command: Command): number {
   else if (command.kind === "set-replication-factor")
     bytes += weightOf(image.topicById(command.topic)?.slots.length, command.replicationFactor);
   else if (command.kind === "alter-configs")
-    for (const { resource, name, replace, operations } of command.changes) {
+    for (const change of command.changes) {
+      const { resource, name, replace, operations } = change;
       if (resource === "broker") bytes += weightOf(image.partitionCount);
       const topic = resource === "topic" ? image.topicByName(name) : undefined;
       const mayPlace =
         replace || operations.some((each) => each.name === "pyralog.copyset.strategy");
       bytes += weightOf(topic?.slots.length, mayPlace ? topic?.replicationFactor : 0);
-      const type =
-        resource === "client-metrics" ? ConfigResource.clientMetrics : ConfigResource[resource];
-      for (const text of image.configs.of(type, name).values()) bytes += text.length;
+      for (const text of configsOf(image, change).values())
+        bytes += requestElementBytes + text.length;
     }
   return bytes;
 }

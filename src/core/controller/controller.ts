@@ -72,6 +72,7 @@ import {
   unknownCommand,
 } from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
+import { isBulk, planningWorkOf, planningWorkPerTick } from "./planning_work.ts";
 import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
 
@@ -105,6 +106,8 @@ export class ControlNode {
   readonly #membership: Membership;
   readonly #reachability: Reachability;
   #random: Random | null = null;
+  /** The `planningWorkOf` of the commands since the last tick. */
+  #planningWork = 0;
   #now = 0;
   #wall = 0;
   /** The term in which this node is the controller, or 0. */
@@ -404,7 +407,8 @@ export class ControlNode {
     const deferred: Proposal[] = [];
     let count = 0;
     for (const proposal of waiting) {
-      if (this.#removeOldMember(raft, proposal)) deferred.push(proposal);
+      const mustWait = this.#planningWork >= planningWorkPerTick && isBulk(proposal.command);
+      if (mustWait || this.#removeOldMember(raft, proposal)) deferred.push(proposal);
       else if (!this.#accept(raft, proposal)) break;
       count += 1;
     }
@@ -460,6 +464,7 @@ export class ControlNode {
     // Seeding with the metadata index keeps successive controllers from repeating topic IDs.
     this.#random ??= new Random(this.#settings.seed, randomStream + this.image.index);
     let { command } = proposal;
+    if (isBulk(command)) this.#planningWork += planningWorkOf(this.image, command);
     if (command.kind === "resigns") {
       const { disks } = this.#membership;
       const resigns = command.resigns.filter((each) => !disks.isWaitingForDisks(this.image, each));
@@ -556,6 +561,7 @@ export class ControlNode {
     assert(now >= this.#now, "monotonic time does not go backward");
     this.#now = now;
     this.#wall = wall;
+    this.#planningWork = 0;
     if (this.#raft !== null && this.#leaderTerm === 0) this.#replica.dropOverwritten(this.#raft);
     this.#replica.tick();
     if (this.#raft !== null) this.#snapshots.dropOvertaken(this.#raft.applied);

@@ -46,6 +46,18 @@ const resources = {
   "client-metrics": ConfigResource.clientMetrics,
 } as const satisfies Record<ConfigChange["resource"], number>;
 
+/** The configs that the resource has before the change. */
+export function configsOf(image: ClusterImage, change: ConfigChange): ReadonlyMap<string, string> {
+  return image.configs.of(resources[change.resource], change.name);
+}
+
+/** A change validates all configs of its resource again, which takes about 1.3 µs for each. */
+const storedConfigsPerCommandMax = 30_000;
+const tooManyStored: CommandResult = {
+  code: ErrorCode.POLICY_VIOLATION,
+  message: `The resources of one request can have ${storedConfigsPerCommandMax} configs in all; change this one in another request`,
+};
+
 const noConfigs: ReadonlyMap<string, string> = new NameMap();
 
 export function planConfigs(
@@ -58,9 +70,14 @@ export function planConfigs(
   const added = new Map<ConfigChange["resource"], number>();
   const space = new ConfigSpace(image, new MetadataSpace(image, "configs"));
   const size = new EntrySize();
+  let storedCount = 0;
   for (const change of command.changes) {
     const before = image.configs.of(resources[change.resource], change.name);
-    const tooMany = space.admitLists(change.resource, change.operations, before);
+    storedCount += before.size;
+    const tooMany =
+      storedCount > storedConfigsPerCommandMax
+        ? tooManyStored
+        : space.admitLists(change.resource, change.operations, before);
     if (tooMany !== null) {
       changes.push(tooMany);
       continue;
@@ -194,7 +211,7 @@ const tooManyConfigs = reject(
 
 function planChange(image: ClusterImage, change: ConfigChange, added: number): ChangePlan {
   const resource = resources[change.resource];
-  const before = image.configs.of(resource, change.name);
+  const before = configsOf(image, change);
   // Enough to delete every config and set as many others.
   if (change.operations.length > 2 * configsPerResourceMax) return tooManyConfigs;
   const malformed = validateOperations(change, before);
