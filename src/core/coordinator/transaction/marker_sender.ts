@@ -155,7 +155,14 @@ export class MarkerSender {
       transactionVersion: transaction.version,
     };
     const unstarted = partitionsOf(transaction);
-    const delivery: Delivery = { shard, request, message, remaining: new Map(), unstarted, done };
+    const delivery: Delivery = {
+      shard,
+      request,
+      message,
+      remaining: new NameMap(),
+      unstarted,
+      done,
+    };
     return delivery;
   }
 

@@ -59,11 +59,14 @@ function start(producers = noBytes, { isCompressed = false, recordsBytesMax = 1e
   return {
     inFlight,
     reads,
-    read(query: Extract<RemoteQuery, { from: number }>, onResult = (_: Uint8Array) => {}): void {
+    read(
+      query: Extract<RemoteQuery, { from: number }>,
+      onResult?: (bytes: Uint8Array) => void,
+    ): void {
       const range = { ...place, clusters: ["c"], from: query.from, chunks: [chunk] };
       run(reads.read({ kind: "read", range, query, skipsAborted: true }), (bytes) => {
         results.push({ query, bytes: bytes.length, step });
-        onResult(bytes);
+        onResult?.(bytes);
       });
     },
     finish() {
