@@ -180,6 +180,8 @@ export const metadataCopyBytes = 32 * metadataSliceBytes;
 export const auditBacklogBytesMax = 8 * 1024 * 1024;
 /** Resources of one request for whose ineffective configs the node logs warnings. */
 export const warnedResourcesMax = 100;
+/** The resources and configs that the controller validates before bulk commands wait for a tick. */
+export const planningWorkPerTick = 2000;
 /** Proposals waiting for the metadata log. Further ones are rejected. */
 export const proposalsMax = 4096;
 /**

@@ -5,7 +5,12 @@ import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incre
 import type { CreateTopicsResponse } from "../../proto/kafka/19_create_topics.ts";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { batchRecordsMax, peerProbeIntervalMs, slotQuarantineMs } from "../../src/base/limits.ts";
+import {
+  batchRecordsMax,
+  peerProbeIntervalMs,
+  planningWorkPerTick,
+  slotQuarantineMs,
+} from "../../src/base/limits.ts";
 import { planMemory } from "../../src/contracts/host/memory_plan.ts";
 import {
   churnRefillIntervalMs,
@@ -148,6 +153,54 @@ test("proposals: a pending partition counts more with a high replication factor"
   ];
   for (let i = 0; i < 10; i += 1) sendAs(node, "flood", "CreateTopics", { topics });
   expect(held).toHaveLength(1);
+});
+
+test.each([
+  ["completes", true, ErrorCode.NONE, 4],
+  ["stops when the login ends", false, ErrorCode.SASL_AUTHENTICATION_FAILED, 1],
+])("configs: a large request is split into small commands, and %s", (_, isValid, last, count) => {
+  const node = startNode();
+  const propose = spyOn(node, "propose");
+  const configs = [{ name: "consumer.session.timeout.ms", configOperation: 0, value: "50000" }];
+  const resources = Array.from({ length: 2 * planningWorkPerTick }, (_, i) => ({
+    resourceType: 32,
+    resourceName: `group-${i}`,
+    configs,
+  }));
+  const call = {
+    ...node.createCall("IncrementalAlterConfigs", 1, { resources, validateOnly: true }, 1),
+    identity: { isValid: () => isValid || propose.mock.calls.length === 0 },
+  };
+  node.step({ kind: "request", call });
+  for (let i = 0; i < 4; i += 1) node.tick(10);
+  const responses = node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses ?? [];
+  expect(responses).toHaveLength(resources.length);
+  expect([responses[0]?.errorCode, responses.at(-1)?.errorCode]).toEqual([ErrorCode.NONE, last]);
+  expect(propose).toHaveBeenCalledTimes(count);
+});
+
+test("topics: a large request is split, and one limit on partitions applies to all its parts", () => {
+  const node = startNode();
+  const propose = spyOn(node, "propose");
+  const createAll = (count: number, numPartitions: number): Set<number> => {
+    const topics = Array.from({ length: count }, (_, i) => ({
+      name: `t${i}`,
+      numPartitions,
+      replicationFactor: 1,
+      assignments: [],
+      configs: [],
+    }));
+    const call = sendAs(node, "tenant", "CreateTopics", { topics, validateOnly: false });
+    for (let i = 0; i < 4; i += 1) node.tick(10);
+    const results = node.responseTo<CreateTopicsResponse>(call)?.topics ?? [];
+    expect(results.map(({ name }) => name)).toEqual(topics.map(({ name }) => name));
+    return new Set(results.map(({ errorCode }) => errorCode));
+  };
+  expect(createAll(500, 21)).toEqual(new Set([ErrorCode.POLICY_VIOLATION]));
+  expect(createAll(500, 1)).toEqual(new Set([ErrorCode.NONE]));
+  const commands = propose.mock.calls.map(([, command]) => command);
+  expect(commands.filter(({ kind }) => kind === "create-topics")).toHaveLength(3);
+  expect(node.node.broker.image.partitionCount).toBe(500);
 });
 
 test("configs: a client cannot start epochs without a limit", () => {

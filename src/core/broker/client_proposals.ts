@@ -30,11 +30,16 @@ import {
   type ClusterImage,
   ConfigResource,
   configsOf,
+  isBulk,
+  joinOutcomes,
   partitionLimitOf,
   replicationFactorOf,
   requestedPartitions,
+  splitCommand,
+  validateAddedPartitions,
 } from "../metadata/metadata.ts";
 import type { Environment } from "../partition/partition.ts";
+import type { Access } from "./access/access.ts";
 
 const throttled: Outcome = {
   kind: "rejected",
@@ -42,6 +47,11 @@ const throttled: Outcome = {
     code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
     message: "this user has too many pending metadata changes; retry when they have completed",
   },
+};
+
+const loggedOut: CommandResult = {
+  code: ErrorCode.SASL_AUTHENTICATION_FAILED,
+  message: "the login ended before this change was made",
 };
 
 const churning: Outcome = {
@@ -122,7 +132,7 @@ const epochConfigs = [
 ];
 
 export class ClientProposals {
-  readonly #env: Environment;
+  readonly #env: Environment & { readonly access: Access };
   readonly #slots: Budget;
   /** The size of the pending requests, whose changes the audit log will have to record. */
   readonly #pending = new Budget(Infinity);
@@ -151,20 +161,51 @@ export class ClientProposals {
   /** The number of counted changes in flight, by the same key. */
   readonly #inFlight = new WeakMap<object, number>();
 
-  constructor(env: Environment, deletedStreamCount: () => number) {
+  constructor(env: Environment & { readonly access: Access }, deletedStreamCount: () => number) {
     this.#env = env;
     this.#deletedStreamCount = deletedStreamCount;
     this.#slots = new Budget(0, env.budgets.requests.isPrivileged);
   }
 
-  /** Over the owner's share, `done` runs at once with THROTTLING_QUOTA_EXCEEDED. */
+  /**
+   * Over the owner's share, `done` runs at once with THROTTLING_QUOTA_EXCEEDED. A large command is
+   * proposed in parts, one at a time. If one is rejected, the later resources fail with its error.
+   */
   propose<C extends Command>(call: Call, command: C, done: (outcome: OutcomeOf<C>) => void): void {
+    const { access, image } = this.#env;
+    const bytes = bytesOf([call.clientId, call.request], new Set());
+    const parts = isBulk(command) ? splitCommand(image, command) : [];
+    if (!isBulk(command) || parts.length <= 1) return this.#propose(call, bytes, command, done);
+    const outcomes: Outcome[] = [];
+    const finish = (rest: CommandResult): void =>
+      done(joinOutcomes(command, outcomes, rest) as OutcomeOf<C>); // proof: it has the command's kind
+    const error = command.kind === "alter-configs" ? null : validateAddedPartitions(image, command);
+    if (error !== null) return finish(error);
+    const isLoggedIn = access.watchLogin(call);
+    const proposeNext = (): void => {
+      const part = parts[outcomes.length];
+      if (part === undefined || !isLoggedIn()) return finish(loggedOut);
+      this.#propose(call, bytes, part, (outcome) => {
+        if (outcome.kind === "rejected") return finish(outcome.result);
+        outcomes.push(outcome);
+        proposeNext();
+      });
+    };
+    proposeNext();
+  }
+
+  /** `bytes` is the memory of the request. */
+  #propose<C extends Command>(
+    call: Call,
+    bytes: number,
+    command: C,
+    done: (outcome: OutcomeOf<C>) => void,
+  ): void {
     const { budgets, image } = this.#env;
     const slots = this.#slots;
     // The controller has one queue for all nodes. One part of it stays free for their own commands.
     slots.capacity = proposalsMax / ([...image.nodes()].length + 1);
     const owner = ownerOf(call);
-    const bytes = bytesOf([call.clientId, call.request], new Set());
     // The request alone may fill its owner's share, and must still be able to complete.
     const fits = slots.heldBy(owner) === 0 || budgets.requests.canCharge(owner, bytes);
     const backlog = this.#pending.heldBy(owner) + this.#env.effects.auditBacklogOf(call);

@@ -20,6 +20,7 @@ import {
   rejoinHoldMs,
   metadataLogBytesMin,
   partitionWeight,
+  planningWorkPerTick,
 } from "../../base/limits.ts";
 import { planMemory } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
@@ -38,7 +39,6 @@ import { type ControlMessage, encodeControl } from "./control_codec.ts";
 import { replay, snapshotBatches } from "./image_codec.ts";
 import { readSnapshot, snapshotBytes } from "./raft_values.ts";
 import { Snapshots } from "./snapshots.ts";
-import { planningWorkPerTick } from "./planning_work.ts";
 
 const settings: Settings = {
   nodeId: nodeId(1),
@@ -352,33 +352,6 @@ describe("controller", () => {
     expect(fixture.delivered).toEqual([1, "metadata", 4]);
     fixture.tick(10);
     expect(fixture.delivered).toEqual([1, "metadata", 4, 2]);
-  });
-
-  test("one command validates at most 30,000 stored configs", () => {
-    const fixture = new ControllerFixture().start();
-    const configs = ["retention.ms", "retention.bytes", "segment.ms"].map((name) => ({
-      name,
-      operation: "set" as const,
-      value: "1000",
-    }));
-    const names = Array.from({ length: 10_001 }, (_, i) => `t${i}`);
-    for (const [i, name] of names.entries()) {
-      fixture.propose(i, create(name, 1, configs));
-      if (i % 100 !== 0) continue;
-      fixture.syncAll();
-      fixture.tick(1);
-    }
-    const changes = names.map((name) => ({
-      resource: "topic" as const,
-      name,
-      replace: false,
-      operations: [],
-    }));
-    fixture.propose(20_000, { kind: "alter-configs", changes, validateOnly: true });
-    fixture.syncAll();
-    const outcome = fixture.outcomes.get(20_000);
-    const results = outcome !== undefined && "changes" in outcome ? outcome.changes : [];
-    expect(results.findIndex(({ code }) => code === ErrorCode.POLICY_VIOLATION)).toBe(10_000);
   });
 
   test("proposals wait while the store is full", () => {

@@ -20,7 +20,7 @@ import {
   none,
   type LogPosition,
 } from "../../base/ids.ts";
-import { commandBytesMax, metadataEntryBytesMax } from "../../base/limits.ts";
+import { commandBytesMax, metadataEntryBytesMax, planningWorkPerTick } from "../../base/limits.ts";
 import type { ControllerState, QuorumState } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
@@ -28,8 +28,10 @@ import {
   type ClusterImage,
   diskMonitorLevel,
   findIdConflict,
+  isBulk,
   type MetadataChange,
   plan,
+  planningWorkOf,
   planRestore,
   validateUnregister,
   tooLarge,
@@ -72,7 +74,6 @@ import {
   unknownCommand,
 } from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
-import { isBulk, planningWorkOf, planningWorkPerTick } from "./planning_work.ts";
 import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
 
@@ -464,7 +465,8 @@ export class ControlNode {
     // Seeding with the metadata index keeps successive controllers from repeating topic IDs.
     this.#random ??= new Random(this.#settings.seed, randomStream + this.image.index);
     let { command } = proposal;
-    if (isBulk(command)) this.#planningWork += planningWorkOf(this.image, command);
+    if (isBulk(command))
+      for (const work of planningWorkOf(this.image, command)) this.#planningWork += work;
     if (command.kind === "resigns") {
       const { disks } = this.#membership;
       const resigns = command.resigns.filter((each) => !disks.isWaitingForDisks(this.image, each));

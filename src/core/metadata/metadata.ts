@@ -58,8 +58,14 @@ export { plan } from "./plan/plan.ts";
 export { tooLarge } from "./plan/plan_result.ts";
 export { metadataWeightMaxOf } from "./metadata_weights.ts";
 export { metadataWeightsOf, totalMetadataWeightOf } from "./plan/metadata_space.ts";
+export { isBulk, joinOutcomes, planningWorkOf, splitCommand } from "./plan/bulk_commands.ts";
 export { configsOf } from "./plan/plan_configs.ts";
-export { partitionLimitOf, replicationFactorOf, requestedPartitions } from "./plan/plan_topics.ts";
+export {
+  partitionLimitOf,
+  replicationFactorOf,
+  requestedPartitions,
+  validateAddedPartitions,
+} from "./plan/plan_topics.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   boundedMetadataLevel,

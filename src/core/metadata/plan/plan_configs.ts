@@ -51,13 +51,6 @@ export function configsOf(image: ClusterImage, change: ConfigChange): ReadonlyMa
   return image.configs.of(resources[change.resource], change.name);
 }
 
-/** A change validates all configs of its resource again, which takes about 1.3 µs for each. */
-const storedConfigsPerCommandMax = 30_000;
-const tooManyStored: CommandResult = {
-  code: ErrorCode.POLICY_VIOLATION,
-  message: `The resources of one request can have ${storedConfigsPerCommandMax} configs in all; change this one in another request`,
-};
-
 const noConfigs: ReadonlyMap<string, string> = new NameMap();
 
 export function planConfigs(
@@ -70,14 +63,9 @@ export function planConfigs(
   const added = new Map<ConfigChange["resource"], number>();
   const space = new ConfigSpace(image, new MetadataSpace(image, "configs"));
   const size = new EntrySize();
-  let storedCount = 0;
   for (const change of command.changes) {
-    const before = image.configs.of(resources[change.resource], change.name);
-    storedCount += before.size;
-    const tooMany =
-      storedCount > storedConfigsPerCommandMax
-        ? tooManyStored
-        : space.admitLists(change.resource, change.operations, before);
+    const before = configsOf(image, change);
+    const tooMany = space.admitLists(change.resource, change.operations, before);
     if (tooMany !== null) {
       changes.push(tooMany);
       continue;

@@ -73,7 +73,7 @@ export function planCreateTopics(
   const memory = new MetadataSpace(image, "topics");
   const space = new ConfigSpace(image, memory);
   const size = new EntrySize();
-  const commandError = validateCommand(image, requestedPartitions(image, command.topics));
+  const commandError = validateAddedPartitions(image, command);
   let total = image.partitionCount;
   const reserve = (topic: TopicToCreate): CommandResult | null => {
     const count = partitionCountOf(image, topic);
@@ -155,7 +155,16 @@ export function partitionLimitOf(image: ClusterImage): number {
   return Math.min(partitionsMax, Math.floor(affordable));
 }
 
-function validateCommand(image: ClusterImage, added: number): CommandResult | null {
+/** Returns the error with which all topics of the command fail, if any. */
+export function validateAddedPartitions(
+  image: ClusterImage,
+  command: CommandOf<"create-topics" | "create-partitions">,
+): CommandResult | null {
+  let added = 0;
+  if (command.kind === "create-topics") added = requestedPartitions(image, command.topics);
+  else
+    for (const { name, count } of command.topics)
+      added += Math.max(0, count - (image.topicByName(name)?.slots.length ?? count));
   if (image.isRestoring) {
     const message = 'A restore is in progress; if it was interrupted, run "pyralog restore" again';
     return { code: ErrorCode.POLICY_VIOLATION, message };
@@ -356,14 +365,7 @@ export function planCreatePartitions(
   const records: MetadataRecord[] = [];
   const topics: CommandResult[] = [];
   const size = new EntrySize();
-  let added = 0;
-  for (const increase of command.topics) {
-    added += Math.max(
-      0,
-      increase.count - (image.topicByName(increase.name)?.slots.length ?? increase.count),
-    );
-  }
-  const commandError = validateCommand(image, added);
+  const commandError = validateAddedPartitions(image, command);
   const memory = new MetadataSpace(image, "topics");
   let total = image.partitionCount;
   for (const increase of command.topics) {

@@ -1,0 +1,71 @@
+// Commands that a client can send for thousands of resources, and repeat as a dry run, which no limit
+// on the growth of the log slows down. The controller plans a command in one step on the thread that
+// sends heartbeats, so large ones are split. As in Kafka, a request is atomic only for each resource.
+
+import type { Command, CommandResult, Outcome } from "../../../contracts/host/commands.ts";
+import { planningWorkPerTick } from "../../../base/limits.ts";
+import type { ClusterImage } from "../image/image.ts";
+import { configsOf } from "./plan_configs.ts";
+
+type BulkCommand = Extract<
+  Command,
+  { kind: "alter-configs" | "create-topics" | "create-partitions" }
+>;
+
+/** Placing a topic's partitions takes about as long as validating this many configs. */
+const placementWork = 10;
+
+export function isBulk(command: Command): command is BulkCommand {
+  const { kind } = command;
+  return kind === "alter-configs" || kind === "create-topics" || kind === "create-partitions";
+}
+
+/** For each resource, about the configs that planning validates, including unchanged ones. */
+export function planningWorkOf(image: ClusterImage, command: BulkCommand): number[] {
+  if (command.kind === "create-partitions") return command.topics.map(() => placementWork);
+  if (command.kind === "create-topics")
+    return command.topics.map(({ configs }) => placementWork + configs.length);
+  return command.changes.map((each) => 1 + each.operations.length + configsOf(image, each).size);
+}
+
+/** Returns commands for consecutive resources, each with about `planningWorkPerTick` at most. */
+export function splitCommand(image: ClusterImage, command: BulkCommand): BulkCommand[] {
+  const works = planningWorkOf(image, command);
+  const parts: BulkCommand[] = [];
+  let [start, total] = [0, 0];
+  for (const [index, work] of works.entries()) {
+    total += work;
+    if (total < planningWorkPerTick && index < works.length - 1) continue;
+    parts.push(sliceOf(command, start, index + 1));
+    [start, total] = [index + 1, 0];
+  }
+  return parts;
+}
+
+function sliceOf(command: BulkCommand, start: number, end: number): BulkCommand {
+  if (command.kind === "alter-configs")
+    return { ...command, changes: command.changes.slice(start, end) };
+  if (command.kind === "create-topics")
+    return { ...command, topics: command.topics.slice(start, end) };
+  return { ...command, topics: command.topics.slice(start, end) };
+}
+
+/** Joins the outcomes of a command's first parts. The resources of the others fail with `rest`. */
+export function joinOutcomes(
+  command: BulkCommand,
+  outcomes: readonly Outcome[],
+  rest: CommandResult,
+): Outcome {
+  const { kind } = command;
+  if (kind === "alter-configs") {
+    const results = outcomes.flatMap((each) => (each.kind === kind ? each.changes : []));
+    return { kind, changes: command.changes.map((_, i) => results[i] ?? rest) };
+  }
+  if (kind === "create-partitions") {
+    const results = outcomes.flatMap((each) => (each.kind === kind ? each.topics : []));
+    return { kind, topics: command.topics.map((_, i) => results[i] ?? rest) };
+  }
+  const results = outcomes.flatMap((each) => (each.kind === kind ? each.topics : []));
+  const failed = { ...rest, id: null, partitions: -1, replicationFactor: -1 };
+  return { kind, topics: command.topics.map(({ name }, i) => results[i] ?? { ...failed, name }) };
+}
