@@ -2,7 +2,7 @@
 //! 1. Sparse segments, emptiest first. At least half is dead, so a merge copies at most one byte
 //!    per byte freed. When space is low a quarter is enough, and on a full disk a tenth.
 //!    So is a tenth of unowned batches, which retention would not free any sooner than the rest.
-//! 2. A segment with dead batches that have reached their erasure deadline.
+//! 2. A segment with dead batches that have reached their erasure deadline, earliest first.
 //! 3. A segment that keeps truncations or deleted stream ids in use, when those are running out.
 //! 4. Eight or more small merged segments, none larger than the others together. A byte is then
 //!    copied at most once each time its file doubles.
@@ -118,12 +118,19 @@ pub const Policy = struct {
         return usage.reclaimable >= if (policy.is_space_low) bytes / 4 else bytes / 2;
     }
 
+    /// In log order, a stream with a short interval could make the oldest segments overdue again
+    /// faster than they are copied, and the later ones would never be erased.
     fn find_overdue(policy: *const Policy) ?Inputs {
+        var best: ?Inputs = null;
+        var before_ms = policy.wall_ms + 1;
         for (0..policy.table.live_count) |index| {
             const single: Inputs = .{ .first = @intCast(index), .end = @intCast(index + 1) };
-            if (policy.at(index).erase_at_ms <= policy.wall_ms and policy.can_merge(single)) return single;
+            const deadline_ms = policy.at(index).erase_at_ms;
+            if (deadline_ms >= before_ms or !policy.can_merge(single)) continue;
+            best = single;
+            before_ms = deadline_ms;
         }
-        return null;
+        return best;
     }
 
     fn find_small(policy: *const Policy) ?Inputs {

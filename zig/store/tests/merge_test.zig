@@ -338,6 +338,34 @@ test "merge: a restart postpones neither the erasure of a deleted stream nor a m
     }
 }
 
+test "merge: deadlines that keep recurring in older segments do not postpone another stream's erasure" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    const rounds = 6;
+    // Each of these streams is stored in one of the two oldest segments.
+    const recurring = [_]*Stream{ (try model.open_stream(2)).?, (try model.open_stream(3)).? };
+    for (recurring) |stream| for (0..rounds) |_| {
+        try testing.expect(try node.append(stream, 300) and try node.append(node.busy, 9000));
+    };
+    for (0..3) |_| try testing.expect(try node.append(node.busy, 9000));
+    const mark = try append_marked(&node, node.slow);
+    for (0..5) |_| try testing.expect(try node.append(node.busy, 9000));
+    // Copying one segment takes longer than a round.
+    model.log().options.merge_bytes_per_s = 4000;
+    model.log().options.erasure_interval_s = 10;
+    try model.trim(node.slow, node.slow.end);
+    for (1..rounds + 1) |round| {
+        for (recurring) |stream| try model.trim(stream, @intCast(round));
+        node.run(50);
+        model.wall.store(model.wall.load(.monotonic) + 10_000, .monotonic);
+        node.run(50);
+    }
+    try testing.expectEqual(false, is_on_disk(&node, &mark));
+}
+
 /// Returns whether the fault fired.
 fn interrupt(fault: faulty.ScheduledFault) !bool {
     var node: Node = undefined;
