@@ -160,21 +160,22 @@ export class Connection implements Endpoint {
   }
 
   /**
-   * Sends a request and returns its response. `waitMs` extends the timeout, for a long poll.
+   * Sends a request and returns its response. `timeoutMs` replaces the request timeout, so for a long
+   * poll it must include the broker's wait.
    * @throws UnreachableError if no response arrives. The request may have been executed.
    */
   async request<Q extends Fields, R extends Fields>(
     api: Api<Q, R>,
     version: number,
     value: Struct<Q>,
-    waitMs = 0,
+    timeoutMs = this.timeoutMs,
   ): Promise<Struct<R>> {
     while (this.#pending.length >= requestsInFlightMax && this.#closeReason === null) {
       const { promise, resolve } = Promise.withResolvers<void>();
       this.#slotWaiters.push(resolve);
       await promise;
     }
-    return this.#inSession(() => this.#sendRequest(api, version, value, waitMs));
+    return this.#inSession(() => this.#sendRequest(api, version, value, timeoutMs));
   }
 
   /** Calls `send` immediately, unless the SASL session must be renewed first. */
@@ -196,12 +197,7 @@ export class Connection implements Endpoint {
     if (sasl === undefined) return;
     const { runExchange } = await import("./sasl.ts");
     const { mechanism } = sasl;
-    const { errorCode, mechanisms } = await this.#sendRequest(
-      apis.SaslHandshake,
-      1,
-      { mechanism },
-      0,
-    );
+    const { errorCode, mechanisms } = await this.#sendRequest(apis.SaslHandshake, 1, { mechanism });
     check(
       errorCode,
       this.address,
@@ -211,7 +207,7 @@ export class Connection implements Endpoint {
     await runExchange(sasl, async (message) => {
       const sentAt = performance.now();
       const request = { authBytes: Buffer.from(message) };
-      const response = await this.#sendRequest(apis.SaslAuthenticate, version, request, 0);
+      const response = await this.#sendRequest(apis.SaslAuthenticate, version, request);
       check(response.errorCode, this.address, response.errorMessage);
       if (response.sessionLifetimeMs > 0)
         this.#reauthenticateAt = sentAt + response.sessionLifetimeMs * sessionUsedMax;
@@ -245,7 +241,7 @@ export class Connection implements Endpoint {
     api: Api<Q, R>,
     version: number,
     value: Struct<Q>,
-    waitMs: number,
+    timeoutMs = this.timeoutMs,
   ): Promise<Struct<R>> {
     const { promise, resolve, reject } = Promise.withResolvers<Struct<R>>();
     if (this.#closeReason !== null) {
@@ -257,7 +253,7 @@ export class Connection implements Endpoint {
       api: api as AnyApi, // proof: only the key, name and header are used, and they are not generic
       version,
       correlationId,
-      deadline: performance.now() + this.#options.requestTimeoutMs + waitMs,
+      deadline: performance.now() + timeoutMs,
       complete: (bytes, supported, bodyStart) => {
         const response = decodeResponse(api, supported, bytes, bodyStart, bytes.length);
         if (response instanceof DecodeRejection) {
@@ -368,11 +364,10 @@ export class Connection implements Endpoint {
       clusterId: null,
       nodeId: -1 as const,
     };
-    const waitMs = timeoutMs - this.#options.requestTimeoutMs;
-    let response = await this.#sendRequest(apis.ApiVersions, 3, request, waitMs);
+    let response = await this.#sendRequest(apis.ApiVersions, 3, request, timeoutMs);
     // A broker that does not support this version responds in the v0 format.
     if (response.errorCode === ErrorCode.UNSUPPORTED_VERSION) {
-      response = await this.#sendRequest(apis.ApiVersions, 0, request, 0);
+      response = await this.#sendRequest(apis.ApiVersions, 0, request, timeoutMs);
     }
     if (response.errorCode !== ErrorCode.NONE) {
       throw new KafkaError(response.errorCode, `ApiVersions at ${this.address}`);

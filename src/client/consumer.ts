@@ -431,7 +431,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
         forgottenTopicsData: [],
         rackId: "",
       },
-      maxWaitMs,
+      maxWaitMs + connection.timeoutMs,
     );
     if (response.errorCode !== ErrorCode.NONE) throw new KafkaError(response.errorCode, "fetch");
     for (const { topic, partitions } of response.responses) {

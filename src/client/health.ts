@@ -17,7 +17,7 @@ export async function describeHealth(network: Network, timeoutMs: number) {
     check(response.errorCode, "cluster health");
     return response;
   };
-  await network.cluster([]);
+  await network.cluster([], timeoutMs);
   const first = await network.withRetries(async () => request(await network.any(), true));
   const { cluster } = first;
   if (cluster === null) throw new KafkaError(-1, "cluster health", "the response is incomplete");

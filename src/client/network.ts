@@ -146,10 +146,13 @@ export class Network {
     return lookup;
   }
 
-  /** Fetches the nodes and the named topics (null: all). */
-  async cluster(names: readonly string[] | null = null): Promise<ClusterMetadata> {
+  /** Fetches the nodes and the named topics (null: all). `timeoutMs` applies to each attempt. */
+  async cluster(
+    names: readonly string[] | null = null,
+    timeoutMs?: number,
+  ): Promise<ClusterMetadata> {
     return this.withRetries(async () => {
-      const response = await this.#freshMetadata(names);
+      const response = await this.#freshMetadata(names, timeoutMs);
       return {
         clusterId: response.clusterId,
         controller: response.controllerId,
@@ -332,8 +335,11 @@ export class Network {
   }
 
   /** A node without a controller may have stale metadata, so try the other nodes in turn. */
-  async #freshMetadata(names: readonly string[] | null): Promise<MetadataResponse> {
-    let response = await this.#metadata(names);
+  async #freshMetadata(
+    names: readonly string[] | null,
+    timeoutMs?: number,
+  ): Promise<MetadataResponse> {
+    let response = await this.#metadata(names, timeoutMs);
     for (let left = this.#nodes.size; response.controllerId < 0 && left > 1; left -= 1) {
       try {
         response = await this.#metadata(names, fallbackMetadataMs);

@@ -468,12 +468,9 @@ export class Producer {
       await connection.sendWithoutResponse(apis.Produce, version, request);
       return () => null;
     }
-    const response = await connection.request(
-      apis.Produce,
-      version,
-      request,
-      this.#network.options.requestTimeoutMs,
-    );
+    // The leader waits up to `request.timeoutMs` for its replicas, and its error names the cause.
+    const timeoutMs = request.timeoutMs + connection.timeoutMs;
+    const response = await connection.request(apis.Produce, version, request, timeoutMs);
     const topics = new Map(
       response.topics.map(({ name, partitions }) => [
         name,

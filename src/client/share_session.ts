@@ -99,7 +99,12 @@ export class ShareSession {
       })),
     };
     const response = await this.#settle(
-      this.#connection.request(apis.ShareFetch, version, request, maxWaitMs),
+      this.#connection.request(
+        apis.ShareFetch,
+        version,
+        request,
+        maxWaitMs + this.#connection.timeoutMs,
+      ),
       (each) => ({
         errorCode: each.acknowledgeErrorCode,
         errorMessage: each.acknowledgeErrorMessage,

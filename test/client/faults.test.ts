@@ -244,3 +244,37 @@ test("client: a frozen bootstrap node costs only the connect timeout", async () 
     cluster.stop();
   }
 }, 10_000);
+
+/** Runs `use` with a client that is connected to every node, and whose request timeout never expires. */
+async function withOpenConnections(use: (client: Client, cluster: FakeCluster) => Promise<void>) {
+  const cluster = new FakeCluster(3, partitions, () => 1);
+  const timeouts = { connectTimeoutMs: 1000, requestTimeoutMs: 3_600_000 };
+  const client = new Client({ bootstrap: cluster.addresses, ...timeouts });
+  try {
+    await client.admin.health();
+    await use(client, cluster);
+  } finally {
+    await client.close();
+    cluster.stop();
+  }
+}
+
+test("client: without a controller, a node that freezes on an open connection is skipped", async () => {
+  await withOpenConnections(async (client, cluster) => {
+    cluster.isolated.add(0);
+    cluster.frozen.add(1);
+    expect((await client.admin.cluster()).controller).toBe(0);
+  });
+}, 20_000);
+
+// The client gets its metadata from node 0.
+test.each([0, 1])(
+  "client: a health report waits only its own timeout for frozen node %d",
+  async (frozen) => {
+    await withOpenConnections(async (client, cluster) => {
+      cluster.frozen.add(frozen);
+      expect((await client.admin.health(500)).nodes[frozen]?.reachable).toBe(false);
+    });
+  },
+  20_000,
+);

@@ -167,6 +167,8 @@ export class FakeCluster {
         return reply(apis.ApiVersions, this.#versions());
       case apis.Metadata.key:
         return reply(apis.Metadata, this.#metadata(this.isolated.has(node)));
+      case apis.DescribeHealth.key:
+        return reply(apis.DescribeHealth, this.#health(node));
       case apis.InitProducerId.key: {
         this.#nextProducer += 1;
         const id = { producerId: producerId(this.#nextProducer), producerEpoch: 0 };
@@ -224,7 +226,7 @@ export class FakeCluster {
 
   #versions(): ResponseOf<typeof apis.ApiVersions> {
     const supported = [
-      ...[apis.ApiVersions, apis.Metadata, apis.InitProducerId],
+      ...[apis.ApiVersions, apis.Metadata, apis.DescribeHealth, apis.InitProducerId],
       ...[apis.Produce, apis.ListOffsets, apis.Fetch],
     ];
     return {
@@ -239,6 +241,22 @@ export class FakeCluster {
       finalizedFeaturesEpoch: -1,
       finalizedFeatures: [],
       zkMigrationReady: false,
+    };
+  }
+
+  #health(node: number): ResponseOf<typeof apis.DescribeHealth> {
+    const counts = { leaderless: 0, unavailable: 0, underReplicated: 0, underMinIsr: 0 };
+    return {
+      ...{ errorCode: 0, nodeId: node, reasons: [], problems: [], pools: [] },
+      ...{ diskTotalBytes: 0, diskFreeBytes: 0, outOfSyncReplicas: 0, repairPartitions: 0 },
+      ...{ repairRemainingOffsets: 0, repairRemainingChunkBytes: 0, repairedBytes: 0 },
+      cluster: {
+        controllerId: 0,
+        reasons: [],
+        nodes: this.#nodes.map((_, id) => ({ node: id, state: "active" })),
+        partitions: { total: this.partitions.length, reassigning: 0, ...counts },
+        names: { leaderless: [], underReplicated: [], underMinIsr: [] },
+      },
     };
   }
 
