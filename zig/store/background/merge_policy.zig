@@ -4,6 +4,7 @@
 //!    So is a tenth of unowned batches, which retention would not free any sooner than the rest.
 //! 2. A segment with dead batches that have reached their erasure deadline, earliest first.
 //! 3. A segment that keeps truncations or deleted stream ids in use, when those are running out.
+//!    This takes turns with 2, because a client can keep either from ever ending.
 //! 4. Eight or more small merged segments, none larger than the others together. A byte is then
 //!    copied at most once each time its file doubles.
 //! 5. A fragmented segment, which is rewritten once, in partition order.
@@ -33,14 +34,16 @@ pub const Policy = struct {
     is_space_low: bool,
     is_disk_full: bool,
     are_tables_filling: bool,
+    is_tables_turn: bool,
 
     /// Returns null if no merge is worthwhile. Requires the store's lock.
     pub fn choose(policy: *const Policy) ?Inputs {
         if (policy.find_sparse()) |inputs| return inputs;
-        if (policy.find_overdue()) |inputs| return inputs;
-        if (policy.are_tables_filling) {
+        const overdue = policy.find_overdue();
+        if (policy.are_tables_filling and (overdue == null or policy.is_tables_turn)) {
             if (policy.find_single(has_obsolete)) |inputs| return inputs;
         }
+        if (overdue) |inputs| return inputs;
         if (policy.find_small()) |inputs| return inputs;
         return if (policy.is_disk_full) null else policy.find_single(is_fragmented);
     }

@@ -366,6 +366,41 @@ test "merge: deadlines that keep recurring in older segments do not postpone ano
     try testing.expectEqual(false, is_on_disk(&node, &mark));
 }
 
+test "merge: recurring erasure deadlines do not keep truncations in use" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    const rounds = 6;
+    // Each of these streams is stored in one of the three oldest segments.
+    var recurring: [3]*Stream = undefined;
+    for (&recurring, 2..) |*stream, id| {
+        stream.* = (try model.open_stream(@intCast(id))).?;
+        for (0..rounds) |_| try testing.expect(try node.append(stream.*, 300) and try node.append(node.busy, 9000));
+    }
+    for (0..6) |_| try testing.expect(try node.append(node.busy, 9000));
+    const truncations = &model.log().truncations;
+    truncations.truncations.len = 1;
+    defer truncations.truncations.len = limits.truncations_max;
+
+    // Copying one segment takes longer than a round.
+    model.log().options.merge_bytes_per_s = 4000;
+    model.log().options.erasure_interval_s = 10;
+    for (1..rounds + 1) |round| {
+        for (recurring) |stream| try model.trim(stream, @intCast(round));
+        node.run(50);
+        model.wall.store(model.wall.load(.monotonic) + 10_000, .monotonic);
+        node.run(50);
+        if (round > 1) continue;
+        for (0..2) |_| try testing.expect(try node.append(node.slow, 10));
+        try model.truncate(node.slow, node.slow.end - 1);
+        for (0..8) |_| try testing.expect(try node.append(node.busy, 9000));
+        try testing.expect(truncations.is_half_full());
+    }
+    try testing.expect(!truncations.is_half_full());
+}
+
 /// Returns whether the fault fired.
 fn interrupt(fault: faulty.ScheduledFault) !bool {
     var node: Node = undefined;
