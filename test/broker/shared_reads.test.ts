@@ -24,7 +24,8 @@ function sendAs(
   connection: number,
 ) {
   const version = api === "Fetch" ? 12 : 2;
-  const call = { ...node.createCall(api, version, request, connection), principal: `User:${user}` };
+  const sender = { principal: `User:${user}` };
+  const call = { ...node.createCall(api, version, request, connection), ...sender };
   node.step({ kind: "request", call });
   return call;
 }
@@ -34,29 +35,29 @@ function range(length: number): number[] {
 }
 
 /** Each partition has a chunk with one batch of two records. */
-function compacted(): ScriptedNode {
+function compacted(count = partitionCount, valueOf = (_index: number) => value): ScriptedNode {
   const cluster = new ScriptedCluster(1, { kafka: { "log.cleaner.backoff.ms": "100" } });
   const node = cluster.node(1);
   const configs = [
     { name: "cleanup.policy", value: "compact,delete" },
     { name: "segment.ms", value: "1" },
   ];
-  createTopic(node, "t", partitionCount, configs);
-  const batch = buildBatch(
-    ["a", "b"].map((key) => ({ key: Buffer.from(key), value, timestamp: cluster.wall })),
-  );
-  for (const index of range(partitionCount))
+  createTopic(node, "t", count, configs);
+  for (const index of range(count)) {
+    const record = { value: valueOf(index), timestamp: cluster.wall };
+    const batch = buildBatch(["a", "b"].map((key) => ({ ...record, key: Buffer.from(key) })));
     node.request("Produce", 9, produceRequest(batch, { index }));
+  }
   const isCompacted = (slot: number) => cluster.image.prefixOf(slot as Slot).end === 2;
-  for (let i = 0; i < 500 && !range(partitionCount).every(isCompacted); i += 1) cluster.tick(100);
-  expect(range(partitionCount).every(isCompacted)).toBe(true);
+  for (let i = 0; i < 500 && !range(count).every(isCompacted); i += 1) cluster.tick(100);
+  expect(range(count).every(isCompacted)).toBe(true);
   return node;
 }
 
-function fetchAll(maxBytes: number) {
+function fetchAll(maxBytes: number, count = partitionCount) {
   const request = fetchRequest(0, { maxBytes });
   const [topic] = request.topics;
-  const partitions = range(partitionCount).map((partition) => ({
+  const partitions = range(count).map((partition) => ({
     ...topic?.partitions[0],
     partition,
     partitionMaxBytes: 1,
@@ -88,7 +89,7 @@ function runAll(node: ScriptedNode, held: readonly (() => void)[], afterEach = (
 
 test.each([
   ["max_bytes", 1000, Infinity, 1],
-  ["the owner's share", 1e8, 200_000, 8],
+  ["the owner's share", 1e8, 200_000, 7],
 ])("reads: a fetch from many chunks holds no more than %s", (_, maxBytes, capacity, batchCount) => {
   const node = compacted();
   const { responses } = node.node.broker.budgets;
@@ -102,6 +103,26 @@ test.each([
   expect(usedMax).toBeWithin(2 * value.length, batchCount * 2.1 * value.length);
   expect(held.length).toBeLessThan(lookupsPerOwnerMax + batchCount);
   expect(responses.used).toBe(0);
+});
+
+test("reads: a batch that takes most of the response pool is returned alone, and at once", () => {
+  const node = compacted(2);
+  node.node.broker.budgets.responses.capacity = 3 * value.length;
+  const held = holdChunkReads(node);
+  const call = sendAs(node, "a", "Fetch", fetchAll(1e8, 2), 1);
+  node.runUntilIdle();
+  runAll(node, held.slice(0, 1));
+  expect([held.length, batchCountOf(node, call)]).toEqual([2, 1]);
+});
+
+test.each([0, 1])("reads: a large batch of partition %d does not overflow the pool", (large) => {
+  const node = compacted(2, (index) => new Uint8Array(index === large ? 45_000 : 10_000));
+  node.node.broker.budgets.responses.capacity = 100_000;
+  const held = holdChunkReads(node);
+  const call = sendAs(node, "a", "Fetch", fetchAll(1e8, 2), 1);
+  node.runUntilIdle();
+  runAll(node, large === 0 ? held.toReversed() : held);
+  expect(batchCountOf(node, call)).toBe(1);
 });
 
 const deleteAll = {

@@ -1,7 +1,8 @@
 // The outcomes of one read while some of its parts wait for a chunk, a peer or the bucket.
 //
 // Invariant: the records that a client's read holds between steps are charged to its owner. If they do
-// not fit, the read completes at once, and its other parts return nothing.
+// not fit, the read completes at once, and its other parts return nothing. Each part returns a whole
+// batch whatever its limit, so the read drops those that would get its response evicted.
 
 import type { Budget } from "../../base/budget.ts";
 import type { ReadOutcome } from "../../contracts/host/node_contract.ts";
@@ -45,9 +46,8 @@ export class PendingRead {
   start(count: number, firstIndex: number | undefined): boolean {
     this.#pendingCount = count;
     this.#firstIndex = firstIndex;
-    return this.#holdOrComplete(
-      this.#outcomes.reduce((sum, { records }) => sum + records.length, 0),
-    );
+    const bytes = this.#outcomes.reduce((sum, { records }) => sum + records.length, 0);
+    return this.#holdOrComplete(bytes, bytes);
   }
 
   /** Takes outcomes, with the indexes of their parts. Their records are valid only during the call. */
@@ -56,21 +56,29 @@ export class PendingRead {
     let bytes = 0;
     const accepted = found.filter(([index, { records }]) => {
       const before = this.#heldBytes + bytes;
-      const isExcess = before > 0 && records.length > 0 && before + records.length > this.#bytesMax;
-      if (isExcess && this.#owner !== null && index !== this.#firstIndex) return false;
+      if (before > 0 && records.length > 0 && before + records.length > this.#totalMaxFor(index))
+        return false;
       bytes += records.length;
       return true;
     });
     for (const [index, outcome] of accepted) this.#outcomes[index] = outcome;
     this.#pendingCount -= 1;
-    if (!this.#holdOrComplete(bytes)) return;
+    // Without room for another such result, waiting would only keep the pool from other responses.
+    if (!this.#holdOrComplete(bytes, 2 * bytes)) return;
     for (const [index, outcome] of accepted) this.#outcomes[index] = retained(outcome);
   }
 
-  /** Returns whether the read keeps waiting. */
-  #holdOrComplete(bytes: number): boolean {
+  /** The most that the read may hold with this part, unless no other part has records. */
+  #totalMaxFor(index: number): number {
+    if (this.#owner === null) return Infinity;
+    if (index === this.#firstIndex) return this.#pool.capacity;
+    return Math.min(this.#bytesMax, this.#heldBytes + this.#pool.roomFor(this.#owner));
+  }
+
+  /** Returns whether the read keeps waiting, which requires `roomMin` in its owner's share. */
+  #holdOrComplete(bytes: number, roomMin: number): boolean {
     const owner = this.#owner;
-    if (this.#pendingCount > 0 && (owner === null || this.#pool.canCharge(owner, bytes))) {
+    if (this.#pendingCount > 0 && (owner === null || this.#pool.canCharge(owner, roomMin))) {
       if (owner !== null) this.#pool.charge(owner, bytes);
       this.#heldBytes += bytes;
       return true;
