@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { Slot } from "../../src/base/ids.ts";
-import { lookupsPerOwnerMax } from "../../src/base/limits.ts";
+import { lookupsPerOwnerMax, outputStallMs } from "../../src/base/limits.ts";
 import { FetchSession } from "../../src/core/broker/fetch/fetch_sessions.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";
@@ -24,7 +24,7 @@ function sendAs(
   connection: number,
 ) {
   const version = api === "Fetch" ? 12 : 2;
-  const sender = { principal: `User:${user}` };
+  const sender = { principal: `User:${user}`, isEvictable: true };
   const call = { ...node.createCall(api, version, request, connection), ...sender };
   node.step({ kind: "request", call });
   return call;
@@ -123,6 +123,26 @@ test.each([0, 1])("reads: a large batch of partition %d does not overflow the po
   node.runUntilIdle();
   runAll(node, large === 0 ? held.toReversed() : held);
   expect(batchCountOf(node, call)).toBe(1);
+});
+
+test("reads: an owner's responses of over half of the pool take turns", () => {
+  const node = compacted(1);
+  const { responses } = node.node.broker.budgets;
+  responses.capacity = 3 * value.length;
+  const fetchAs = (user: string) => {
+    const call = sendAs(node, user, "Fetch", fetchRequest(0, { maxWaitMs: 0 }), 1);
+    node.runUntilIdle();
+    return batchCountOf(node, call);
+  };
+  const unread = responses.claim("User:a", () => {});
+  expect(fetchAs("a")).toBe(1);
+  unread.resize(2.5 * value.length);
+  expect(fetchAs("a")).toBe(0);
+  unread.resize(0);
+  expect(fetchAs("a")).toBe(1);
+  unread.resize(2.5 * value.length);
+  node.tick(outputStallMs);
+  expect([fetchAs("a"), fetchAs("a"), fetchAs("b")]).toEqual([1, 0, 1]);
 });
 
 const deleteAll = {

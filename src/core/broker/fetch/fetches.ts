@@ -23,6 +23,7 @@ import {
   fetchBytesMax,
   fetchSessionsMax,
   fetchWaitMsMax,
+  outputStallMs,
   retryIntervalMs,
 } from "../../../base/limits.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
@@ -85,6 +86,8 @@ export class Fetches {
   readonly #bytesMax: number;
   /** Increases when a node changes, which can change preferred read replicas. */
   #nodesVersion = 0;
+  /** The latest records that took over half of `responses`. */
+  #large = { owner: "", bytes: 0, at: -Infinity };
 
   constructor(broker: FetchHost) {
     this.#broker = broker;
@@ -313,10 +316,29 @@ export class Fetches {
         return this.#read(job);
       }
       job.availableBytes = availableBytes(job, requested, outcomes, reads);
-      limitRecords(requested, job.bytesMax);
+      if (!this.#takeTurn(job, limitRecords(requested, job.bytesMax))) {
+        for (const part of requested) part.records = null;
+        job.availableBytes = 0;
+        job.deadline = Math.min(job.deadline, broker.now + retryIntervalMs);
+      }
       this.#completeOrPark(job, failed);
     };
     broker.partitions.reads.readRecords(reads, job.bytesMax, found, job.call);
+  }
+
+  /**
+   * Two responses of over half of the pool would evict each other, so an owner has one at a time.
+   * Returns false if the fetch must read again later. A turn expires, because a client may never read.
+   */
+  #takeTurn({ call }: FetchJob, bytes: number): boolean {
+    const { budgets, now } = this.#broker;
+    if (2 * bytes <= budgets.responses.capacity || call.isEvictable !== true) return true;
+    const owner = ownerOf(call);
+    const last = this.#large;
+    const isUnread = last.owner === owner && budgets.responses.heldBy(owner) >= last.bytes;
+    if (isUnread && now - last.at < outputStallMs) return false;
+    this.#large = { owner, bytes, at: now };
+    return true;
   }
 
   /** The partitions that the fetch has to evaluate now. */
@@ -638,14 +660,18 @@ function availableBytes(
   }, 0);
 }
 
-/** Each read from a peer or a chunk returns a batch, but only the first may exceed max_bytes (KIP-74). */
-function limitRecords(parts: readonly FetchPartition[], bytesMax: number): void {
+/**
+ * Each read from a peer or a chunk returns a batch, but only the first may exceed max_bytes (KIP-74).
+ * Returns the bytes that remain.
+ */
+function limitRecords(parts: readonly FetchPartition[], bytesMax: number): number {
   let total = 0;
   for (const part of parts) {
     const bytes = part.records?.byteLength ?? 0;
     if (total > 0 && total + bytes > bytesMax) part.records = null;
     else total += bytes;
   }
+  return total;
 }
 
 function isFromReplica({ request }: FetchCall): boolean {

@@ -481,6 +481,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       principal: this.#principal,
       identity: this.#identity,
       clientAddress: this.peer,
+      isEvictable: true,
       request,
       receivedMs,
     };
