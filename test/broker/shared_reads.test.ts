@@ -145,6 +145,20 @@ test("reads: an owner's responses of over half of the pool take turns", () => {
   expect([fetchAs("a"), fetchAs("a"), fetchAs("b")]).toEqual([1, 0, 1]);
 });
 
+test("reads: the batches of a chunk read are freed once the response has them", () => {
+  const large = new Uint8Array(20_000);
+  const node = compacted(1, () => large);
+  const step = spyOn(node.node, "step");
+  const call = sendAs(node, "a", "Fetch", fetchRequest(0), 1);
+  node.runUntilIdle();
+  const sizes = step.mock.calls.flatMap(([input]) =>
+    input.kind === "chunk-task-done" && input.result.kind === "read"
+      ? [input.result.bytes.buffer.byteLength]
+      : [],
+  );
+  expect([batchCountOf(node, call), sizes]).toEqual([1, [0]]);
+});
+
 const deleteAll = {
   topics: [
     {

@@ -1,10 +1,11 @@
-// A receive on a session whose leader has acquired every second record of one batch.
+// A receive on a session whose leader is a stub.
 
-import { expect, test } from "bun:test";
+import { expect, mock, test } from "bun:test";
 import { until } from "../../../../test/harness/until.ts";
 import { Budget } from "../../../base/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
+import { AcknowledgeType, putBackType } from "../../../contracts/log/share.ts";
 import { library, resolveLibrary } from "../../../storage/storage.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import { Session } from "../session.ts";
@@ -15,23 +16,15 @@ if (resolved.kind === "found") library(resolved.path);
 
 const rangeCount = 20;
 
-test("receive: each further range of a batch waits for a time slice, and stays charged meanwhile", async () => {
-  const records = buildBatch(Array(2 * rangeCount).fill({ key: null, value: null, timestamp: 0 }));
-  const acquiredRecords = Array.from({ length: rangeCount }, (_, i) => ({
-    firstOffset: 2 * i,
-    lastOffset: 2 * i,
-    deliveryCount: 1,
-  }));
-  const partitions = [{ partitionIndex: 0, errorCode: 0, records, acquiredRecords }];
-  const responses = new Budget(8_000_000);
-  const slices: (() => void)[] = [];
+/** Its leader responds to every share fetch with `partitions`. */
+function sessionOf(responses: Budget, partitions: object[], nextSlice: () => Promise<void> | null) {
   const session = {
     owner: "a",
     gateway: {
       budgets: { responses },
       polls: new Set(),
       leaderOf: () => 1,
-      nextSlice: () => new Promise<void>((resolve) => slices.push(resolve)),
+      nextSlice,
     },
     throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
     readBytesMax: Infinity,
@@ -47,6 +40,21 @@ test("receive: each further range of a batch waits for a time slice, and stays c
       responses: [{ partitions }],
     }),
   };
+  return session;
+}
+
+test("receive: each further range of a batch waits for a time slice, and stays charged meanwhile", async () => {
+  const records = buildBatch(Array(2 * rangeCount).fill({ key: null, value: null, timestamp: 0 }));
+  const acquiredRecords = Array.from({ length: rangeCount }, (_, i) => ({
+    firstOffset: 2 * i,
+    lastOffset: 2 * i,
+    deliveryCount: 1,
+  }));
+  const partitions = [{ partitionIndex: 0, errorCode: 0, records, acquiredRecords }];
+  const responses = new Budget(8_000_000);
+  const slices: (() => void)[] = [];
+  const nextSlice = () => new Promise<void>((resolve) => slices.push(resolve));
+  const session = sessionOf(responses, partitions, nextSlice);
   const receive = new Receive(session as never, "g", "t");
   const received = receive.next(rangeCount, 0);
   for (let count = 1; count < rangeCount; count += 1) {
@@ -62,6 +70,31 @@ test("receive: each further range of a batch waits for a time slice, and stays c
   }
   expect((await received)?.page.count).toBe(rangeCount);
   expect([slices.length, responses.used]).toEqual([rangeCount - 1, 0]);
+});
+
+test("receive: a record that exceeds the pool is released, and the one before it is returned", async () => {
+  const values = [new Uint8Array(1), new Uint8Array(400_000), new Uint8Array(1)];
+  const batches = values.map((value, baseOffset) =>
+    buildBatch([{ key: null, value, timestamp: 0 }], { baseOffset }),
+  );
+  const acquiredRecords = [{ firstOffset: 0, lastOffset: 2, deliveryCount: 1 }];
+  const records = Buffer.concat(batches);
+  const partitions = [{ partitionIndex: 0, errorCode: 0, records, acquiredRecords }];
+  const responses = new Budget(1_000_000);
+  const request = mock(async (_api: string, _request: object) => ({ errorCode: 0, responses: [] }));
+  const session = { ...sessionOf(responses, partitions, () => null), request };
+  const receive = new Receive(session as never, "g", "t");
+  const received = await receive.next(3, 0);
+  receive.stop();
+  expect([received?.page.count, responses.evictions]).toEqual([1, 0]);
+  // A release counts as a delivery, so the record cannot block its partition forever.
+  const acknowledgementBatches = [
+    { firstOffset: 1, acknowledgeTypes: [AcknowledgeType.release] },
+    { firstOffset: 2, acknowledgeTypes: [putBackType] },
+  ];
+  expect(request.mock.calls).toMatchObject([
+    ["ShareAcknowledge", { topics: [{ partitions: [{ acknowledgementBatches }] }] }],
+  ]);
 });
 
 test("receive: a group counts as started only after an authorized probe has succeeded", async () => {
