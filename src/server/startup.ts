@@ -4,6 +4,7 @@
 import { manifestLimits } from "../contracts/host/remote_tasks.ts";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
+import { acceptGate } from "./process/accept_gate.ts";
 import { newActivityCounters } from "./process/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
@@ -91,6 +92,7 @@ export function open(options: StartOptions, config: Config, control: ControlThre
     settings,
     loopStats: loopStats?.control ?? null,
     dataActivity: activity,
+    dataListeners: acceptGate.shared.memory,
     peers: peersOf(config),
     electionTimeoutMs: config.raft.election_timeout_ms,
     heartbeatMs: config.raft.heartbeat_interval_ms,

@@ -2,7 +2,7 @@
 // expose. Linux only. The event loop still owns the sockets, and sees a reset as a disconnect.
 
 import { dlopen } from "bun:ffi";
-import { existsSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { existsSync, fstatSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { libcNames } from "./load.ts";
 
 const signatures = {
@@ -10,7 +10,10 @@ const signatures = {
   getpeername: { args: ["i32", "buffer", "buffer"], returns: "i32" },
   getsockopt: { args: ["i32", "i32", "i32", "buffer", "buffer"], returns: "i32" },
   setsockopt: { args: ["i32", "i32", "i32", "buffer", "u32"], returns: "i32" },
-  fcntl: { args: ["i32", "i32"], returns: "i32" },
+  fcntl: { args: ["i32", "i32", "i32"], returns: "i32" },
+  socket: { args: ["i32", "i32", "i32"], returns: "i32" },
+  dup3: { args: ["i32", "i32", "i32"], returns: "i32" },
+  close: { args: ["i32"], returns: "i32" },
   shutdown: { args: ["i32", "i32"], returns: "i32" },
   connect: { args: ["i32", "buffer", "u32"], returns: "i32" },
   getdtablesize: { args: [], returns: "i32" },
@@ -23,12 +26,15 @@ type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 /** Source: sys/socket.h, fcntl.h, sys/epoll.h and linux/tcp.h. */
 const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
 const [socketLevel, receiveBuffer, linger, acceptsConnections] = [1, 8, 13, 30];
+const [unixFamily, datagram, closeOnExec, duplicateCloseOnExec] = [1, 2, 0x80000, 1030];
 const unsentLowWatermark = 25;
 const [epollModify, epollReadable] = [3, 1];
 /** `epoll_event` is packed only on x64. */
 const epollDataAt = process.arch === "x64" ? 4 : 8;
 const countAt = { acknowledged: 120, received: 128 } as const;
 const [retransmitsAt, unsentAt] = [2, 144];
+/** For a listening socket, `tcpi_unacked` is the length of its backlog. */
+const [listenState, backlogAt] = [10, 24];
 const unspecifiedAddress = new Uint8Array(16);
 const fallbackTableSize = 65_536;
 
@@ -96,6 +102,34 @@ export class TcpSockets {
     });
   }
 
+  /**
+   * Makes `accept` fail, which is the only way to end Bun's accept loop early: the descriptor refers
+   * to another socket until the returned function is called. A duplicate keeps the listener, its
+   * backlog and its epoll entry alive, so a listener that is stopped meanwhile must be resumed before
+   * the event loop polls again. Has no effect unless two descriptors are free.
+   */
+  suspendListener(descriptor: number): () => void {
+    const libc = this.#libc;
+    const duplicate = libc.fcntl(descriptor, duplicateCloseOnExec, 0);
+    if (duplicate < 0) return () => {};
+    const substitute = libc.socket(unixFamily, datagram | closeOnExec, 0);
+    if (substitute < 0) return () => void libc.close(duplicate);
+    libc.dup3(substitute, descriptor, closeOnExec);
+    libc.close(substitute);
+    const inode = inodeOf(descriptor);
+    return () => {
+      // If the listener was stopped meanwhile, its descriptor may now belong to another file.
+      if (inodeOf(descriptor) === inode) libc.dup3(duplicate, descriptor, closeOnExec);
+      libc.close(duplicate);
+    };
+  }
+
+  /** Whether this is a listening socket whose backlog is not empty. */
+  hasWaitingConnections(descriptor: number): boolean {
+    const info = this.#infoOf(descriptor);
+    return info?.readUInt8(0) === listenState && info.readUInt32LE(backlogAt) > 0;
+  }
+
   #isListening(descriptor: number, ports: readonly number[]): boolean {
     if (!ports.includes(this.localPortOf(descriptor))) return false;
     const [result, length] = [this.#result, this.#length];
@@ -110,7 +144,7 @@ export class TcpSockets {
   }
 
   isOpen(descriptor: number): boolean {
-    return this.#libc.fcntl(descriptor, getFlags) >= 0;
+    return this.#libc.fcntl(descriptor, getFlags, 0) >= 0;
   }
 
   /** Returns 0 if the descriptor is not an IP socket. */
@@ -183,6 +217,17 @@ export class TcpSockets {
 function epollDescriptors(): number[] {
   const names = readProc(() => readdirSync("/proc/self/fd")) ?? [];
   return names.map(Number).filter((each) => linkOf(each) === "anon_inode:[eventpoll]");
+}
+
+/** Returns null if the descriptor is closed. Unlike `linkOf`, it works without /proc. */
+function inodeOf(descriptor: number): string | null {
+  try {
+    const { dev, ino } = fstatSync(descriptor, { bigint: true });
+    return `${dev}:${ino}`;
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "EBADF") return null;
+    throw error;
+  }
 }
 
 /** For a socket, it includes the inode. Reading it takes no descriptor. */

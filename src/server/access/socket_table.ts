@@ -132,10 +132,13 @@ export class SocketTable {
    * keeps the data for minutes. A reset on close would truncate responses with `Connection: close`.
    */
   findListeners(): void {
-    if (this.#system === null) return;
-    const listeners = this.#system.listenersOn([...this.#ports.keys()]);
-    for (const { descriptor } of listeners) this.#system.limitUnsent(descriptor, unsentBytesMax);
-    acceptGate.watch(listeners);
+    const system = this.#system;
+    if (system === null) return;
+    acceptGate.shared.withLock(() => {
+      const listeners = system.listenersOn([...this.#ports.keys()]);
+      for (const { descriptor } of listeners) system.limitUnsent(descriptor, unsentBytesMax);
+      acceptGate.watch(listeners);
+    });
   }
 
   /** Records a request. `login` is null if it has not logged in. */

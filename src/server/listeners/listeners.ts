@@ -17,6 +17,7 @@ import type { HttpListener } from "./http/listener.ts";
 import type { MetricsListener } from "./http/metrics_listener.ts";
 import type { Monitoring } from "./http/routes/monitoring.ts";
 import { type BoundEndpoint, type KafkaLimits, KafkaListener } from "./kafka/listener.ts";
+import { acceptGate } from "../process/accept_gate.ts";
 import { connectionLimit, reserveForPeers } from "../process/fd_limit.ts";
 import { bindFailure, portSetting } from "../process/ports.ts";
 import type { Log } from "../observability/log.ts";
@@ -183,11 +184,13 @@ export class Listeners {
   }
 
   renewCertificates({ certificates }: Config): void {
-    for (const [listener, bound] of this.#bound) {
-      const tls = tlsOptions(certificates, listener.tls);
-      if (tls !== null) bound.renew(tls);
-    }
-    this.#host.sockets.findListeners();
+    acceptGate.shared.withLock(() => {
+      for (const [listener, bound] of this.#bound) {
+        const tls = tlsOptions(certificates, listener.tls);
+        if (tls !== null) bound.renew(tls);
+      }
+      this.#host.sockets.findListeners();
+    });
   }
 
   setLimits(config: Config): void {
@@ -215,6 +218,7 @@ export class Listeners {
   }
 
   stopAccepting(): void {
+    acceptGate.shared.set([]);
     for (const each of this.#apiListeners) each.stopAccepting();
   }
 
@@ -224,6 +228,7 @@ export class Listeners {
   }
 
   closeAll(): void {
+    acceptGate.shared.set([]);
     for (const each of this.#apiListeners) each.closeAll();
     this.#metrics?.stop();
   }

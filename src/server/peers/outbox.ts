@@ -19,7 +19,8 @@ const unchargedBytesMax = 256 * 1024;
 const empty = new Uint8Array(0);
 
 export class Outbox {
-  #bytes = new Uint8Array(bytesMin);
+  /** Allocated at the first frame, because anyone can open a connection. */
+  #bytes = empty;
   /** The last large buffer, which serves the next burst unless it has been collected. */
   #spare: WeakRef<Uint8Array<ArrayBuffer>> | null = null;
   #start = 0;
@@ -73,7 +74,7 @@ export class Outbox {
   clear(): void {
     this.#start = 0;
     this.#end = 0;
-    this.#bytes = new Uint8Array(bytesMin);
+    this.#bytes = empty;
     this.#updateCharge();
   }
 
@@ -115,7 +116,7 @@ export class Outbox {
     const { pending } = this;
     const old = this.#bytes;
     if (pending + count > old.byteLength / 2) {
-      let size = old.byteLength;
+      let size = Math.max(bytesMin, old.byteLength);
       while (size < 2 * (pending + count)) size *= 2;
       const spare = this.#spare?.deref();
       this.#bytes = spare !== undefined && spare.byteLength >= size ? spare : new Uint8Array(size);

@@ -10,6 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { Budget, type Claim } from "../../base/budget.ts";
 import { peerUnauthenticatedMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
+import { countAccept } from "../sockets/accept_limit.ts";
 import { AssemblyPool } from "../sockets/frame_decoder.ts";
 import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 import { appendChecksum, stripChecksum } from "./checksum.ts";
@@ -250,6 +251,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   }
 
   #accept(socket: InboundSocket): void {
+    countAccept(socket.listener);
     const inbound = new InboundConnection(this, socket);
     socket.data = inbound;
     const slot = this.#handshakes.claim(socket.remoteAddress, () => inbound.close());

@@ -3,6 +3,7 @@
 // the process, so there is one gate. On platforms other than Linux it has no listeners.
 
 import type { PolledListener } from "../../storage/storage.ts";
+import { SharedListeners } from "../sockets/accept_limit.ts";
 import { hasFreeDescriptors } from "./fd_limit.ts";
 import { tickMs } from "./ticker.ts";
 
@@ -12,12 +13,14 @@ const threadDescriptors = 32;
 const waitMsMax = 15_000;
 
 class AcceptGate {
+  readonly shared = new SharedListeners();
   #listeners: readonly PolledListener[] = [];
   #pauseCount = 0;
 
   /** Call whenever one of their ports has been bound. */
   watch(listeners: readonly PolledListener[]): void {
     this.#listeners = listeners;
+    this.shared.set(listeners.map(({ descriptor }) => descriptor));
     if (this.#pauseCount > 0) this.#setAccepting(false);
   }
 
@@ -50,7 +53,9 @@ class AcceptGate {
   }
 
   #setAccepting(isAccepting: boolean): void {
-    for (const listener of this.#listeners) listener.setAccepting(isAccepting);
+    this.shared.withLock(() => {
+      for (const listener of this.#listeners) listener.setAccepting(isAccepting);
+    });
   }
 }
 

@@ -46,6 +46,7 @@ import { PeriodicGc } from "../process/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Activity, StallDetector } from "../process/stall_detector.ts";
 import { Ticker } from "../process/ticker.ts";
+import { AcceptWatchdog } from "../sockets/accept_limit.ts";
 import {
   type DisconnectReason,
   type PeerAddress,
@@ -138,9 +139,14 @@ class ControlServer implements ControlEffects, PeerSink {
       limits: controlLimits,
     });
     this.#loopMonitor = new EventLoopMonitor(start.loopStats);
+    const watchdog = new AcceptWatchdog(start.dataListeners);
+    let hasWaitingConnections = false;
     this.#ticker = new Ticker(
-      (now, intervalMs) => this.#tick(now, intervalMs),
-      () => this.#node.hasPeers || !this.#node.isIdle,
+      (now, intervalMs) => {
+        this.#tick(now, intervalMs);
+        hasWaitingConnections = watchdog.check(f64At(start.dataActivity, Activity.ticks));
+      },
+      () => hasWaitingConnections || this.#node.hasPeers || !this.#node.isIdle,
     );
   }
 

@@ -31,6 +31,8 @@ export interface ControlStart {
   readonly loopStats: Float64Array | null;
   /** The data thread's activity counters, which let the control thread detect a stall. */
   readonly dataActivity: Float64Array;
+  /** The memory of the data thread's `SharedListeners`. */
+  readonly dataListeners: Int32Array;
   /** Null if the node has no peer listener. */
   readonly peers: PeerConfig | null;
   readonly electionTimeoutMs: number;

@@ -18,6 +18,7 @@ import type { ServerTls } from "../../config/certificates.ts";
 import type { Host } from "../../host/host.ts";
 import type { Fields } from "../../observability/log.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
+import { countAccept } from "../../sockets/accept_limit.ts";
 import { closeSocket } from "../../sockets/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
 import { RequestBudget } from "./request_budget.ts";
@@ -155,6 +156,7 @@ export class KafkaListener {
 
   #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, isPlaintext: boolean): void {
     const host = this.#host;
+    countAccept(socket.listener);
     const address = unmapAddress(socket.remoteAddress);
     if (!this.#canAccept(address)) {
       this.#rejectedCount += 1;

@@ -1,0 +1,95 @@
+// Bun accepts connections until the backlog is empty, so a client that keeps refilling it would hold
+// the thread in one turn of the event loop, without timers, heartbeats or other clients (ADR 79).
+// Kafka and peer listeners count their connections. Bun's HTTP server reports none, so the control
+// thread interrupts the loops of the HTTP and gRPC listeners. Both work only on Linux.
+
+import { acceptsPerTurnMax } from "../../base/limits.ts";
+import { TcpSockets } from "../../storage/storage.ts";
+import { descriptorOf } from "./descriptor.ts";
+
+let system: TcpSockets | null = null;
+/** In this turn of this thread's event loop. */
+let acceptCount = 0;
+/** By descriptor, the functions that resume the listeners that were suspended in this turn. */
+const suspended = new Map<number, () => void>();
+
+/** Call for each accepted connection. Beyond the limit, others wait in the backlog for the next turn. */
+export function countAccept(listener: object | undefined): void {
+  acceptCount += 1;
+  if (acceptCount === 1) setImmediate(endTurn);
+  if (acceptCount < acceptsPerTurnMax || listener === undefined) return;
+  system ??= TcpSockets.open();
+  const descriptor = descriptorOf(listener);
+  if (system !== null && !suspended.has(descriptor))
+    suspended.set(descriptor, system.suspendListener(descriptor));
+}
+
+function endTurn(): void {
+  acceptCount = 0;
+  for (const resume of suspended.values()) resume();
+  suspended.clear();
+}
+
+/** `SharedListeners.memory` has a lock, the number of listeners, and their descriptors. */
+const [lockAt, countAt, descriptorsAt] = [0, 1, 2];
+const sharedListenersMax = 1024;
+/** Long enough for the accept loop to call `accept` again. Otherwise the next tick repeats it. */
+const interruptMs = 1;
+
+/** The data thread's listeners that the control thread may interrupt. */
+export class SharedListeners {
+  readonly memory = new Int32Array(new SharedArrayBuffer(4 * (descriptorsAt + sharedListenersMax)));
+  #isLocked = false;
+
+  set(descriptors: readonly number[]): void {
+    this.withLock(() => {
+      const shared = descriptors.slice(0, sharedListenersMax);
+      this.memory.set([shared.length, ...shared], countAt);
+    });
+  }
+
+  /** Code that closes or inspects a listener must run here, or it could find a suspended one. */
+  withLock(use: () => void): void {
+    if (this.#isLocked) return use();
+    while (Atomics.compareExchange(this.memory, lockAt, 0, 1) !== 0) Bun.sleepSync(interruptMs);
+    this.#isLocked = true;
+    try {
+      use();
+    } finally {
+      this.#isLocked = false;
+      Atomics.store(this.memory, lockAt, 0);
+    }
+  }
+}
+
+/** Runs on the control thread. */
+export class AcceptWatchdog {
+  readonly #memory: Int32Array;
+  #dataTicks = -1;
+  /** Connections were waiting at the last check, and the data thread has not ticked since. */
+  #wasWaiting = false;
+
+  /** `memory` is that of the data thread's `SharedListeners`. */
+  constructor(memory: Int32Array) {
+    this.#memory = memory;
+  }
+
+  /** Call at each tick, with the data thread's tick count. Returns true if connections are waiting. */
+  check(dataTicks: number): boolean {
+    const memory = this.#memory;
+    const hasTicked = dataTicks !== this.#dataTicks;
+    this.#dataTicks = dataTicks;
+    if (hasTicked) return (this.#wasWaiting = false);
+    if (memory[countAt] === 0 || Atomics.compareExchange(memory, lockAt, 0, 1) !== 0) return false;
+    const sockets = (system ??= TcpSockets.open());
+    const descriptors = memory.subarray(descriptorsAt, descriptorsAt + (memory[countAt] ?? 0));
+    const waiting = [...descriptors].filter((each) => sockets?.hasWaitingConnections(each));
+    if (this.#wasWaiting && waiting.length > 0) {
+      const resumes = waiting.map((each) => sockets?.suspendListener(each));
+      Bun.sleepSync(interruptMs);
+      for (const resume of resumes) resume?.();
+    }
+    Atomics.store(memory, lockAt, 0);
+    return (this.#wasWaiting = waiting.length > 0);
+  }
+}
