@@ -19,7 +19,10 @@ const checks = [
 function pythonPath(): string {
   const python = needTool("python3", "python3-pip");
   return cached(packages.join("-").replaceAll("==", "-"), (scratch) => {
-    run([python, "-m", "pip", "install", "-q", "--target", scratch, ...packages], root);
+    run(
+      [python, "-m", "pip", "install", "-q", "--no-compile", "--target", scratch, ...packages],
+      root,
+    );
     return scratch;
   });
 }
@@ -42,9 +45,13 @@ async function python(folder: string, args: readonly string[]): Promise<string> 
 
 /**
  * Returns the tools' output, or throws if a check fails. `examples` is the request count per
- * operation.
+ * operation. The phase `coverage`, which tries each boundary of each parameter, takes minutes.
  */
-export async function checkDocument(examples: number, seed: number): Promise<string> {
+export async function checkDocument(
+  examples: number,
+  seed: number,
+  phases = "examples,coverage,fuzzing",
+): Promise<string> {
   const { server, base } = await startHttp();
   try {
     const url = base();
@@ -60,7 +67,7 @@ export async function checkDocument(examples: number, seed: number): Promise<str
     writeFileSync(document, await (await fetch(`${url}/openapi.json`)).text());
     const valid = await python(folder, ["openapi_spec_validator", document]);
     const generation = ["-n", `${examples}`, "--seed", `${seed}`, "--checks", checks.join(",")];
-    const flags = ["--phases", "examples,coverage,fuzzing", "--continue-on-failure", ...generation];
+    const flags = ["--phases", phases, "--continue-on-failure", ...generation];
     const where = ["run", `${url}/openapi.json`];
     const config = ["--config-file", join(root, "test/http/schemathesis.toml")];
     const nonDeleting = await python(folder, [

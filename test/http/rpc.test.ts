@@ -36,7 +36,10 @@ function pythonPath(): string {
   const python = needTool("python3", "python3-pip");
   const packages = cached(`grpcio-${grpcio}`, (scratch) => {
     const expected = [`grpcio==${grpcio}`, `grpcio-tools==${grpcio}`];
-    run([python, "-m", "pip", "install", "-q", "--target", scratch, ...expected], root);
+    run(
+      [python, "-m", "pip", "install", "-q", "--no-compile", "--target", scratch, ...expected],
+      root,
+    );
     return scratch;
   });
   const stubs = join(folder, "stubs");

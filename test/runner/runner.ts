@@ -87,6 +87,12 @@ export async function runJob(
       PYRALOG_ZIG: tools.zig,
       // Without this, the first `zig build` spends minutes optimizing its own build runner.
       ZIG_DEBUG_CMD: "1",
+      // The top JIT tier costs more CPU than it saves in a short test. The nodes of the plain and long
+      // tiers, and the counts, run with it as in production.
+      ...(suite.kind === "files" &&
+        (tier === "system" || (tier === "plain" && suite.background)) && {
+          BUN_JSC_useFTLJIT: "0",
+        }),
       TEST_TIER: tier,
       TEST_LANE: `${lane}`,
       TEST_LANES: `${lanes}`,

@@ -82,6 +82,7 @@ const launchers: Readonly<Record<Exclude<Backend, "file">, Launch>> = {
           "-m",
           "pip",
           "install",
+          "--no-compile",
           "-q",
           "--target",
           scratch,

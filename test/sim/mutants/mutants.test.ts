@@ -21,7 +21,7 @@ function tierTagOf(bug: CatalogEntry): string {
   const { simulator, seed } = bug;
   if (bug === plantedBugs.find((each) => each.simulator === simulator && each.seed === 1))
     return "";
-  return simulator !== "cluster" && seed <= 30 ? "[system] " : "[long] ";
+  return simulator !== "cluster" && seed <= 10 ? "[system] " : "[long] ";
 }
 
 for (const bug of plantedBugs)
