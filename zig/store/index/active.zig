@@ -2,7 +2,8 @@
 //! entry is a run: adjacent frames of one stream and epoch with contiguous offsets.
 //!
 //! A stream's runs form a linked chain across the tables. Each run also has a skip link that
-//! records the offset range it skips, so searches are logarithmic even with out-of-order runs.
+//! records the offset range and the highest timestamp that it skips, so searches need not visit
+//! every run, even if offsets or timestamps are out of order.
 //! Tables are reused, and the generation detects a stale link. Guarded by the store's lock.
 
 const std = @import("std");
@@ -36,7 +37,8 @@ pub const Run = extern struct {
     jump: u32,
     /// Distance from the start of the chain, used to compute `jump`.
     depth: u32,
-    unused: u32 = 0,
+    /// The skipped run with the highest timestamp. A link takes half the space of the timestamp.
+    skipped_peak: u32 = link_none,
 
     pub fn end(run: *const Run) i64 {
         return run.base + run.extent;
@@ -275,6 +277,12 @@ pub const ActiveIndex = struct {
                 run.skip(skipped.base, skipped.end());
                 run.skip(skipped.skipped_low, skipped.skipped_end);
             }
+            var peak = before;
+            for ([_]u32{ first.link, before.run.skipped_peak, first.run.skipped_peak }) |candidate| {
+                const ref = active.follow(generation, candidate) orelse continue;
+                if (ref.run.max_timestamp > peak.run.max_timestamp) peak = ref;
+            }
+            run.skipped_peak = peak.link;
         }
     }
 
@@ -312,6 +320,49 @@ pub const ActiveIndex = struct {
             }
             at = active.previous(at) orelse return null;
         }
+    }
+
+    /// Of the runs that reach `timestamp`, end after `offset` and satisfy `matches`, returns the one
+    /// with the lowest offset at or above `offset`, preferring the newer on a tie.
+    ///
+    /// The runs that a run skips form a binary tree, whose halves start at the previous run and at
+    /// that run's `jump`. A search visits only the trees that can improve its result, which takes
+    /// O(log² n) steps if the offsets are in order.
+    pub fn find_by_timestamp(
+        active: *ActiveIndex,
+        stream: *const Stream,
+        offset: i64,
+        timestamp: i64,
+        context: anytype,
+        comptime matches: fn (@TypeOf(context), RunRef) bool,
+    ) ?RunRef {
+        var best: ?RunRef = null;
+        var best_key: i64 = std.math.maxInt(i64);
+        var buffer: [@bitSizeOf(u32)]RunRef = undefined;
+        var pending: std.ArrayList(RunRef) = .initBuffer(&buffer);
+        var at = active.newest(stream);
+        while (at) |root| {
+            const target = active.follow(root.table.generation, root.run.jump);
+            at = target orelse active.previous(root);
+            pending.appendAssumeCapacity(root);
+            while (pending.pop()) |ref| {
+                const run = ref.run;
+                const key = @max(run.base, offset);
+                if (matches(context, ref) and run.max_timestamp >= timestamp and run.end() > offset) {
+                    if (best == null or key < best_key or (key == best_key and run.depth > best.?.run.depth)) {
+                        best = ref;
+                        best_key = key;
+                    }
+                }
+                // Without a target, part of the tree is released, and the outer loop visits the rest.
+                if (target == null or run.skipped_end <= offset or run.skipped_low > best_key) continue;
+                if (active.follow(ref.table.generation, run.skipped_peak).?.run.max_timestamp < timestamp) continue;
+                const newer = active.previous(ref).?;
+                pending.appendAssumeCapacity(newer);
+                pending.appendAssumeCapacity(active.follow(newer.table.generation, newer.run.jump).?);
+            }
+        }
+        return best;
     }
 
     /// Returns the lowest base offset above `offset` among all the stream's runs.
@@ -402,12 +453,13 @@ test "active index: a skip-link search matches a linear scan (seeds 0 to 19)" {
                 .count = 3,
                 .offset = offset,
                 .bytes = bytes,
-                .max_timestamp = base,
+                .max_timestamp = random.uintLessThan(u8, 100),
             });
             stream.end = base + 3;
             offset += bytes;
             const query = random.intRangeAtMost(i64, 0, stream.end);
             try expect_scan(&active, stream, query);
+            try expect_timestamp(&active, stream, query, random.uintAtMost(u8, 100));
         }
     }
 }
@@ -437,7 +489,7 @@ test "active index: a search of out-of-order runs matches a linear scan (seeds 0
                 .count = 4,
                 .offset = @intCast(4096 + nth * 8192),
                 .bytes = 4096,
-                .max_timestamp = 0,
+                .max_timestamp = random.uintLessThan(u8, 100),
             });
             end = @max(end, base + 4);
             if (random.uintLessThan(u8, 50) == 0) {
@@ -446,8 +498,49 @@ test "active index: a search of out-of-order runs matches a linear scan (seeds 0
                 if (newest) |ref| try testing.expect(ref.run.base < end - 2);
             }
             try expect_late(&active, stream, random.intRangeAtMost(i64, 0, end));
+            try expect_timestamp(&active, stream, random.intRangeAtMost(i64, 0, end), random.uintAtMost(u8, 100));
         }
     }
+}
+
+test "active index: a timestamp search visits few of 60,000 runs" {
+    const count = 60_000;
+    var table = try streams.Table.init(1);
+    defer table.deinit();
+
+    var active: ActiveIndex = undefined;
+    try active.init(1, count, 1, 0);
+    defer active.deinit();
+
+    const id = table.create(&@splat(1), 0).?;
+    const stream = table.get(id).?;
+    _ = active.assign(0, 1, 0, 0);
+    for (0..count) |nth| active.add(0, id, stream, .{
+        .epoch = 1,
+        .base = @intCast(nth),
+        .count = 1,
+        .offset = @intCast(4096 + nth * 64),
+        .bytes = 64,
+        .max_timestamp = if (nth == 0) 9 else @intFromBool(nth >= 50_000),
+    });
+    for ([_]i64{ 0, 1, 2 }, [_]?i64{ 1, 50_000, null }) |timestamp, expected| {
+        var visits: u32 = 0;
+        const found = active.find_by_timestamp(stream, 1, timestamp, &visits, always);
+        try testing.expectEqual(expected, if (found) |ref| ref.run.base else null);
+        try testing.expect(visits <= 16 * 16);
+    }
+}
+
+fn expect_timestamp(active: *ActiveIndex, stream: *Stream, offset: i64, timestamp: i64) !void {
+    var best: ?*Run = null;
+    var at = active.newest(stream);
+    while (at) |ref| : (at = active.previous(ref)) {
+        if (ref.run.max_timestamp < timestamp or ref.run.end() <= offset) continue;
+        if (best == null or @max(ref.run.base, offset) < @max(best.?.base, offset)) best = ref.run;
+    }
+    var visits: u32 = 0;
+    const found = active.find_by_timestamp(stream, offset, timestamp, &visits, always);
+    try testing.expectEqual(best, if (found) |ref| ref.run else null);
 }
 
 fn expect_late(active: *ActiveIndex, stream: *Stream, offset: i64) !void {

@@ -67,13 +67,11 @@ pub fn SearchType(comptime Store: type) type {
             }
             const floor = store.active_index.floor(stream, cursor.next_offset) orelse return .search;
             // Older segments end at or before the start of this run.
-            var at: ?active.RunRef = floor;
-            while (at) |ref| : (at = store.active_index.next(ref)) {
-                if (!matches(cursor, ref)) continue;
-                const key = @max(ref.run.base, cursor.next_offset);
-                if (Store.Tail.visible_end(store, stream, ref) > key) break;
-            }
-            const found = at orelse return finish_not_found(cursor, stream);
+            const first = if (cursor.minimum_timestamp == timestamp_any)
+                memory_from(cursor, floor)
+            else
+                memory_best(cursor, stream);
+            const found = first orelse return finish_not_found(cursor, stream);
             if (found.run.base > cursor.next_offset) {
                 if (fail_if_corrupt(cursor, found.run.base)) return .finished;
             }
@@ -81,9 +79,11 @@ pub fn SearchType(comptime Store: type) type {
             return .chunk;
         }
 
+        /// Whether the run has the queried epoch, and untruncated offsets that the cursor has not passed.
         fn matches(cursor: *const Cursor, ref: active.RunRef) bool {
-            if (ref.run.max_timestamp < cursor.minimum_timestamp) return false;
-            return cursor.query.epoch == 0 or ref.run.epoch == cursor.query.epoch;
+            if (cursor.query.epoch != 0 and ref.run.epoch != cursor.query.epoch) return false;
+            const stream = cursor.store.streams.get(cursor.query.stream).?;
+            return Store.Tail.visible_end(cursor.store, stream, ref) > @max(ref.run.base, cursor.next_offset);
         }
 
         fn finish(cursor: *Cursor, outcome: Cursor.Outcome) Plan {
@@ -107,14 +107,11 @@ pub fn SearchType(comptime Store: type) type {
             return finish(cursor, .absent);
         }
 
-        /// For an ordered stream, all of whose in-memory runs start after the offset.
-        fn memory_oldest(cursor: *const Cursor, stream: *const streams.Stream) ?active.RunRef {
-            const store = cursor.store;
-            var at = store.active_index.oldest(stream);
-            while (at) |ref| : (at = store.active_index.next(ref)) {
-                if (!matches(cursor, ref)) continue;
-                const key = @max(ref.run.base, cursor.next_offset);
-                if (Store.Tail.visible_end(store, stream, ref) > key) return ref;
+        /// Returns the first matching run from `start` on. The stream must be ordered there.
+        fn memory_from(cursor: *const Cursor, start: ?active.RunRef) ?active.RunRef {
+            var at = start;
+            while (at) |ref| : (at = cursor.store.active_index.next(ref)) {
+                if (matches(cursor, ref)) return ref;
             }
             return null;
         }
@@ -122,21 +119,12 @@ pub fn SearchType(comptime Store: type) type {
         /// Returns the matching in-memory run with the lowest offset, preferring the newer on a
         /// tie.
         fn memory_best(cursor: *const Cursor, stream: *const streams.Stream) ?active.RunRef {
-            const store = cursor.store;
-            if (stream.is_ordered(cursor.next_offset)) return memory_oldest(cursor, stream);
-            if (cursor.minimum_timestamp == timestamp_any) return memory_next(cursor, stream);
-            var best: ?active.RunRef = null;
-            var best_key: i64 = std.math.maxInt(i64);
-            var at = store.active_index.newest(stream);
-            while (at) |ref| : (at = store.active_index.previous(ref)) {
-                if (!matches(cursor, ref)) continue;
-                const visible = Store.Tail.visible_end(store, stream, ref);
-                const key = @max(ref.run.base, cursor.next_offset);
-                if (visible <= key or key >= best_key) continue;
-                best = ref;
-                best_key = key;
+            const index = &cursor.store.active_index;
+            if (cursor.minimum_timestamp != timestamp_any) {
+                return index.find_by_timestamp(stream, cursor.next_offset, cursor.minimum_timestamp, cursor, matches);
             }
-            return best;
+            if (stream.is_ordered(cursor.next_offset)) return memory_from(cursor, index.oldest(stream));
+            return memory_next(cursor, stream);
         }
 
         fn memory_next(cursor: *const Cursor, stream: *const streams.Stream) ?active.RunRef {
