@@ -140,7 +140,12 @@ pub fn CursorType(comptime Store: type) type {
             cursor.buffered = .{};
             if (cursor.pinned) {
                 const chunk = &cursor.chunk.?;
-                cursor.store.unpin_at(chunk.file_id, cursor.query.stream, cursor.next_offset);
+                // A search by timestamp or epoch may have skipped the segment that has the offset.
+                if (cursor.next_offset < chunk.base) {
+                    cursor.store.unpin(chunk.file_id);
+                } else {
+                    cursor.store.unpin_at(chunk.file_id, cursor.query.stream, cursor.next_offset);
+                }
             }
             cursor.pinned = false;
             cursor.chunk = null;

@@ -99,15 +99,20 @@ pub const Node = struct {
         return bytes;
     }
 
-    /// Reads a whole stream, checks its offsets, and returns the number of I/O calls.
-    pub fn replay(node: *Node, id: u32) !u32 {
+    /// Counts I/O calls until `disk.before_io` is cleared.
+    pub fn count_io(node: *Node, calls: *u32) void {
         const Counter = struct {
-            fn add(calls: *anyopaque) void {
-                @as(*u32, @ptrCast(@alignCast(calls))).* += 1;
+            fn add(context: *anyopaque) void {
+                @as(*u32, @ptrCast(@alignCast(context))).* += 1;
             }
         };
+        node.disk.before_io = .{ .context = calls, .call = Counter.add };
+    }
+
+    /// Reads a whole stream, checks its offsets, and returns the number of I/O calls.
+    pub fn replay(node: *Node, id: u32) !u32 {
         var calls: u32 = 0;
-        node.disk.before_io = .{ .context = &calls, .call = Counter.add };
+        node.count_io(&calls);
         defer node.disk.before_io = null;
 
         var cursor: Store.Reader.Cursor = .init(node.log(), .{

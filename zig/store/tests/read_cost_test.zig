@@ -54,6 +54,19 @@ test "read cost: a lookup that the indexes cannot narrow reads at most one slot 
     try testing.expect(served.step_bytes_max <= node.options.read_slot_bytes);
 }
 
+test "read cost: a lookup whose match is above its limit does not misdirect a later read" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    const id = try node.open_stream(0);
+    try node.append_all(id, 200, 1500, 1);
+    try node.append_all(id, 500, 1500, 7);
+    try node.restart();
+    try node.submit(.lookup, id, 100, .timestamp, 7);
+    try testing.expectEqual(null, (try node.serve()).offset);
+    _ = try node.replay(id);
+}
+
 test "read cost: reading headers uses no more scratch space than a slot (active and sealed indexes)" {
     const slot_bytes = 256 << 10;
     const node = try Node.start(.{ .log_segment_bytes = 1 << 20, .read_slot_bytes = slot_bytes });
