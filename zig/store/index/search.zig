@@ -179,8 +179,9 @@ pub fn SearchType(comptime Store: type) type {
                 else
                     null;
                 store.lock.unlock();
-                const ok = if (scan.is_ordered and cursor.minimum_timestamp == timestamp_any and
-                    (hint != null or nearer_start))
+                // Searching backward, a timestamp lookup could not stop before the oldest segment.
+                const ok = if (scan.is_ordered and
+                    (hint != null or nearer_start or cursor.minimum_timestamp != timestamp_any))
                     search_forward(&scan, hint orelse 0)
                 else
                     search_backward(&scan, hint);

@@ -54,6 +54,24 @@ test "read cost: a lookup that the indexes cannot narrow reads at most one slot 
     try testing.expect(served.step_bytes_max <= node.options.read_slot_bytes);
 }
 
+test "read cost: a lookup in an ordered stream reads no index after the one with the match" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    const id = try node.open_stream(0);
+    var calls: [2]u32 = @splat(0);
+    for (&calls) |*count| {
+        try node.append_all(id, 500, 1500, 7);
+        try node.restart();
+        try node.submit(.lookup, id, node.next[id], .timestamp, 7);
+        node.count_io(count);
+        defer node.disk.before_io = null;
+
+        try testing.expectEqual(0, (try node.serve()).offset);
+    }
+    try testing.expectEqual(calls[0], calls[1]);
+}
+
 test "read cost: a lookup whose match is above its limit does not misdirect a later read" {
     const node = try Node.start(.{});
     defer node.destroy();
