@@ -50,6 +50,8 @@ pub const readers_max: u32 = 16;
 pub const read_slots_max: u32 = 4096;
 /// Log bytes that one headers or digest request scans before it yields its thread.
 pub const headers_page_bytes: u64 = 16 << 20;
+/// Entries of a sealed index that a timestamp lookup skips before it yields its thread.
+pub const lookup_step_entries: u32 = 4096;
 /// Unpolled events per store, not counting read completions.
 pub const events_max: u32 = 1024;
 /// Retention queues no event beyond this many, which leaves room for reports of corruption.

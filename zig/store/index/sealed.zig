@@ -10,6 +10,7 @@ const blocks = @import("../format/blocks.zig");
 const corruption = @import("../recovery/corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
+const limits = @import("../limits.zig");
 const Chunk = @import("../read/cursor.zig").Chunk;
 const Lookahead = @import("../read/lookahead.zig").Lookahead;
 
@@ -132,7 +133,8 @@ pub const Found = struct {
 pub const Query = struct {
     stream: u32,
     offset: i64,
-    /// Skips runs whose maximum timestamp is lower.
+    /// Skips runs whose maximum timestamp is lower. After `lookup_step_entries` of them, the result
+    /// may be such a run, so that the lookup ends its step there and resumes after it.
     minimum_timestamp: i64 = std.math.minInt(i64),
     /// 0 matches any epoch.
     epoch: u32 = 0,
@@ -398,12 +400,14 @@ pub fn SealedIndexType(comptime Store: type) type {
         ) Reader.Error!?Found {
             var nth: u32 = 0;
             if (header.overlaps == 0) nth = try first_entry_after(reader, file, header, query.offset);
+            const step_end = if (header.overlaps == 0) nth + limits.lookup_step_entries else header.entry_count;
             var best: ?Found = null;
             while (nth < header.entry_count) : (nth += 1) {
                 const entry = (try entry_at(reader, file, header, nth)).*;
                 const base = header.first + entry.base_delta;
                 const end = base + entry.extent;
-                if (end <= query.offset or @max(entry.max_timestamp, -1) < query.minimum_timestamp) continue;
+                const is_too_old = @max(entry.max_timestamp, -1) < query.minimum_timestamp;
+                if (end <= query.offset or (is_too_old and nth < step_end)) continue;
                 const position = store.segments.segments[file.file_id].append_position(entry.position);
                 const visible = store.visible_end(query.stream, end, position);
                 if (visible <= @max(base, query.offset)) continue;
@@ -417,7 +421,7 @@ pub fn SealedIndexType(comptime Store: type) type {
                     .epoch = header.epoch,
                 };
                 if (header.overlaps == 0) {
-                    if (visible < end) return found;
+                    if (visible < end or is_too_old) return found;
                     return try join(store, reader, file, header, nth, found, query);
                 }
                 // If two runs contain the offset, the one appended later wins.

@@ -206,12 +206,13 @@ pub fn ReaderType(comptime Store: type) type {
             const scratch = reader.scratch[@as(usize, index) * reader.scratch_bytes ..];
             result.status = serve(store, request, target, scratch[0..reader.scratch_bytes], &result);
 
+            const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
+            const is_done = !needs_big and result.status != .busy;
             store.lock.lock();
-            defer store.notify();
+            defer if (is_done) store.notify();
             defer store.lock.unlock();
 
-            const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
-            if (needs_big or result.status == .busy) {
+            if (!is_done) {
                 release_big(store, request);
                 request.needs_big = needs_big;
                 request.state = .queued;

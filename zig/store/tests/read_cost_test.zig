@@ -85,6 +85,23 @@ test "read cost: a lookup whose match is above its limit does not misdirect a la
     _ = try node.replay(id);
 }
 
+test "read cost: a lookup takes several steps to scan a large sealed index" {
+    const node = try Node.start(.{ .log_segment_bytes = 2 << 20, .index_interval = 64 });
+    defer node.destroy();
+
+    const id = try node.open_stream(0);
+    const skipped = 10_000;
+    try node.append_all(id, skipped, 8, 1);
+    try node.append_all(id, 1, 8, 7);
+    try node.append_all(id, 5000, 1500, 1);
+    try node.restart();
+    try node.submit(.lookup, id, node.next[id], .timestamp, 7);
+    const served = try node.serve();
+    try testing.expectEqual(skipped, served.offset);
+    try testing.expectEqual(3, served.steps);
+    try testing.expect(served.bytes < 2 * node.options.read_slot_bytes);
+}
+
 test "read cost: reading headers uses no more scratch space than a slot (active and sealed indexes)" {
     const slot_bytes = 256 << 10;
     const node = try Node.start(.{ .log_segment_bytes = 1 << 20, .read_slot_bytes = slot_bytes });
