@@ -1,6 +1,6 @@
 // Reads and lookups on a real store, including overload and concurrent deletion.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -14,7 +14,11 @@ import {
   type Slot,
   type TopicId,
 } from "../../../base/ids.ts";
-import { diskRequestsQueuedMax, queuedLookupsPerOwnerMax } from "../../../base/limits.ts";
+import {
+  concurrentLookupsMax,
+  diskRequestsQueuedMax,
+  queuedLookupsPerOwnerMax,
+} from "../../../base/limits.ts";
 import type { Input, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { Directory, resolveLibrary } from "../../../storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../../wire/batch.ts";
@@ -112,6 +116,20 @@ test("server: lookups beyond an owner's limit fail immediately, and owners take 
   );
   expect(at).toBeWithin(failedCount, failedCount + 1000);
 }, 60_000);
+
+test("server: a lookup starts without waiting for another owner's lookups to finish", async () => {
+  const slot = openPartition(41);
+  inputs = [];
+  using started = spyOn(directory.log, "lookupAsync");
+  const floodCount = 2 * concurrentLookupsMax;
+  for (let request = 1; request <= floodCount; request += 1)
+    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0), "flood");
+  started.mockClear();
+  disk.lookup(floodCount + 1, slot, "timestamp", 5, offset(0), offset(0), "other");
+  const startedCount = started.mock.calls.length;
+  while (countOutcomes("ok") <= floodCount) await new Promise((resolve) => setImmediate(resolve));
+  expect(startedCount).toBe(1);
+});
 
 test("server: a producer snapshot that the store has no space for is dropped", () => {
   const slot = openPartition(40);

@@ -3,7 +3,7 @@
 // the reader threads and complete in a later `poll`.
 
 import { assert } from "../../../base/assert.ts";
-import type { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../base/budget.ts";
 import { FairQueue } from "../../../base/fair_queue.ts";
 import {
   offset,
@@ -17,6 +17,7 @@ import {
   concurrentLookupsMax,
   queuedLookupsPerOwnerMax,
 } from "../../../base/limits.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import type {
   Input,
   ReadOutcome,
@@ -123,7 +124,7 @@ export class Disk {
   readonly #queuedLookups: RequestQueue = new FairQueue();
   /** Which of the two queues, or that of the replicas, gets the next free reader slot. */
   #turn = 0;
-  #lookupsInFlight = 0;
+  readonly #lookupsInFlight = new Budget(concurrentLookupsMax);
   #heldSlotCount = 0;
   /** Trims that the store had no space to log. They are retried here, because they free space. */
   readonly #pendingTrims = new Map<Slot, Offset>();
@@ -414,7 +415,7 @@ export class Disk {
 
   #submit(pending: PendingRequest, submit: (request: number) => number): void {
     const queue = pending.kind === "lookup" ? this.#queuedLookups : this.#queuedReads;
-    if (queue.size === 0 && this.#trySubmit(pending, submit)) return;
+    if (this.#firstOf(queue) === undefined && this.#trySubmit(pending, submit)) return;
     // Producer state loads are already limited in number, so they are always queued.
     if (pending.kind !== "read" && pending.kind !== "lookup")
       return queue.add(undefined, { pending, submit });
@@ -426,10 +427,14 @@ export class Disk {
     else queue.add(owner, { pending, submit });
   }
 
-  /** Returns false if all reader slots are busy or the lookup limit is reached. */
+  /** Returns false if all reader slots are busy or a lookup limit is reached. */
   #trySubmit(pending: PendingRequest, submit: (request: number) => number): boolean {
     const isLookup = pending.kind === "lookup";
-    if (isLookup && this.#lookupsInFlight >= concurrentLookupsMax) return false;
+    if (
+      isLookup &&
+      (this.#lookupsInFlight.used >= concurrentLookupsMax || this.#isAtLookupShare(pending.owner))
+    )
+      return false;
     const id = this.#nextRequest;
     const status = submit(id);
     if (status === Status.busy) return false;
@@ -437,9 +442,21 @@ export class Disk {
     if (status !== Status.ok) this.#finish(pending, readStatus(status), noBytes, null);
     else {
       this.#pending.set(id, pending);
-      if (isLookup) this.#lookupsInFlight += 1;
+      if (isLookup) this.#lookupsInFlight.charge(pending.owner ?? nodeOwner, 1);
     }
     return true;
+  }
+
+  /** A lookup can keep its slot for many steps, so an owner leaves half of them to the others. */
+  #isAtLookupShare(owner: string | undefined): boolean {
+    return this.#lookupsInFlight.heldBy(owner ?? nodeOwner) >= concurrentLookupsMax / 2;
+  }
+
+  /** The request whose turn it is. Lookups of an owner that is at its share let the others pass. */
+  #firstOf(queue: RequestQueue): QueuedRequest | undefined {
+    if (queue !== this.#queuedLookups) return queue.first;
+    for (const [owner, first] of queue.heads()) if (!this.#isAtLookupShare(owner)) return first;
+    return undefined;
   }
 
   #retryQueued(): void {
@@ -454,7 +471,7 @@ export class Disk {
 
   /** Returns false if the queue is empty or its first request still has to wait. */
   #submitFirst(queue: RequestQueue): boolean {
-    const next = queue.first;
+    const next = this.#firstOf(queue);
     if (next === undefined) return false;
     const { pending, submit } = next;
     // An empty result, because the partition would retry a failure on its other replicas.
@@ -520,7 +537,7 @@ export class Disk {
     if (pending.kind === "read") pending.job.charge(bytes.byteLength);
     if (pending.kind === "lookup") {
       if (bytes.byteLength > 0) return void this.#searchBatch(pending, bytes);
-      this.#lookupsInFlight -= 1;
+      this.#lookupsInFlight.charge(pending.owner ?? nodeOwner, -1);
     }
     this.#finish(pending, status, bytes, completion);
   }
@@ -529,7 +546,7 @@ export class Disk {
   async #searchBatch(lookup: PendingLookup, batch: Uint8Array): Promise<void> {
     const task = { ...lookup, batch };
     const result = await (tryInline(task) ?? runOnWorker(task, lookup.owner));
-    this.#lookupsInFlight -= 1;
+    this.#lookupsInFlight.charge(lookup.owner ?? nodeOwner, -1);
     if (result === "malformed") this.#finish(lookup, "corrupt", noBytes, null);
     else if (result === "too-large") this.#finish(lookup, "failed", noBytes, null);
     else this.#finish(lookup, "ok", result.batch, null);
