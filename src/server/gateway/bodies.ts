@@ -84,12 +84,11 @@ export class PendingBody {
       this.fail = reject;
       read().then(resolve, reject);
     });
-    const bytes = Math.max(0, this.#claim.amount - this.#readerBytes);
-    this.#session.retain(bytes);
+    this.#session.retain(Math.max(0, this.#claim.amount - this.#readerBytes));
     this.release();
-    // Many bodies can end in one turn, and parsing a large one takes tens of milliseconds.
-    // Only a body that is announced to be tiny has had a time slice with its head.
-    if (this.#readerBytes > 0 || bytes > 2 * gatewayRequestBytes) await gateway.nextSlice(owner);
+    // A slice that came with the head does not count, because a client can end many bodies at once.
+    const slice = gateway.nextSlice(owner);
+    if (slice !== null) await slice;
     return body;
   }
 

@@ -64,6 +64,14 @@ test("http: a small body is charged and sliced too", async () => {
   expect([counts.bytes > 12_000, counts.slices]).toEqual([true, 1]);
 });
 
+test("http: a tiny body takes a time slice when it ends", async () => {
+  const session = sessionsOf(1e6)("a");
+  const events: string[] = [];
+  session.gateway.nextSlice = () => Bun.sleep(1).then(() => void events.push("slice"));
+  await withBody(session, post("{}", { "content-length": "2" }), 1e6, () => events.push("parse"));
+  expect(events).toEqual(["slice", "parse"]);
+});
+
 test("http: a slow body is charged what has arrived, and times out", async () => {
   const session = sessionsOf(1e6)("a");
   const { budgets, bodies } = session.gateway;
