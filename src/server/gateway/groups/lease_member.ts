@@ -62,6 +62,8 @@ const fetchBytes = 1024 * 1024;
 /** A partition's grant and assignment. The estimate of a stream covers the first few. */
 const grantBytes = 256;
 const unchargedGrants = 16;
+/** What a poll holds for each partition besides its requests: the grant that it saw, and an offset. */
+const pollPartitionBytes = 96;
 
 export class LeaseMember implements Stream {
   readonly lastActive = null;
@@ -143,7 +145,14 @@ export class LeaseMember implements Stream {
     this.#identity = session.identity;
     try {
       if (this.#membership.epoch === 0) await this.#membership.settledEpoch();
-      while (!signal.aborted) {
+      for (let reserved = unchargedGrants; ; ) {
+        // An attempt visits every partition, and many polls can resume from one heartbeat or timer.
+        await session.gateway.nextSlice(session.owner);
+        if (signal.aborted) break;
+        if (this.#grants.size > reserved) {
+          session.reserve((this.#grants.size - reserved) * pollPartitionBytes);
+          reserved = this.#grants.size;
+        }
         const waitMs = Math.ceil(Math.max(0, Math.min(recheckMs, deadline - performance.now())));
         const result = await this.#attempt(session, { ...options, waitMs }, signal);
         if (this.#failure !== null) throw this.#failure.error;

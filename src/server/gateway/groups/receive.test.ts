@@ -33,6 +33,7 @@ function sessionOf(responses: Budget, partitions: object[], nextSlice: () => Pro
       Session.prototype.holdUntil.call(session, bytes, wait),
     newestVersion: () => 2,
     authorize() {},
+    reserve() {},
     topic: () => ({ id: noTopicId, slots: [0] }),
     requestAt: async () => ({
       errorCode: 0,
@@ -57,19 +58,20 @@ test("receive: each further range of a batch waits for a time slice, and stays c
   const session = sessionOf(responses, partitions, nextSlice);
   const receive = new Receive(session as never, "g", "t");
   const received = receive.next(rangeCount, 0);
-  for (let count = 1; count < rangeCount; count += 1) {
+  // The first slice is that of the round.
+  for (let count = 1; count <= rangeCount; count += 1) {
     await until(
       "the receive waits",
       () => slices.length >= count || Bun.peek.status(received) !== "pending",
     );
     expect(slices).toHaveLength(count);
     // A disconnect releases the request's own claim.
-    if (count === rangeCount - 1) receive.stop();
-    expect(responses.used).toBeGreaterThan(records.length);
+    if (count === rangeCount) receive.stop();
+    if (count > 1) expect(responses.used).toBeGreaterThan(records.length);
     slices.at(-1)?.();
   }
   expect((await received)?.page.count).toBe(rangeCount);
-  expect([slices.length, responses.used]).toEqual([rangeCount - 1, 0]);
+  expect([slices.length, responses.used]).toEqual([rangeCount, 0]);
 });
 
 test("receive: a record that exceeds the pool is released, and the one before it is returned", async () => {
@@ -102,7 +104,13 @@ test("receive: a group counts as started only after an authorized probe has succ
   let [mayReadGroup, errorCode, probeCount] = [false, 0, 0];
   const session = {
     owner: "a",
-    gateway: { budgets: { responses }, polls: new Set(), leaderOf: (slot: number) => slot },
+    gateway: {
+      budgets: { responses },
+      polls: new Set(),
+      leaderOf: (slot: number) => slot,
+      nextSlice() {},
+    },
+    reserve() {},
     throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
     hold: () => responses.claim("a", () => {}),
     newestVersion: () => 2,

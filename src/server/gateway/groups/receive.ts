@@ -49,6 +49,8 @@ export interface Received {
 }
 
 const backoffMs = 50;
+/** An entry in the lists of partitions by leader, which a request holds while it waits. */
+const partitionBytes = 16;
 /** The most offsets to acquire beyond `maxRecords`, to get past those that compaction has removed. */
 const surplusMax = 1024;
 /** How long a request waits for other leaders to start a group, and how often a node does that. */
@@ -108,8 +110,11 @@ export class Receive {
     session.authorize("Read", "Topic", this.#topicName);
     const start = performance.now();
     this.#room = maxRecords;
+    session.reserve(session.topic(this.#topicName).slots.length * partitionBytes);
     for (;;) {
       await session.throttle.pause("consumer_byte_rate", this.#abort.signal);
+      // A round visits every partition, and one record or timer can wake many requests.
+      await session.gateway.nextSlice(session.owner);
       const topic = session.topic(this.#topicName);
       const leaders = this.#leadersOf(topic);
       [this.#isServed, this.#failure] = [false, null];
