@@ -2,6 +2,7 @@
 
 import { heapStats } from "bun:jsc";
 import { afterAll, expect, spyOn, test } from "bun:test";
+import { Elysia } from "elysia";
 import { connect } from "node:net";
 import { describeGroup, lagFindingCodes } from "../../src/admin/admin.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
@@ -10,6 +11,9 @@ import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { RegistryState } from "../../src/registry/state.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { Gateway } from "../../src/server/gateway/gateway.ts";
+import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
+import { Receive } from "../../src/server/gateway/groups/receive.ts";
+import { awaitCoordinator } from "../../src/server/gateway/groups/requests.ts";
 import { Page } from "../../src/server/gateway/page.ts";
 import { Poll } from "../../src/server/gateway/poll.ts";
 import { busy } from "../../src/server/gateway/problems.ts";
@@ -17,6 +21,7 @@ import { ProduceQueue } from "../../src/server/gateway/produce_queue.ts";
 import { RecordBatcher, sendRecords } from "../../src/server/gateway/record_batcher.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { createApi } from "../../src/server/listeners/http/api.ts";
+import { authentication } from "../../src/server/listeners/http/authentication.ts";
 import { Coalescer } from "../../src/server/listeners/http/ingest/coalescer.ts";
 import { rawMessages } from "../../src/server/listeners/http/routes/websocket.ts";
 import { Rpc } from "../../src/server/listeners/rpc/rpc.ts";
@@ -305,7 +310,7 @@ test("http: a lag report reserves its partitions and its text, and is built in s
   const reserved = reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
   expect((reserved - 1000 * lagPartitionBytes) / text.length).toBeWithin(0.8, 1.1);
   // One for each rule, for the other passes, and for each part of the text.
-  expect(nextSlice.mock.calls.length).toBeGreaterThan(lagFindingCodes.length + 10);
+  expect(nextSlice.mock.calls.length).toBeGreaterThanOrEqual(lagFindingCodes.length + 10);
 });
 
 test("http: a request is charged for the headers of a record that it decodes", async () => {
@@ -509,6 +514,74 @@ test("gateway: the only owner waits for a time slice once a turn is long", async
     void gateway.nextSlice(writer.owner);
   }
   expect(tryStart.mock.calls.at(-1)).toEqual([writer.owner, true]);
+});
+
+/** Starts 100 requests, and returns how many of them work before the event loop continues. */
+async function countUnsliced(request: (work: () => void) => Promise<unknown>): Promise<number> {
+  let count = 0;
+  const unsliced = new Promise<number>((resolve) => setImmediate(() => resolve(count)));
+  await Promise.all(Array.from({ length: 100 }, () => request(() => (count += 1))));
+  expect(count).toBe(100);
+  return unsliced;
+}
+
+test("gateway: requests that resume from one promise do not share a time slice", async () => {
+  const shared = Promise.resolve();
+  const unsliced = await countUnsliced(async (work) => {
+    await shared;
+    await gateway.nextSlice(writer.owner);
+    work();
+  });
+  expect(unsliced).toBeLessThan(10);
+});
+
+test("http: requests that wait for one login do not share a time slice", async () => {
+  const login = Promise.resolve({ kind: "accepted", identity: anonymousIdentity });
+  const sasl = { mechanisms: ["PLAIN"], authenticator: { checkPassword: () => login } };
+  let onRequest = (): void => {};
+  const guarded = new Elysia()
+    .use(authentication(gateway, sasl as never))
+    .get("/private", () => onRequest());
+  const headers = { authorization: `Basic ${btoa("a:b")}` };
+  const unsliced = await countUnsliced((work) => {
+    onRequest = work;
+    return guarded.handle(new Request("http://localhost/private", { headers }));
+  });
+  expect(unsliced).toBeLessThan(10);
+});
+
+test("gateway: concurrent polls take time slices, and reserve their copies", async () => {
+  await awaitCoordinator(writer, "burst");
+  const member = new LeaseMember(writer, "burst", writer.topic("wide"), () => {});
+  const options = { maxRecords: 1, leaseMs: 1, waitMs: 10_000, from: "earliest" } as const;
+  const poll = (session: Session) =>
+    member.poll(
+      session,
+      { ...options, isolation: "read_uncommitted" },
+      new AbortController().signal,
+    );
+  await poll(writer);
+  const unsliced = await countUnsliced(async (work) => {
+    const session = new Session(gateway, caller);
+    session.reserve = (bytes) => {
+      expect(bytes).toBeGreaterThan(40_000);
+      work();
+      throw busy();
+    };
+    await rejectionOf(poll(session));
+  });
+  member.end();
+  expect(unsliced).toBeLessThan(10);
+});
+
+test("gateway: a receive reserves its lists of partitions", async () => {
+  const session = new Session(gateway, caller);
+  using reserve = spyOn(session, "reserve");
+  const receive = new Receive(session, "queue", "wide");
+  receive.stop();
+  await rejectionOf(receive.next(1, 0));
+  session.release();
+  expect(reserve.mock.calls).toEqual([[8000]]);
 });
 
 test("admin: one limit covers the assignments of all members of a group", async () => {

@@ -39,6 +39,8 @@ export interface Stream {
 const turnMsMax = 10;
 /** After this long, even the only owner waits for time slices, so that replication goes on. */
 const longTurnMs = 100;
+/** How many requests may continue together before the clock has measured the work of any. */
+const burstMax = 8;
 
 export class Gateway {
   readonly log: Log;
@@ -66,6 +68,7 @@ export class Gateway {
   #requestsInFlight = 0;
   #roundRobin = 0;
   #isStopped = false;
+  #burstSize = 0;
   /** When this turn started its first request, in monotonic ms, and the end of the turn. */
   #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
 
@@ -96,7 +99,8 @@ export class Gateway {
     this.#router = new Router(topology, async (node, request) => {
       const { identity } = request.caller;
       for (let turn = this.#nextTurn(); turn !== null; turn = this.#nextTurn()) await turn;
-      const slice = this.nextSlice(ownerOf(request.caller));
+      // A burst is harmless here, because each request is submitted before the next one is checked.
+      const slice = this.#takeSlice(ownerOf(request.caller), false);
       if (slice !== null) await slice;
       if (this.#isStopped) return { kind: "canceled" };
       if (identity?.isValid() === false) return { kind: "revoked" };
@@ -133,10 +137,35 @@ export class Gateway {
    * otherwise passes `hold`. The wait then claims `bytes`, and an eviction resolves it at once.
    */
   nextSlice(owner: string, hold?: (onEvict: () => void) => Claim, bytes = 0): Promise<void> | null {
+    return this.#takeSlice(owner, this.joinBurst(), hold, bytes);
+  }
+
+  /**
+   * Counts a request that continues, and returns true if it must wait for a slice. Requests that resume
+   * from one promise run in lockstep, so all of them would find time left before the first one works.
+   */
+  joinBurst(): boolean {
+    if (this.#burstSize === 0) queueMicrotask(this.#endBurst);
+    this.#burstSize += 1;
+    return this.#burstSize > burstMax;
+  }
+
+  readonly #endBurst = (): void => {
+    this.#burstSize = 0;
+  };
+
+  #takeSlice(
+    owner: string,
+    mustWait: boolean,
+    hold?: (onEvict: () => void) => Claim,
+    bytes = 0,
+  ): Promise<void> | null {
     const { slices } = this.#host;
     this.checkMemory();
     const { start } = this.#currentTurn();
-    if (slices.tryStart(owner, performance.now() - start > longTurnMs)) return null;
+    // Called even if the request must wait, because it schedules the turn that resumes the request.
+    const canStart = slices.tryStart(owner, mustWait || performance.now() - start > longTurnMs);
+    if (canStart && !mustWait) return null;
     const { promise, resolve } = Promise.withResolvers<void>();
     const cancel = slices.wait(owner, () => {
       claim?.resize(0);

@@ -4,6 +4,7 @@ import { Elysia } from "elysia";
 import { unmapAddress } from "../../../base/address.ts";
 import type { Budget } from "../../../base/budget.ts";
 import { gatewayRequestBytes } from "../../../base/limits.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import { holdUntil } from "../../access/auth/authenticator.ts";
 import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
@@ -46,14 +47,14 @@ function headBytesOf({ url, headers }: Request): number {
 }
 
 /** Charges a request without a charged session to its address while it waits. Throws `busy` if evicted. */
-export async function waitCharged<T extends object>(
+export async function waitCharged<T>(
   logins: Budget,
   request: Request,
   server: Elysia["server"],
   event: Promise<T>,
 ): Promise<T> {
   const address = unmapAddress(server?.requestIP(request)?.address ?? "");
-  const amount = gatewayRequestBytes + headBytesOf(request);
+  const amount = gatewayRequestBytes + headBytesOf(request) + bufferedBytesOf(request);
   const result = await holdUntil(event, { budget: logins, address, amount });
   if (result === null) throw busy();
   return result;
@@ -99,6 +100,7 @@ export function identityOf(request: Request): Identity {
  * a rejection.
  */
 export function authentication(
+  gateway: Gateway,
   options: SaslOptions | null,
   respond = (problem: Problem, path: string): Response => problem.response(path),
   isPublic = isPublicPath,
@@ -110,6 +112,13 @@ export function authentication(
     if (isPublic(path)) return void identities.set(request, null);
     const address = server?.requestIP(request)?.address ?? "";
     const result = await authenticate(options, request.headers, address, bufferedBytesOf(request));
-    return result instanceof Problem ? respond(result, path) : void identities.set(request, result);
+    if (result instanceof Problem) return respond(result, path);
+    // Requests with the same credentials wait for one check, after the slices of their heads.
+    if (gateway.joinBurst()) {
+      const owner = ownerOf({ principal: result.principal, clientAddress: unmapAddress(address) });
+      const slice = gateway.nextSlice(owner);
+      if (slice !== null) await waitCharged(gateway.budgets.logins, request, server, slice);
+    }
+    return void identities.set(request, result);
   });
 }
