@@ -3,6 +3,7 @@
 import { describe, expect, test } from "bun:test";
 import { partitionMetricsMax, topicMetricsMax } from "../../src/base/limits.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
+import { create } from "./admin_requests.ts";
 import { batchOf, createTopic, fetchPartition, produceBatch, withTopic } from "./data_requests.ts";
 
 const batch = batchOf(["a", "b"]);
@@ -57,9 +58,10 @@ describe("topic metrics", () => {
   test("topics beyond the limit are not reported", () => {
     const node = withTopic();
     const names = Array.from({ length: topicMetricsMax }, (_, i) => `t${i}`);
-    const one = { numPartitions: 1, replicationFactor: -1, assignments: [], configs: [] };
-    const topics = names.map((name) => ({ name, ...one }));
-    node.request("CreateTopics", 7, { topics, timeoutMs: 1000, validateOnly: false });
+    create(
+      node,
+      names.map((name) => ({ name })),
+    );
     for (const name of names) produceBatch(node, batch, { name });
     produceBatch(node, batch);
     expect(Object.keys(used(node))).toHaveLength(topicMetricsMax);
