@@ -556,8 +556,6 @@ assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a
 export const smallRequestBytesMax = 16 * 1024;
 /** One encoded metadata command. */
 export const commandBytesMax = 8 * 1024 * 1024;
-/** Long list configs that the controller merges or validates in one step. */
-export const longListCharsPerCommandMax = 512 * 1024;
 
 /**
  * The highest end offset of a mirrored batch, which can skip offsets. The rest of the range is for

@@ -28,12 +28,7 @@ export function roundTrip<R>(
   const decoded = decodeRequest(api, version, writer.bytes, 0, writer.position);
   if (isRejected(decoded))
     throw new Error(`${name} v${version}: request refused: ${decoded.reason}`);
-  const call = node.send(name, version, decoded);
-  node.runUntilIdle();
-  // The controller plans one part of a large request per tick.
-  if (name === "CreateTopics")
-    for (let i = 0; i < 100 && node.responseTo(call) === undefined; i += 1) node.tick(10);
-  const result = node.responseTo(call);
+  const result = node.request(name, version, decoded);
   if (result === undefined) throw new Error(`${name} v${version}: no response`);
   writer.reset();
   encodeResponse(api, version, writer, result as never); // proof: as above

@@ -2,8 +2,7 @@
 // lookup compares with at most the keys that the engine has hashed, so the tests count those.
 
 import { afterEach, beforeEach, expect, test } from "bun:test";
-import { ErrorCode } from "../../src/base/error_code.ts";
-import { longListCharsPerCommandMax, partitionsMax } from "../../src/base/limits.ts";
+import { partitionsMax } from "../../src/base/limits.ts";
 import { hashedNamesMax } from "../../src/base/name_map.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { parsePositions } from "../../src/server/gateway/poll.ts";
@@ -55,15 +54,12 @@ function expectFewHashed(): void {
   expect(Math.max(...counts.map(({ count }) => count))).toBe(hashedNamesMax);
 }
 
-function alter(resource: "group" | "topic", name: string, operation: Operation, count = 1) {
+function alter(resource: "group" | "topic", name: string, operation: Operation): void {
   const fixture = new MetadataFixture();
-  const changes = Array.from({ length: count }, (_, i) => {
-    if (resource === "topic") fixture.create(`r${i}`);
-    const operations = [{ name, operation, value: names.join() }];
-    return { resource, name: `r${i}`, replace: false, operations };
-  });
-  const outcome = fixture.run({ kind: "alter-configs", validateOnly: true, changes });
-  return outcome.kind === "alter-configs" ? outcome.changes.map(({ code }) => code) : [];
+  if (resource === "topic") fixture.create("r");
+  const operations = [{ name, operation, value: names.join() }];
+  const changes = [{ resource, name: "r", replace: false, operations }];
+  fixture.run({ kind: "alter-configs", validateOnly: true, changes });
 }
 type Operation = "set" | "append" | "subtract";
 
@@ -82,9 +78,7 @@ test.each([
   ["topic", "cleanup.policy", "append"],
   ["topic", "cleanup.policy", "subtract"],
 ] as const)("hashed keys: long lists in %s configs (%s, %s)", (resource, name, operation) => {
-  const plannedCount = Math.floor(longListCharsPerCommandMax / names.join().length);
-  const codes = alter(resource, name, operation, plannedCount + 1);
-  expect(codes.indexOf(ErrorCode.POLICY_VIOLATION)).toBe(plannedCount);
+  alter(resource, name, operation);
   expectFewHashed();
 });
 
@@ -114,31 +108,4 @@ test("hashed keys: the schema IDs of frames", async () => {
   const [result] = await Promise.allSettled([decodeFramed({} as Session, frames)]);
   expect(result.status).toBe("rejected");
   expectFewHashed();
-});
-
-test("long lists: stored ones and those of new topics count toward a request's limit", () => {
-  const fixture = new MetadataFixture();
-  const name = "leader.replication.throttled.replicas";
-  const [spaced, unspaced] = [`${",".repeat(32_000)} `, ",".repeat(32_001)];
-  const plannedCount = Math.floor(longListCharsPerCommandMax / spaced.length);
-  const topicNames = Array.from({ length: plannedCount + 1 }, (_, i) => `t${i}`);
-  const create = (value: string) => {
-    const base = { partitions: 1, replicationFactor: -1, assignments: [], internal: false };
-    const topics = topicNames.map((topic) => ({
-      ...base,
-      name: topic,
-      configs: [{ name, value }],
-    }));
-    const outcome = fixture.run({ kind: "create-topics", validateOnly: true, topics });
-    return outcome.kind === "create-topics" ? outcome.topics.map(({ code }) => code) : [];
-  };
-  expect(create(spaced).indexOf(ErrorCode.POLICY_VIOLATION)).toBe(plannedCount);
-  expect(create(unspaced)).toEqual(topicNames.map(() => ErrorCode.NONE));
-  for (const topic of topicNames) fixture.create(topic, 1, { [name]: spaced });
-  const changes = topicNames.map(
-    (topic) => ({ resource: "topic", name: topic, replace: false, operations: [] }) as const,
-  );
-  const outcome = fixture.run({ kind: "alter-configs", validateOnly: true, changes });
-  const codes = outcome.kind === "alter-configs" ? outcome.changes.map(({ code }) => code) : [];
-  expect(codes.indexOf(ErrorCode.POLICY_VIOLATION)).toBe(plannedCount);
 });

@@ -137,12 +137,36 @@ test("placement: topics share the placements that were generated for the same no
 test("proposals: the partitions that pending changes affect count toward their owner's limit", () => {
   const node = startNode();
   createTopic(node, "t", 10_000);
-  const held: number[] = [];
-  node.propose = (id) => void held.push(id);
-  for (let i = 0; i < 100; i += 1)
-    sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("retention.ms", `${i}`));
-  expect(held.length).toBeWithin(20, 30);
+  node.propose = () => {};
+  const calls = Array.from({ length: 100 }, (_, i) =>
+    sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("retention.ms", `${i}`)),
+  );
+  expect(calls.filter((call) => node.responseTo(call) === undefined).length).toBeWithin(20, 30);
 });
+
+test.each([
+  ["many topics", 200, "1"],
+  ["long values", 2, `${" ".repeat(32_000)}1`],
+])(
+  "proposals: another owner does not wait for a backlog of dry runs with %s",
+  (_, count, value) => {
+    const node = startNode();
+    const configs = [{ name: "retention.ms", value }];
+    const base = { numPartitions: 1, replicationFactor: 1, assignments: [], configs };
+    const topics = Array.from({ length: count }, (_, i) => ({ ...base, name: `t${i}` }));
+    const create = (user: string) =>
+      sendAs(node, user, "CreateTopics", { topics, validateOnly: true });
+    const flood = Array.from({ length: 20 }, () => create("flood"));
+    const other = create("other");
+    const completedCount = () => flood.filter((call) => node.responseTo(call) !== undefined).length;
+    for (let i = 0; i < 5; i += 1) node.tick(10);
+    expect(node.responseTo(other)).toBeDefined();
+    expect(completedCount()).toBeLessThan(6);
+    for (let i = 0; i < 40; i += 1) node.tick(10);
+    for (const call of flood)
+      expect(node.responseTo<CreateTopicsResponse>(call)?.topics.at(-1)?.errorCode).toBe(0);
+  },
+);
 
 test("proposals: a pending partition counts more with a high replication factor", () => {
   const node = startNode();

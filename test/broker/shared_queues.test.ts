@@ -120,9 +120,9 @@ test.each([
     expect(held.length).toBeLessThan(requestCount / 2);
     expect(requests.heldBy("User:flood")).toBeWithin(1, 0.8 * requests.capacity);
     const before = held.length;
-    create("other");
-    create("other");
-    expect(held).toHaveLength(before + 2);
+    expect(node.responseTo(create("other"))).toBeUndefined();
+    expect(node.responseTo(create("other"))).toBeUndefined();
+    expect(held.length).toBeGreaterThan(before);
     const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
     for (const request of held)
       node.step({ kind: "proposed", request, outcome: { kind: "rejected", result } });
@@ -140,7 +140,7 @@ test("proposals: only the owner that makes the metadata log grow too fast is thr
     const request = { resources, validateOnly: false };
     const call = { ...node.createCall("IncrementalAlterConfigs", 1, request, 1), principal: user };
     node.step({ kind: "request", call });
-    node.runUntilIdle();
+    node.cluster.tickControl();
     return node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode;
   };
   let count = 0;

@@ -108,6 +108,10 @@ export class ScriptedNode extends DataThread {
   ): R | undefined {
     const call = this.send(name, version, request, connection);
     this.runUntilIdle();
+    // The controller plans a limited amount of these per tick.
+    if (/^(Create(Topics|Partitions)|(Incremental)?AlterConfigs)$/.test(name))
+      for (let i = 0; i < 30 && this.responseTo(call) === undefined; i += 1)
+        this.cluster.tickControl();
     return this.responseTo<R>(call);
   }
 
@@ -345,6 +349,12 @@ export class ScriptedCluster {
     for (this.deliver(); !isDone(); clock.runTo(clock.now + tickMs))
       if (clock.now > deadline)
         throw new Error("the cluster made no progress for 30 virtual seconds");
+  }
+
+  /** Runs one tick of the control threads only. */
+  tickControl(): void {
+    this.#cluster.clock.runTo(this.#cluster.clock.now + tickMs);
+    this.runUntilIdle();
   }
 
   /** Delivers all queued requests, messages and reads without syncing records. */

@@ -10,7 +10,9 @@ import {
   partitionsMax,
   partitionsPerCommandMax,
   partitionWeight,
+  planningWorkPerTick,
   proposalsMax,
+  proposalWaitMs,
   replicationFactorMax,
   requestElementBytes,
   streamsMax,
@@ -33,6 +35,7 @@ import {
   isBulk,
   joinOutcomes,
   partitionLimitOf,
+  planningWorkOf,
   replicationFactorOf,
   requestedPartitions,
   splitCommand,
@@ -136,6 +139,10 @@ export class ClientProposals {
   readonly #slots: Budget;
   /** The size of the pending requests, whose changes the audit log will have to record. */
   readonly #pending = new Budget(Infinity);
+  /** The `planningWorkOf` of the bulk commands that have been sent to the controller. */
+  readonly #planning = new Budget(Infinity);
+  /** Bulk commands that wait until their owner has less than a tick of work in `#planning`. */
+  readonly #waiting = new NameMap<string, (() => void)[]>();
   /** The partitions added since deleted ones came to hold too many slots or streams, or null. */
   #addedPartitions: { readonly budget: Budget; readonly since: number } | null = null;
   /** The partitions that the pending requests would add. */
@@ -226,14 +233,49 @@ export class ClientProposals {
     if (this.#isLogTooFast) this.#excessWeights.set(owner, excess + weight);
     this.#pending.charge(owner, weight);
     budgets.requests.charge(owner, bytes);
-    this.#env.propose(command, (outcome) => {
+    this.#send(call, command, (outcome) => {
       slots.charge(owner, -1);
       this.#pendingPartitionCount -= promised;
       this.#pending.charge(owner, -weight);
       budgets.requests.charge(owner, -bytes);
       settlePartitions(outcome);
-      done(outcome);
+      done(outcome as OutcomeOf<C>); // proof: it is this command's outcome, or a rejection
     });
+  }
+
+  /**
+   * The controller plans bulk commands in order, a limited amount per tick, and does not know their
+   * owners. So an owner's backlog waits here, where it does not delay the commands of other owners.
+   */
+  #send(call: Call, command: Command, done: (outcome: Outcome) => void): void {
+    const env = this.#env;
+    if (!isBulk(command)) return env.propose(command, done);
+    const owner = ownerOf(call);
+    const work = planningWorkOf(env.image, command).reduce((sum, each) => sum + each, 0);
+    const [isLoggedIn, deadline] = [env.access.watchLogin(call), env.now + proposalWaitMs];
+    const queue = this.#waiting.get(owner) ?? [];
+    this.#waiting.set(owner, queue);
+    queue.push(() => {
+      if (!isLoggedIn()) return done({ kind: "rejected", result: loggedOut });
+      if (env.now > deadline) return done(throttled);
+      this.#planning.charge(owner, work);
+      env.propose(command, (outcome) => {
+        this.#planning.charge(owner, -work);
+        this.#sendWaiting(owner);
+        done(outcome);
+      });
+    });
+    this.#sendWaiting(owner);
+  }
+
+  #sendWaiting(owner: string): void {
+    while (this.#planning.heldBy(owner) < planningWorkPerTick) {
+      const queue = this.#waiting.get(owner);
+      const send = queue?.shift();
+      if (queue?.length === 0) this.#waiting.delete(owner);
+      if (send === undefined) return;
+      send();
+    }
   }
 
   /** Call with the size of all committed metadata, whichever node proposed it. */

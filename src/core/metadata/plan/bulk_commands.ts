@@ -6,26 +6,52 @@ import type { Command, CommandResult, Outcome } from "../../../contracts/host/co
 import { planningWorkPerTick } from "../../../base/limits.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsOf } from "./plan_configs.ts";
+import { requestedPartitions } from "./plan_topics.ts";
 
 type BulkCommand = Extract<
   Command,
   { kind: "alter-configs" | "create-topics" | "create-partitions" }
 >;
 
-/** Placing a topic's partitions takes about as long as validating this many configs. */
+/** Placing a topic takes about as long as validating this many configs. */
 const placementWork = 10;
+/** Validating or merging this many characters of a list takes about as long as one config. */
+const charsPerWork = 32;
+/** So does visiting this many partitions. */
+const partitionsPerWork = 4;
 
 export function isBulk(command: Command): command is BulkCommand {
   const { kind } = command;
   return kind === "alter-configs" || kind === "create-topics" || kind === "create-partitions";
 }
 
-/** For each resource, about the configs that planning validates, including unchanged ones. */
+/** The cost of planning each resource. A short config is 1, even an unchanged one. */
 export function planningWorkOf(image: ClusterImage, command: BulkCommand): number[] {
-  if (command.kind === "create-partitions") return command.topics.map(() => placementWork);
+  if (command.kind === "create-partitions")
+    return command.topics.map(({ assignments }) => placementWork + (assignments?.length ?? 0));
   if (command.kind === "create-topics")
-    return command.topics.map(({ configs }) => placementWork + configs.length);
-  return command.changes.map((each) => 1 + each.operations.length + configsOf(image, each).size);
+    return command.topics.map(
+      (topic) =>
+        placementWork +
+        topic.assignments.length +
+        Math.floor(requestedPartitions(image, [topic]) / partitionsPerWork) +
+        workOfValues(topic.configs.map(({ value }) => value)),
+    );
+  return command.changes.map((change) => {
+    const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
+    return (
+      1 +
+      Math.floor((topic?.slots.length ?? 0) / partitionsPerWork) +
+      workOfValues(change.operations.map(({ value }) => value)) +
+      workOfValues(configsOf(image, change).values())
+    );
+  });
+}
+
+function workOfValues(values: Iterable<string | null>): number {
+  let work = 0;
+  for (const value of values) work += 1 + Math.floor((value?.length ?? 0) / charsPerWork);
+  return work;
 }
 
 /** Returns commands for consecutive resources, each with about `planningWorkPerTick` at most. */

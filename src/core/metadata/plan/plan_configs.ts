@@ -13,7 +13,6 @@ import {
   configExcessCharsMax,
   configNameCharsMax,
   configsPerResourceMax,
-  longListCharsPerCommandMax,
   configuredResourcesMax,
 } from "../../../base/limits.ts";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
@@ -65,11 +64,6 @@ export function planConfigs(
   const size = new EntrySize();
   for (const change of command.changes) {
     const before = configsOf(image, change);
-    const tooMany = space.admitLists(change.resource, change.operations, before);
-    if (tooMany !== null) {
-      changes.push(tooMany);
-      continue;
-    }
     const isNew = before.size === 0;
     const planned = planChange(image, change, added.get(change.resource) ?? 0);
     if (planned.kind === "rejected") {
@@ -103,63 +97,14 @@ export function planConfigs(
   return { records, outcome: { kind: "alter-configs", changes } };
 }
 
-const shortListCharsMax = 1024;
-const tooManyLists: CommandResult = {
-  code: ErrorCode.POLICY_VIOLATION,
-  message: `One request can merge or validate at most ${longListCharsPerCommandMax} characters of long lists; change this resource in another request`,
-};
-
-/** The configs of a new topic have no `operation`. */
-type Operations = readonly {
-  readonly name: string;
-  readonly value: string | null;
-  readonly operation?: ConfigChange["operations"][number]["operation"];
-}[];
-
-/** Counts the long lists that planning must split into their elements. */
-function longListCharsOf(
-  resource: ConfigChange["resource"],
-  operations: Operations,
-  before: ReadonlyMap<string, string>,
-): number {
-  const charsOf = (list?: string | null): number =>
-    list && list.length > shortListCharsMax ? list.length : 0;
-  const validatedCharsOf = (name: string, value: string | null): number => {
-    const spec = specOf(resources[resource], name);
-    if (spec?.type !== "list") return 0;
-    // The throttled replicas of a large reassignment are matched without splitting them.
-    return spec.rule.kind === "pattern" && !/\s/.test(value ?? "") ? 0 : charsOf(value);
-  };
-  let chars = 0;
-  for (const [name, value] of before) chars += validatedCharsOf(name, value);
-  for (const { name, operation, value } of operations)
-    if (operation === "append" || operation === "subtract")
-      chars += charsOf(value) + charsOf(before.get(name));
-    else chars += validatedCharsOf(name, value);
-  return chars;
-}
-
 /** The room that one command has left for configs. */
 export class ConfigSpace {
   readonly #memory: MetadataSpace;
   #freeChars: number;
-  #listCharsLeft = longListCharsPerCommandMax;
 
   constructor({ configs }: ClusterImage, memory: MetadataSpace) {
     this.#memory = memory;
     this.#freeChars = configExcessCharsMax - configs.excessChars;
-  }
-
-  /** Call before validating a resource's configs. Returns an error if that would take too long. */
-  admitLists(
-    resource: ConfigChange["resource"],
-    operations: Operations,
-    before: ReadonlyMap<string, string> = new NameMap(),
-  ): CommandResult | null {
-    const chars = longListCharsOf(resource, operations, before);
-    if (chars > this.#listCharsLeft) return tooManyLists;
-    this.#listCharsLeft -= chars;
-    return null;
   }
 
   /** Returns an error unless the change fits. One that adds nothing always does. */

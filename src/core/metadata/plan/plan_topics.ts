@@ -87,11 +87,7 @@ export function planCreateTopics(
   };
   for (const topic of command.topics) {
     // The limits come last, because clients create a topic at every start and ignore that it exists.
-    const result =
-      commandError ??
-      space.admitLists("topic", topic.configs) ??
-      validateNewTopic(image, topic, pending) ??
-      reserve(topic);
+    const result = commandError ?? validateNewTopic(image, topic, pending) ?? reserve(topic);
     if (result !== null) {
       topics.push({
         ...result,
