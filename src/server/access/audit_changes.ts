@@ -40,10 +40,19 @@ const splitters: Splitters = {
   CreatePartitions: ({ topics }, { results }) => byName(topics, results),
   DeleteTopics: (_, { responses }) =>
     responses.map(({ name, topicId, errorCode }) => [{ name, topicId }, errorCode]),
-  DeleteRecords: (_, { topics }) =>
-    topics.flatMap(({ name, partitions }) =>
-      partitions.map(({ errorCode, ...partition }): Change => [{ name, ...partition }, errorCode]),
-    ),
+  DeleteRecords: (request, { topics }) =>
+    topics.flatMap(({ name, partitions }, t) => {
+      // A timeout has no low watermark. The last entry of a repeated partition takes effect.
+      const offsets = new NameMap(
+        request.topics[t]?.partitions.map((each) => [each.partitionIndex, each.offset]),
+      );
+      return partitions.map(
+        ({ partitionIndex, lowWatermark, errorCode }): Change => [
+          { name, partitionIndex, offset: offsets.get(partitionIndex), lowWatermark },
+          errorCode,
+        ],
+      );
+    }),
   CreateAcls: ({ creations }, { results }) => byIndex(creations, results),
   DeleteAcls: ({ filters }, { filterResults }) =>
     filterResults.flatMap(({ errorCode, matchingAcls }, i): Change[] =>

@@ -168,17 +168,39 @@ test("audit: escapes, a long group ID and repeated changes do not multiply a req
 });
 
 test.each([
-  [`${" ".repeat(2000)}1`, " 1"],
-  [`${"0".repeat(2000)}1`, "0...01"],
-  [`${"delete , delete,".repeat(200)}compact`, "delete,compact"],
-])("audit: padding does not hide a config's value (%#)", (value, logged) => {
+  `${" ".repeat(2000)}1`,
+  `${Array.from({ length: 1000 }, (_, i) => `x${i}`).join()},compact`,
+  `${'"'.repeat(1000)},compact`,
+])("audit: padding does not hide a config's value (%#)", (value) => {
   const { lines, audit } = setUp();
-  const resource = { resourceType: 2, resourceName: "t" };
-  const configs = [{ name: "retention.ms", configOperation: 0, value }];
-  const request = { resources: [{ ...resource, configs }], validateOnly: false };
-  const responses = [{ ...resource, errorCode: 0 }];
-  audit.recordChange(alice, "IncrementalAlterConfigs", request, { responses });
-  expect(JSON.stringify(lines).replaceAll("\\", "")).toContain(`"value":"${logged}"`);
+  const configs = [{ name: "cleanup.policy", configOperation: 3, value }];
+  const resources = [{ resourceType: 2, resourceName: "t", configs }];
+  const responses = [{ errorCode: 0 }];
+  audit.recordChange(alice, "IncrementalAlterConfigs", { resources }, { responses });
+  expect(JSON.parse(lines.map((line) => line["request"]).join(""))).toEqual(resources);
+});
+
+test.each(["g".repeat(2000), "\u0001".repeat(100)])(
+  "audit: a truncated name ends with its hash (%#)",
+  (prefix) => {
+    const { lines, audit } = setUp();
+    const results = ["a", "b"].map((end) => ({ groupId: prefix + end, errorCode: 0 }));
+    audit.recordChange(alice, "DeleteGroups", {}, { results });
+    expect(JSON.parse(String(lines[0]?.["request"]))).toEqual(
+      results.map(({ groupId }) => ({
+        groupId: expect.stringContaining(Bun.SHA256.hash(groupId, "hex")),
+      })),
+    );
+  },
+);
+
+test("audit: a DeleteRecords request that timed out has the offset that may take effect", () => {
+  const { lines, audit } = setUp();
+  const requested = [5, 9].map((offset) => ({ partitionIndex: 1, offset }));
+  const partitions = [{ partitionIndex: 1, lowWatermark: -1, errorCode: 7 }];
+  const request = { topics: [{ name: "t", partitions: requested }] };
+  audit.recordChange(alice, "DeleteRecords", request, { topics: [{ name: "t", partitions }] });
+  expect(JSON.parse(String(lines[0]?.["request"]))).toMatchObject([{ name: "t", offset: 9 }]);
 });
 
 test("audit: an owner's changes are its backlog until the log has drained, or for ten seconds", () => {

@@ -55,7 +55,7 @@ export class AuditLog {
   readonly #unreported = new Map<AuditEvent, number>();
   readonly #now: () => number;
   /** When a connection, or a principal, last committed for a group without being a member. */
-  readonly #committedAt = new NameMap<number | bigint, number>();
+  readonly #committedAt = new NameMap<string, number>();
   #expiry: Timer | undefined;
   /** By owner, the estimated size of the changes since the log last had nothing to write. */
   readonly #backlog = new Map<string, number>();
@@ -157,7 +157,8 @@ export class AuditLog {
   }
 
   #startsSeries(committer: string): boolean {
-    const key = Bun.hash(committer);
+    // With a weaker hash, a client could choose a group ID whose series hides that of another.
+    const key = Bun.SHA256.hash(committer, "base64");
     const elapsedMs = this.#now() - (this.#committedAt.get(key) ?? -Infinity);
     if (this.#committedAt.size === 0) this.#scheduleExpiry();
     if (this.#committedAt.size >= committersMax) this.#committedAt.clear();
@@ -252,29 +253,26 @@ function serialize(change: unknown, charsMax = Infinity): string {
     remaining -= key.length + (typeof value === "string" ? value.length : 1);
     if (Array.isArray(value) && value.length > charsMax) return value.slice(0, charsMax);
     if (typeof value !== "string") return redact(value);
-    const isPadded = key === "value" && 6 * value.length > stringCharsMax;
-    return truncate(
-      isPadded ? withoutPadding(value) : value,
-      key === "groupId" ? groupIdCharsMax : stringCharsMax,
-    );
+    // Any part of a config value may be what takes effect. `Access.checkAuditSize` bounds their sum.
+    if (key === "value" && charsMax === Infinity) return value;
+    return truncate(value, key === "groupId" ? groupIdCharsMax : stringCharsMax);
   });
 }
 
-/** Removes what a config's parser ignores, so that truncation cannot hide the effective value. */
-function withoutPadding(value: string): string {
-  return value
-    .replace(/\s+/g, " ")
-    .replace(/ ?, ?/g, ",")
-    .replace(/0{32,}/g, "0...0")
-    .replace(/\b(\w{1,16},)\1+/g, "$1");
-}
+/** The changes of a request can repeat one long name thousands of times. */
+let lastHashed = { text: "", hash: "" };
 
-/** Limits the length after escaping, which turns a control character into six. */
+/**
+ * Limits the length after escaping, which turns a control character into six. The hash keeps names
+ * with a common prefix apart.
+ */
 function truncate(text: string, charsMax: number): string {
   if (6 * text.length <= charsMax) return text;
-  const head = text.slice(0, charsMax);
-  if (JSON.stringify(head).length > charsMax + 2) return `${text.slice(0, charsMax / 6)}...`;
-  return head === text ? text : `${head}...`;
+  let head = text.slice(0, charsMax);
+  if (JSON.stringify(head).length > charsMax + 2) head = text.slice(0, charsMax / 6);
+  if (head === text) return text;
+  if (lastHashed.text !== text) lastHashed = { text, hash: Bun.SHA256.hash(text, "hex") };
+  return `${head}...${lastHashed.hash}`;
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {

@@ -51,6 +51,18 @@ const auditIsBehind = {
   message: "the audit log has not written this user's earlier changes yet; retry later",
 };
 
+const tooLargeToAudit = {
+  code: ErrorCode.POLICY_VIOLATION,
+  message: `the request could take over ${auditBacklogBytesMax} bytes in the audit log; split it into smaller requests`,
+};
+
+/** An upper bound for the strings in `value`. A line escapes twice, so a character takes up to 7 bytes. */
+function auditedBytesOf(value: unknown): number {
+  if (typeof value === "string") return value.length * (/[^ -~]|["\\]/.test(value) ? 7 : 1);
+  if (typeof value !== "object" || value === null) return 0;
+  return Object.values(value).reduce((sum: number, field) => sum + auditedBytesOf(field), 0);
+}
+
 export class Access {
   readonly #host: Environment;
   readonly #rules: RulesByKey;
@@ -95,6 +107,11 @@ export class Access {
   /** Returns an error while the audit log is behind on the caller's changes. */
   checkAuditBacklog(call: Call): Pick<Denial, "code" | "message"> | null {
     return this.#host.effects.auditBacklogOf(call) > auditBacklogBytesMax ? auditIsBehind : null;
+  }
+
+  /** For a request with config values, which are audited in full and must fit in the log's buffer. */
+  checkAuditSize(call: Call): Pick<Denial, "code" | "message"> | null {
+    return auditedBytesOf(call.request) > auditBacklogBytesMax ? tooLargeToAudit : null;
   }
 
   /** Checks one resource that the request names. Returns null if it is allowed. */

@@ -4,7 +4,7 @@
 // Errors per topic: REQUEST_TIMED_OUT, INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS,
 // INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG,
 // INVALID_REQUEST (duplicate or reserved name, or counts together with an assignment),
-// POLICY_VIOLATION (too many partitions).
+// POLICY_VIOLATION (too many partitions or bytes).
 
 import type {
   CreateTopicsRequest,
@@ -35,9 +35,12 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
   const duplicates = duplicatesOf(topics.map((topic) => topic.name));
   const errors = new NameMap<string, TopicResponse>();
   const requested: RequestTopic[] = [];
+  const tooLarge = broker.access.checkAuditSize(call);
   for (const topic of topics) {
     const error =
-      validateName(topic.name, duplicates) ?? broker.access.check(call, "Topic", topic.name);
+      validateName(topic.name, duplicates) ??
+      broker.access.check(call, "Topic", topic.name) ??
+      tooLarge;
     if (error === null) requested.push(topic);
     else errors.set(topic.name, errorResponse(topic.name, error));
   }

@@ -2,7 +2,7 @@
 // resources go to the controller in one command.
 //
 // Errors per resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, REQUEST_TIMED_OUT,
-// POLICY_VIOLATION (too many configs or epochs), THROTTLING_QUOTA_EXCEEDED (too many changes),
+// POLICY_VIOLATION (too many configs, bytes or epochs), THROTTLING_QUOTA_EXCEEDED (too many changes),
 // INVALID_CONFIG, and INVALID_REQUEST (duplicate resource or key, null value, bad resource or
 // operation, invalid or read-only broker config).
 
@@ -54,12 +54,13 @@ export function alter(
   for (const { resourceType, resourceName } of requested)
     if (!seen.add(resourceType, resourceName)) duplicates.add(resourceType, resourceName);
   const changes: ConfigChange[] = [];
+  const tooLarge = broker.access.checkAuditSize(call);
   const localResults = requested.map((resource): CommandResult | null => {
     if (duplicates.has(resource.resourceType, resource.resourceName))
       return invalid("Duplicate resource in the request");
     const isLogger = resource.resourceType === ResourceType.brokerLogger;
     if (isLogger && replace) return invalid("Use IncrementalAlterConfigs to change log levels");
-    const denial = checkConfigAccess(broker.access, call, resource);
+    const denial = checkConfigAccess(broker.access, call, resource) ?? tooLarge;
     if (denial !== null) return denial;
     if (isLogger)
       return broker.access.checkAuditBacklog(call) ?? alterLoggers(broker, resource, validateOnly);
