@@ -443,6 +443,7 @@ class Node {
     this.#stopping = true;
     if (this.#peerRequests !== null) this.#peerRequests.handler = null;
     this.#listeners?.stopAccepting();
+    this.#host.node.broker.clientProposals.isStopping = true;
     await waitFor(() => this.#isDrained(), handoverDelayMsMax);
     await this.#handOver(handoverStallMs[cause]);
     await waitFor(() => this.#isDrained(), drainMsMax - handoverDelayMsMax);

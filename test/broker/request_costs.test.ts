@@ -203,6 +203,24 @@ test.each([
   expect(propose).toHaveBeenCalledTimes(count);
 });
 
+test.each([
+  ["after a minute", (node: ScriptedNode) => node.cluster.tick(61_000, 61_000)],
+  ["at shutdown", (node: ScriptedNode) => (node.node.broker.clientProposals.isStopping = true)],
+])("topics: a split request ends %s, so that its changes are audited", (_, interrupt) => {
+  const node = startNode();
+  const base = { numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] };
+  const topics = Array.from({ length: 1000 }, (_, i) => ({ ...base, name: `t${i}` }));
+  const call = sendAs(node, "tenant", "CreateTopics", { topics, validateOnly: false });
+  interrupt(node);
+  node.cluster.tickControl();
+  node.cluster.tickControl();
+  const codes = node.responseTo<CreateTopicsResponse>(call)?.topics.map((each) => each.errorCode);
+  expect(codes?.indexOf(ErrorCode.THROTTLING_QUOTA_EXCEEDED)).toBe(
+    node.node.broker.image.partitionCount,
+  );
+  expect(codes?.[0]).toBe(ErrorCode.NONE);
+});
+
 test("topics: a large request is split, and one limit on partitions applies to all its parts", () => {
   const node = startNode();
   const propose = spyOn(node, "propose");

@@ -57,6 +57,13 @@ const loggedOut: CommandResult = {
   message: "the login ended before this change was made",
 };
 
+const unfinished: CommandResult = {
+  code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+  message: "the request took too long, or the node is stopping; retry the changes that failed",
+};
+/** A request is audited when it ends, so its owner must not be able to keep it pending. */
+const splitMsMax = 60_000;
+
 const churning: Outcome = {
   kind: "rejected",
   result: {
@@ -135,6 +142,8 @@ const epochConfigs = [
 ];
 
 export class ClientProposals {
+  /** Set at shutdown, so that split requests end, and are audited, before the node exits. */
+  isStopping = false;
   readonly #env: Environment & { readonly access: Access };
   readonly #slots: Budget;
   /** The size of the pending requests, whose changes the audit log will have to record. */
@@ -188,10 +197,11 @@ export class ClientProposals {
       done(joinOutcomes(command, outcomes, rest) as OutcomeOf<C>); // proof: it has the command's kind
     const error = command.kind === "alter-configs" ? null : validateAddedPartitions(image, command);
     if (error !== null) return finish(error);
-    const isLoggedIn = access.watchLogin(call);
+    const [isLoggedIn, deadline] = [access.watchLogin(call), this.#env.now + splitMsMax];
     const proposeNext = (): void => {
       const part = parts[outcomes.length];
       if (part === undefined || !isLoggedIn()) return finish(loggedOut);
+      if (this.isStopping || this.#env.now > deadline) return finish(unfinished);
       this.#propose(call, bytes, part, (outcome) => {
         if (outcome.kind === "rejected") return finish(outcome.result);
         outcomes.push(outcome);
@@ -252,12 +262,13 @@ export class ClientProposals {
     if (!isBulk(command)) return env.propose(command, done);
     const owner = ownerOf(call);
     const work = planningWorkOf(env.image, command).reduce((sum, each) => sum + each, 0);
-    const [isLoggedIn, deadline] = [env.access.watchLogin(call), env.now + proposalWaitMs];
+    const [isLoggedIn, queuedAt] = [env.access.watchLogin(call), env.now];
     const queue = this.#waiting.get(owner) ?? [];
     this.#waiting.set(owner, queue);
     queue.push(() => {
       if (!isLoggedIn()) return done({ kind: "rejected", result: loggedOut });
-      if (env.now > deadline) return done(throttled);
+      if (env.now - queuedAt > (this.isStopping ? 0 : proposalWaitMs))
+        return done({ kind: "rejected", result: unfinished });
       this.#planning.charge(owner, work);
       env.propose(command, (outcome) => {
         this.#planning.charge(owner, -work);

@@ -1,5 +1,5 @@
 // Shared by AlterConfigs and IncrementalAlterConfigs. Log levels change locally; all other
-// resources go to the controller in one command.
+// resources go to the controller.
 //
 // Errors per resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, REQUEST_TIMED_OUT,
 // POLICY_VIOLATION (too many configs, bytes or epochs), THROTTLING_QUOTA_EXCEEDED (too many changes),
