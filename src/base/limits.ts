@@ -535,6 +535,8 @@ export const peerWriteTimeoutMs = 5000;
 export const peerIdleMsMax = 10_000;
 /** Unauthenticated peer connections. A new one evicts the oldest of the address with the most. */
 export const peerUnauthenticatedMax = 64;
+/** Memory for the certificates of those connections, for each port. */
+export const peerHandshakeBytesMax = 4 * 1024 * 1024;
 /** Connections that a thread accepts in one turn of its event loop, besides one per listener. */
 export const acceptsPerTurnMax = 64;
 /** One frame between two nodes: the largest batch, or many smaller messages. */

@@ -11,6 +11,7 @@ const signatures = {
   getsockopt: { args: ["i32", "i32", "i32", "buffer", "buffer"], returns: "i32" },
   setsockopt: { args: ["i32", "i32", "i32", "buffer", "u32"], returns: "i32" },
   fcntl: { args: ["i32", "i32", "i32"], returns: "i32" },
+  ioctl: { args: ["i32", "u64", "buffer"], returns: "i32" },
   socket: { args: ["i32", "i32", "i32"], returns: "i32" },
   dup3: { args: ["i32", "i32", "i32"], returns: "i32" },
   close: { args: ["i32"], returns: "i32" },
@@ -28,6 +29,8 @@ const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11,
 const [socketLevel, receiveBuffer, linger, acceptsConnections] = [1, 8, 13, 30];
 const [unixFamily, datagram, closeOnExec, duplicateCloseOnExec] = [1, 2, 0x80000, 1030];
 const unsentLowWatermark = 25;
+/** Source: FIONREAD in tcp(7). */
+const unreadCount = 0x541b;
 const [epollModify, epollReadable] = [3, 1];
 /** `epoll_event` is packed only on x64. */
 const epollDataAt = process.arch === "x64" ? 4 : 8;
@@ -171,6 +174,13 @@ export class TcpSockets {
   /** Bytes since the connection opened, or 0 if it has closed. */
   byteCountOf(descriptor: number, kind: keyof typeof countAt): number {
     return Number(this.#infoOf(descriptor)?.readBigUInt64LE(countAt[kind]) ?? 0);
+  }
+
+  /** The received bytes that this process has read. Bytes that arrive during the call lower it. */
+  readByteCountOf(descriptor: number): number {
+    const received = this.byteCountOf(descriptor, "received");
+    if (this.#libc.ioctl(descriptor, unreadCount, this.#result) !== 0) return 0;
+    return Math.max(0, received - this.#result.readInt32LE(0));
   }
 
   /** Whether the kernel has data that the peer does not take. If not, no write is blocked. */

@@ -78,7 +78,9 @@ test("certificates: a Kafka connection ends when its certificate expires", async
 
 test("certificates: a gRPC connection ends when its certificate expires", async () => {
   const rejections: string[] = [];
+  const sockets: Partial<Gateway["sockets"]> = { identify: () => null };
   const gateway: Partial<Gateway> = {
+    sockets: sockets as Gateway["sockets"],
     sweep() {},
     endStreams() {},
     countRejection: (reason) => void rejections.push(reason),

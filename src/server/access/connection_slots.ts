@@ -106,6 +106,11 @@ export class ConnectionSlots {
     });
   }
 
+  /** For the certificates of a client that is not yet trusted. */
+  claimHandshake(address: string, close: (reason: string) => void): Claim {
+    return this.#budgets.logins.claim(address, () => close("TLS handshake memory exhausted"));
+  }
+
   /** For a connection's unsent bytes. `owner` is null before a login. */
   claimOutput(owner: string | null, address: string, close: (reason: string) => void): Claim {
     const budget = owner === null ? this.#budgets.logins : this.#budgets.responses;

@@ -11,6 +11,7 @@ import { NameMap } from "../../base/name_map.ts";
 import { TcpSockets } from "../../storage/storage.ts";
 import { acceptGate } from "../process/accept_gate.ts";
 import { hasFreeDescriptors } from "../process/fd_limit.ts";
+import { chargeHandshake, releaseHandshake } from "../sockets/handshake_memory.ts";
 import type { Identity } from "./auth/identity.ts";
 import type { ConnectionSlots } from "./connection_slots.ts";
 
@@ -34,6 +35,7 @@ const unsentBytesMax = 16 * 1024;
 
 interface Port {
   readonly requiresLogin: boolean;
+  readonly requiresCertificate: boolean;
   readonly connectionBytes: number;
 }
 
@@ -77,6 +79,8 @@ interface Entry extends ClientSocket {
   owner: string | null;
   /** Of the last request that logged in. */
   identity: Identity | null;
+  /** Until the first request of a mutual TLS connection, because Bun reports no HTTP handshake. */
+  isUntrusted: boolean;
   /** -1 until a scan has found the connection. */
   descriptor: number;
   /** When it was found or last sent a request, in monotonic ms. */
@@ -152,6 +156,8 @@ export class SocketTable {
     const address = unmapAddress(peer.address);
     const entry = this.#entryOf(`${localPort} ${address} ${peer.port}`, address, port);
     entry.lastActive = this.#host.now();
+    if (entry.isUntrusted) releaseHandshake(entry);
+    entry.isUntrusted = false;
     if (login === null) return entry;
     entry.identity = login.identity;
     if (login.owner === entry.owner) return entry;
@@ -251,6 +257,7 @@ export class SocketTable {
       this.#byDescriptor.set(descriptor, entry);
       entry.descriptor = descriptor;
       if (!entry.isClosed) this.#admit(entry);
+      if (!entry.isClosed && entry.isUntrusted) this.#chargeHandshake(entry);
     }
     if (!entry.isClosed && entry.identity?.isValid() === false) {
       // It must not keep the share of a user that has been created again.
@@ -273,6 +280,7 @@ export class SocketTable {
       port,
       owner: port.requiresLogin ? null : address,
       identity: null,
+      isUntrusted: port.requiresCertificate,
       descriptor: -1,
       lastActive: this.#host.now(),
       scan: this.#scan,
@@ -336,6 +344,24 @@ export class SocketTable {
       this.#system?.setReceiveBuffer(entry.descriptor, crowdedReceiveBytes);
   }
 
+  #chargeHandshake(entry: Entry): void {
+    const claim = this.#host.slots.claimHandshake(entry.address, (reason) => {
+      entry.close(reason);
+      // The client's next connections reuse these descriptors, so they do not look like a burst.
+      this.scanSoon();
+    });
+    releaseHandshake(entry);
+    const descriptor = (): number => (this.#hasDescriptor(entry) ? entry.descriptor : -1);
+    chargeHandshake(entry, { claim, descriptor });
+  }
+
+  /** The connection may have ended since the last scan, and its descriptor may have been reused. */
+  #hasDescriptor({ descriptor, key }: Entry): boolean {
+    const localPort = this.#system?.localPortOf(descriptor) ?? 0;
+    const peer = localPort === 0 ? null : (this.#system?.peerOf(descriptor) ?? null);
+    return peer !== null && key === `${localPort} ${unmapAddress(peer.address)} ${peer.port}`;
+  }
+
   #close(entry: Entry, reason: string): void {
     if (entry.isClosed) return;
     entry.isClosed = true;
@@ -343,14 +369,8 @@ export class SocketTable {
     releaseOutput(entry);
     entry.onEnd?.();
     this.#host.countRejection(reason, entry.address);
-    const { descriptor, key } = entry;
-    const system = this.#system;
-    if (system === null || descriptor < 0) return this.scanSoon();
-    // The connection may have ended since the last scan, and its descriptor may have been reused.
-    const localPort = system.localPortOf(descriptor);
-    const peer = localPort === 0 ? null : system.peerOf(descriptor);
-    if (peer !== null && key === `${localPort} ${unmapAddress(peer.address)} ${peer.port}`)
-      system.reset(descriptor);
+    if (entry.descriptor < 0) this.scanSoon();
+    else if (this.#hasDescriptor(entry)) this.#system?.reset(entry.descriptor);
   }
 
   #remove(entry: Entry): void {

@@ -80,6 +80,7 @@ export class Listeners {
         if (protocol === "kafka") continue;
         this.#host.sockets.watch(parseAddress(bound.address).port, {
           requiresLogin: listener.mechanisms.length > 0,
+          requiresCertificate: listener.tls === "mutual",
           connectionBytes: bytesPerConnection(
             protocol === "grpc" ? "grpc" : "http",
             listener.tls !== "off",

@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { connect as connectTcp, type Socket } from "node:net";
 import { readFileSync } from "node:fs";
 import { until } from "../../../test/harness/until.ts";
+import { stallHandshakes } from "../../../test/hostile/stalled_handshake.ts";
 import { nodeId, type NodeId } from "../../base/ids.ts";
 import { peerFrameBytesMax, peerHandshakeMs, peerUnauthenticatedMax } from "../../base/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
@@ -498,6 +499,16 @@ test("server: a TLS peer does not log a probe as a failed handshake", async () =
   peer.peers.setPeers([local.address]);
   await until("the peer is connected", () => local.events.includes("up 2"));
   expect(peer.lines.join()).not.toContain("peer-rejected");
+});
+
+test("server: a TLS peer closes stalled handshakes with large certificates", async () => {
+  const authority = await createAuthority();
+  const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
+  const local = new TestNode({ node: one, tls: { ...certificate, ca: authority.cert } });
+  const sockets = await stallHandshakes(local.peers.port, 3);
+  await until("two are closed", () => sockets.filter((each) => each.destroyed).length >= 2);
+  expect(local.lines.join()).toContain("TLS handshake memory exhausted");
+  for (const socket of sockets) socket.destroy();
 });
 
 test.each(["control", "request"] as const)(

@@ -8,10 +8,11 @@
 import type { TCPSocketListener } from "bun";
 import type { NodeId } from "../../base/ids.ts";
 import { Budget, type Claim } from "../../base/budget.ts";
-import { peerUnauthenticatedMax } from "../../base/limits.ts";
+import { peerHandshakeBytesMax, peerUnauthenticatedMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { countAccept } from "../sockets/accept_limit.ts";
 import { AssemblyPool } from "../sockets/frame_decoder.ts";
+import { chargeSocketHandshake } from "../sockets/handshake_memory.ts";
 import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 import { appendChecksum, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
@@ -37,6 +38,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   readonly #unauthenticated: Map<InboundConnection, Claim>;
   /** By remote address, so that a flood cannot evict the handshakes of a node. */
   readonly #handshakes = new Budget(peerUnauthenticatedMax);
+  readonly #handshakeMemory = new Budget(peerHandshakeBytesMax);
   /** Further channels on the same listener. They follow this transport's peer list. */
   readonly #channels: PeerTransport[] = [];
   readonly #inbound = new Map<NodeId, InboundConnection>();
@@ -254,7 +256,16 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     countAccept(socket.listener);
     const inbound = new InboundConnection(this, socket);
     socket.data = inbound;
-    const slot = this.#handshakes.claim(socket.remoteAddress, () => inbound.close());
+    const from = socket.remoteAddress;
+    if (this.self.tls !== null)
+      chargeSocketHandshake(socket, this.#handshakeMemory, from, () =>
+        this.logRejection({
+          from,
+          reason: "TLS handshake memory exhausted",
+          remedy: "allow only nodes to reach this port, or use a smaller certificate chain",
+        }),
+      );
+    const slot = this.#handshakes.claim(from, () => inbound.close());
     this.#unauthenticated.set(inbound, slot);
     slot.resize(1);
   }

@@ -21,6 +21,7 @@ import { KafkaConnection, type KafkaSocket } from "./connection.ts";
 import { countAccept } from "../../sockets/accept_limit.ts";
 import { closeSocket } from "../../sockets/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
+import { chargeSocketHandshake, releaseHandshake } from "../../sockets/handshake_memory.ts";
 import { RequestBudget } from "./request_budget.ts";
 
 /** Dynamic configs. A change to `bytesMax` affects only new connections. */
@@ -106,7 +107,7 @@ export class KafkaListener {
       port: endpoint.port,
       ...(tls !== null && { tls, reusePort: true }),
       socket: {
-        open: (socket) => this.#accept(socket, endpoint, tls === null),
+        open: (socket) => this.#accept(socket, endpoint, tls),
         // With this handler, Bun calls `open` before the handshake, so the limits apply to it too.
         ...(tls !== null && {
           handshake: (socket: KafkaSocket, success: boolean, problem: Error | null) => {
@@ -126,6 +127,7 @@ export class KafkaListener {
                 return connection.close("TLS handshake failed");
               }
               connection.certificate = identity;
+              releaseHandshake(socket);
             }
             if (!success) return connection.close("TLS handshake failed");
             connection.isHandshaking = false;
@@ -154,10 +156,15 @@ export class KafkaListener {
     });
   }
 
-  #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, isPlaintext: boolean): void {
+  #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, tls: ServerTls | null): void {
     const host = this.#host;
+    const isPlaintext = tls === null;
     countAccept(socket.listener);
     const address = unmapAddress(socket.remoteAddress);
+    if (tls?.requestCert === true)
+      chargeSocketHandshake(socket, host.budgets.logins, address, () =>
+        socket.data?.close("TLS handshake memory exhausted"),
+      );
     if (!this.#canAccept(address)) {
       this.#rejectedCount += 1;
       host.countRejection("too many connections", address);

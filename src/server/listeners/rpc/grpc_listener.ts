@@ -88,6 +88,9 @@ export class GrpcListener {
         if (!(Date.now() < expiresAt)) return void socket.destroy();
         this.#expiries.set(socket, expiresAt);
         socket.once("close", () => this.#expiries.delete(socket));
+        // Ends the charge for the handshake.
+        const { localPort = 0, remoteAddress: address = "", remotePort: port = 0 } = socket;
+        gateway.sockets.identify(localPort, { address, port }, null);
       }
       accept(socket);
     };
