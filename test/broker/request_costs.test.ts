@@ -221,6 +221,27 @@ test.each([
   expect(codes?.[0]).toBe(ErrorCode.NONE);
 });
 
+test("topics: a split request ends when its ACL is revoked", () => {
+  const authorization = {
+    mode: "on",
+    superUsers: ["User:ANONYMOUS"],
+    allowsUnprotected: false,
+  } as const;
+  const node = startNode({}, { authorization });
+  const acl = allow("tenant", ["All", "Topic"], "*");
+  node.cluster.commit({ kind: "create-acls", acls: [acl] });
+  const base = { numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] };
+  const topics = Array.from({ length: 2000 }, (_, i) => ({ ...base, name: `t${i}` }));
+  const call = sendAs(node, "tenant", "CreateTopics", { topics, validateOnly: false });
+  node.cluster.commit({ kind: "create-acls", acls: [{ ...acl, permission: "Deny" }] });
+  for (let i = 0; i < 10; i += 1) node.tick(10);
+  const codes = node.responseTo<CreateTopicsResponse>(call)?.topics.map((each) => each.errorCode);
+  expect([codes?.[0], codes?.at(-1)]).toEqual([
+    ErrorCode.NONE,
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+  ]);
+});
+
 test("topics: a large request is split, and one limit on partitions applies to all its parts", () => {
   const node = startNode();
   const propose = spyOn(node, "propose");

@@ -18,7 +18,7 @@ import {
   streamsMax,
 } from "../../base/limits.ts";
 import { NameMap } from "../../base/name_map.ts";
-import { clusterResource } from "../../contracts/access/acls.ts";
+import { type Action, clusterResource } from "../../contracts/access/acls.ts";
 import type {
   Command,
   CommandResult,
@@ -29,6 +29,7 @@ import type {
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import {
+  type BulkCommand,
   type ClusterImage,
   ConfigResource,
   configsOf,
@@ -141,6 +142,14 @@ const epochConfigs = [
   "pyralog.write.quorum.floor",
 ];
 
+interface ClientRequest {
+  readonly call: Call;
+  /** The memory of the request. */
+  readonly bytes: number;
+  /** Checks the login and the ACLs again, because a part may have waited. Null if they still allow it. */
+  readonly authorize: (part: BulkCommand) => CommandResult | null;
+}
+
 export class ClientProposals {
   /** Set at shutdown, so that split requests end, and are audited, before the node exits. */
   isStopping = false;
@@ -190,19 +199,29 @@ export class ClientProposals {
   propose<C extends Command>(call: Call, command: C, done: (outcome: OutcomeOf<C>) => void): void {
     const { access, image } = this.#env;
     const bytes = bytesOf([call.clientId, call.request], new Set());
+    const [isLoggedIn, aclVersion] = [access.watchLogin(call), image.authorizer.version];
+    const authorize = (part: BulkCommand): CommandResult | null => {
+      if (!isLoggedIn()) return loggedOut;
+      const { isEnabled, version } = this.#env.image.authorizer;
+      if (!isEnabled || version === aclVersion) return null;
+      const orCluster = part.kind === "create-topics" ? "Create" : undefined;
+      const denied = actionsOf(part).find((action) => !access.isAllowed(call, action, orCluster));
+      return denied === undefined ? null : access.deny(call, denied);
+    };
+    const request = { call, bytes, authorize };
     const parts = isBulk(command) ? splitCommand(image, command) : [];
-    if (!isBulk(command) || parts.length <= 1) return this.#propose(call, bytes, command, done);
+    if (!isBulk(command) || parts.length <= 1) return this.#propose(request, command, done);
     const outcomes: Outcome[] = [];
     const finish = (rest: CommandResult): void =>
       done(joinOutcomes(command, outcomes, rest) as OutcomeOf<C>); // proof: it has the command's kind
     const error = command.kind === "alter-configs" ? null : validateAddedPartitions(image, command);
     if (error !== null) return finish(error);
-    const [isLoggedIn, deadline] = [access.watchLogin(call), this.#env.now + splitMsMax];
+    const deadline = this.#env.now + splitMsMax;
     const proposeNext = (): void => {
       const part = parts[outcomes.length];
-      if (part === undefined || !isLoggedIn()) return finish(loggedOut);
-      if (this.isStopping || this.#env.now > deadline) return finish(unfinished);
-      this.#propose(call, bytes, part, (outcome) => {
+      if (part === undefined || this.isStopping || this.#env.now > deadline)
+        return finish(unfinished);
+      this.#propose(request, part, (outcome) => {
         if (outcome.kind === "rejected") return finish(outcome.result);
         outcomes.push(outcome);
         proposeNext();
@@ -211,14 +230,13 @@ export class ClientProposals {
     proposeNext();
   }
 
-  /** `bytes` is the memory of the request. */
   #propose<C extends Command>(
-    call: Call,
-    bytes: number,
+    request: ClientRequest,
     command: C,
     done: (outcome: OutcomeOf<C>) => void,
   ): void {
     const { budgets, image } = this.#env;
+    const { call, bytes } = request;
     const slots = this.#slots;
     // The controller has one queue for all nodes. One part of it stays free for their own commands.
     slots.capacity = proposalsMax / ([...image.nodes()].length + 1);
@@ -243,7 +261,7 @@ export class ClientProposals {
     if (this.#isLogTooFast) this.#excessWeights.set(owner, excess + weight);
     this.#pending.charge(owner, weight);
     budgets.requests.charge(owner, bytes);
-    this.#send(call, command, (outcome) => {
+    this.#send(request, command, (outcome) => {
       slots.charge(owner, -1);
       this.#pendingPartitionCount -= promised;
       this.#pending.charge(owner, -weight);
@@ -257,16 +275,21 @@ export class ClientProposals {
    * The controller plans bulk commands in order, a limited amount per tick, and does not know their
    * owners. So an owner's backlog waits here, where it does not delay the commands of other owners.
    */
-  #send(call: Call, command: Command, done: (outcome: Outcome) => void): void {
+  #send(
+    { call, authorize }: ClientRequest,
+    command: Command,
+    done: (outcome: Outcome) => void,
+  ): void {
     const env = this.#env;
     if (!isBulk(command)) return env.propose(command, done);
     const owner = ownerOf(call);
     const work = planningWorkOf(env.image, command).reduce((sum, each) => sum + each, 0);
-    const [isLoggedIn, queuedAt] = [env.access.watchLogin(call), env.now];
+    const queuedAt = env.now;
     const queue = this.#waiting.get(owner) ?? [];
     this.#waiting.set(owner, queue);
     queue.push(() => {
-      if (!isLoggedIn()) return done({ kind: "rejected", result: loggedOut });
+      const denial = authorize(command);
+      if (denial !== null) return done({ kind: "rejected", result: denial });
       if (env.now - queuedAt > (this.isStopping ? 0 : proposalWaitMs))
         return done({ kind: "rejected", result: unfinished });
       this.#planning.charge(owner, work);
@@ -423,6 +446,18 @@ export class ClientProposals {
     const { refilledAt, intervalMs } = allowance;
     refilledAt.set(subject, (refilledAt.get(subject) ?? 0) - intervalMs);
   }
+}
+
+function actionsOf(command: BulkCommand): Action[] {
+  if (command.kind !== "alter-configs") {
+    const operation = command.kind === "create-topics" ? "Create" : "Alter";
+    return command.topics.map(({ name }) => [operation, "Topic", name]);
+  }
+  return command.changes.map(({ resource, name }) => {
+    if (resource === "topic") return ["AlterConfigs", "Topic", name];
+    if (resource === "group") return ["AlterConfigs", "Group", name];
+    return ["AlterConfigs", "Cluster", clusterResource];
+  });
 }
 
 /** The partitions that a command adds to each of its topics if the controller accepts it. */

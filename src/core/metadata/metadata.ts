@@ -58,7 +58,13 @@ export { plan } from "./plan/plan.ts";
 export { tooLarge } from "./plan/plan_result.ts";
 export { metadataWeightMaxOf } from "./metadata_weights.ts";
 export { metadataWeightsOf, totalMetadataWeightOf } from "./plan/metadata_space.ts";
-export { isBulk, joinOutcomes, planningWorkOf, splitCommand } from "./plan/bulk_commands.ts";
+export {
+  type BulkCommand,
+  isBulk,
+  joinOutcomes,
+  planningWorkOf,
+  splitCommand,
+} from "./plan/bulk_commands.ts";
 export { configsOf } from "./plan/plan_configs.ts";
 export {
   partitionLimitOf,

@@ -8,7 +8,7 @@ import type { ClusterImage } from "../image/image.ts";
 import { configsOf } from "./plan_configs.ts";
 import { requestedPartitions } from "./plan_topics.ts";
 
-type BulkCommand = Extract<
+export type BulkCommand = Extract<
   Command,
   { kind: "alter-configs" | "create-topics" | "create-partitions" }
 >;
