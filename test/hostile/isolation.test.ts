@@ -11,7 +11,7 @@ import { basic, login } from "../harness/servers/secured.ts";
 import { jsonType } from "../http/http.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
-import { attacks, launch } from "./attacks.ts";
+import { attacks, http2Frame, http2Requests, launch } from "./attacks.ts";
 import {
   call,
   poolsOf,
@@ -304,3 +304,26 @@ test("[system] isolation: idle connections leave descriptors for the log and for
     await limited.dispose();
   }
 }, 120_000);
+
+test("[system] isolation: thousands of canceled HEAD requests with a long URL end their connection", async () => {
+  // Source: RFC 7541, section 6. The first request stores the authority and the path in the table.
+  const start = [2, 4, ...Buffer.from("HEAD"), 0x86];
+  const path = [...Buffer.from("/healthz?"), ...Buffer.alloc(3830, 0xe9)];
+  const stored = [0x41, 9, ...Buffer.from("localhost"), 0x44, 0x7f, 0x80, 29, ...path];
+  const frames = [http2Requests(0, {}), http2Frame(1, 5, 1, Buffer.from([...start, ...stored]))];
+  for (let stream = 3; stream < 30_000; stream += 2)
+    frames.push(
+      http2Frame(1, 5, stream, Buffer.from([...start, 0xbf, 0xbe])),
+      http2Frame(3, 0, stream, Buffer.of(0, 0, 0, 8)),
+    );
+  const fresh = await Server.start({ node: settingsFor("512MB") });
+  const socket = connect(targetOf(fresh).http, "127.0.0.1").on("error", () => {});
+  socket.resume().write(Buffer.concat(frames));
+  try {
+    await until("the connection is closed", () => socket.closed, 20_000);
+    expect(peakRssBytes(fresh.pid)).toBeLessThan(512e6);
+  } finally {
+    socket.destroy();
+    await fresh.dispose();
+  }
+}, 60_000);

@@ -184,6 +184,14 @@ export class SocketTable {
     this.#options?.setResetOnClose(descriptor, isOn);
   }
 
+  /** Closes the connections of the same owner, or else of the same address without a login, unread. */
+  closeAllLike({ owner, address }: ClientSocket, reason: string): void {
+    this.scanNow(this.#host.now());
+    for (const entry of this.#byKey.values())
+      if (entry.owner === owner && (owner !== null || entry.address === address))
+        entry.close(reason);
+  }
+
   /** Starts the next scan without waiting for its interval. */
   scanSoon(): void {
     this.#scanAt = 0;

@@ -3,6 +3,7 @@
 
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { gatewayRequestBytes, streamBytes } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import type { Claim } from "../../base/budget.ts";
 import {
   type Budgets,
@@ -41,6 +42,8 @@ const turnMsMax = 10;
 const longTurnMs = 100;
 /** How many requests may continue together before the clock has measured the work of any. */
 const burstMax = 8;
+/** How many requests of an owner may start without a time slice once a turn is long. */
+const skippedSlicesMax = 16;
 
 export class Gateway {
   readonly log: Log;
@@ -69,6 +72,8 @@ export class Gateway {
   #roundRobin = 0;
   #isStopped = false;
   #burstSize = 0;
+  /** By owner, the requests that have started without a time slice since this turn became long. */
+  readonly #skippedSlices = new NameMap<string, number>();
   /** When this turn started its first request, in monotonic ms, and the end of the turn. */
   #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
 
@@ -140,6 +145,24 @@ export class Gateway {
     return this.#takeSlice(owner, this.joinBurst(), hold, bytes);
   }
 
+  get isTurnLong(): boolean {
+    return performance.now() - this.#currentTurn().start > longTurnMs;
+  }
+
+  get endOfTurn(): Promise<void> {
+    return this.#currentTurn().end;
+  }
+
+  /** For a request that should not wait. Returns false if its owner has done that too often. */
+  trySkipSlice(owner: string): boolean {
+    this.checkMemory();
+    if (!this.isTurnLong) return true;
+    if (this.#skippedSlices.size === 0) void this.endOfTurn.then(() => this.#skippedSlices.clear());
+    const count = (this.#skippedSlices.get(owner) ?? 0) + 1;
+    this.#skippedSlices.set(owner, count);
+    return count <= skippedSlicesMax;
+  }
+
   /**
    * Counts a request that continues, and returns true if it must wait for a slice. Requests that resume
    * from one promise run in lockstep, so all of them would find time left before the first one works.
@@ -162,9 +185,9 @@ export class Gateway {
   ): Promise<void> | null {
     const { slices } = this.#host;
     this.checkMemory();
-    const { start } = this.#currentTurn();
+    const { isTurnLong } = this;
     // Called even if the request must wait, because it schedules the turn that resumes the request.
-    const canStart = slices.tryStart(owner, mustWait || performance.now() - start > longTurnMs);
+    const canStart = slices.tryStart(owner, mustWait || isTurnLong);
     if (canStart && !mustWait) return null;
     const { promise, resolve } = Promise.withResolvers<void>();
     const cancel = slices.wait(owner, () => {

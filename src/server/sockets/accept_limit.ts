@@ -30,11 +30,11 @@ function endTurn(): void {
   suspended.clear();
 }
 
-/** `SharedListeners.memory` has a lock, the number of listeners, and their descriptors. */
-const [lockAt, countAt, descriptorsAt] = [0, 1, 2];
+/** `SharedListeners.memory` has a lock, whether the data thread waits for it, and the listeners. */
+const [lockAt, isWantedAt, countAt, descriptorsAt] = [0, 1, 2, 3];
 const sharedListenersMax = 1024;
-/** Long enough for the accept loop to call `accept` again. Otherwise the next tick repeats it. */
-const interruptMs = 1;
+/** Ticks of the data thread until a suspension ends. Other clients' requests need several turns. */
+const restTicks = 3;
 
 /** The data thread's listeners that the control thread may interrupt. */
 export class SharedListeners {
@@ -51,7 +51,10 @@ export class SharedListeners {
   /** Code that closes or inspects a listener must run here, or it could find a suspended one. */
   withLock(use: () => void): void {
     if (this.#isLocked) return use();
-    while (Atomics.compareExchange(this.memory, lockAt, 0, 1) !== 0) Bun.sleepSync(interruptMs);
+    // The control thread releases the lock at its next tick.
+    Atomics.store(this.memory, isWantedAt, 1);
+    while (Atomics.compareExchange(this.memory, lockAt, 0, 1) !== 0) Bun.sleepSync(1);
+    Atomics.store(this.memory, isWantedAt, 0);
     this.#isLocked = true;
     try {
       use();
@@ -68,28 +71,44 @@ export class AcceptWatchdog {
   #dataTicks = -1;
   /** Connections were waiting at the last check, and the data thread has not ticked since. */
   #wasWaiting = false;
+  /** The data thread's tick count when `#resumes` was set. */
+  #suspendedAt = 0;
+  /** Of the suspended listeners. The lock is held while there are any. */
+  #resumes: (() => void)[] = [];
 
   /** `memory` is that of the data thread's `SharedListeners`. */
   constructor(memory: Int32Array) {
     this.#memory = memory;
   }
 
-  /** Call at each tick, with the data thread's tick count. Returns true if connections are waiting. */
+  /** Call at each tick, with the data thread's tick count. Returns true if it needs frequent ticks. */
   check(dataTicks: number): boolean {
     const memory = this.#memory;
     const hasTicked = dataTicks !== this.#dataTicks;
     this.#dataTicks = dataTicks;
-    if (hasTicked) return (this.#wasWaiting = false);
-    if (memory[countAt] === 0 || Atomics.compareExchange(memory, lockAt, 0, 1) !== 0) return false;
-    const sockets = (system ??= TcpSockets.open());
-    const descriptors = memory.subarray(descriptorsAt, descriptorsAt + (memory[countAt] ?? 0));
-    const waiting = [...descriptors].filter((each) => sockets?.hasWaitingConnections(each));
-    if (this.#wasWaiting && waiting.length > 0) {
-      const resumes = waiting.map((each) => sockets?.suspendListener(each));
-      Bun.sleepSync(interruptMs);
-      for (const resume of resumes) resume?.();
+    const isLocked = this.#resumes.length > 0;
+    const isOver = dataTicks >= this.#suspendedAt + restTicks;
+    if (isLocked && (isOver || Atomics.load(memory, isWantedAt) === 1)) {
+      for (const resume of this.#resumes.splice(0)) resume();
+      Atomics.store(memory, lockAt, 0);
+      return (this.#wasWaiting = false);
     }
-    Atomics.store(memory, lockAt, 0);
-    return (this.#wasWaiting = waiting.length > 0);
+    if (hasTicked || memory[countAt] === 0) {
+      this.#wasWaiting = false;
+      return isLocked;
+    }
+    const sockets = (system ??= TcpSockets.open());
+    if (sockets === null) return false;
+    if (!isLocked && Atomics.compareExchange(memory, lockAt, 0, 1) !== 0) return false;
+    // During a suspension, the data thread can enter the loop of another listener.
+    const descriptors = memory.subarray(descriptorsAt, descriptorsAt + (memory[countAt] ?? 0));
+    const waiting = [...descriptors].filter((each) => sockets.hasWaitingConnections(each));
+    for (const descriptor of this.#wasWaiting ? waiting : []) {
+      this.#resumes.push(sockets.suspendListener(descriptor));
+      this.#suspendedAt = dataTicks;
+    }
+    if (this.#resumes.length === 0) Atomics.store(memory, lockAt, 0);
+    this.#wasWaiting = waiting.length > 0;
+    return this.#wasWaiting || isLocked;
   }
 }

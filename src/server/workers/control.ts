@@ -140,13 +140,13 @@ class ControlServer implements ControlEffects, PeerSink {
     });
     this.#loopMonitor = new EventLoopMonitor(start.loopStats);
     const watchdog = new AcceptWatchdog(start.dataListeners);
-    let hasWaitingConnections = false;
+    let isWatching = false;
     this.#ticker = new Ticker(
       (now, intervalMs) => {
         this.#tick(now, intervalMs);
-        hasWaitingConnections = watchdog.check(f64At(start.dataActivity, Activity.ticks));
+        isWatching = watchdog.check(f64At(start.dataActivity, Activity.ticks));
       },
-      () => hasWaitingConnections || this.#node.hasPeers || !this.#node.isIdle,
+      () => isWatching || this.#node.hasPeers || !this.#node.isIdle,
     );
   }
 

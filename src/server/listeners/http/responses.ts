@@ -5,12 +5,13 @@
 import type { Elysia } from "elysia";
 import type { Claim } from "../../../base/budget.ts";
 import { gatewayRequestBytes } from "../../../base/limits.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import type { ClientSocket } from "../../access/socket_table.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { hasIntegerName, hasIntegerParameter } from "../../requests/integer_names.ts";
-import { findSession } from "./authentication.ts";
+import { bufferedBytesOf, findSession } from "./authentication.ts";
 
 /** Larger responses are streamed in chunks of this size. */
 export const chunkBytes = 32 * 1024;
@@ -19,6 +20,8 @@ export const chunkBytes = 32 * 1024;
  * sent in the next turn, when Bun knows whether the client reads.
  */
 const coalescedBytesMax = 256;
+const shortUrlCharsMax = 512;
+const lateUrlCharsMax = 1024 * 1024;
 const encoder = new TextEncoder();
 
 type Source = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
@@ -140,12 +143,6 @@ function chargedStream(
   return new ReadableStream({ pull, cancel: end }, { highWaterMark: 0 });
 }
 
-/** Bun buffers a megabyte of a body that is not being read, so such a request must not wait. */
-function hasLargeBody({ method, headers }: Request): boolean {
-  if (method === "GET") return false;
-  return !(Number(headers.get("content-length") ?? Number.NaN) <= gatewayRequestBytes);
-}
-
 /** Includes the status and the headers that Bun adds. */
 function headerBytesMaxOf({ headers }: Response): number {
   let bytes = 2 * headerBytes;
@@ -167,8 +164,8 @@ export function trackRequests(
   gateway: Gateway,
 ): void {
   const { budgets, sockets } = gateway;
-  const socketOf = (request: Request) =>
-    sockets.identify(app.server?.port ?? 0, app.server?.requestIP(request) ?? null, null);
+  /** By owner, the characters of long URLs since this turn of the event loop became long. */
+  const urlChars = new NameMap<string, number>();
   const finish = (
     request: Request,
     socket: ClientSocket | null,
@@ -199,21 +196,38 @@ export function trackRequests(
     if (shared === undefined) return chargeResponse(response, hold);
     return new Response(chargedStream(shared, null, hold, { isShared: true }), response);
   };
-  const nextSlice = ({ owner, address, close }: ClientSocket) =>
-    gateway.nextSlice(owner ?? budgets.logins.ownerOf(address), (endWait) =>
+  const nextSlice = ({ owner, address, close }: ClientSocket, bodyBytes: number) => {
+    const sliceOwner = owner ?? budgets.logins.ownerOf(address);
+    // Bun buffers a megabyte of a body that is not being read, so such a request should not wait.
+    if (bodyBytes > gatewayRequestBytes && gateway.trySkipSlice(sliceOwner)) return null;
+    const hold = (endWait: () => void): Claim =>
       (owner === null ? budgets.logins : budgets.requests).claim(owner ?? address, () => {
         endWait();
         close("request memory exhausted");
-      }),
-    );
+      });
+    return gateway.nextSlice(sliceOwner, hold, bodyBytes);
+  };
+  /** HTTP/2 repeats a URL in one byte, and Bun takes up to 0.2 ms to escape it before any code runs. */
+  const limitUrls = (socket: ClientSocket, request: Request): void => {
+    if (!gateway.isTurnLong) return;
+    if (urlChars.size === 0) void gateway.endOfTurn.then(() => urlChars.clear());
+    const owner = socket.owner ?? socket.address;
+    const chars = (urlChars.get(owner) ?? 0) + Math.max(0, request.url.length - shortUrlCharsMax);
+    urlChars.set(owner, chars);
+    if (chars > lateUrlCharsMax) sockets.closeAllLike(socket, "too many long URLs at once");
+  };
   const wrapper = (handle: Handler) => async (request: Request) => {
-    const socket = socketOf(request);
-    if (socket?.isClosed === false && !hasLargeBody(request)) {
-      const slice = nextSlice(socket);
+    const peer = app.server?.requestIP(request);
+    const socket = sockets.identify(app.server?.port ?? 0, peer ?? null, null);
+    if (socket?.isClosed === false) limitUrls(socket, request);
+    if (socket?.isClosed === false) {
+      const slice = nextSlice(socket, bufferedBytesOf(request));
       if (slice !== null) await slice;
     }
-    // Bun starts every request that it has read, which can be thousands on a closed connection.
-    if (socket?.isClosed === true) return new Response(null, { status: 503 });
+    // Bun starts every request that it has read, which can be thousands on a connection that has been
+    // reset, and so has no peer. Only pending ones count toward its limits, which end the read early.
+    if (peer === null || socket?.isClosed === true)
+      return gateway.endOfTurn.then(() => new Response(null, { status: 503 }));
     // No route reads cookies, but Elysia would parse their names and JSON values for a WebSocket.
     request.headers.delete("cookie");
     try {
