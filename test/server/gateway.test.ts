@@ -48,6 +48,11 @@ const app = createApi(gateway, {} as never, () => {}).listen({
   port: 0,
   websocket: rawMessages,
 });
+// A request from `app.handle` has no connection, and would look like one that has been reset.
+const { server } = app;
+if (server === null) throw new Error("the server did not start");
+const requestIP = server.requestIP.bind(server);
+server.requestIP = (request) => requestIP(request) ?? { address: "", port: 0, family: "IPv4" };
 const clock = setInterval(() => node.tick(10), 10);
 
 afterAll(async () => {
