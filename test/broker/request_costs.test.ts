@@ -3,12 +3,14 @@
 import { expect, spyOn, test } from "bun:test";
 import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incremental_alter_configs.ts";
 import type { CreateTopicsResponse } from "../../proto/kafka/19_create_topics.ts";
+import type { CreatePartitionsResponse } from "../../proto/kafka/37_create_partitions.ts";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   batchRecordsMax,
   peerProbeIntervalMs,
   planningWorkPerTick,
+  proposalWaitMs,
   slotQuarantineMs,
 } from "../../src/base/limits.ts";
 import { planMemory } from "../../src/contracts/host/memory_plan.ts";
@@ -40,6 +42,12 @@ import {
   withTopic,
 } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
+
+const authorization = {
+  mode: "on",
+  superUsers: ["User:ANONYMOUS"],
+  allowsUnprotected: false,
+} as const;
 
 function sendAs(node: ScriptedNode, user: string, api: ApiName, request: object, connection = 1) {
   const call = { ...node.createCall(api, 7, request, connection), principal: `User:${user}` };
@@ -221,12 +229,40 @@ test.each([
   expect(codes?.[0]).toBe(ErrorCode.NONE);
 });
 
+test("proposals: a command that has waited too long for its turn is not sent", () => {
+  const node = withTopic();
+  const held: number[] = [];
+  node.propose = (id) => void held.push(id);
+  const padding = " ".repeat(32_000);
+  const calls = Array.from({ length: 3 }, () =>
+    sendAs(node, "tenant", "IncrementalAlterConfigs", setConfig("retention.ms", `${padding}1`)),
+  );
+  node.cluster.tick(proposalWaitMs + 1000, 1000);
+  const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
+  for (const request of held.splice(0))
+    node.step({ kind: "proposed", request, outcome: { kind: "rejected", result } });
+  const codes = calls.map(
+    (call) => node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode,
+  );
+  expect(codes).toEqual([result.code, result.code, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
+});
+
+test("partitions: the results of a split request keep the order of its topics", () => {
+  const node = withTopic();
+  const topics = Array.from({ length: 500 }, (_, i) => ({
+    name: i === 300 ? "t" : `missing-${i}`,
+    count: 9,
+    assignments: null,
+  }));
+  const request = { topics, timeoutMs: 1000, validateOnly: false };
+  const results = node.request<CreatePartitionsResponse>("CreatePartitions", 3, request)?.results;
+  expect(results?.filter(({ errorCode }) => errorCode === ErrorCode.NONE)).toMatchObject([
+    { name: "t" },
+  ]);
+  expect(node.node.broker.image.partitionCount).toBe(9);
+});
+
 test("topics: a split request ends when its ACL is revoked", () => {
-  const authorization = {
-    mode: "on",
-    superUsers: ["User:ANONYMOUS"],
-    allowsUnprotected: false,
-  } as const;
   const node = startNode({}, { authorization });
   const acl = allow("tenant", ["All", "Topic"], "*");
   node.cluster.commit({ kind: "create-acls", acls: [acl] });
@@ -324,11 +360,6 @@ test.each([
 ])(
   "configs: only an administrator adds to many sealed epochs (%s the partition limit)",
   (_, partitionCount, countMax) => {
-    const authorization = {
-      mode: "on",
-      superUsers: ["User:ANONYMOUS"],
-      allowsUnprotected: false,
-    } as const;
     const node = startNode({}, { authorization });
     const { image } = node.node.broker;
     if (partitionCount > 1) limitTo100Partitions(node);
