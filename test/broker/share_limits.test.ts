@@ -6,7 +6,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset, slot as slotOf } from "../../src/base/ids.ts";
 import { abortedPerPartitionMax, lookupsPerOwnerMax } from "../../src/base/limits.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
-import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
+import { AcknowledgeType, ShareSessionEpoch, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { abortedEntryBytes } from "../../src/core/broker/fetch/fetches.ts";
 import { requestsPerTickMax } from "../../src/core/broker/share/loaded_partitions.ts";
@@ -425,6 +425,26 @@ test.each([300_000, 120_000])(
     expect(served.size).toBe(count);
   },
 );
+
+test("share limits: a user's idle state does not keep out its next session", () => {
+  const cluster = startQueue();
+  const topicsWith = createWide(cluster, 250, 1);
+  const worker = new Worker(cluster, "a");
+  const { shares, budgets } = worker.node.node.broker;
+  const { responses } = budgets;
+  responses.capacity = 850_000;
+  const request = { topics: topicsWith(), shareSessionEpoch: ShareSessionEpoch.sessionless };
+  worker.fetch({ ...request, maxRecords: 0 });
+  expect([...shares.loaded.all()]).toHaveLength(250);
+  // The user's reads have the rest of its share.
+  const owner = responses.holders()[0]?.owner ?? "";
+  responses.charge(owner, 35_000);
+  responses.charge("User:other", 100_000);
+  expect(responses.roomFor(owner)).toBeLessThan(250 * 256);
+  expect(worker.fetch(request).errorCode).toBe(ErrorCode.NONE);
+  responses.charge(owner, 35_000);
+  expect(worker.fetch(request).errorCode).toBe(ErrorCode.SHARE_SESSION_LIMIT_REACHED);
+});
 
 test("share limits: a fetch that finds nothing continues with the partitions that had no room", () => {
   const cluster = startQueue();

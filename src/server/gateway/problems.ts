@@ -197,6 +197,7 @@ const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
   ]),
   [ErrorCode.SECURITY_DISABLED, ["authorization-disabled", "The change needs a restart."]],
   [ErrorCode.THROTTLING_QUOTA_EXCEEDED, ["quota-exceeded", retryLater]],
+  [ErrorCode.SHARE_SESSION_LIMIT_REACHED, ["busy", retryLater]],
 ]);
 
 /** For a request that may or may not have been executed. */

@@ -19,6 +19,8 @@ const rangeBytes = 128;
 const poolFractionMax = 2 / 3;
 /** New state leaves the rest of that part, and of the pool, to the locks that it is opened for. */
 const openFractionMax = 15 / 16;
+/** Relative to a partition's state, its entry in a session takes an eighth. The rest is for a read. */
+const sessionFraction = 1 / 5;
 /** The ranges whose locks one tick checks for an owner. The save of a partition counts as 50. */
 const rangesPerTickMax = 20_000;
 /** A coordinator that is loading or busy gets an owner's retries after a backoff, and this far apart. */
@@ -91,6 +93,19 @@ export class LoadedPartitions implements Pacing {
       }
       return (this.#openCounts.get(owner) ?? 0) < requestsPerTickMax ? "now" : "later";
     };
+  }
+
+  /**
+   * Whether the owner may add to its sessions beyond its share of `responses`. Its state can take most
+   * of that share for minutes, and would keep out the sessions that need the state.
+   */
+  hasSessionRoom(owner: string, addedBytes: number): boolean {
+    const { responses } = this.#host.budgets;
+    const stateBytes = this.#memory.heldBy(owner);
+    return (
+      responses.heldBy(owner) + addedBytes <= (1 + sessionFraction) * stateBytes &&
+      responses.used + addedBytes <= openFractionMax * responses.capacity
+    );
   }
 
   /** Unread responses can fill the pool, and must give way to an owner that has little state. */

@@ -11,7 +11,7 @@ import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
-import { removeFrom } from "./loaded_partitions.ts";
+import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
 import type { ShareHost } from "./share_host.ts";
 
 const epochMax = 0x7fffffff;
@@ -92,6 +92,7 @@ interface Claims {
 
 export class ShareSessions {
   readonly #host: ShareHost;
+  readonly #loaded: LoadedPartitions;
   readonly #onEnd: (sessions: readonly ShareSession[]) => void;
   readonly #byKey = new NameMap<string, ShareSession>();
   readonly #byConnection = new Map<number, Set<ShareSession>>();
@@ -102,8 +103,13 @@ export class ShareSessions {
   readonly #places: Budget;
 
   /** `onEnd` releases the members' records. It is not called for a session that is replaced. */
-  constructor(host: ShareHost, onEnd: (sessions: readonly ShareSession[]) => void) {
+  constructor(
+    host: ShareHost,
+    loaded: LoadedPartitions,
+    onEnd: (sessions: readonly ShareSession[]) => void,
+  ) {
     this.#host = host;
+    this.#loaded = loaded;
     this.#onEnd = onEnd;
     this.#places = new Budget(host.image.configs.brokerNumber("group.share.max.share.sessions"));
   }
@@ -157,7 +163,9 @@ export class ShareSessions {
     const growth = bytes - memory.amount;
     const fits =
       size <= Math.min(fetchSessionPartitionsMax, image.partitionCount + unknownPartitionsMax) &&
-      (growth <= 0 || budgets.responses.makeRoom(owner, growth));
+      (growth <= 0 ||
+        this.#loaded.hasSessionRoom(owner, growth) ||
+        budgets.responses.makeRoom(owner, growth));
     if (fits) memory.resize(bytes);
     else this.close([session]);
     return fits;

@@ -72,7 +72,7 @@ export class Shares implements PartitionFeature {
   constructor(host: ShareHost) {
     this.#host = host;
     this.loaded = new LoadedPartitions(host);
-    this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
+    this.sessions = new ShareSessions(host, this.loaded, (sessions) => this.#releaseAll(sessions));
     this.fetches = new ShareFetches(host, this.loaded);
     this.deadLetters = new DeadLetters(host);
   }
