@@ -335,8 +335,10 @@ export class Session implements Endpoint, Cluster {
   continueTrace(request: { readonly headers: Headers }): this {
     // Bun builds `headers` on first access.
     const header = this.gateway.isTracing ? request.headers.get("traceparent") : null;
-    if (header !== null)
-      this.caller = { ...this.caller, traceparent: header.slice(0, traceparentLength) };
+    if (header === null) return this;
+    // A substring would keep the whole header alive.
+    const traceparent = Buffer.from(header.slice(0, traceparentLength)).toString();
+    this.caller = { ...this.caller, traceparent };
     return this;
   }
 
