@@ -105,6 +105,30 @@ test("gateway: a session keeps a partition's queue only while it has batches in 
   expect([first === second, first === third]).toEqual([true, false]);
 });
 
+test("gateway: in a long turn, each owner skips a time slice at most 16 times", async () => {
+  const skips = (owner: string) =>
+    Array.from({ length: 20 }, () => gateway.trySkipSlice(owner)).filter(Boolean).length;
+  await gateway.endOfTurn;
+  const start = performance.now();
+  {
+    using now = spyOn(performance, "now").mockReturnValue(start);
+    expect(skips("a")).toBe(20);
+    now.mockReturnValue(start + 1000);
+    expect([skips("a"), skips("a"), skips("b")]).toEqual([16, 0, 16]);
+  }
+  await gateway.endOfTurn;
+  expect(skips("a")).toBeGreaterThanOrEqual(16);
+});
+
+test("gateway: a request whose connection has been reset does not run", async () => {
+  const peerOf = server.requestIP;
+  server.requestIP = () => null;
+  using authorize = spyOn(Session.prototype, "authorize");
+  const response = await handle("/v1/topics/narrow").finally(() => (server.requestIP = peerOf));
+  expect([response.status, await response.text()]).toEqual([503, ""]);
+  expect(authorize).not.toHaveBeenCalled();
+});
+
 test("gateway: the only owner's loop of local requests lets the event loop run", async () => {
   const session = new Session(gateway, caller);
   const state = { hasYielded: false };

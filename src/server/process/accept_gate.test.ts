@@ -36,6 +36,23 @@ test("server: without free descriptors, HTTP listeners pause until a scan has en
   expect(output).toBe("scanning\naccepted\n");
 });
 
+test("server: closing the connections of a client without a login spares users and other addresses", () => {
+  const output = run(`
+    const host = { slots, now: () => 0, countRejection() {} };
+    const logins = new SocketTable(host);
+    logins.watch(other.port, { requiresLogin: true, connectionBytes: 0 });
+    const peers = [["::1", null], ["::1", null], ["::2", null], ["::1", "a"], ["::2", "a"], ["::1", "b"]];
+    // These connections have no descriptors, so a scan would forget them.
+    logins.scanNow = () => {};
+    const sockets = peers.map(([address, owner], port) =>
+      logins.identify(other.port, { address, port }, owner && { owner, identity: null }));
+    for (const first of [0, 3]) {
+      logins.closeAllLike(sockets[first], "");
+      console.log(sockets.map(({ isClosed }) => Number(isClosed)).join(""));
+    }`);
+  expect(output).toBe("110000\n110110\n");
+});
+
 test("server: a memory sample and the first fetch survive a lack of descriptors", () => {
   const output = run(`
     await startFetchThread();
