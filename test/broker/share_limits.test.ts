@@ -6,7 +6,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset, slot as slotOf } from "../../src/base/ids.ts";
 import { abortedPerPartitionMax, lookupsPerOwnerMax } from "../../src/base/limits.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
-import { AcknowledgeType, ShareSessionEpoch, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
+import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { abortedEntryBytes } from "../../src/core/broker/fetch/fetches.ts";
 import { requestsPerTickMax } from "../../src/core/broker/share/loaded_partitions.ts";

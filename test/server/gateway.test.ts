@@ -121,10 +121,9 @@ test("gateway: in a long turn, each owner skips a time slice at most 16 times", 
 });
 
 test("gateway: a request whose connection has been reset does not run", async () => {
-  const peerOf = server.requestIP;
-  server.requestIP = () => null;
+  using _reset = spyOn(server, "requestIP").mockReturnValue(null);
   using authorize = spyOn(Session.prototype, "authorize");
-  const response = await handle("/v1/topics/narrow").finally(() => (server.requestIP = peerOf));
+  const response = await handle("/v1/topics/narrow");
   expect([response.status, await response.text()]).toEqual([503, ""]);
   expect(authorize).not.toHaveBeenCalled();
 });
