@@ -268,3 +268,39 @@ test("formats: the cache is bounded by the size of the parsed schemas", () => {
     tasks.encode(source("JSON", { pattern: `${i}${"a{1000}".repeat(60)}` }), ["1"], null);
   expect(heapBytes() - before).toBeLessThan(80e6);
 });
+
+const inheritedNames = Object.getOwnPropertyNames(Object.prototype).filter(
+  (name) => name[0] !== "_",
+);
+
+test.each(inheritedNames)("registry: a field named %s is an ordinary field", (name) => {
+  const json = `{"${name}":{"call":"x"}}`;
+  const proto = (fields: string) =>
+    source("PROTOBUF", `syntax = "proto3"; message M { ${fields} } message N { string call = 1; }`);
+  const schemas = [
+    source("AVRO", record("M", { [name]: record("N", { call: "string" }) })),
+    source("JSON", { properties: { [name]: { type: "object" } }, required: [name] }),
+    proto(`N ${name} = 1;`),
+    proto(`oneof choice { N ${name} = 1; }`),
+  ];
+  for (const schema of schemas) expect(decode(schema, encode(schema, json))).toBe(json);
+  const oneof = proto(`oneof ${name} { N n = 1; }`);
+  expect(decode(oneof, encode(oneof, '{"n":{}}'))).toBe('{"n":{}}');
+  const extension = `message M { extensions 1; } extend M { optional M ${name} = 1; }`;
+  expect(() => tasks.describe(source("PROTOBUF", extension), false)).toThrow("must not be named");
+});
+
+test("registry: Protobuf fields that differ only in underscores keep their own values", () => {
+  const schema = source(
+    "PROTOBUF",
+    "message M { optional string a_b = 1; optional M aB = 2; optional string c = 3; }",
+  );
+  const payload = Uint8Array.of(0, 0x0a, 1, 0x78, 0x12, 3, 0x1a, 1, 0x79);
+  expect(decode(schema, payload)).toBe('{"a_b":"x","aB":{"c":"y"}}');
+});
+
+test("registry: no Protobuf record can change a built-in function", () => {
+  const methods = [Reflect.get({}, "hasOwnProperty"), Reflect.get([], "push")];
+  methods.push(Reflect.get(Object(""), "trim"), Reflect.get(new Uint8Array(0), "subarray"));
+  expect(methods.map((each) => Object.isFrozen(each))).toEqual([true, true, true, true]);
+});

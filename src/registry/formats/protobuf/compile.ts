@@ -13,6 +13,7 @@ import {
 import * as pb from "@bufbuild/protobuf/wkt";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { checkFullName } from "../format.ts";
+import { separateLocalNames } from "./local_names.ts";
 import { candidatesOf, type OptionTarget, type OptionValues, setOption } from "./options.ts";
 import { fieldNumberMax, type ParsedFile, parseProto } from "./parser.ts";
 
@@ -39,6 +40,7 @@ export function link(proto: pb.FileDescriptorProto, resolve: ResolveImport): Pro
       : createFileRegistry(linkImports(proto.optionDependency, resolve), linked);
   const file = registry.getFile(proto.name);
   if (file === undefined) throw new Error("the descriptor has no file");
+  separateLocalNames(file);
   return { file, registry, defect: null };
 }
 
