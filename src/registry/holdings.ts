@@ -46,19 +46,24 @@ export class Holdings {
     this.#budget = budget;
   }
 
-  /** Call before an append. Throws `notPermitted` if it adds more than the owner has room for. */
-  admit(owner: string, changes: readonly Change[]): void {
+  /**
+   * Call before an append. Returns the bytes of the entries that it replaces or deletes. Throws
+   * `notPermitted` if it adds more than the owner has room for.
+   */
+  admit(owner: string, changes: readonly Change[]): number {
     const entries = changes.flatMap((change) => entryOf(change) ?? []);
-    const growth = entries.reduce(
-      (sum, { key, bytes }) => sum + bytes - (this.#entries.get(key)?.bytes ?? 0),
+    const replaced = entries.reduce(
+      (sum, { key }) => sum + (this.#entries.get(key)?.bytes ?? 0),
       0,
     );
+    const growth = entries.reduce((sum, { bytes }) => sum + bytes, -replaced);
     if (growth > 0 && !canAddState(this.#budget, owner, growth))
       throw new RegistryError(
         RegistryCode.notPermitted,
         `${owner} has used its share of the memory for schemas. Delete unused versions permanently, or raise server.memory_limit.`,
       );
     this.#appended = { owner, keys: new NameSet(entries.map(({ key }) => key)) };
+    return replaced;
   }
 
   /** A stored change always fits. An entry keeps the owner that created it. */

@@ -55,6 +55,11 @@ const writeTimeoutMs = 30_000;
 const queuedWritesMax = 1024;
 const conflictsBeforeInterrupt = 4;
 const backoffMsMax = 20;
+/**
+ * A replaced record is no longer charged, but every load reads it until compaction has removed it. So
+ * the owner's next write waits for the time that the replaced entries take at this rate.
+ */
+const replaced = { bytesPerMs: 1024, pauseMsMax: 5000 };
 
 export class RegistryStore {
   /** May be stale. Call `sync` first to see every acknowledged write. */
@@ -122,11 +127,14 @@ export class RegistryStore {
     if (this.#queuedWrites.heldBy(owner) > 0 && !this.#queuedWrites.canCharge(owner, 1))
       throw new RegistryError(RegistryCode.busy, "Too many writes are queued. Retry later.");
     this.#queuedWrites.charge(owner, 1);
+    const cost = { replacedBytes: 0 };
     const done = (this.#lastWriteOf.get(owner) ?? Promise.resolve()).then(() =>
-      this.#commit(plan, isIdempotent, writer),
+      this.#commit(plan, isIdempotent, writer, cost),
     );
-    const ended = Promise.allSettled([done]).then(() => {
+    const ended = Promise.allSettled([done]).then(async () => {
       this.#queuedWrites.charge(owner, -1);
+      const pauseMs = Math.min(cost.replacedBytes / replaced.bytesPerMs, replaced.pauseMsMax);
+      if (pauseMs > 0) await Bun.sleep(pauseMs);
       if (this.#lastWriteOf.get(owner) === ended) this.#lastWriteOf.delete(owner);
     });
     this.#lastWriteOf.set(owner, ended);
@@ -145,7 +153,12 @@ export class RegistryStore {
     return resolve;
   }
 
-  async #commit<T>(plan: Planner<T>, isIdempotent: boolean, writer: Writer<T>): Promise<T> {
+  async #commit<T>(
+    plan: Planner<T>,
+    isIdempotent: boolean,
+    writer: Writer<T>,
+    cost: { replacedBytes: number },
+  ): Promise<T> {
     let deadline = performance.now() + writeTimeoutMs;
     let leaveQueue = await this.#enqueue();
     /** The plan of an append that may have committed, or may still commit. */
@@ -173,7 +186,7 @@ export class RegistryStore {
         if (changes.length > 0) {
           writer.authorize();
           const records = recordsOf(changes, state, log.lineage);
-          this.#holdings.admit(writer.owner, changes);
+          cost.replacedBytes = this.#holdings.admit(writer.owner, changes);
           outcome = await log.append(records, end).catch((error: unknown) => {
             // The leader may have lost its role or its quorum after the append.
             if (!(error instanceof RegistryError)) uncertain = planned;

@@ -126,7 +126,7 @@ export function isJson(bytes: Uint8Array): boolean {
 
 // Each `after` function returns the position after the token at `start`, or -1 if it is malformed.
 
-function afterWhitespace(bytes: Uint8Array, start: number): number {
+export function afterWhitespace(bytes: Uint8Array, start: number): number {
   let at = start;
   while (at < bytes.length && isJsonWhitespace(bytes[at])) at += 1;
   return at;
@@ -139,7 +139,7 @@ function afterKey(bytes: Uint8Array, start: number): number {
   return bytes[at] === colon ? at + 1 : -1;
 }
 
-function afterScalar(bytes: Uint8Array, start: number): number {
+export function afterScalar(bytes: Uint8Array, start: number): number {
   const byte = bytes[start];
   if (byte === quote) return afterString(bytes, start);
   if (byte === minus || isDigit(byte)) return afterNumber(bytes, start);

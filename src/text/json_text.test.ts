@@ -14,6 +14,25 @@ test("json text: a value is spelled as JSON.stringify spells it", () => {
   );
 });
 
+test("json text: deep nesting does not multiply the bytes that are read", () => {
+  const readsOf = (depth: number): number => {
+    const json = Buffer.from(`${'{"a":['.repeat(depth)}"${"x".repeat(5000)}"${"]}".repeat(depth)}`);
+    let count = 0;
+    const counted = (bytes: Uint8Array): Uint8Array =>
+      new Proxy(bytes, {
+        get(_, key) {
+          count += 1;
+          if (key !== "subarray") return Reflect.get(bytes, key);
+          return (start: number, end: number) =>
+            end < 0 ? bytes.subarray(start, end) : counted(bytes.subarray(start, end));
+        },
+      });
+    expect(normalizeJson(counted(json)).text).toBe(json.toString());
+    return count;
+  };
+  expect(readsOf(15)).toBeLessThan(1.5 * readsOf(1));
+});
+
 test("json text: it is written in place", () => {
   const [a, b] = ['{"$&":1}', "[]"].map((text) => new JsonText(text));
   expect(stringifyJson({ a, list: [undefined, b] })).toBe('{"a":{"$&":1},"list":[null,[]]}');

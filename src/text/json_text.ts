@@ -3,7 +3,7 @@
 
 import { jsonValuesMax } from "../base/limits.ts";
 import { NameMap } from "../base/name_map.ts";
-import { hasMoreJsonValues, JsonScanner } from "./json_scanner.ts";
+import { afterScalar, afterWhitespace, hasMoreJsonValues, JsonScanner } from "./json_scanner.ts";
 
 /** A value that `stringifyJson` writes as `text`. */
 export class JsonText {
@@ -38,7 +38,9 @@ export function stringifyJson(
 
 const quote = 0x22;
 const openBracket = 0x5b;
+const closeBracket = 0x5d;
 const openBrace = 0x7b;
+const closeBrace = 0x7d;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const scanner = new JsonScanner();
 /** Makes a string too long for JSON.parse to intern. */
@@ -74,15 +76,43 @@ export function normalizeJson(json: Uint8Array): JsonText {
   return new JsonText(hasMoreJsonValues(json, jsonValuesMax) ? decoder.decode(json) : spell(json));
 }
 
+/** Scans each byte once, however deep it is nested. */
 function spell(json: Uint8Array): string {
-  if (json[0] === openBracket) return `[${scanner.reset(json).readElements().map(spell).join()}]`;
-  if (json[0] !== openBrace) return JSON.stringify(readScalar(json));
-  const members = Array.from(readMembers(json), ([name, value]) => ({
-    rank: rankOf(name),
-    text: `${JSON.stringify(name)}:${spell(value)}`,
-  }));
-  const texts = members.sort((a, b) => a.rank - b.rank).map(({ text }) => text);
-  return `{${texts.join()}}`;
+  let at = 0;
+  const peek = (): number | undefined => json[(at = afterWhitespace(json, at))];
+  const takeScalar = (): Uint8Array => json.subarray(at, (at = afterScalar(json, at)));
+
+  /** Steps over the bracket or comma before an element, or over the closing bracket. */
+  function hasElement(closer: number): boolean {
+    const isEnd = peek() === closer;
+    at += 1;
+    if (isEnd || peek() !== closer) return !isEnd;
+    at += 1;
+    return false;
+  }
+
+  function spellValue(): string {
+    if (peek() === openBracket) {
+      const elements: string[] = [];
+      while (hasElement(closeBracket)) elements.push(spellValue());
+      return `[${elements.join()}]`;
+    }
+    if (peek() !== openBrace) return JSON.stringify(readScalar(takeScalar()));
+    const values = new NameMap<string, string>();
+    while (hasElement(closeBrace)) {
+      const name = readString(takeScalar());
+      at = afterWhitespace(json, at) + 1;
+      values.set(name, spellValue());
+    }
+    const members = Array.from(values, ([name, value]) => ({
+      rank: rankOf(name),
+      text: `${JSON.stringify(name)}:${value}`,
+    }));
+    const texts = members.sort((a, b) => a.rank - b.rank).map(({ text }) => text);
+    return `{${texts.join()}}`;
+  }
+
+  return spellValue();
 }
 
 /** An object lists its integer keys first, in ascending order. */

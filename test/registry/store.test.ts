@@ -261,6 +261,25 @@ test("registry: an owner's schemas and settings stop at its share, and stored on
   await add("eve", 4);
 });
 
+test("registry: deleting a large version delays the next write of its owner only", async () => {
+  const registry = new SchemaRegistry(new MemoryLog(), run);
+  const schema = source("AVRO", { ...record("a", {}), doc: "".padEnd(900_000) });
+  await registry.register(requestOf("s", schema), writerOf("eve"));
+  const pause = Promise.withResolvers<void>();
+  using sleep = spyOn(Bun, "sleep").mockReturnValue(pause.promise);
+  await registry.deleteSubject("s", false, writerOf("eve"));
+  await registry.deleteSubject("s", true, writerOf("eve"));
+  const next = registry.setMode("s", "IMPORT", false, writerOf("eve"));
+  await registry.setMode("t", "IMPORT", false, writerOf("bob"));
+  await registry.register(requestOf("u", schema), writerOf("bob"));
+  expect([Bun.peek.status(next), sleep.mock.calls]).toEqual([
+    "pending",
+    [[expect.closeTo(1760, -1)]],
+  ]);
+  pause.resolve();
+  await next;
+});
+
 test("registry: a lookup serializes its metadata and resolves a reference once, not per version", async () => {
   const registry = new SchemaRegistry(new MemoryLog(), run);
   const schema = { schemaType: "AVRO", text: '"int"', dependencies: [] } as const;

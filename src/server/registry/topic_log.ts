@@ -22,6 +22,8 @@ const controllerTimeoutMs = 5000;
 const topicConfigs = {
   "cleanup.policy": "compact",
   "max.message.bytes": "4194304",
+  // Compaction starts at this size, which bounds the replaced records that a load reads.
+  "segment.bytes": "4194304",
   "pyralog.copyset.strategy": "per_partition",
   "pyralog.durability": "fsync",
 };
