@@ -27,28 +27,19 @@ serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax }) 
   const tasks = new ChunkTasks(files, recordsBytesMax);
   /** By pass, its tasks in order. The first one is running or paused. */
   const queues = new Map<number, (() => void)[]>();
-  const lookups = new Turns(1);
   /** Taken during a read, and afterward while too many results are unacknowledged. */
   const reads = new Turns(1);
   let unacknowledgedBytes = 0;
   const isFull = (): boolean => unacknowledgedBytes >= unacknowledgedBytesMax;
 
   function* read(task: ReadTask, respond: (result: ChunkResult) => void): Steps {
-    const { query, chunk } = task;
-    const isLookup = "value" in query;
-    const owner = (isLookup ? query.owner : undefined) ?? chunk.topic;
-    if (isLookup) {
-      // A lookup decompresses a batch, so the tasks that have arrived in the meantime go first.
-      yield* lookups.take(owner, 1);
-      yield (resume) => void setImmediate(resume);
-    }
-    yield* reads.take(owner, 1);
+    yield* reads.take(task.chunk.topic, 1);
     const result = tasks.run(task);
-    unacknowledgedBytes += resultBytesOf(result);
+    // The result of a lookup has less than 100 bytes and is never acknowledged.
+    if (!("value" in task.query)) unacknowledgedBytes += resultBytesOf(result);
     respond(result);
     collectWhenIdle.refresh();
     if (!isFull()) reads.release(1);
-    if (isLookup) lookups.release(1);
   }
 
   return (task, respond) => {

@@ -22,7 +22,7 @@ import {
   RecordCursor,
 } from "../../../wire/batch.ts";
 import { executeTask } from "../../validation/batch_tasks.ts";
-import { decompressReasons } from "../../validation/compression.ts";
+import { decompressReasons, inputWorkBytes } from "../../validation/compression.ts";
 import type { ChunkFiles } from "./chunk_files.ts";
 
 const formatVersion = 1;
@@ -258,7 +258,9 @@ export class ChunkReader {
         const isMatch = record.next() && record.timestamp >= minimum;
         const isExpected =
           isMatch && (by === "timestamp" || record.timestamp === batchMaxTimestamp(header, 0));
-        if (!isExpected) wastedBytes += result.decompressedBytes;
+        // A batch that starts below `from` may have had its match in the deleted part.
+        const inputBytes = batchBaseOffset(header, 0) < from ? 0 : inputWorkBytes(batch);
+        if (!isExpected) wastedBytes += Math.max(result.decompressedBytes, inputBytes);
         if (!isMatch) continue;
         found = result.batch;
         if (by === "timestamp") return found;

@@ -1,5 +1,6 @@
 // Runs chunk tasks off the data thread. Reads have their own worker, so that a consumer never waits
-// for a cleaning pass or an fsync. Each worker starts on first use. The core bounds the tasks in flight.
+// for a cleaning pass or an fsync, and so do timestamp lookups, which decompress batches. Each
+// worker starts on first use. The core bounds the tasks in flight.
 //
 // Only the worker learns the size of a read, so it enforces the bound on their memory: it starts no
 // read while `unacknowledgedBytesMax` of results are unacknowledged. The data thread acknowledges in a
@@ -34,6 +35,7 @@ export class ChunkWorkers {
   reservedBytes = 0;
   readonly #directory: string;
   readonly #reader: WorkerPool<ChunkWork, ChunkResult>;
+  readonly #searcher: WorkerPool<ChunkWork, ChunkResult>;
   readonly #writer: WorkerPool<ChunkWork, ChunkResult>;
   #consumedBytes = 0;
   #isClosed = false;
@@ -44,6 +46,7 @@ export class ChunkWorkers {
     const setup: ChunkSetup = { directory: this.#directory, recordsBytesMax };
     const options = { isPipelined: true, setup };
     this.#reader = new WorkerPool("chunk", options);
+    this.#searcher = new WorkerPool("chunk", { setup });
     this.#writer = new WorkerPool("chunk", options);
   }
 
@@ -53,10 +56,10 @@ export class ChunkWorkers {
     // A node without compacted data never starts a worker.
     if (task.kind === "list" && isMissing(this.#directory))
       return onResult({ kind: "list", chunks: [] });
-    const pool = task.kind === "read" ? this.#reader : this.#writer;
-    void pool.run({ ...task, reservedBytes: this.reservedBytes }).then(
+    const [pool, owner] = this.#route(task);
+    void pool.run({ ...task, reservedBytes: this.reservedBytes }, owner).then(
       (result) => {
-        this.#acknowledge(resultBytesOf(result));
+        if (pool === this.#reader) this.#acknowledge(resultBytesOf(result));
         onResult(result);
       },
       ({ message }: WorkerError) =>
@@ -67,6 +70,12 @@ export class ChunkWorkers {
           message: `the chunk worker crashed: ${message}`,
         }),
     );
+  }
+
+  #route(task: ChunkTask): readonly [WorkerPool<ChunkWork, ChunkResult>, owner?: string] {
+    if (task.kind !== "read") return [this.#writer];
+    const { query, chunk } = task;
+    return "value" in query ? [this.#searcher, query.owner ?? chunk.topic] : [this.#reader];
   }
 
   #acknowledge(resultBytes: number): void {
@@ -84,6 +93,7 @@ export class ChunkWorkers {
   close(): void {
     this.#isClosed = true;
     this.#reader.stop();
+    this.#searcher.stop();
     this.#writer.stop();
   }
 }
