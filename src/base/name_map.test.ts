@@ -1,4 +1,5 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import * as arrays from "./arrays.ts";
 import { hashedCharsMax, hashedNamesMax, NameMap, NameSet } from "./name_map.ts";
 
 test("name map: behaves like a Map, and hashes only a bounded number of names", () => {
@@ -92,4 +93,21 @@ test("name map: maps do not keep the names that they do not contain", () => {
   const before = heapBytes();
   for (const map of maps) expect(map.has(Buffer.alloc(64_000, "b").toString())).toBe(false);
   expect(heapBytes() - before).toBeLessThan((maps.length * 64_000) / 4);
+});
+
+test("name map: a loop that looks up one long name searches each table once", () => {
+  const long = (suffix: string): string => "a".repeat(hashedCharsMax) + suffix;
+  const maps = ["1", "2", "3"].map((suffix) => new NameMap([[long(suffix), suffix]]));
+  const shortNames = new NameSet<string>([long("")]);
+  const lookUp = () => maps.map((map) => map.get(long("3")));
+  lookUp();
+  using search = spyOn(arrays, "countLeading");
+  for (let i = 0; i <= hashedNamesMax; i += 1) shortNames.add(`${i}`);
+  expect(search).toHaveBeenCalled();
+  search.mockClear();
+  expect(lookUp()).toEqual([undefined, undefined, "3"]);
+  expect(search).not.toHaveBeenCalled();
+  maps[0]?.set(long("3"), "new");
+  maps[2]?.delete(long("3"));
+  expect(lookUp()).toEqual(["new", undefined, undefined]);
 });

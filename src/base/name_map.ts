@@ -20,8 +20,12 @@ function isName(key: unknown): key is Name {
   return key < 0 || key >= partitionsMax || key % 1 > 0;
 }
 
+function isLong(name: Name): boolean {
+  return typeof name === "string" && name.length > hashedCharsMax;
+}
+
 function mayHash(name: Name, size: number): boolean {
-  return size < hashedNamesMax && (typeof name !== "string" || name.length <= hashedCharsMax);
+  return size < hashedNamesMax && !isLong(name);
 }
 
 /** Stands for a name as a key of the underlying collection, which hashes it by its address. */
@@ -35,7 +39,6 @@ class Alias {
 
 /** Where a name is or would be inserted, and its alias if it has one. */
 interface Search {
-  readonly tableId: number;
   name: Name;
   readonly run: number;
   readonly at: number;
@@ -43,14 +46,18 @@ interface Search {
 }
 
 let tableCount = 0;
-/** Shared by all tables, because no budget is charged for a name that is not stored. */
-let lastMiss: Search | null = null;
+/**
+ * By table, its last search for a long name, which a handler may repeat for each element of a request.
+ * Only a few tables are remembered, because no budget is charged for a name that is not stored.
+ */
+const longSearches = new Map<number, Search>();
+const longSearchesMax = 8;
 
 class Aliases {
   readonly #id = ++tableCount;
   /** Sorted by name, and split into nonempty runs so that an insertion moves few aliases. */
   readonly #runs: Alias[][] = [];
-  /** A handler may look up one long name for each element of a request. */
+  /** Of a name that is not long. */
   #lastHit: Search | null = null;
 
   /** Returns the key itself if it has no alias. */
@@ -65,7 +72,7 @@ class Aliases {
     aliases.splice(at, 0, alias);
     if (aliases.length > runLengthMax)
       this.#runs.splice(run + 1, 0, aliases.splice(runLengthMax / 2));
-    this.#lastHit = lastMiss = null;
+    this.#forgetSearches();
     return alias as K; // proof: nameOf converts it back
   }
 
@@ -73,12 +80,11 @@ class Aliases {
     const { run, at } = this.#search(name);
     this.#runs[run]?.splice(at, 1);
     if (this.#runs[run]?.length === 0) this.#runs.splice(run, 1);
-    this.#lastHit = lastMiss = null;
+    this.#forgetSearches();
   }
 
   #search(name: Name): Search {
-    const last =
-      lastMiss?.tableId === this.#id && lastMiss.name === name ? lastMiss : this.#lastHit;
+    const last = isLong(name) ? longSearches.get(this.#id) : this.#lastHit;
     if (last?.name === name) {
       // The same string compares by address, but an equal one by all its characters.
       last.name = name;
@@ -89,10 +95,19 @@ class Aliases {
     const aliases = runs[run] ?? [];
     const at = countLeading(aliases.length, (i) => isBefore(aliases[i]?.name ?? name, name));
     const next = aliases[at];
-    const search = { tableId: this.#id, name, run, at, alias: next?.name === name ? next : null };
-    if (search.alias === null) lastMiss = search;
-    else this.#lastHit = search;
+    const search = { name, run, at, alias: next?.name === name ? next : null };
+    if (isLong(name)) {
+      longSearches.delete(this.#id);
+      if (longSearches.size === longSearchesMax)
+        longSearches.delete(longSearches.keys().next().value ?? 0);
+      longSearches.set(this.#id, search);
+    } else if (search.alias !== null) this.#lastHit = search;
     return search;
+  }
+
+  #forgetSearches(): void {
+    this.#lastHit = null;
+    longSearches.delete(this.#id);
   }
 }
 
