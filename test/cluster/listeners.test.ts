@@ -115,3 +115,19 @@ test.each(["127.0.0.1", "[::1]"])(
     }
   },
 );
+
+test.each([true, false])("cluster: server.http2 = %p decides about HTTP/2", async (http2) => {
+  const node = { "server.http_addr": "127.0.0.1:0", "server.http2": http2 };
+  cluster = await Cluster.start(1, { node });
+  const url = listenerOf(1, "HTTP");
+  const session = connect(url).on("error", () => {});
+  const status = await new Promise((resolve) =>
+    session
+      .request({ ":path": "/v1/topics" })
+      .on("response", (headers) => resolve(headers[":status"]))
+      .on("error", () => resolve(null))
+      .on("close", () => resolve(null)),
+  );
+  session.destroy();
+  expect([status, (await fetch(`${url}/v1/topics`)).status]).toEqual([http2 ? 200 : null, 200]);
+});
