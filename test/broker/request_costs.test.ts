@@ -22,6 +22,7 @@ import {
   epochChangesMax,
   excessEpochChangeIntervalMs,
   excessEpochChangesMax,
+  plannedCommandsMax,
 } from "../../src/core/broker/client_proposals.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { PeerProbes } from "../../src/core/broker/health/peer_probes.ts";
@@ -175,6 +176,34 @@ test.each([
       expect(node.responseTo<CreateTopicsResponse>(call)?.topics.at(-1)?.errorCode).toBe(0);
   },
 );
+
+test.each([
+  ["is created", 0, 1],
+  ["grows", 1, 10_000],
+])("proposals: changes that wait while their topic %s are rejected", (_, before, after) => {
+  const node = startNode();
+  if (before > 0) createTopic(node, "t", before);
+  const held: Parameters<ScriptedNode["propose"]>[] = [];
+  const propose = spyOn(node, "propose").mockImplementation((...args) => void held.push(args));
+  const calls = Array.from({ length: 100 }, (_, i) =>
+    sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("retention.ms", `${i}`)),
+  );
+  propose.mockRestore();
+  if (before === 0) createTopic(node, "t", after);
+  else
+    node.request("CreatePartitions", 3, {
+      topics: [{ name: "t", count: after, assignments: null }],
+      validateOnly: false,
+    });
+  for (const args of held) node.propose(...args);
+  for (let i = 0; i < 2 * plannedCommandsMax; i += 1) node.tick(10);
+  const codes = calls.map(
+    (call) => node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode,
+  );
+  expect(codes).toEqual(
+    calls.map((_, i) => (i < plannedCommandsMax ? 0 : ErrorCode.THROTTLING_QUOTA_EXCEEDED)),
+  );
+});
 
 test("proposals: a pending partition counts more with a high replication factor", () => {
   const node = startNode();
@@ -506,11 +535,11 @@ test("configs: while a change is in flight, one that keeps the current value cou
     sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("min.insync.replicas", value));
   change("1");
   node.runUntilIdle();
-  const held: number[] = [];
-  node.propose = (id) => void held.push(id);
-  change("2");
-  for (let i = 0; i < 2 * epochChangesMax; i += 1) change("1");
-  expect(held).toHaveLength(epochChangesMax - 1);
+  node.propose = () => {};
+  const calls = Array.from({ length: 2 * epochChangesMax }, (_, i) => change(i === 0 ? "2" : "1"));
+  expect(calls.filter((call) => node.responseTo(call) === undefined)).toHaveLength(
+    epochChangesMax - 1,
+  );
 });
 
 test("delete records: nothing is deleted if the login ends while the request waits", () => {

@@ -35,6 +35,7 @@ import {
   configsOf,
   isBulk,
   joinOutcomes,
+  outdated,
   partitionLimitOf,
   planningWorkOf,
   replicationFactorOf,
@@ -142,12 +143,22 @@ const epochConfigs = [
   "pyralog.write.quorum.floor",
 ];
 
+/**
+ * What a change costs depends on the changes that are planned before it. So an owner has only this many
+ * bulk commands at the controller, and the others are checked again when they leave this node's queue.
+ */
+export const plannedCommandsMax = 16;
+/** By how much the `storedBytesOf` a waiting command may grow, beyond twice its size. */
+const growthBytesMax = 32 * 1024;
+
 interface ClientRequest {
   readonly call: Call;
   /** The memory of the request. */
   readonly bytes: number;
   /** Checks the login and the ACLs again, because a part may have waited. Null if they still allow it. */
   readonly authorize: (part: BulkCommand) => CommandResult | null;
+  /** The changes that `admitChange` could not count, because their topics did not exist. */
+  readonly uncounted: ReadonlySet<ConfigChange>;
 }
 
 export class ClientProposals {
@@ -208,7 +219,8 @@ export class ClientProposals {
       const denied = actionsOf(part).find((action) => !access.isAllowed(call, action, orCluster));
       return denied === undefined ? null : access.deny(call, denied);
     };
-    const request = { call, bytes, authorize };
+    const uncounted = new Set(changesOf(command).filter((each) => isOfUnknownTopic(image, each)));
+    const request = { call, bytes, authorize, uncounted };
     const parts = isBulk(command) ? splitCommand(image, command) : [];
     if (!isBulk(command) || parts.length <= 1) return this.#propose(request, command, done);
     const outcomes: Outcome[] = [];
@@ -276,14 +288,14 @@ export class ClientProposals {
    * owners. So an owner's backlog waits here, where it does not delay the commands of other owners.
    */
   #send(
-    { call, authorize }: ClientRequest,
+    { call, authorize, uncounted }: ClientRequest,
     command: Command,
     done: (outcome: Outcome) => void,
   ): void {
     const env = this.#env;
     if (!isBulk(command)) return env.propose(command, done);
     const owner = ownerOf(call);
-    const work = planningWorkOf(env.image, command).reduce((sum, each) => sum + each, 0);
+    const storedBytesMax = 2 * storedBytesOf(env.image, command) + growthBytesMax;
     const queuedAt = env.now;
     const queue = this.#waiting.get(owner) ?? [];
     this.#waiting.set(owner, queue);
@@ -292,6 +304,16 @@ export class ClientProposals {
       if (denial !== null) return done({ kind: "rejected", result: denial });
       if (env.now - queuedAt > (this.isStopping ? 0 : proposalWaitMs))
         return done({ kind: "rejected", result: unfinished });
+      const { image } = env;
+      if (
+        storedBytesOf(image, command) > storedBytesMax ||
+        changesOf(command).some((each) => uncounted.has(each) && !isOfUnknownTopic(image, each))
+      )
+        return done(outdated);
+      const work = Math.max(
+        planningWorkOf(image, command).reduce((sum, each) => sum + each, 0),
+        planningWorkPerTick / plannedCommandsMax,
+      );
       this.#planning.charge(owner, work);
       env.propose(command, (outcome) => {
         this.#planning.charge(owner, -work);
@@ -446,6 +468,14 @@ export class ClientProposals {
     const { refilledAt, intervalMs } = allowance;
     refilledAt.set(subject, (refilledAt.get(subject) ?? 0) - intervalMs);
   }
+}
+
+function changesOf(command: Command): readonly ConfigChange[] {
+  return command.kind === "alter-configs" ? command.changes : [];
+}
+
+function isOfUnknownTopic(image: ClusterImage, { resource, name }: ConfigChange): boolean {
+  return resource === "topic" && image.topicByName(name) === undefined;
 }
 
 function actionsOf(command: BulkCommand): Action[] {

@@ -60,8 +60,10 @@ export { metadataWeightMaxOf } from "./metadata_weights.ts";
 export { metadataWeightsOf, totalMetadataWeightOf } from "./plan/metadata_space.ts";
 export {
   type BulkCommand,
+  hasOutgrownSplit,
   isBulk,
   joinOutcomes,
+  outdated,
   planningWorkOf,
   splitCommand,
 } from "./plan/bulk_commands.ts";
@@ -87,6 +89,7 @@ export {
   quorumRecoveryLevel,
   resumablePassLevel,
   sendWindowLevel,
+  splitCommandLevel,
   shareGroupLevel,
   stripingLevel,
 } from "./plan/plan_features.ts";

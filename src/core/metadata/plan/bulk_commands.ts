@@ -3,6 +3,7 @@
 // sends heartbeats, so large ones are split. As in Kafka, a request is atomic only for each resource.
 
 import type { Command, CommandResult, Outcome } from "../../../contracts/host/commands.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
 import { planningWorkPerTick } from "../../../base/limits.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsOf } from "./plan_configs.ts";
@@ -67,6 +68,22 @@ export function splitCommand(image: ClusterImage, command: BulkCommand): BulkCom
   }
   return parts;
 }
+
+/**
+ * Whether these results of `planningWorkOf` are far more than `splitCommand` leaves in one command. Its
+ * topics have then gained partitions or configs since it was split.
+ */
+export function hasOutgrownSplit(works: readonly number[]): boolean {
+  return works.slice(0, -1).reduce((sum, work) => sum + work, 0) > 4 * planningWorkPerTick;
+}
+
+export const outdated: Outcome = {
+  kind: "rejected",
+  result: {
+    code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+    message: "a topic was created or has grown while this change was waiting; retry the change",
+  },
+};
 
 function sliceOf(command: BulkCommand, start: number, end: number): BulkCommand {
   if (command.kind === "alter-configs")

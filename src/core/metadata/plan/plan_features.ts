@@ -44,6 +44,8 @@ export const machineLevel = 3;
 export const stripingLevel = 3;
 /** From this level, leaders have send windows and members acknowledge ranges (ADR 99). */
 export const sendWindowLevel = 3;
+/** From this level, all nodes split bulk commands, so the controller rejects one that is far too large. */
+export const splitCommandLevel = 3;
 
 export function planFeatures(
   image: MetadataView,
