@@ -316,9 +316,9 @@ export class RecordCursor {
   /** The key is `records[keyStart..keyEnd)`. */
   keyStart = 0;
   keyEnd = 0;
+  readonly skipsHeaders: boolean;
   readonly #header: DataView;
   readonly #varints = new Varints();
-  readonly #skipsHeaders: boolean;
 
   /**
    * `batch` is exactly one batch. If it is compressed, pass its decompressed `records`. With
@@ -329,7 +329,7 @@ export class RecordCursor {
     records = batch.subarray(batchHeaderBytes),
     { skipsHeaders = false } = {},
   ) {
-    this.#skipsHeaders = skipsHeaders;
+    this.skipsHeaders = skipsHeaders;
     this.#header = new DataView(batch.buffer, batch.byteOffset, batchHeaderBytes);
     this.#varints.reset(records);
     this.count = batchRecordsCount(this.#header, 0);
@@ -383,8 +383,8 @@ export class RecordCursor {
     if (varints.failed || !varints.skip(valueLength, end, -1)) return false;
     this.headerCount = varints.int32(end);
     if (varints.failed || this.headerCount < 0) return false;
-    if (this.#skipsHeaders) varints.position = end;
-    for (let i = 0; i < this.headerCount && !this.#skipsHeaders; i += 1) {
+    if (this.skipsHeaders) varints.position = end;
+    for (let i = 0; i < this.headerCount && !this.skipsHeaders; i += 1) {
       if (!this.#skipField(0) || !this.#skipField(-1)) return false;
     }
     return varints.position === end;

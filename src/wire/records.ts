@@ -184,15 +184,17 @@ export class BatchBuilder {
 
 /**
  * Decodes the batch at `start`, which must end at or before `end`. Rejects a compressed, truncated
- * or malformed batch. Does not verify the CRC.
+ * or malformed batch. Does not verify the CRC. With `skipsHeaders`, the records have no headers, which
+ * take many times their size as objects.
  */
 export function readBatch(
   bytes: Uint8Array,
   start = 0,
   end = bytes.length,
+  options: { readonly skipsHeaders?: boolean } = {},
 ): readonly StoredRecord[] | DecodeRejection {
   const records = recordsOf(bytes.subarray(start, end));
-  return isRejected(records) ? records : readRecords(bytes.subarray(start), records);
+  return isRejected(records) ? records : readRecords(bytes.subarray(start), records, options);
 }
 
 /** The records section of the uncompressed batch at the start of `bytes`. */
@@ -210,8 +212,9 @@ function recordsOf(bytes: Uint8Array): Uint8Array | DecodeRejection {
 export function readRecords(
   header: Uint8Array,
   records: Uint8Array,
+  options: { readonly skipsHeaders?: boolean } = {},
 ): readonly StoredRecord[] | DecodeRejection {
-  const cursor = new RecordCursor(header, records);
+  const cursor = new RecordCursor(header, records, options);
   const decoded: StoredRecord[] = [];
   while (cursor.next()) {
     if (!cursor.hasSafeIntegers) return rejection("unsafe-int64");
@@ -228,7 +231,11 @@ export function recordAt(cursor: RecordCursor, records: Uint8Array): StoredRecor
   const key = readField(fields, cursor.end);
   const value = readField(fields, cursor.end);
   const headers: RecordHeader[] = [];
-  for (let remaining = fields.int32(cursor.end); remaining > 0; remaining -= 1) {
+  for (
+    let remaining = cursor.skipsHeaders ? 0 : fields.int32(cursor.end);
+    remaining > 0;
+    remaining -= 1
+  ) {
     const name = decoder.decode(readField(fields, cursor.end) ?? undefined);
     headers.push({ key: name, value: readField(fields, cursor.end) });
   }

@@ -6,7 +6,7 @@ import { type Effects, internalCaller } from "../../src/contracts/host/node_cont
 import { slot } from "../../src/base/ids.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
-import { readBatch, type StoredRecord } from "../../src/wire/records.ts";
+import { buildBatch, readBatch, type StoredRecord } from "../../src/wire/records.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { failOver } from "./coordinator_faults.ts";
 import { batchOf, createTopic, fetchRequest } from "./data_requests.ts";
@@ -277,6 +277,20 @@ test("dead letters: a client copies one large record at a time, even from a smal
   expect(lettersOf(cluster)).toHaveLength(1);
   cluster.tick(1500, 250);
   expect(lettersOf(cluster)).toHaveLength(2);
+});
+
+test("dead letters: the headers of a copied record are not decoded", () => {
+  const cluster = startQueue(copies);
+  const headers = Array.from({ length: 100 }, () => ({ key: "unused", value: null }));
+  enqueue(cluster, buildBatch([{ key: null, value: Buffer.from("v"), headers, timestamp: 1 }]));
+  const worker = new Worker(cluster, "a");
+  createTopic(worker.node, "dlq.t", 1, [enabled]);
+  worker.take();
+  using decode = spyOn(TextDecoder.prototype, "decode");
+  worker.settle(0, 0, "reject");
+  cluster.tick(100, 10);
+  expect(decode.mock.results.filter(({ value }) => value === "unused")).toHaveLength(0);
+  expect(lettersOf(cluster).map(({ value }) => value?.length)).toEqual([1]);
 });
 
 test("dead letters: have only headers for a record that is deleted or too large", () => {

@@ -247,6 +247,9 @@ export class DeadLetters {
   *#readPage(loaded: LoadedPartition, at: number): Steps<Page | string> {
     const { slot, owner } = loaded;
     const { partitions } = this.#host;
+    // A retry would read the same large batch again only to give it up.
+    const wasLarge = this.failures.get(loaded)?.reason === largeWriteReason;
+    if (wasLarge && !this.#canHold(loaded, Infinity)) return largeWriteReason;
     const limit = partitions.highWatermarkOf(slot);
     const { status, records } = yield* partitions.reads.readOne({
       slot,
@@ -269,7 +272,7 @@ export class DeadLetters {
     );
     // A small batch may decompress to a large record.
     if (!this.#canHold(loaded, page?.byteLength ?? 0)) return largeWriteReason;
-    const decoded = page === null ? [] : readBatch(page);
+    const decoded = page === null ? [] : readBatch(page, 0, page.length, { skipsHeaders: true });
     if (isRejected(decoded) || page === null) return { records: [], end: at + 1 };
     return { records: decoded, end: (decoded.at(-1)?.offset ?? end - 1) + 1, isTransactional };
   }
