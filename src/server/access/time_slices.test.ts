@@ -2,16 +2,15 @@ import { expect, test } from "bun:test";
 import { TimeSlices } from "./time_slices.ts";
 
 /** Each request takes 1 ms. `turn` ends a turn of the event loop. */
-function setUp() {
-  let [now, clockReads] = [0, 0];
+function setUp({ ticks = true } = {}) {
+  let now = 0;
   let deferred: (() => void)[] = [];
   const started: string[] = [];
   const cancels = new Map<string, () => void>();
-  const clock = (): number => {
-    clockReads += 1;
-    return now;
-  };
-  const slices = new TimeSlices({ now: () => now, defer: (run) => deferred.push(run) }, clock);
+  const slices = new TimeSlices(
+    { now: () => (ticks ? now : 0), defer: (run) => deferred.push(run) },
+    () => now,
+  );
   const request = (name: string): void => {
     const owner = name.charAt(0);
     if (!slices.tryStart(owner))
@@ -28,13 +27,16 @@ function setUp() {
     for (const run of due) run();
     return deferred.length > 0;
   };
-  return { request, turn, started, cancels, clockReads: () => clockReads };
+  return { request, turn, started, cancels };
 }
 
-test("time slices: a single owner never waits, and costs no clock reads", () => {
-  const { request, started, clockReads } = setUp();
-  for (let i = 0; i < 100; i += 1) request(`a${i}`);
-  expect([started.length, clockReads()]).toEqual([100, 0]);
+test("time slices: a single owner waits only if its requests keep the thread from ticking", () => {
+  const counts = [true, false].map((ticks) => {
+    const { request, started } = setUp({ ticks });
+    for (let i = 0; i < 1000; i += 1) request(`a${i}`);
+    return started.length;
+  });
+  expect(counts).toEqual([1000, 103]);
 });
 
 test("time slices: a burst delays another owner by one slice, and completes in order", () => {

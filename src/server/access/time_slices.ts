@@ -1,13 +1,15 @@
 // Shares the data thread among owners. Once a turn of the event loop has used its slice, an owner
 // that has already started a request in it continues in a later turn. An owner's first request
 // therefore waits for about one slice, however many connections the others have. No time is left
-// idle, and a node with a single owner does not read the clock.
+// idle. A single owner waits only once its requests have kept the thread from ticking.
 
 import { FairQueue } from "../../base/fair_queue.ts";
 
 const sliceMs = 2;
 /** An owner counts as active for this long after a request. */
 const activeMs = 1000;
+/** After this long without a tick, even the only owner waits, so that other connections are read. */
+const lateTickMs = 100;
 /** Waiting requests that one turn can start. */
 const startsPerTurn = 64;
 
@@ -24,6 +26,8 @@ export class TimeSlices {
   readonly #clock: () => number;
   #lastOwner: string | null = null;
   #sharedUntil = Number.NEGATIVE_INFINITY;
+  /** The time of the last tick, and `#clock` at the first request after it. */
+  readonly #tick = { now: Number.NaN, seenAt: 0 };
   /** The owners that have started a request in this turn. */
   readonly #started = new Set<string>();
   #turnStart = 0;
@@ -41,7 +45,11 @@ export class TimeSlices {
    * sliced even for a single owner, because it would also delay replication.
    */
   tryStart(owner: string, isExpensive = false): boolean {
-    if (isExpensive || (owner !== this.#lastOwner && this.#lastOwner !== null))
+    if (
+      this.#isTickLate() ||
+      isExpensive ||
+      (owner !== this.#lastOwner && this.#lastOwner !== null)
+    )
       this.#sharedUntil = this.#host.now() + activeMs;
     this.#lastOwner = owner;
     if (this.#waiting.size === 0 && this.#host.now() >= this.#sharedUntil) return true;
@@ -61,6 +69,14 @@ export class TimeSlices {
     this.#waiting.add(owner, waiter);
     this.waits += 1;
     return () => this.#waiting.cancel(waiter);
+  }
+
+  #isTickLate(): boolean {
+    const [tick, now] = [this.#tick, this.#host.now()];
+    if (now === tick.now) return this.#clock() - tick.seenAt > lateTickMs;
+    tick.now = now;
+    tick.seenAt = this.#clock();
+    return false;
   }
 
   #take(owner: string): boolean {
