@@ -284,6 +284,16 @@ test("auth: a password that is changed while it is being hashed is rejected", as
   expect(await create().checkPassword({ ...alice, user: "carol" }, "old")).toBe(invalidCredentials);
 });
 
+test("auth: a login outlasts a password change, but can no longer start a session", async () => {
+  users.set(await newUser("dave", "old"));
+  const login = await create().checkPassword({ ...alice, user: "dave" }, "old");
+  const state = () =>
+    login.kind === "accepted" && [login.identity.isValid(), login.identity.isPasswordCurrent?.()];
+  expect(state()).toEqual([true, true]);
+  users.set(await newUser("dave", "new"));
+  expect(state()).toEqual([true, false]);
+});
+
 test("auth: one user's sessions do not evict another user's cached password", async () => {
   users.set(await newUser("mallory", "any"));
   const authenticator = create();

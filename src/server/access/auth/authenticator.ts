@@ -112,7 +112,7 @@ export class Authenticator {
   }
 
   /** The login of a user that has proved its password. Pass it to `conclude`. */
-  loginOf({ user, mechanism }: LoginAttempt): Login {
+  loginOf({ user, mechanism }: LoginAttempt): Extract<Login, { kind: "accepted" }> {
     const { users } = this.#options;
     const incarnation = users.incarnationOf(user);
     const isValid = (): boolean =>
@@ -132,14 +132,23 @@ export class Authenticator {
         const mechanism = findScramMechanism(first?.mechanism ?? "") ?? scramMechanisms[0];
         const credential = this.credentialOf(attempt.user, mechanism);
         // The user may be replaced while the password is being hashed.
-        const accepted = this.loginOf(attempt);
+        const identity = this.#passwordIdentity(attempt, mechanism, credential.storedKey);
         const isValid = await isPasswordValid(mechanism, credential, password);
-        // Otherwise the old password could start a session that the new one signs.
-        const { storedKey } = this.credentialOf(attempt.user, mechanism);
-        const isCurrent = Bun.deepEquals(storedKey, credential.storedKey);
-        return isValid && isCurrent ? accepted : invalidCredentials;
+        return isValid && identity.isPasswordCurrent()
+          ? { kind: "accepted", identity }
+          : invalidCredentials;
       }),
     );
+  }
+
+  /** A closure inside `checkPassword` would keep the password alive. */
+  #passwordIdentity(attempt: LoginAttempt, mechanism: ScramMechanism, storedKey: Uint8Array) {
+    const { user } = attempt;
+    return {
+      ...this.loginOf(attempt).identity,
+      isPasswordCurrent: (): boolean =>
+        Bun.deepEquals(this.credentialOf(user, mechanism).storedKey, storedKey),
+    };
   }
 
   /** Checks a JWT. If the attempt names a user, the token must belong to that user. */

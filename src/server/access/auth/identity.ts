@@ -12,6 +12,8 @@ export interface Identity {
   readonly expiresAt: number;
   /** False once that has expired or the user has been deleted. */
   isValid(): boolean;
+  /** For a plain password: false once it has been changed, which does not end the login. */
+  isPasswordCurrent?(): boolean;
 }
 
 export const anonymousIdentity: Identity = {

@@ -67,11 +67,15 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
       "/v1/sessions",
       ({ session: { identity } }) => {
         // A session cannot extend itself, and a token's user need not be the SCRAM user of that name.
+        // The request may have waited since its password was checked.
         const started =
-          identity.mechanism === "Basic" &&
+          identity.isPasswordCurrent?.() === true &&
           sasl?.authenticator.startSession(identity.principal.slice("User:".length));
         if (started) return { token: started.token, expiresAt: isoTime(started.expiresAt) };
-        throw new Problem("forbidden", "a session needs a password. Send Basic credentials.");
+        throw new Problem(
+          "forbidden",
+          "a session needs the current password. Send Basic credentials.",
+        );
       },
       {
         detail: {
