@@ -364,25 +364,28 @@ function appendBatch(
 }
 
 /** Charges a callback that can outlive the request. Without room, it rejects the batch instead. */
-function chargeWaiter(broker: Broker, owner: string, result: PartitionResult): boolean {
+function chargeWaiter(broker: Broker, pending: PendingProduce, result: PartitionResult): boolean {
+  const { owner } = pending;
   if (!broker.partitions.canRetain(null, waiterBytes, owner))
     return fail(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
   broker.budgets.replication.charge(owner, waiterBytes);
+  pending.hasWaiter = true;
   return true;
 }
 
 /** Lets a retried batch wait for its original, which ends at `end`. False if it was rejected. */
 function awaitOriginal(
   broker: Broker,
-  { owner, quorumOfflineCode }: PendingProduce,
+  pending: PendingProduce,
   slot: Slot,
   result: PartitionResult,
   end: Offset,
   waiter: PendingBatch,
 ): boolean {
+  const { owner, quorumOfflineCode } = pending;
   if (broker.partitions.isQuorumOffline(slot))
     return fail(result, quorumOfflineCode, quorumOfflineMessage);
-  if (!chargeWaiter(broker, owner, result)) return false;
+  if (!chargeWaiter(broker, pending, result)) return false;
   waiter.markPending();
   broker.partitions.whenCommitted(slot, end, {
     committed() {
@@ -410,7 +413,7 @@ function rejectIfStillLeader(
   code: number,
   message: string,
 ): void {
-  if (!chargeWaiter(broker, pending.owner, result)) return;
+  if (!chargeWaiter(broker, pending, result)) return;
   const epoch = broker.partitions.epochOf(slot);
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;

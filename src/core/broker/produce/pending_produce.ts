@@ -42,6 +42,8 @@ export class PendingProduce implements Expiring {
   isReplicated = false;
   /** Whether a batch has had to wait before its append. */
   hasWaited = false;
+  /** Whether an entry waits for an earlier batch or for the controller, and is not itself written. */
+  hasWaiter = false;
   #broker: Broker;
   #call: Call<ProduceRequest, ProduceResponse>;
   /** Uncommitted batches, plus one until all batches have been submitted. */
@@ -87,7 +89,7 @@ export class PendingProduce implements Expiring {
    * wait. Tracking such requests for a disconnect would cost a single node much of its throughput.
    */
   get isOnlyOnLocalDisk(): boolean {
-    if (this.isReplicated || this.isLarge || this.hasWaited) return false;
+    if (this.isReplicated || this.isLarge || this.hasWaited || this.hasWaiter) return false;
     let entryCount = 0;
     for (const { partitions } of this.topics) entryCount += Math.max(1, partitions.length);
     return entryCount === this.#remaining;
