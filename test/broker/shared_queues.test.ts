@@ -21,6 +21,7 @@ import { snapshotRecords } from "../../src/core/metadata/metadata.ts";
 import { gatewayApiKeys } from "../../src/core/node/node.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
+import { buildBatch } from "../../src/wire/records.ts";
 import { ScriptedCluster, type ScriptedNode, startNode } from "../sim/scripted.ts";
 import {
   batchOf,
@@ -308,6 +309,37 @@ test.each([1, 3])(
     expect(leader.node.broker.expiring.size).toBe(0);
   },
 );
+
+test("produce: a disconnect releases a request whose rejection waits for the controller", () => {
+  const node = withTopic();
+  const batchAt = (baseSequence: number) =>
+    buildBatch([{ key: null, value: null, timestamp: 1 }], {
+      producerId: 7,
+      producerEpoch: 0,
+      baseSequence,
+    });
+  produceBatch(node, batchAt(0));
+  node.propose = () => {};
+  const call = sendAs(node, "alice", "Produce", produceRequest(batchAt(9)), 5);
+  expect(node.responseTo(call)).toBeUndefined();
+  node.step({ kind: "closed", connection: 5 });
+  expect(call.request).toMatchObject({ topics: [] });
+});
+
+test("reassignments: a partition that a request repeats is changed only by its first entry", () => {
+  const cluster = new ScriptedCluster(3);
+  const node = cluster.node(1);
+  createTopic(node, "t", 1);
+  const partitions = [[1], [2, 3]].map((replicas) => ({ partitionIndex: 0, replicas }));
+  const call = node.send("AlterPartitionReassignments", 1, {
+    allowReplicationFactorChange: true,
+    topics: [{ name: "t", partitions }],
+  });
+  cluster.tick(200);
+  expect(node.responseTo(call)).toMatchObject({
+    responses: [{ partitions: [{ errorCode: 0 }, { errorCode: ErrorCode.INVALID_REQUEST }] }],
+  });
+});
 
 test("audit: a change that needs no proposal is rejected too while the log is behind", () => {
   const node = withTopic();

@@ -2,7 +2,7 @@
 // opens a new epoch once it has recovered the previous one. An unclean election instead lets the
 // leader continue without the records of offline replicas (ADR 63).
 //
-// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT,
+// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, INVALID_REQUEST (repeated),
 // PREFERRED_LEADER_NOT_AVAILABLE, ELIGIBLE_LEADERS_NOT_AVAILABLE, ELECTION_NOT_NEEDED (omitted when
 // all partitions were requested).
 

@@ -3,7 +3,7 @@
 //
 // Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, INVALID_REPLICATION_FACTOR
 // (the request does not allow changing it), INVALID_REPLICA_ASSIGNMENT,
-// NO_REASSIGNMENT_IN_PROGRESS.
+// NO_REASSIGNMENT_IN_PROGRESS, INVALID_REQUEST (repeated).
 
 import type {
   AlterPartitionReassignmentsRequest,

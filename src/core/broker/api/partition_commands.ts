@@ -8,6 +8,7 @@ import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { mergeResults } from "./admin.ts";
 import type { Broker } from "../broker.ts";
+import { PartitionSet } from "./partition_set.ts";
 
 export interface RequestedPartition {
   readonly topic: string;
@@ -25,12 +26,16 @@ export function proposeFor<T extends RequestedPartition>(
   reply: (results: readonly CommandResult[]) => void,
 ): void {
   const existing: (T & { readonly name: PartitionName })[] = [];
+  const seen = new PartitionSet();
   const errors = requested.map((target): CommandResult | null => {
     const topic = broker.image.topicByName(target.topic);
     if (topic?.slotOf(target.partition) === undefined) {
       // Quoting the name would repeat up to 32 KB for each partition.
       return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message: "unknown topic or partition" };
     }
+    // The controller plans every entry against the metadata before the command.
+    if (!seen.add(topic.id, target.partition))
+      return { code: ErrorCode.INVALID_REQUEST, message: "duplicate partition in the request" };
     existing.push({ ...target, name: { topic: topic.id, partition: target.partition } });
     return null;
   });
