@@ -127,10 +127,10 @@ export class TcpSockets {
     };
   }
 
-  /** Whether this is a listening socket whose backlog is not empty. */
-  hasWaitingConnections(descriptor: number): boolean {
+  /** The connections in the backlog of a listening socket, or 0 for any other descriptor. */
+  countWaitingConnections(descriptor: number): number {
     const info = this.#infoOf(descriptor);
-    return info?.readUInt8(0) === listenState && info.readUInt32LE(backlogAt) > 0;
+    return info?.readUInt8(0) === listenState ? info.readUInt32LE(backlogAt) : 0;
   }
 
   #isListening(descriptor: number, ports: readonly number[]): boolean {

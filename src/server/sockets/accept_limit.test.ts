@@ -1,7 +1,13 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { closeSync, fstatSync, openSync } from "node:fs";
 import { acceptsPerTurnMax } from "../../base/limits.ts";
-import { countAccept } from "./accept_limit.ts";
+import { TcpSockets } from "../../storage/storage.ts";
+import {
+  AcceptWatchdog,
+  countAccept,
+  SharedListeners,
+  unchangedChecksMax,
+} from "./accept_limit.ts";
 import { descriptorOf } from "./descriptor.ts";
 
 /** Fills the backlog before the event loop runs, and calls `onAccept` with the count so far. */
@@ -56,4 +62,21 @@ test("accept limit: a suspended listener can be stopped, and its descriptor reus
   expect(files.every((file) => fstatSync(file).isFile())).toBe(true);
   for (const file of files) closeSync(file);
   Bun.listen({ hostname: "127.0.0.1", port, socket: { data() {} } }).stop();
+});
+
+test.each([
+  ["shrinks", (check: number) => (check < 3 ? 100 : 99), 3],
+  ["only grows", (check: number) => check, unchangedChecksMax],
+])("accept watchdog: suspends a listener whose backlog %s in a long turn", (_, lengthAt, at) => {
+  const listeners = new SharedListeners();
+  listeners.set([7]);
+  const watchdog = new AcceptWatchdog(listeners.memory);
+  let check = 0;
+  using _count = spyOn(TcpSockets.prototype, "countWaitingConnections").mockImplementation(() =>
+    lengthAt(check),
+  );
+  using suspend = spyOn(TcpSockets.prototype, "suspendListener").mockReturnValue(() => {});
+  for (; check <= 2 * unchangedChecksMax && suspend.mock.calls.length === 0; check += 1)
+    watchdog.check(1);
+  expect(check - 1).toBe(at);
 });

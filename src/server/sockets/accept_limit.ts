@@ -35,6 +35,8 @@ const [lockAt, isWantedAt, countAt, descriptorsAt] = [0, 1, 2, 3];
 const sharedListenersMax = 1024;
 /** Ticks of the data thread until a suspension ends. Other clients' requests need several turns. */
 const restTicks = 3;
+/** A flood can keep a backlog at the same length. After this many checks, a listener is suspended anyway. */
+export const unchangedChecksMax = 50;
 
 /** The data thread's listeners that the control thread may interrupt. */
 export class SharedListeners {
@@ -69,8 +71,10 @@ export class SharedListeners {
 export class AcceptWatchdog {
   readonly #memory: Int32Array;
   #dataTicks = -1;
-  /** Connections were waiting at the last check, and the data thread has not ticked since. */
-  #wasWaiting = false;
+  /** By descriptor, the backlogs that were not empty at the last check, unless the data thread has ticked since. */
+  #backlogs = new Map<number, number>();
+  /** The checks since the data thread's last tick. */
+  #checkCount = 0;
   /** The data thread's tick count when `#resumes` was set. */
   #suspendedAt = 0;
   /** Of the suspended listeners. The lock is held while there are any. */
@@ -86,29 +90,34 @@ export class AcceptWatchdog {
     const memory = this.#memory;
     const hasTicked = dataTicks !== this.#dataTicks;
     this.#dataTicks = dataTicks;
+    this.#checkCount = hasTicked ? 0 : this.#checkCount + 1;
+    const before = this.#backlogs;
+    if (before.size > 0) this.#backlogs = new Map();
     const isLocked = this.#resumes.length > 0;
     const isOver = dataTicks >= this.#suspendedAt + restTicks;
     if (isLocked && (isOver || Atomics.load(memory, isWantedAt) === 1)) {
       for (const resume of this.#resumes.splice(0)) resume();
       Atomics.store(memory, lockAt, 0);
-      return (this.#wasWaiting = false);
+      return false;
     }
-    if (hasTicked || memory[countAt] === 0) {
-      this.#wasWaiting = false;
-      return isLocked;
-    }
+    if (hasTicked || memory[countAt] === 0) return isLocked;
     const sockets = (system ??= TcpSockets.open());
     if (sockets === null) return false;
     if (!isLocked && Atomics.compareExchange(memory, lockAt, 0, 1) !== 0) return false;
     // During a suspension, the data thread can enter the loop of another listener.
     const descriptors = memory.subarray(descriptorsAt, descriptorsAt + (memory[countAt] ?? 0));
-    const waiting = [...descriptors].filter((each) => sockets.hasWaitingConnections(each));
-    for (const descriptor of this.#wasWaiting ? waiting : []) {
+    for (const descriptor of descriptors) {
+      const length = sockets.countWaitingConnections(descriptor);
+      if (length === 0) continue;
+      this.#backlogs.set(descriptor, length);
+      // Only the accept loop shortens a backlog. A turn that is long for another reason must not
+      // suspend the listener, or a series of them would keep it from ever being polled.
+      const isAccepting = length < (before.get(descriptor) ?? 0);
+      if (!isAccepting && this.#checkCount < unchangedChecksMax) continue;
       this.#resumes.push(sockets.suspendListener(descriptor));
       this.#suspendedAt = dataTicks;
     }
     if (this.#resumes.length === 0) Atomics.store(memory, lockAt, 0);
-    this.#wasWaiting = waiting.length > 0;
-    return this.#wasWaiting || isLocked;
+    return this.#backlogs.size > 0 || isLocked;
   }
 }
