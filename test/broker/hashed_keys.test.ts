@@ -94,7 +94,9 @@ test("hashed keys: the producer IDs of ListTransactions", () => {
 });
 
 test("hashed keys: the partitions of HTTP positions", () => {
-  expect(parsePositions(numbers.map((each) => `${each}:0`).join())?.size).toBe(numbers.length);
+  const text = numbers.map((each) => `${each}:0`).join();
+  expect(parsePositions(text, numbers.length)?.size).toBe(numbers.length);
+  expect(parsePositions(text, numbers.length - 1)).toBeNull();
   expectFewHashed();
 });
 

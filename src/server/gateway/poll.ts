@@ -343,11 +343,13 @@ export class UndecodableRecord extends Problem {
   }
 }
 
-/** Parses `partition:offset,...`. Returns null if the text is malformed. */
-export function parsePositions(text: string): ReadonlyMap<number, number> | null {
+/** Parses `partition:offset,...`. Returns null if the text is malformed or has over `countMax` of them. */
+export function parsePositions(text: string, countMax: number): ReadonlyMap<number, number> | null {
+  const parts = text.split(",", countMax + 1);
+  if (parts.length > countMax) return null;
   if (!/^\d{1,10}:\d{1,16}(,\d{1,10}:\d{1,16})*$/.test(text)) return null;
   const positions = new NameMap<number, number>();
-  for (const part of text.split(",")) {
+  for (const part of parts) {
     const [partition = "", at = ""] = part.split(":");
     if (!Number.isSafeInteger(Number(at))) return null;
     positions.set(Number(partition), Number(at));

@@ -86,7 +86,8 @@ export async function startOf(
   }
   const explicit = /^offset:\d{1,16}$/.test(from)
     ? new NameMap(partitions.map((partition) => [partition, Number(from.slice("offset:".length))]))
-    : parsePositions(from);
+    : // A few too many get the better error for an unknown partition.
+      parsePositions(from, topic.slots.length + 1000);
   const isValid = explicit !== null && [...explicit.values()].every(Number.isSafeInteger);
   if (!isValid) {
     throw new Problem(

@@ -61,6 +61,8 @@ export function validationProblem(all: Iterable<ValueError>, subject: string): P
   let error: ValueError | undefined;
   for (const each of Iterator.from(all).take(errorsExaminedMax)) {
     error ??= each;
+    // The search for further errors would visit all of its elements.
+    if (each.type === ValueErrorType.ArrayMaxItems) break;
     if (each.type !== ValueErrorType.ObjectAdditionalProperties) continue;
     // A misspelled field usually explains the other errors.
     error = each;
