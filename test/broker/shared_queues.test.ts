@@ -326,6 +326,24 @@ test("produce: a disconnect releases a request whose rejection waits for the con
   expect(call.request).toMatchObject({ topics: [] });
 });
 
+test("produce: a batch does not overtake one that validation has rejected retriably", () => {
+  const node = withTopic();
+  const batchAt = (baseSequence: number) =>
+    buildBatch([{ key: null, value: null, timestamp: 1 }], {
+      producerId: 7,
+      producerEpoch: 0,
+      baseSequence,
+    });
+  const validationResults = new Map([[0, { code: ErrorCode.NOT_ENOUGH_REPLICAS, message: "" }]]);
+  const call = {
+    ...node.createCall("Produce", 7, produceRequest(batchAt(5)), 1),
+    validationResults,
+  };
+  node.step({ kind: "request", call });
+  const codes = [6, 5, 6].map((sequence) => produceBatch(node, batchAt(sequence))?.errorCode);
+  expect(codes.map((code) => code === ErrorCode.NONE)).toEqual([false, true, true]);
+});
+
 test("reassignments: a partition that a request repeats is changed only by its first entry", () => {
   const cluster = new ScriptedCluster(3);
   const node = cluster.node(1);

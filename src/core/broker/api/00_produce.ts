@@ -129,16 +129,18 @@ function planPartition(
   const slot = topic.slots[result.index] as Slot | undefined; // proof: a slot of the image
   if (slot === undefined) return reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
   const replicationFactor = broker.image.placementOf(slot).table.width;
-  if (!validateRequest(pending, topic, replicationFactor, result, records, summaries, at)) {
-    // Only an unavailable schema registry makes validation fail with a retriable error.
+  const isValid =
+    validateRequest(pending, topic, replicationFactor, result, records, summaries, at) &&
+    records !== null &&
+    (topic.isMirrored || isMirroredBatch(summaries, at)
+      ? validateMirroredBatch(broker, pending, topic, result, summaries, at)
+      : validateBatch(broker, pending, topic, result, records, summaries, at));
+  if (!isValid) {
+    // The client retries this, for too few replicas, an unavailable registry or a lack of memory.
     if (result.errorCode === ErrorCode.NOT_ENOUGH_REPLICAS)
       reserveSequenceOf(broker, pending, slot, summaries, at);
     return;
   }
-  if (records === null) return;
-  if (topic.isMirrored || isMirroredBatch(summaries, at)) {
-    if (!validateMirroredBatch(broker, pending, topic, result, summaries, at)) return;
-  } else if (!validateBatch(broker, pending, topic, result, records, summaries, at)) return;
   if (!broker.partitions.isLeader(slot)) {
     rejectNotLeader(broker, pending, slot, result);
     return reserveSequenceOf(broker, pending, slot, summaries, at);
