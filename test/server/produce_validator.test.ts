@@ -265,6 +265,20 @@ test("validator: schema IDs are collected over several turns, charged, and check
   expect([readCount, budgets.requests.used]).toEqual([1, 0]);
 });
 
+test("validator: a conversion fails retriably if its owner's other requests leave no room", async () => {
+  const { requests } = budgets;
+  const held = requests.roomFor("User:a");
+  requests.charge("User:a", held);
+  send([0, 1, 2, 3], zstd(batchOf(1_000_000)), "converted");
+  await drain();
+  requests.charge("User:a", -held);
+  expect(validationResults().map((each) => each?.code)).toEqual([
+    ...[undefined, undefined],
+    ...[ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_ENOUGH_REPLICAS],
+  ]);
+  expect(requests.used).toBe(0);
+});
+
 test("validator: small requests that grow in conversion stay within the owner's share", async () => {
   const charge = budgets.requests.charge.bind(budgets.requests);
   let peak = 0;

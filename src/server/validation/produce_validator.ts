@@ -124,6 +124,11 @@ const rejections = {
     code: ErrorCode.MESSAGE_TOO_LARGE,
     message: `the batch decompresses to more than server.memory_limit allows, at most ${Math.round(newDecompressedBytesMax / mebibyte)} MiB; send smaller batches`,
   },
+  "no-room": {
+    code: ErrorCode.NOT_ENOUGH_REPLICAS,
+    message:
+      "the client's share of the request memory has no room for the batch in the topic's compression.type; retry, or send smaller requests",
+  },
   "over-budget": {
     code: ErrorCode.MESSAGE_TOO_LARGE,
     message: `the request decompresses to more than ${decompressedRequestBytesMax / mebibyte} MiB; send smaller requests`,
@@ -159,6 +164,16 @@ export class ProduceValidator {
     backlog.bytes += bytes;
     if (backlog.bytes === 0) this.#backlogs.delete(owner);
     else this.#backlogs.set(owner, backlog);
+  }
+
+  /** A small backlog may always grow, so that ordinary conversions succeed in a full pool. */
+  #canGrow(owner: string, backlog: Backlog, bytes: number): boolean {
+    const { requests } = this.#host.broker.budgets;
+    return (
+      bytes <= 0 ||
+      backlog.bytes + bytes <= requests.capacity / 16 ||
+      requests.makeRoom(owner, bytes)
+    );
   }
 
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
@@ -331,6 +346,11 @@ export class ProduceValidator {
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
       applyResult(entry, result, call.summaries, validationResults);
+      if (!this.#canGrow(owner, backlog, entry.batch.length - batch.length)) {
+        Object.assign(entry, { batch, schemaIds: null });
+        summarizeBatch(batch, call.summaries, entry.at);
+        validationResults.set(entry.at, rejections["no-room"]);
+      }
       limitErrors(entry);
       bytes += entry.batch.length - batch.length;
       this.#charge(owner, backlog, entry.batch.length - batch.length);
