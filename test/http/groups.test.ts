@@ -152,6 +152,29 @@ test("groups: a poll cannot join for an unreadable topic, and a regex cannot mat
   }
 });
 
+test("groups: a waiting poll returns no records once Read on its group is denied", async () => {
+  const secured = await startHttp({
+    node: { "security.authorization": "on", "security.allow_everyone_if_no_acl_found": true },
+    kafka: { "group.initial.rebalance.delay.ms": 0 },
+  });
+  const post = (path: string, body: object) => send(`${secured.base()}/v1/${path}`, "POST", body);
+  try {
+    await post("topics", { name: "t", partitions: 1 });
+    await post("groups/g/poll", { topic: "t", waitMs: 1000 });
+    const poll = post("groups/g/poll", { topic: "t", waitMs: 20_000 });
+    const group = { principal: "User:*", resourceType: "Group", resourceName: "g" };
+    const acls = [
+      { ...group, operation: "Describe", permission: "Allow" },
+      { ...group, operation: "Read", permission: "Deny" },
+    ];
+    await post("acls", { acls });
+    await post("topics/t/records", { value: "after the denial" });
+    expect((await poll).status).toBe(403);
+  } finally {
+    await secured.server.dispose();
+  }
+});
+
 test("http: a lag report is charged for the partitions that exist, and can be too large", async () => {
   const small = await startHttp({
     node: { "server.memory_limit": "512MB" },

@@ -179,6 +179,8 @@ export class LeaseMember implements Stream {
       .map(([partition, offset]) => ({ partition, offset }))
       .filter(({ partition, offset }) => offset !== starts.get(partition));
     if (moved.length === 0 || signal.aborted) return "empty";
+    // The permission may have been revoked since the last heartbeat.
+    session.authorize("Read", "Group", this.#group);
     if (moved.some(({ partition }) => this.#grants.get(partition) !== seen.get(partition)))
       return "retry";
 
