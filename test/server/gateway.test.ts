@@ -230,7 +230,7 @@ test("http: a WebSocket that does not read is charged for its page and its reque
   socket.write(`GET /v1/stream HTTP/1.1\r\nHost: localhost\r\n${upgrade}\r\n${key}\r\n\r\n`);
   await new Promise((resolve) => socket.once("data", resolve));
   socket.pause();
-  const from = `${"0:0,".repeat(15_000)}0:0`;
+  const from = Array(1500).fill("0000000000:0000000000000000").join();
   const message = Buffer.from(JSON.stringify({ op: "consume", id: 1, topic: "wide", from }));
   // A text frame with a 16-bit length and a mask of zeros.
   socket.write(Buffer.from([0x81, 0xfe, message.length >> 8, message.length & 255, 0, 0, 0, 0]));
@@ -244,6 +244,8 @@ test("http: a WebSocket that does not read is charged for its page and its reque
 test("http: a search has at most one range for each partition", async () => {
   const response = await post("/v1/topics/narrow/search", { ranges: "0:0-1,0:0-1" });
   expect(await response.text()).toContain("more entries than");
+  const malformed = await post("/v1/topics/narrow/search", { ranges: "0:0-1;" });
+  expect(await malformed.text()).toContain("ranges is malformed");
 });
 
 test("http: a serialized schema is charged in full", async () => {

@@ -24,12 +24,16 @@ export function formatRanges(ranges: readonly OffsetRange[]): string {
   return ranges.map(({ partition, start, end }) => `${partition}:${start}-${end}`).join();
 }
 
-export function parseRanges(text: string): OffsetRange[] {
-  return Array.from(text.matchAll(/\b(\d+):(\d+)-(\d+)/g), ([, partition, start, end]) => ({
-    partition: Number(partition),
-    start: Number(start),
-    end: Number(end),
-  }));
+/** Returns the first `countMax` ranges. */
+export function parseRanges(text: string, countMax = Infinity): OffsetRange[] {
+  return Array.from(
+    text.matchAll(/\b(\d+):(\d+)-(\d+)/g).take(countMax),
+    ([, partition, start, end]) => ({
+      partition: Number(partition),
+      start: Number(start),
+      end: Number(end),
+    }),
+  );
 }
 
 export function offsetCountOf(ranges: readonly OffsetRange[]): number {

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { storedJsonValuesMax } from "../../base/limits.ts";
-import { compileExpression } from "./expression.ts";
+import { compileExpression, grownLengthMax } from "./expression.ts";
 
 function matches(text: string, value = '{"id":9007199254740993,"total":10.5,"n":2.0,"l":[1,2]}') {
   const headers = [{ key: "h", value: Buffer.from("x") }];
@@ -21,6 +21,13 @@ test("search: expressions compare 64-bit integers exactly, and mix them with dec
   expect(matches("value.a * 1.5 == 3.0", '{"a":2.0}')).toBe(true);
   for (const text of ["value.constructor == 1", "fetch('/')", "value.id ==", "value.id", "1"])
     expect(() => matches(text), text).toThrow();
+});
+
+test("search: an expression that can multiply a text fails on a large record", () => {
+  const value = "x".repeat(grownLengthMax / 4);
+  expect(matches('value.upperAscii().startsWith("X")', value)).toBe(true);
+  expect(() => matches('(value + value).upperAscii() == ""', value)).toThrow("too large");
+  expect(matches('(key + key).upperAscii() == "KK"', value)).toBe(true);
 });
 
 test("search: matches() uses RE2, in which no pattern backtracks", () => {

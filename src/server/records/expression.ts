@@ -16,6 +16,10 @@ import { decodeUtf8 } from "./record_json.ts";
 /** Each of these can double the size of a string or list. */
 const doublings = new Set(["+", "hex", "base64"]);
 const doublingsMax = 3;
+/** These can triple the size of a string, but not again and again. */
+const triplings = new Set(["lowerAscii", "upperAscii", "bytes"]);
+/** The length to which those functions may bring the data of one record. */
+export const grownLengthMax = 32 * 1024 * 1024;
 const loops = new Set(["all", "exists", "exists_one", "filter", "map"]);
 const loopDepthMax = 2;
 const patternsMax = 4;
@@ -89,7 +93,12 @@ function headerMapOf(headers: StoredRecord["headers"]) {
 /** Throws if the expression is invalid. */
 export function compileExpression(text: string): Predicate {
   const evaluate = environment.parse(text);
-  const usage: Usage = { doublings: 0, patterns: new Map(), variables: new Set() };
+  const usage: Usage = {
+    doublings: 0,
+    triplings: new Set(),
+    patterns: new Map(),
+    variables: new Set(),
+  };
   restrict(evaluate.ast, 0, usage);
   const { error, type } = evaluate.check();
   if (error) throw error;
@@ -97,11 +106,22 @@ export function compileExpression(text: string): Predicate {
   const [usesKey, usesValue, usesHeaders, usesTime] = ["key", "value", "headers", "time"].map(
     (name) => usage.variables.has(name),
   );
+  const growth = 2 ** usage.doublings * 3 ** usage.triplings.size;
+  const checkGrowth = (length = 0): void => {
+    if (growth > 1 && growth * length > grownLengthMax)
+      throw new Error("it is too large for +, hex(), base64(), bytes() or a change of case");
+  };
+  const checkedValueOf = (bytes: Uint8Array | null, decoded: Decoded): unknown => {
+    checkGrowth(decoded !== null && "json" in decoded ? decoded.json.length : bytes?.length);
+    return valueOf(bytes, decoded);
+  };
   return (partition, { key, value, headers, offset, timestamp }, decode) => {
     patterns = usage.patterns;
+    if (usesHeaders)
+      for (const each of headers) checkGrowth(each.key.length + (each.value?.length ?? 0));
     const result: unknown = evaluate({
-      key: usesKey && valueOf(key, decode("key")),
-      value: usesValue && valueOf(value, decode("value")),
+      key: usesKey && checkedValueOf(key, decode("key")),
+      value: usesValue && checkedValueOf(value, decode("value")),
       headers: usesHeaders && headerMapOf(headers),
       partition: BigInt(partition),
       offset: BigInt(offset),
@@ -114,6 +134,7 @@ export function compileExpression(text: string): Predicate {
 
 interface Usage {
   doublings: number;
+  readonly triplings: Set<string>;
   readonly patterns: Map<string, Regex>;
   readonly variables: Set<string>;
 }
@@ -129,6 +150,7 @@ function restrict(node: ASTNode, loopDepth: number, usage: Usage): void {
     throw new Error('the argument of duration() must be a short literal, such as "5m"');
   if (doublings.has(name) && (usage.doublings += 1) > doublingsMax)
     throw new Error(`it uses +, hex() and base64() more than ${doublingsMax} times`);
+  if (triplings.has(name)) usage.triplings.add(name === "bytes" ? name : "case");
   if (loops.has(name) && node.op === "rcall" && loopDepth >= loopDepthMax)
     throw new Error(`its loops are nested more than ${loopDepthMax} deep`);
   if (node.op === "rcall" && name === "matches") {

@@ -76,9 +76,7 @@ const searchRequest = strictObject({
   partition: Type.Optional(partitionSchema),
   from: optionalText("Where to start, as for consuming. Default: earliest."),
   to: optionalText("The position before which to stop. Default: latest."),
-  ranges: optionalText("`next` of the previous response. It replaces `from` and `to`.", {
-    pattern: rangesPattern,
-  }),
+  ranges: optionalText("`next` of the previous response. It replaces `from` and `to`."),
   order: Type.Optional(
     Type.Union([Type.Literal("any"), Type.Literal("oldest"), Type.Literal("newest")], {
       description:
@@ -179,7 +177,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   const ranges =
     body.ranges === undefined
       ? await resolveRanges(session, topic, lookup?.partition ?? body.partition, body)
-      : parseRanges(body.ranges);
+      : parseRanges(body.ranges, topic.slots.length + 1);
   for (const { partition } of ranges) partitionOf(topic, partition);
   if (ranges.length > topic.slots.length)
     throw new Problem(
@@ -187,6 +185,11 @@ async function search(session: Session, name: string, body: SearchRequest, signa
       `ranges has more entries than "${name}" has partitions. Send the "next" value of a response.`,
       { pointer: "/ranges" },
     );
+  // Not in the schema, because the pattern is slow on a text with many more entries.
+  if (body.ranges !== undefined && !new RegExp(rangesPattern).test(body.ranges))
+    throw new Problem("validation", 'ranges is malformed. Send the "next" value of a response.', {
+      pointer: "/ranges",
+    });
   const result = new Search(session, topic, ranges, {
     filter: { key, text, headers, expression },
     formats: { keyFormat, valueFormat },
