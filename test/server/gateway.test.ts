@@ -137,6 +137,25 @@ test("gateway: the only owner's loop of local requests lets the event loop run",
   expect(state.hasYielded).toBe(true);
 });
 
+test("gateway: the results that an owner's requests hold stay within its share", async () => {
+  const sessions = Array.from({ length: 20 }, () => new Session(gateway, caller));
+  const owner = sessions[0]?.owner ?? "";
+  const held = requests.roomFor(owner) - 500_000;
+  requests.charge(owner, held);
+  const body = {
+    topics: null,
+    allowAutoTopicCreation: false,
+    includeClusterAuthorizedOperations: false,
+    includeTopicAuthorizedOperations: false,
+  };
+  const results = await Promise.allSettled(sessions.map((each) => each.request("Metadata", body)));
+  const { used } = requests;
+  for (const each of sessions) each.release();
+  requests.charge(owner, -held);
+  expect(new Set(results.map(({ status }) => status)).size).toBe(2);
+  expect(used).toBeLessThanOrEqual(requests.shareMaxOf(owner));
+});
+
 test("gateway: batches that span several turns keep their order", async () => {
   const session = new Session(gateway, caller);
   const results = await Promise.all(Array.from({ length: 300 }, () => produce(session)));

@@ -24,6 +24,7 @@ import {
 } from "../../base/ids.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import { lagDiagnosisLevel, shareGroupLevel, type Topic } from "../../core/metadata/metadata.ts";
+import { isWrite } from "../../core/node/node.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import { encodeRequest } from "../../wire/codec.ts";
@@ -162,15 +163,20 @@ export class Session implements Endpoint, Cluster {
   /**
    * A route holds a result, such as the partitions of a topic, while it sends further requests. The
    * largest one is charged, up to an amount that leaves a single route room for those requests.
+   * Throws `busy` if the result of a read does not fit. A write that has committed must not fail.
    */
-  #retainResult<T>(result: T): T {
+  #retainResult<T>(api: RequestName, result: T): T {
     if (this.#retainedBytes === null) return result;
+    const { requests } = this.gateway.budgets;
     const bytes = Math.min(
-      estimateSize(result),
-      Math.floor(this.gateway.budgets.requests.capacity / 4),
+      // Its reader charges the records of a ShareFetch.
+      estimateSize(result, api !== "ShareFetch"),
+      Math.floor(requests.capacity / 4),
     );
     if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return result;
-    this.retain(bytes - this.#resultBytes);
+    const growth = bytes - this.#resultBytes;
+    if (!isWrite(api) && !requests.makeRoom(this.owner, growth)) throw busy();
+    this.retain(growth);
     this.#resultBytes = bytes;
     return result;
   }
@@ -272,7 +278,7 @@ export class Session implements Endpoint, Cluster {
       atMostOnce: api === "DeleteGroups",
     };
     return this.#admit(request, (router) => router.request(validate(request))).then((response) =>
-      this.#retainResult(throwIfDenied(response)),
+      this.#retainResult(api, throwIfDenied(response)),
     );
   }
 
@@ -351,7 +357,7 @@ export class Session implements Endpoint, Cluster {
   ): Promise<ResponseBody<N>> {
     const request = { api, body, caller: this.caller, ...(signal && { signal }), ...memory };
     return this.#admit(request, (router) => router.requestAt(node, validate(request))).then(
-      (response) => this.#retainResult(response),
+      (response) => this.#retainResult(api, response),
     );
   }
 

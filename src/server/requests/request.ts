@@ -95,11 +95,15 @@ export function bodyBytesOf({ api, body }: ApiRequest, requests: Budget): number
   return Math.min(copies * estimateSize(body), Math.floor(requests.capacity / 8));
 }
 
-/** In bytes. Instances of classes, such as topics, belong to the metadata image. */
-export function estimateSize(value: unknown): number {
+/**
+ * In bytes. Instances of classes, such as topics, belong to the metadata image. Byte arrays count only
+ * with `countsBytes`, because batches are charged on their own.
+ */
+export function estimateSize(value: unknown, countsBytes = false): number {
+  if (countsBytes && value instanceof Uint8Array) return 32 + value.length;
   if (typeof value === "string") return 16 + value.length;
   if (typeof value !== "object" || value === null) return 8;
   if (!Array.isArray(value) && value.constructor !== Object) return 8;
   const children: readonly unknown[] = Array.isArray(value) ? value : Object.values(value);
-  return children.reduce((sum: number, child) => sum + estimateSize(child), 32);
+  return children.reduce((sum: number, child) => sum + estimateSize(child, countsBytes), 32);
 }
