@@ -22,6 +22,8 @@ export interface Claim {
 
 interface Account {
   held: number;
+  /** The part of `held` that is in claims. */
+  claimed: number;
   /** Whether the owner is in `#largeOwners`. */
   isLarge: boolean;
   /** The claims that hold something, oldest first, by `sizeClassOf`. No list is empty. */
@@ -110,12 +112,17 @@ export class Budget {
     return use;
   }
 
-  /** The most that the owner may add now. */
-  roomFor(owner: string): number {
-    const free = this.capacity - this.#used;
+  /** What the owner holds that can be evicted. */
+  claimedBy(owner: string): number {
+    return this.#accounts.get(owner)?.claimed ?? 0;
+  }
+
+  /** The most that the owner may add now, or once it has released `released`. */
+  roomFor(owner: string, released = 0): number {
+    const free = this.capacity - this.#used + released;
     if (this.isPrivileged(owner)) return Math.max(0, free);
     const shared = free - this.capacity * reserveFraction;
-    const room = (freeMultiple * shared - this.heldBy(owner)) / (freeMultiple + 1);
+    const room = (freeMultiple * shared - this.heldBy(owner) + released) / (freeMultiple + 1);
     return Math.max(0, Math.floor(room));
   }
 
@@ -144,7 +151,12 @@ export class Budget {
   /** Records state that cannot be evicted. It always succeeds, and a negative amount releases. */
   charge(owner: string, amount: number): void {
     if (amount === 0) return;
-    const account = this.#accounts.get(owner) ?? { held: 0, isLarge: false, claims: new Map() };
+    const account = this.#accounts.get(owner) ?? {
+      held: 0,
+      claimed: 0,
+      isLarge: false,
+      claims: new Map(),
+    };
     if (account.held === 0) this.#accounts.set(owner, account);
     account.held += amount;
     this.#used += amount;
@@ -167,8 +179,11 @@ export class Budget {
         const growth = amount - claim.amount;
         if (growth === 0 || isEvicted) return;
         this.charge(owner, growth);
-        const claims = this.#accounts.get(owner)?.claims;
-        if (claims !== undefined) reclassify(claims, claim, amount);
+        const account = this.#accounts.get(owner);
+        if (account !== undefined) {
+          account.claimed += growth;
+          reclassify(account.claims, claim, amount);
+        }
         claim.amount = amount;
         if (growth > 0) this.evictTo(this.capacity);
       },

@@ -279,6 +279,15 @@ test("validator: a conversion fails retriably if its owner's other requests leav
   expect(requests.used).toBe(0);
 });
 
+test("validator: the buffers that wait behind a conversion do not count against it", async () => {
+  const buffers = budgets.requests.claim("User:a", () => {});
+  buffers.resize(budgets.requests.roomFor("User:a"));
+  send([0, 1, 2, 3], zstd(batchOf(1_000_000)), "converted");
+  await drain();
+  buffers.resize(0);
+  expect(validationResults()).toEqual([null, null, null, null]);
+});
+
 test("validator: small requests that grow in conversion stay within the owner's share", async () => {
   const charge = budgets.requests.charge.bind(budgets.requests);
   let peak = 0;

@@ -296,6 +296,8 @@ export class ClientProposals {
     if (!isBulk(command)) return env.propose(command, done);
     const owner = ownerOf(call);
     const storedBytesMax = 2 * storedBytesOf(env.image, command) + growthBytesMax;
+    // Such a change grows with every new topic, and needs a permission on the cluster.
+    const isOfBrokers = changesOf(command).some(({ resource }) => resource === "broker");
     const queuedAt = env.now;
     const queue = this.#waiting.get(owner) ?? [];
     this.#waiting.set(owner, queue);
@@ -306,7 +308,7 @@ export class ClientProposals {
         return done({ kind: "rejected", result: unfinished });
       const { image } = env;
       if (
-        storedBytesOf(image, command) > storedBytesMax ||
+        (!isOfBrokers && storedBytesOf(image, command) > storedBytesMax) ||
         changesOf(command).some((each) => uncounted.has(each) && !isOfUnknownTopic(image, each))
       )
         return done(outdated);

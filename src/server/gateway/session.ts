@@ -77,6 +77,14 @@ const apiLevels: Partial<Record<ApiName, number>> = {
   DescribeShareProgress: shareGroupLevel,
 };
 
+/** These are not audited, but their result must reach the route, because they have changed state. */
+const statefulApis = new Set([
+  "ShareFetch",
+  "ShareAcknowledge",
+  "OffsetCommit",
+  "ConsumerGroupHeartbeat",
+]);
+
 export class Session implements Endpoint, Cluster {
   readonly timeoutMs = 30_000;
   readonly gateway: Gateway;
@@ -175,7 +183,8 @@ export class Session implements Endpoint, Cluster {
     );
     if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return result;
     const growth = bytes - this.#resultBytes;
-    if (!isWrite(api) && !requests.makeRoom(this.owner, growth)) throw busy();
+    const isRead = !isWrite(api) && !statefulApis.has(api);
+    if (isRead && !requests.makeRoom(this.owner, growth)) throw busy();
     this.retain(growth);
     this.#resultBytes = bytes;
     return result;

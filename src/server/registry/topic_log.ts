@@ -22,7 +22,7 @@ const controllerTimeoutMs = 5000;
 const topicConfigs = {
   "cleanup.policy": "compact",
   "max.message.bytes": "4194304",
-  // Compaction starts at this size, which bounds the replaced records that a load reads.
+  // Compaction can start at this size, so that a load reads few replaced records.
   "segment.bytes": "4194304",
   "pyralog.copyset.strategy": "per_partition",
   "pyralog.durability": "fsync",

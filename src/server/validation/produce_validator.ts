@@ -166,12 +166,16 @@ export class ProduceValidator {
     else this.#backlogs.set(owner, backlog);
   }
 
-  /** A small backlog may always grow, so that ordinary conversions succeed in a full pool. */
+  /**
+   * A small backlog may always grow, so that ordinary conversions succeed in a full pool. The owner's
+   * buffers do not count, because they may be waiting for this request, and others can evict them.
+   */
   #canGrow(owner: string, backlog: Backlog, bytes: number): boolean {
     const { requests } = this.#host.broker.budgets;
     return (
       bytes <= 0 ||
       backlog.bytes + bytes <= requests.capacity / 16 ||
+      bytes <= requests.roomFor(owner, requests.claimedBy(owner)) ||
       requests.makeRoom(owner, bytes)
     );
   }
