@@ -52,6 +52,8 @@ let tableCount = 0;
  */
 const longSearches = new Map<number, Search>();
 const longSearchesMax = 8;
+/** Of a name that is not long. An insertion usually follows. */
+let lastMiss: { readonly tableId: number; readonly search: Search } | null = null;
 
 class Aliases {
   readonly #id = ++tableCount;
@@ -84,6 +86,7 @@ class Aliases {
   }
 
   #search(name: Name): Search {
+    if (lastMiss?.tableId === this.#id && lastMiss.search.name === name) return lastMiss.search;
     const last = isLong(name) ? longSearches.get(this.#id) : this.#lastHit;
     if (last?.name === name) {
       // The same string compares by address, but an equal one by all its characters.
@@ -101,12 +104,13 @@ class Aliases {
       if (longSearches.size === longSearchesMax)
         longSearches.delete(longSearches.keys().next().value ?? 0);
       longSearches.set(this.#id, search);
-    } else if (search.alias !== null) this.#lastHit = search;
+    } else if (search.alias === null) lastMiss = { tableId: this.#id, search };
+    else this.#lastHit = search;
     return search;
   }
 
   #forgetSearches(): void {
-    this.#lastHit = null;
+    this.#lastHit = lastMiss = null;
     longSearches.delete(this.#id);
   }
 }

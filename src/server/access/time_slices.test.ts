@@ -39,6 +39,29 @@ test("time slices: a single owner waits only if its requests keep the thread fro
   expect(counts).toEqual([1000, 103]);
 });
 
+test("time slices: after a long request, its owner waits for as long again", () => {
+  let now = 0;
+  const deferred: [() => void, number][] = [];
+  const slices = new TimeSlices(
+    { now: () => now, defer: (...args) => deferred.push(args) },
+    () => now,
+  );
+  const runDue = (ms: number): void => {
+    for (let at; (at = deferred.findIndex(([, delay]) => delay <= ms)) >= 0; )
+      deferred.splice(at, 1)[0]?.[0]();
+  };
+  expect([slices.tryStart("b"), slices.tryStart("a")]).toEqual([true, true]);
+  slices.measure("a", () => (now += 300));
+  runDue(0);
+  const resumed: string[] = [];
+  expect([slices.tryStart("a"), slices.tryStart("b")]).toEqual([false, true]);
+  slices.wait("a", () => resumed.push("a"));
+  runDue(299);
+  expect(resumed).toEqual([]);
+  runDue(300);
+  expect(resumed).toEqual(["a"]);
+});
+
 test("time slices: a burst delays another owner by one slice, and completes in order", () => {
   const { request, turn, started } = setUp();
   const burst = Array.from({ length: 1000 }, (_, i) => `a${i}`);

@@ -1,7 +1,8 @@
 // Shares the data thread among owners. Once a turn of the event loop has used its slice, an owner
 // that has already started a request in it continues in a later turn. An owner's first request
-// therefore waits for about one slice, however many connections the others have. No time is left
-// idle. A single owner waits only once its requests have kept the thread from ticking.
+// therefore waits for about one slice, however many connections the others have. Time is left idle
+// only after a very long request. A single owner waits only once its requests have kept the thread
+// from ticking.
 
 import { FairQueue } from "../../base/fair_queue.ts";
 
@@ -10,6 +11,8 @@ const sliceMs = 2;
 const activeMs = 1000;
 /** After this long without a tick, even the only owner waits, so that other connections are read. */
 const lateTickMs = 100;
+/** After a request that takes at least `min`, its owner waits for as long again, up to `max`. */
+const restMs = { min: 50, max: 1000 } as const;
 /** Waiting requests that one turn can start. */
 const startsPerTurn = 64;
 
@@ -32,6 +35,7 @@ export class TimeSlices {
   readonly #started = new Set<string>();
   #turnStart = 0;
   readonly #waiting = new FairQueue<string, { readonly resume: () => void }>();
+  readonly #resting = new Set<string>();
   #resuming: string | null = null;
 
   /** `clock` returns monotonic ms. */
@@ -71,6 +75,23 @@ export class TimeSlices {
     return () => this.#waiting.cancel(waiter);
   }
 
+  /**
+   * Runs a request that `tryStart` has admitted. Another owner's request needs several turns, and
+   * would otherwise wait for one long request in each of them.
+   */
+  measure(owner: string, run: () => void): void {
+    const start = this.#clock();
+    run();
+    const ms = this.#clock() - start;
+    if (ms < restMs.min || this.#resting.has(owner)) return;
+    this.#resting.add(owner);
+    const endRest = (): void => {
+      this.#resting.delete(owner);
+      if (this.#started.size === 0) this.#endTurn();
+    };
+    this.#host.defer(endRest, Math.min(ms, restMs.max));
+  }
+
   #isTickLate(): boolean {
     const [tick, now] = [this.#tick, this.#host.now()];
     if (now === tick.now) return this.#clock() - tick.seenAt > lateTickMs;
@@ -80,6 +101,7 @@ export class TimeSlices {
   }
 
   #take(owner: string): boolean {
+    if (this.#resting.has(owner)) return false;
     if (this.#started.has(owner)) return this.#clock() - this.#turnStart < sliceMs;
     if (this.#started.size === 0) {
       this.#turnStart = this.#clock();

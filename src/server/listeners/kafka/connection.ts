@@ -401,8 +401,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#host.waitForDisk(this);
       return false;
     }
-    const isExpensive = !isProduce && end - start > expensiveRequestBytesMin;
-    if (this.#host.slices.tryStart(this.owner, isExpensive)) return true;
+    if (this.#host.slices.tryStart(this.owner, isExpensive(bytes, start, end))) return true;
     this.#cancelSliceWait = this.#host.slices.wait(this.owner, () => {
       this.#cancelSliceWait = null;
       this.resume();
@@ -419,6 +418,11 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   }
 
   onFrame(bytes: Uint8Array, start: number, end: number): void {
+    if (!isExpensive(bytes, start, end)) return this.#onRequest(bytes, start, end);
+    this.#host.slices.measure(this.owner, () => this.#onRequest(bytes, start, end));
+  }
+
+  #onRequest(bytes: Uint8Array, start: number, end: number): void {
     if (this.#isClosed) return;
     const receivedMs = this.#diskWaitStart === 0 ? performance.now() : this.#diskWaitStart;
     this.#diskWaitStart = 0;
@@ -650,4 +654,10 @@ function encode(
   const version = call.version > api.versions[1] ? 0 : call.version;
   const value = response as Readonly<Record<string, unknown>>; // proof: built by this API's handler
   return encodeResponseFrame(api, version, call.correlationId, writer, value, bytesMax);
+}
+
+/** Whether this frame is large enough to have many elements. Produce is mostly bytes. */
+function isExpensive(bytes: Uint8Array, start: number, end: number): boolean {
+  const isProduce = bytes[start] === 0 && bytes[start + 1] === produceKey;
+  return !isProduce && end - start > expensiveRequestBytesMin;
 }
