@@ -119,7 +119,10 @@ export const int16 = leaf<number>("int16");
 export const uint16 = leaf<number>("uint16");
 export const int32 = leaf<number>("int32");
 export const int64 = leaf<number>("int64");
-/** For values that are only compared, so that an extreme one does not fail the whole request. */
+/**
+ * For values that are only compared, so that an extreme one does not fail the whole request, and for
+ * sums of offsets over partitions, which the encoder also clamps.
+ */
 export const int64Saturated = leaf<number>("int64", "saturate");
 export const float64 = leaf<number>("float64");
 export const string = leaf<string>("string");

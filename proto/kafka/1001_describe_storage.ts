@@ -9,6 +9,7 @@ import {
   bool,
   int16,
   int64,
+  int64Saturated,
   int8,
   partitionIndex,
   string,
@@ -54,7 +55,7 @@ export const DescribeStorage = api("DescribeStorage", {
       remoteBytes: int64,
       objects: int64,
       backlogRecords: int64,
-      backlogBytes: int64,
+      backlogBytes: int64Saturated,
       error: string.nullable(),
     }),
     /** The topic's unavailable partitions by cause, as this node sees them. */

@@ -12,6 +12,7 @@ import {
   int16,
   int32,
   int64,
+  int64Saturated,
   string,
   struct,
 } from "../schema.ts";
@@ -42,7 +43,7 @@ export const DescribeHealth = api("DescribeHealth", {
     outOfSyncReplicas: int32,
     /** What the node has yet to compare or copy, for repairs and reassignments. */
     repairPartitions: int32,
-    repairRemainingOffsets: int64,
+    repairRemainingOffsets: int64Saturated,
     repairRemainingChunkBytes: int64,
     /** Since the node started. */
     repairedBytes: int64,

@@ -10,11 +10,12 @@ import {
   float64,
   int16,
   int64,
+  int64Saturated,
 } from "../schema.ts";
 
 const counters = {
   /** Appended as leader, including internal topics. */
-  producedRecords: int64,
+  producedRecords: int64Saturated,
   producedBytes: int64,
   fetchedBytes: int64,
   /** Produce requests, including those that were slower than the last bucket. */

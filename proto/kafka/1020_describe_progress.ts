@@ -11,6 +11,7 @@ import {
   int16,
   int32,
   int64,
+  int64Saturated,
   string,
 } from "../schema.ts";
 
@@ -29,7 +30,7 @@ export const DescribeProgress = api("DescribeProgress", {
     isStandalone: bool,
     rebalanceAgesMs: array(int64),
     /** Empty unless the caller may describe all of the group's topics. */
-    history: array({ ageMs: int64, lag: int64 }),
+    history: array({ ageMs: int64, lag: int64Saturated }),
     partitions: array({
       topic: string,
       partition: int32,

@@ -9,6 +9,7 @@ import {
   float64,
   int32,
   int64,
+  int64Saturated,
   partitionIndex,
   string,
 } from "../schema.ts";
@@ -40,7 +41,7 @@ export const DescribeBacklog = api("DescribeBacklog", {
         /** The high watermark. */
         end: int64,
         /** The estimated size of [start, end), or -1 if unknown. */
-        bytes: int64,
+        bytes: int64Saturated,
         /** The first unread record that is neither a marker nor aborted, or `end`. */
         unreadOffset: int64,
         /** The age of that record's timestamp: 0 without such a record, and -1 if unknown. */

@@ -8,7 +8,7 @@ import {
   array,
   bool,
   int16,
-  int64,
+  int64Saturated,
   int8,
   string,
 } from "../schema.ts";
@@ -31,8 +31,8 @@ export const PreviewRetention = api("PreviewRetention", {
     topics: array({
       name: string,
       /** All counts are offsets, and the one for retention.bytes is an estimate. */
-      retained: int64,
-      expired: int64,
+      retained: int64Saturated,
+      expired: int64Saturated,
       startsCompaction: bool,
       /** False if an unavailable partition is not counted. */
       isComplete: bool,

@@ -188,6 +188,22 @@ describe("wire: int64 values beyond 2^53", () => {
     expect(partitionOf(fetchFrom(123n, 77n))).toMatchObject({ highWatermark: 77 });
   });
 
+  test("wire: a sum of offsets over partitions saturates when it is encoded", () => {
+    const topic = {
+      name: "t",
+      retained: 2 ** 60,
+      expired: 7,
+      startsCompaction: false,
+      isComplete: true,
+    };
+    const writer = new Writer();
+    encodeResponse(apis.PreviewRetention, 0, writer, { errorCode: 0, topics: [topic] });
+    const bytes = writer.written();
+    expect(decodeResponse(apis.PreviewRetention, 0, bytes, 0, bytes.length)).toMatchObject({
+      topics: [{ retained: Number.MAX_SAFE_INTEGER, expired: 7 }],
+    });
+  });
+
   test("wire: an unsafe retention time saturates (OffsetCommit)", () => {
     const writer = new Writer();
     encodeRequest(apis.OffsetCommit, 2, writer, {

@@ -131,8 +131,10 @@ class EncoderGenerator {
     }
   }
 
-  #int64(field: FieldSpec, local: string, path: string, at: number): void {
+  #int64(field: FieldSpec, name: string, path: string, at: number): void {
     const { source } = this;
+    const local =
+      field.unsafe === "saturate" ? `Math.min(${name}, ${Number.MAX_SAFE_INTEGER})` : name;
     const absent = field.unsafe === "null-at-max";
     if (absent) {
       source.open(`if (${local} === null) {`);
