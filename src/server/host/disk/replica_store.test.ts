@@ -286,8 +286,13 @@ test("replica store: a digest that spans several pages is complete", async () =>
 test("replica store: a digest fails instead of omitting the batches of an unreadable segment", async () => {
   const bases = [0, 1, 2, 3, 4, 5, 6, 7];
   for (const base of bases) {
-    const position = store(e1, base, 1, batchOf("x".repeat(200_000), 1));
-    await until(() => durable >= position);
+    const batch = batchOf("x".repeat(200_000), 1);
+    const append = () => replicas.append(slot, e1, offset(base), 1, offset(0), true, batch);
+    let position = append();
+    // The store has no room until it has prepared the next segment.
+    for (; position === null; position = append()) await Bun.sleep(1);
+    const end = position;
+    await until(() => durable >= end);
   }
   directory.close(true);
   start();
