@@ -310,14 +310,15 @@ test.each([1, 3])(
   },
 );
 
+const batchAt = (baseSequence: number) =>
+  buildBatch([{ key: null, value: null, timestamp: 1 }], {
+    producerId: 7,
+    producerEpoch: 0,
+    baseSequence,
+  });
+
 test("produce: a disconnect releases a request whose rejection waits for the controller", () => {
   const node = withTopic();
-  const batchAt = (baseSequence: number) =>
-    buildBatch([{ key: null, value: null, timestamp: 1 }], {
-      producerId: 7,
-      producerEpoch: 0,
-      baseSequence,
-    });
   produceBatch(node, batchAt(0));
   node.propose = () => {};
   const call = sendAs(node, "alice", "Produce", produceRequest(batchAt(9)), 5);
@@ -328,12 +329,6 @@ test("produce: a disconnect releases a request whose rejection waits for the con
 
 test("produce: a batch does not overtake one that validation has rejected retriably", () => {
   const node = withTopic();
-  const batchAt = (baseSequence: number) =>
-    buildBatch([{ key: null, value: null, timestamp: 1 }], {
-      producerId: 7,
-      producerEpoch: 0,
-      baseSequence,
-    });
   const validationResults = new Map([[0, { code: ErrorCode.NOT_ENOUGH_REPLICAS, message: "" }]]);
   const call = {
     ...node.createCall("Produce", 7, produceRequest(batchAt(5)), 1),
