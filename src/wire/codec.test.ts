@@ -118,6 +118,19 @@ describe("wire: malformed input", () => {
     }
   });
 
+  test("wire: a string counts as one more element for every 256 bytes", () => {
+    const decode = (length: number, left: number) => {
+      const writer = new Writer();
+      const request = { groups: ["g".repeat(length)], includeAuthorizedOperations: false };
+      encodeRequest(apis.DescribeGroups, 5, writer, request);
+      const bytes = writer.written();
+      return decodeRequest(apis.DescribeGroups, 5, bytes, 0, bytes.length, { left });
+    };
+    expect(isRejected(decode(255, namedElementWeight))).toBe(false);
+    expect(isRejected(decode(1024, namedElementWeight + 4))).toBe(false);
+    expect(decode(1024, namedElementWeight + 3)).toMatchObject({ reason: "elements" });
+  });
+
   test("wire: trailing bytes are ignored, as in Kafka", () => {
     expect(reasonOf(1, 1, 0, 0xff, 0xff)).toBe(null);
   });

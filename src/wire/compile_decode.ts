@@ -6,7 +6,7 @@
 // element budget), `reader`, and the bindings from codec.ts: fail, readString, readUuid, noBytes,
 // noTopicId.
 
-import { namedElementWeight, taggedFieldsMax } from "../base/limits.ts";
+import { namedElementWeight, requestElementBytes, taggedFieldsMax } from "../base/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
   defaultOf,
@@ -176,6 +176,11 @@ class DecoderGenerator {
       this.#array(elementOf(field), local, length);
     } else {
       source.line(`if (${length} > end - p) fail("truncated");`);
+      // Long strings are hashed, compared and echoed, so their bytes count as elements.
+      if (field.kind === "string")
+        source.line(
+          `if ((left -= (${length} / ${requestElementBytes}) | 0) < 0) fail("elements");`,
+        );
       const text =
         field.kind === "string"
           ? `readString(bytes, p, ${length})`

@@ -6,7 +6,7 @@ export type RejectionReason =
   | "truncated"
   /** An array count exceeds the remaining input. */
   | "count"
-  /** The arrays have more elements than the caller allows. */
+  /** The arrays and long strings have more elements than the caller allows. */
   | "elements"
   /** Null where the version does not allow it. */
   | "null"
