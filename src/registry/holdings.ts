@@ -2,7 +2,7 @@
 // record, so what this node has not appended itself is charged to the node (ADR 81).
 
 import { NameMap, NameSet } from "../base/name_map.ts";
-import type { Budget } from "../base/budget.ts";
+import { Budget } from "../base/budget.ts";
 import { canAddState, nodeOwner } from "../contracts/host/memory_plan.ts";
 import { stringifyJson } from "../text/json_text.ts";
 import { attributesOf, RegistryCode, RegistryError } from "./contract.ts";
@@ -14,6 +14,8 @@ const settingBytes = 256;
 const versionBytes = 1920;
 /** A reference or a metadata property, with its index entry. */
 const objectBytes = 128;
+/** A tombstone in the log, without its key. */
+const tombstoneBytes = 128;
 
 /** The entry that a change sets and its new size, or null if it adds and frees nothing. */
 function entryOf(change: Change): { readonly key: string; readonly bytes: number } | null {
@@ -41,9 +43,20 @@ export class Holdings {
   readonly #entries = new NameMap<string, { readonly owner: string; readonly bytes: number }>();
   /** The entries of this node's last append. */
   #appended = { owner: nodeOwner, keys: new NameSet<string>() };
+  /** The tombstones that this node has appended. They take no memory, but every load reads them. */
+  #tombstones: Budget;
+  #tombstonesSinceMs = performance.now();
 
   constructor(budget: Budget) {
     this.#budget = budget;
+    this.#tombstones = new Budget(budget.capacity, budget.isPrivileged);
+  }
+
+  /** Starts counting tombstones anew once in every `retentionMs`. */
+  expireTombstones(retentionMs: number): void {
+    if (performance.now() - this.#tombstonesSinceMs < retentionMs) return;
+    this.#tombstones = new Budget(this.#budget.capacity, this.#budget.isPrivileged);
+    this.#tombstonesSinceMs = performance.now();
   }
 
   /**
@@ -62,6 +75,12 @@ export class Holdings {
         RegistryCode.notPermitted,
         `${owner} has used its share of the memory for schemas. Delete unused versions permanently, or raise server.memory_limit.`,
       );
+    const addsEntry = entries.some(({ key, bytes }) => bytes > 0 && !this.#entries.has(key));
+    if (addsEntry && !canAddState(this.#tombstones, owner, tombstoneBytes))
+      throw new RegistryError(
+        RegistryCode.notPermitted,
+        `${owner} has deleted too many versions and settings recently. Wait for delete.retention.ms of _schemas, or lower it.`,
+      );
     this.#appended = { owner, keys: new NameSet(entries.map(({ key }) => key)) };
     return replaced;
   }
@@ -74,6 +93,8 @@ export class Holdings {
     const writer = this.#appended.keys.delete(key) ? this.#appended.owner : nodeOwner;
     const owner = previous?.owner ?? writer;
     this.#budget.charge(owner, bytes - (previous?.bytes ?? 0));
+    if (bytes === 0 && writer !== nodeOwner)
+      this.#tombstones.charge(writer, tombstoneBytes + Buffer.byteLength(key));
     if (bytes === 0) this.#entries.delete(key);
     else this.#entries.set(key, { owner, bytes });
   }

@@ -26,6 +26,8 @@ export interface LogSnapshot {
   /** A change means that the log must be read again from its start. */
   readonly identity: string;
   readonly lineage: Lineage;
+  /** How long the log keeps a tombstone. */
+  readonly deleteRetentionMs: number;
   /** Not below the end of any append that was acknowledged before `open` was called. */
   readonly end: number;
   /** Reads the next records from `offset` and returns the offset after them. */
@@ -96,6 +98,7 @@ export class RegistryStore {
     const log = await this.#log.open();
     const state = log.identity === this.#identity ? this.state : new RegistryState();
     if (state !== this.state) this.#holdings.clear();
+    this.#holdings.expireTombstones(log.deleteRetentionMs);
     while (state.end < log.end) {
       const { records, next } = await log.read(state.end);
       const changes = records.flatMap((record) => decodeChange(record) ?? []);

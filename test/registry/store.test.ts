@@ -261,6 +261,26 @@ test("registry: an owner's schemas and settings stop at its share, and stored on
   await add("eve", 4);
 });
 
+test("registry: an owner that keeps deleting cannot add until its tombstones expire", async () => {
+  const log = new MemoryLog();
+  const registry = new SchemaRegistry(new RegistryStore(log, new Budget(4000)), run);
+  const setMode = (owner: string, subject: string, mode: "READONLY" | null) =>
+    registry.setMode(subject, mode, false, writerOf(owner));
+  await setMode("eve", "kept", "READONLY");
+  const churn = async () => {
+    for (let i = 0; i < 100; i += 1) {
+      await setMode("eve", `s${i}`, "READONLY");
+      await setMode("eve", `s${i}`, null);
+    }
+  };
+  expect(await churn().catch(String)).toContain("eve has deleted too many");
+  expect(log.records.filter(({ value }) => value === null)).toHaveLength(22);
+  await setMode("eve", "kept", null);
+  await setMode("bob", "b", "READONLY");
+  log.deleteRetentionMs = 0;
+  await setMode("eve", "again", "READONLY");
+});
+
 test("registry: deleting a large version delays the next write of its owner only", async () => {
   const registry = new SchemaRegistry(new MemoryLog(), run);
   const schema = source("AVRO", { ...record("a", {}), doc: "".padEnd(900_000) });
