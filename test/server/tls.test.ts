@@ -85,6 +85,29 @@ test("[system] server: curl gets HTTP/2 and HTTP/1.1 by ALPN on the same port", 
   expect(h1[0]).toBe(h2[0] ?? "");
 });
 
+test.each([
+  [{}, "1.1"],
+  [{ "server.http2": true }, "2"],
+])(
+  "[system] server: a secured listener beyond loopback with %j serves HTTP/%s",
+  async (own, version) => {
+    const exposed = await startHttp({
+      node: {
+        ...settings,
+        ...own,
+        "server.http_addr": "0.0.0.0:0",
+        "listeners.http.authentication": "SCRAM-SHA-256",
+      },
+    });
+    try {
+      const url = `https://127.0.0.1:${new URL(exposed.base()).port}/readyz`;
+      expect((await curl(["--cacert", first.cert, url])).slice(1, 3)).toEqual(["200", version]);
+    } finally {
+      await exposed.server.dispose();
+    }
+  },
+);
+
 async function metrics(): Promise<string> {
   return (await curl(["--cacert", first.cert, `${node.base()}/metrics`]))[0] ?? "";
 }

@@ -44,7 +44,7 @@ test("server: without any configuration a node has its defaults", () => {
     http_addr: "127.0.0.1:8080",
     grpc_addr: null,
     registry_addr: null,
-    http2: true,
+    http2: null,
     coordinator_only: false,
     peer_addr: null,
     advertised_peer_host: null,

@@ -374,7 +374,12 @@ export const configKeys = {
       false,
       "Dedicate this node to leading per_record_coordinator partitions. It stores no records. Drain a node that has replicas before you set this.",
     ),
-    http2: boolean(true, "Serve HTTP/2 as well as HTTP/1.1 on http_addr."),
+    http2: optional(
+      boolean(
+        true,
+        "Serve HTTP/2 as well as HTTP/1.1 on http_addr and registry_addr. By default, only on loopback and on listeners in security.insecure_listeners, because HTTP/2 lets a client without a login delay other users.",
+      ),
+    ),
     peer_addr: optionalAddress(
       "Address for metadata traffic between nodes. Required in a cluster.",
     ),

@@ -124,7 +124,8 @@ function bindings({ server, observability }: Sections, named: Named): readonly B
   return all;
 }
 
-function isExposed({ name, address }: Binding, exempt: readonly string[]): boolean {
+/** Whether the listener must withstand untrusted clients. `exempt` is security.insecure_listeners. */
+export function isExposed({ name, address }: Binding, exempt: readonly string[]): boolean {
   return !isLoopback(parseAddress(address).host) && !exempt.includes(name);
 }
 

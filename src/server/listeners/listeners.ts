@@ -10,7 +10,7 @@ import type { Login } from "../access/auth/identity.ts";
 import { type SaslOptions, SaslSession } from "../access/auth/sasl_session.ts";
 import { tlsOptions } from "../config/certificates.ts";
 import type { Config } from "../config/config.ts";
-import { type ListenerConfig, securityProtocolOf } from "../config/listeners.ts";
+import { isExposed, type ListenerConfig, securityProtocolOf } from "../config/listeners.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import type { Host } from "../host/host.ts";
 import type { HttpListener } from "./http/listener.ts";
@@ -117,7 +117,7 @@ export class Listeners {
 
   /** Starts the HTTP and gRPC listeners. */
   async startGateway(gateway: Gateway, monitoring: Monitoring): Promise<void> {
-    const { server, kafka, certificates, clientListeners } = this.#config;
+    const { server, kafka, security, certificates, clientListeners } = this.#config;
     const optionsOf = (listener: ListenerConfig) => ({
       hostname: parseAddress(listener.address).host,
       port: parseAddress(listener.address).port,
@@ -136,7 +136,8 @@ export class Listeners {
       const http = new HttpListener({
         ...options,
         allowedHosts,
-        http2: server.http2,
+        // Bun decodes about 1,000 HTTP/2 requests of a connection before any limit can apply.
+        http2: server.http2 ?? !isExposed(listener, security.insecure_listeners),
         monitoring,
         isRegistry: listener.name === "registry",
       });
