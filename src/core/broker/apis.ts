@@ -82,7 +82,7 @@ import { shutdownNode } from "./api/1003_shutdown_node.ts";
 import { gatewayApiKeys } from "./api/gateway_apis.ts";
 import type { ApiHandler, ApiRange } from "./broker.ts";
 
-export { isWrite } from "./access/api_rules.ts";
+export { changesState, isWrite } from "./access/api_rules.ts";
 export { type GatewayApis, gatewayApiKeys, handleGatewayApi } from "./api/gateway_apis.ts";
 
 export const handlers: readonly ApiHandler[] = [

@@ -14,4 +14,4 @@ export {
   encodeImage,
 } from "../controller/controller.ts";
 export { DataNode } from "./data.ts";
-export { type GatewayApis, gatewayApiKeys, isWrite } from "../broker/apis.ts";
+export { changesState, type GatewayApis, gatewayApiKeys, isWrite } from "../broker/apis.ts";

@@ -24,7 +24,7 @@ import {
 } from "../../base/ids.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import { lagDiagnosisLevel, shareGroupLevel, type Topic } from "../../core/metadata/metadata.ts";
-import { isWrite } from "../../core/node/node.ts";
+import { changesState } from "../../core/node/node.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import { encodeRequest } from "../../wire/codec.ts";
@@ -76,14 +76,6 @@ const apiLevels: Partial<Record<ApiName, number>> = {
   ShareGroupDescribe: shareGroupLevel,
   DescribeShareProgress: shareGroupLevel,
 };
-
-/** These are not audited, but their result must reach the route, because they have changed state. */
-const statefulApis = new Set([
-  "ShareFetch",
-  "ShareAcknowledge",
-  "OffsetCommit",
-  "ConsumerGroupHeartbeat",
-]);
 
 export class Session implements Endpoint, Cluster {
   readonly timeoutMs = 30_000;
@@ -183,7 +175,7 @@ export class Session implements Endpoint, Cluster {
     );
     if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return result;
     const growth = bytes - this.#resultBytes;
-    const isRead = !isWrite(api) && !statefulApis.has(api);
+    const isRead = !changesState(api);
     if (isRead && !requests.makeRoom(this.owner, growth)) throw busy();
     this.retain(growth);
     this.#resultBytes = bytes;

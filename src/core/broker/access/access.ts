@@ -34,6 +34,8 @@ export interface Rule<Q, R> {
   readonly orCluster?: AclOperation;
   /** The request is an admin change, which the audit log records. */
   readonly isAudited?: true;
+  /** The request changes a group's state without being audited. */
+  readonly changesGroup?: true;
 }
 
 /** By API key. */

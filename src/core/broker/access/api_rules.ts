@@ -62,7 +62,12 @@ export const apiRules: Rules = {
   ListOffsets: describeTopics,
   // Creating a topic automatically also requires what CreateTopics does.
   Metadata: describeTopics,
-  OffsetCommit: { ...onGroup("Read"), each: { Topic: "Read" }, denied: deny.offsetCommit },
+  OffsetCommit: {
+    ...onGroup("Read"),
+    each: { Topic: "Read" },
+    denied: deny.offsetCommit,
+    changesGroup: true,
+  },
   OffsetFetch: { each: { Group: "Describe", Topic: "Describe" } },
   FindCoordinator: { each: { Group: "Describe", TransactionalId: "Describe" } },
   JoinGroup: { ...onGroup("Read"), denied: deny.joinGroup },
@@ -155,14 +160,14 @@ export const apiRules: Rules = {
   UpdateFeatures: alterCluster,
   DescribeTransactions: { each: { TransactionalId: "Describe", Topic: "Describe" } },
   ListTransactions: { each: { TransactionalId: "Describe" } },
-  ConsumerGroupHeartbeat: { requires: subscribe },
+  ConsumerGroupHeartbeat: { requires: subscribe, changesGroup: true },
   ConsumerGroupDescribe: { each: { Group: "Describe", Topic: "Describe" } },
   ListConfigResources: onCluster("DescribeConfigs"),
   DescribeTopicPartitions: describeTopics,
   ShareGroupHeartbeat: { requires: subscribe },
   ShareGroupDescribe: { each: { Group: "Describe", Topic: "Describe" } },
-  ShareFetch: { ...onGroup("Read"), each: { Topic: "Read" } },
-  ShareAcknowledge: { ...onGroup("Read"), each: { Topic: "Read" } },
+  ShareFetch: { ...onGroup("Read"), each: { Topic: "Read" }, changesGroup: true },
+  ShareAcknowledge: { ...onGroup("Read"), each: { Topic: "Read" }, changesGroup: true },
   DescribeShareGroupOffsets: { each: { Group: "Describe", Topic: "Describe" } },
   AlterShareGroupOffsets: { ...onGroup("Read"), each: { Topic: "Read" }, isAudited: true },
   DeleteShareGroupOffsets: { ...onGroup("Delete"), each: { Topic: "Read" }, isAudited: true },
@@ -199,4 +204,9 @@ export const apiRules: Rules = {
 /** Whether the API writes records or makes an admin change. */
 export function isWrite(api: string): boolean {
   return api === "Produce" || apiRules[api as keyof Rules].isAudited === true; // proof: every API has a rule
+}
+
+/** Whether the API is a write or changes a group. Its result must then reach the client. */
+export function changesState(api: string): boolean {
+  return isWrite(api) || apiRules[api as keyof Rules].changesGroup === true; // proof: every API has a rule
 }
