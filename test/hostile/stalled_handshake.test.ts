@@ -1,7 +1,10 @@
-// The certificates of unfinished mutual TLS handshakes count against the logins pool.
+// The certificates of unfinished mutual TLS handshakes are limited, and count against the logins pool.
 
-import { afterAll, beforeAll, test } from "bun:test";
-import { parseAddress } from "../../src/base/address.ts";
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { once } from "node:events";
+import { connect, createServer } from "node:net";
+import { connect as connectTls } from "node:tls";
+import { apis } from "../../src/wire/apis.ts";
 import { freePorts, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Pki } from "../harness/servers/pki.ts";
 import { until } from "../harness/until.ts";
@@ -31,22 +34,71 @@ afterAll(async () => {
   removeScratchDir(folder);
 });
 
+const credentials = () => ({ ca: pki.ca, cert: pki.read("node.crt"), key: pki.read("node.key") });
+
 /** The client has the same address as the stalled ones. */
-async function evictionCount(): Promise<number> {
-  const tls = { ca: pki.ca, cert: pki.read("node.crt"), key: pki.read("node.key") };
-  const metrics = await (await fetch(`${node.base()}/metrics`, { tls })).text();
-  return Number(/"TLS handshake memory exhausted"\} (\d+)/.exec(metrics)?.[1] ?? 0);
+async function rejectionCount(reason: string): Promise<number> {
+  const metrics = await (await fetch(`${node.base()}/metrics`, { tls: credentials() })).text();
+  return Number(new RegExp(`"TLS handshake ${reason}"\\} (\\d+)`).exec(metrics)?.[1] ?? 0);
 }
 
+/** Sends an ApiVersions request of 50 KB in the same write as the end of the handshake. */
+async function sendLargeFirstRequest(): Promise<"response" | "closed"> {
+  const host = "127.0.0.1";
+  const relay = createServer((client) => {
+    const upstream = connect(node.server.port, host).on("error", () => client.destroy());
+    upstream.pipe(client).on("error", () => {});
+    client.once("data", (hello) => {
+      upstream.write(hello);
+      const chunks: Buffer[] = [];
+      client.on("data", (chunk: Buffer) => {
+        const flight = Buffer.concat([...chunks, chunk]);
+        if (flight.length > 50_000) upstream.write(flight);
+        else chunks.push(chunk);
+      });
+    });
+  });
+  const [port = 0] = freePorts(1);
+  await once(relay.listen(port, host), "listening");
+  const request = Buffer.alloc(50_000);
+  request.writeInt32BE(request.length - 4);
+  request.writeInt16BE(apis.ApiVersions.key, 4);
+  const socket = connectTls({ host, port, ...credentials() }, () => socket.write(request));
+  const outcome = await new Promise<"response" | "closed">((resolve) => {
+    socket.on("data", () => resolve("response")).on("close", () => resolve("closed"));
+    socket.on("error", () => {});
+  });
+  socket.destroy();
+  relay.close();
+  return outcome;
+}
+
+// The pool has room for two of 90 KB.
 test.each([
-  ["Kafka", () => parseAddress(node.server.address).port],
-  ["HTTP", () => Number(new URL(node.base()).port)],
-  ["gRPC", () => grpc],
-])("[system] hostile: %s closes stalled handshakes with large certificates", async (_, portOf) => {
-  const before = await evictionCount();
-  // The pool has room for two.
-  const sockets = await stallHandshakes(portOf(), 6);
-  await until("they are evicted", async () => (await evictionCount()) >= before + 4);
-  await until("they are closed", () => sockets.filter((each) => each.destroyed).length >= 4);
+  ["Kafka", () => node.server.port, 30, 15],
+  ["HTTP", () => Number(new URL(node.base()).port), 6, 90],
+  ["gRPC", () => grpc, 6, 90],
+])(
+  "[system] hostile: %s closes stalled handshakes with large certificates",
+  async (_, portOf, count, kilobytes) => {
+    const before = await rejectionCount("memory exhausted");
+    const sockets = await stallHandshakes(portOf(), count, kilobytes);
+    await until(
+      "they are evicted",
+      async () => (await rejectionCount("memory exhausted")) >= before + 4,
+    );
+    await until("they are closed", () => sockets.filter((each) => each.destroyed).length >= 4);
+    for (const socket of sockets) socket.destroy();
+  },
+);
+
+test("[system] hostile: Kafka accepts a large read in a handshake until one has failed", async () => {
+  expect([await sendLargeFirstRequest(), await sendLargeFirstRequest()]).toEqual([
+    "response",
+    "response",
+  ]);
+  const sockets = await stallHandshakes(node.server.port, 5, 20);
+  await until("all but one are closed", async () => (await rejectionCount("too large")) === 4);
   for (const socket of sockets) socket.destroy();
+  expect(await sendLargeFirstRequest()).toBe("closed");
 });

@@ -28,9 +28,9 @@ function withLength(lengthBytes: number, body: Buffer): Buffer {
   return Buffer.concat([length, body]);
 }
 
-/** About 90 KB. Source: RFC 5246, sections 6.2.1 and 7.4.2. */
-async function certificateRecords(): Promise<Buffer> {
-  const names = Array.from({ length: 9 }, () => "x".repeat(10_000));
+/** Source: RFC 5246, sections 6.2.1 and 7.4.2. */
+async function certificateRecords(kilobytes: number): Promise<Buffer> {
+  const names = Array.from({ length: kilobytes }, () => "x".repeat(1000));
   const { cert } = await issueCertificate(await createAuthority(), "CN=stranger", names);
   const chain = withLength(3, withLength(3, new X509Certificate(cert).raw));
   const message = Buffer.concat([Buffer.of(11), withLength(3, chain)]);
@@ -40,9 +40,13 @@ async function certificateRecords(): Promise<Buffer> {
   return Buffer.concat(parts);
 }
 
-/** Each connection is charged over 3 MiB. The caller must destroy them. */
-export async function stallHandshakes(port: number, count: number): Promise<Socket[]> {
-  const [hello, records] = [await clientHello(), await certificateRecords()];
+/** 90 KB are charged over 3 MiB, and 15 KB about 300 KiB. The caller must destroy the sockets. */
+export async function stallHandshakes(
+  port: number,
+  count: number,
+  kilobytes: number,
+): Promise<Socket[]> {
+  const [hello, records] = [await clientHello(), await certificateRecords(kilobytes)];
   const stall = async (): Promise<Socket> => {
     const socket = connect(port, host).on("error", () => {});
     socket.write(hello);

@@ -8,7 +8,6 @@ import { receiveFrom } from "../../storage/storage.ts";
 import { closeSocket } from "../sockets/close_socket.ts";
 import { descriptorOf } from "../sockets/descriptor.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
-import { releaseHandshake } from "../sockets/handshake_memory.ts";
 import { handshakeKeys, type TransportShared, isTrusted, tlsRemedy } from "./contract.ts";
 import {
   ServerHandshake,
@@ -60,7 +59,7 @@ export class InboundConnection implements FrameSink {
 
   /** Bun reports success even for an untrusted certificate, together with an error. */
   onTlsHandshake(success: boolean, error: Error | null): void {
-    if (success && error === null && this.#socket.authorized) return releaseHandshake(this.#socket);
+    if (success && error === null && this.#socket.authorized) return;
     const reason = error?.message ?? "the TLS handshake failed";
     const from = this.#socket.remoteAddress;
     this.#transport.logRejection({ from, reason, remedy: tlsRemedy });

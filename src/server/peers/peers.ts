@@ -10,9 +10,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { Budget, type Claim } from "../../base/budget.ts";
 import { peerHandshakeBytesMax, peerUnauthenticatedMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
-import { countAccept } from "../sockets/accept_limit.ts";
 import { AssemblyPool } from "../sockets/frame_decoder.ts";
-import { chargeSocketHandshake } from "../sockets/handshake_memory.ts";
+import { listen } from "../sockets/listen.ts";
 import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 import { appendChecksum, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
@@ -48,7 +47,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   #isClosed = false;
   /** When a rejection was last logged, by reason. */
   readonly #rejectionLoggedAt = new Map<string, number>();
-  #listener: TCPSocketListener<InboundConnection | undefined>;
+  #listener: TCPSocketListener<unknown>;
 
   /** Throws the error from `Bun.listen` if the address cannot be bound. */
   static listen(options: PeerOptions): PeerTransport {
@@ -70,15 +69,22 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     this.#listener = parent === null ? this.#listen(host, port) : parent.#listener;
   }
 
-  #listen(host: string, port: number): TCPSocketListener<InboundConnection | undefined> {
+  #listen(host: string, port: number): TCPSocketListener<unknown> {
     const { tls } = this.self;
-    return Bun.listen<InboundConnection | undefined>({
+    return listen<InboundConnection | undefined>({
       hostname: host,
       port,
-      ...(tls !== null && {
-        tls: { ...tls, requestCert: true, rejectUnauthorized: true },
-        reusePort: true,
-      }),
+      tls: tls && { ...tls, requestCert: true, rejectUnauthorized: true },
+      handshakes: {
+        memory: this.#handshakeMemory,
+        largeReads: null,
+        onExceeded: ({ remoteAddress: from }, reason) =>
+          this.logRejection({
+            from,
+            reason,
+            remedy: "allow only nodes to reach this port, or use a smaller certificate chain",
+          }),
+      },
       socket: {
         handshake: (socket, success, error) => socket.data?.onTlsHandshake(success, error),
         open: (socket) => this.#accept(socket),
@@ -253,19 +259,9 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   }
 
   #accept(socket: InboundSocket): void {
-    countAccept(socket.listener);
     const inbound = new InboundConnection(this, socket);
     socket.data = inbound;
-    const from = socket.remoteAddress;
-    if (this.self.tls !== null)
-      chargeSocketHandshake(socket, this.#handshakeMemory, from, () =>
-        this.logRejection({
-          from,
-          reason: "TLS handshake memory exhausted",
-          remedy: "allow only nodes to reach this port, or use a smaller certificate chain",
-        }),
-      );
-    const slot = this.#handshakes.claim(from, () => inbound.close());
+    const slot = this.#handshakes.claim(socket.remoteAddress, () => inbound.close());
     this.#unauthenticated.set(inbound, slot);
     slot.resize(1);
   }

@@ -1,11 +1,9 @@
 // Charges mutual TLS handshakes for the client's certificates. BoringSSL parses up to 100 KB of them
 // before the client has proved anything, and Bun can neither lower that limit nor report it. The
-// kernel's byte counts show how much Bun has read, so this works only on Linux.
+// HTTP and gRPC listeners learn from the kernel how much Bun has read, which works only on Linux.
 
-import type { Socket } from "bun";
-import type { Budget, Claim } from "../../base/budget.ts";
+import type { Claim } from "../../base/budget.ts";
 import { TcpSockets } from "../../storage/storage.ts";
-import { descriptorOf } from "./descriptor.ts";
 
 /** Measured with a certificate of empty subjectAltName entries: 100 KB take 3.5 MiB. */
 const memoryPerByte = 40;
@@ -37,18 +35,9 @@ export function chargeHandshake(connection: object, handshake: Handshake): void 
   check(connection, handshake);
 }
 
-/** The charge outlasts `closeSocket`, because a lingering socket keeps its certificates. */
-export function chargeSocketHandshake(
-  socket: Socket<unknown>,
-  budget: Budget,
-  address: string,
-  onEvict: () => void,
-): void {
-  const claim = budget.claim(address, () => {
-    onEvict();
-    socket.terminate();
-  });
-  chargeHandshake(socket, { claim, descriptor: () => descriptorOf(socket) });
+/** The memory of an unfinished handshake for which Bun has read this many bytes. */
+export function memoryOfHandshake(bytes: number): number {
+  return memoryPerByte * Math.max(0, bytes - unchargedBytes);
 }
 
 /** Call once the client's certificate is known to be trusted. */
@@ -66,6 +55,5 @@ function check(connection: object, handshake: Handshake): void {
   const descriptor = handshake.descriptor();
   if (descriptor < 0 || system === null) return releaseHandshake(connection);
   // Unread bytes do not count, because a large request can follow the last handshake message.
-  const bytes = system.readByteCountOf(descriptor) - unchargedBytes;
-  handshake.claim.resize(memoryPerByte * Math.max(0, bytes));
+  handshake.claim.resize(memoryOfHandshake(system.readByteCountOf(descriptor)));
 }

@@ -18,10 +18,9 @@ import type { ServerTls } from "../../config/certificates.ts";
 import type { Host } from "../../host/host.ts";
 import type { Fields } from "../../observability/log.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
-import { countAccept } from "../../sockets/accept_limit.ts";
 import { closeSocket } from "../../sockets/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
-import { chargeSocketHandshake, releaseHandshake } from "../../sockets/handshake_memory.ts";
+import { LargeReads, listen } from "../../sockets/listen.ts";
 import { RequestBudget } from "./request_budget.ts";
 
 /** Dynamic configs. A change to `bytesMax` affects only new connections. */
@@ -51,7 +50,7 @@ export interface BoundEndpoint {
   renew(tls: ServerTls): void;
 }
 
-type ListenSocket = TCPSocketListener<KafkaConnection | undefined>;
+type ListenSocket = TCPSocketListener<unknown>;
 
 export class KafkaListener {
   readonly #host: Host;
@@ -62,6 +61,7 @@ export class KafkaListener {
   readonly #unauthenticated = new Map<KafkaConnection, number>();
   limits: KafkaLimits;
   /** Connections rejected since the last sweep, which logs them in one line. */
+  readonly #largeReads = new LargeReads();
   #rejectedCount = 0;
   /** The same for requests above the size limit. The line describes the last one. */
   #tooLarge: (Fields & { readonly count: number }) | null = null;
@@ -102,10 +102,15 @@ export class KafkaListener {
 
   #listen(endpoint: KafkaEndpoint, tls: ServerTls | null): ListenSocket {
     const host = this.#host;
-    return Bun.listen<KafkaConnection | undefined>({
+    return listen<KafkaConnection | undefined>({
       hostname: endpoint.host,
       port: endpoint.port,
-      ...(tls !== null && { tls, reusePort: true }),
+      tls,
+      handshakes: {
+        memory: host.budgets.logins,
+        largeReads: this.#largeReads,
+        onExceeded: (socket, reason) => socket.data?.close(reason),
+      },
       socket: {
         open: (socket) => this.#accept(socket, endpoint, tls),
         // With this handler, Bun calls `open` before the handshake, so the limits apply to it too.
@@ -127,7 +132,6 @@ export class KafkaListener {
                 return connection.close("TLS handshake failed");
               }
               connection.certificate = identity;
-              releaseHandshake(socket);
             }
             if (!success) return connection.close("TLS handshake failed");
             connection.isHandshaking = false;
@@ -159,12 +163,7 @@ export class KafkaListener {
   #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, tls: ServerTls | null): void {
     const host = this.#host;
     const isPlaintext = tls === null;
-    countAccept(socket.listener);
     const address = unmapAddress(socket.remoteAddress);
-    if (tls?.requestCert === true)
-      chargeSocketHandshake(socket, host.budgets.logins, address, () =>
-        socket.data?.close("TLS handshake memory exhausted"),
-      );
     if (!this.#canAccept(address)) {
       this.#rejectedCount += 1;
       host.countRejection("too many connections", address);
