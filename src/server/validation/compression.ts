@@ -82,6 +82,17 @@ export function compressRecords(
   }
 }
 
+/** This thread's output since its last collection, or null if it does not collect. */
+let garbageBytes: number | null = null;
+
+/**
+ * Makes `decompressRecords` on this thread start with a full collection once earlier calls have
+ * produced half of its `bytesMax`. Left to itself, the collector lets hundreds of megabytes pile up.
+ */
+export function collectDecompressedRecords(): void {
+  garbageBytes = 0;
+}
+
 /**
  * Returns the uncompressed records section of one whole batch. Stops with "too-large" as soon as the
  * output, or the work for its zstd blocks, exceeds `bytesMax`. The result is valid until this thread's next call.
@@ -90,6 +101,18 @@ export function decompressRecords(
   batch: Uint8Array,
   bytesMax: number,
 ): Uint8Array | DecompressError {
+  if (garbageBytes === null || batchCodec(batch) === Codec.none) return decompress(batch, bytesMax);
+  if (garbageBytes >= bytesMax / 2) {
+    garbageBytes = 0;
+    Bun.gc(true);
+  }
+  const records = decompress(batch, bytesMax);
+  if (typeof records === "string") garbageBytes += bytesMax;
+  else if (records.buffer !== scratch?.buffer) garbageBytes += records.length;
+  return records;
+}
+
+function decompress(batch: Uint8Array, bytesMax: number): Uint8Array | DecompressError {
   const codec = batchCodec(batch);
   const source = batch.subarray(batchHeaderBytes);
   switch (codec) {
@@ -139,14 +162,14 @@ function decompressNatively(
 }
 
 function inflate(
-  decompress: (source: Uint8Array, options: object) => Uint8Array,
+  run: (source: Uint8Array, options: object) => Uint8Array,
   source: Uint8Array,
   bytesMax: number,
 ): Uint8Array | DecompressError {
   // Output that fits in one chunk is not copied a second time.
   const chunkSize = Math.min(bytesMax, source.length * expectedRatio) + constants.Z_DEFAULT_CHUNK;
   try {
-    const output = decompress(source, { maxOutputLength: bytesMax, chunkSize });
+    const output = run(source, { maxOutputLength: bytesMax, chunkSize });
     return new Uint8Array(output.buffer, output.byteOffset, output.length);
   } catch (error) {
     return isOutputTooLarge(error) ? "too-large" : "malformed";

@@ -13,6 +13,7 @@ import {
 } from "../background/chunks/chunk_workers.ts";
 import { Turns } from "../process/turns.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
+import { collectDecompressedRecords } from "../validation/compression.ts";
 
 type ReadTask = Extract<ChunkTask, { kind: "read" }>;
 
@@ -22,6 +23,7 @@ const collectWhenIdle = setTimeout(() => Bun.gc(true), 1000);
 /** How long a task of a pass runs before other tasks get their turn. */
 const sliceMs = 20;
 
+collectDecompressedRecords();
 serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax }) => {
   const files = new ChunkDirectory(directory);
   const tasks = new ChunkTasks(files, recordsBytesMax);

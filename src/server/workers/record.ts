@@ -8,6 +8,7 @@ import type { RenderResult, RenderTask } from "../records/record_workers.ts";
 import { render } from "../records/render.ts";
 import type { ScanTask } from "../records/scan.ts";
 import { SchemaDecoder } from "../records/schema_decoder.ts";
+import { collectDecompressedRecords } from "../validation/compression.ts";
 
 /** Records that become objects leave several times their size as garbage. */
 const collectAfterBytes = 8 * 1024 * 1024;
@@ -29,6 +30,7 @@ async function run(task: RenderTask | ScanTask) {
     : (await import("../records/scan.ts")).scan(task);
 }
 
+collectDecompressedRecords();
 serveTasks<string, RenderTask | ScanTask, object>((libraryPath) => {
   // For LZ4 and Snappy. The same code has already decompressed each stored batch once.
   library(libraryPath);

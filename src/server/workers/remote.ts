@@ -16,9 +16,11 @@ import type {
 import { RetryingBucket } from "../background/tiered_storage/retrying_bucket.ts";
 import { SharedBuffers } from "../background/tiered_storage/shared_buffers.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
+import { collectDecompressedRecords } from "../validation/compression.ts";
 
 const idleMs = 5000;
 
+collectDecompressedRecords();
 serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memory }) => {
   assert(config.url !== null && settings.remote !== undefined, "remote storage is configured");
   const image = new ClusterImage(settings);
