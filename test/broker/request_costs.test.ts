@@ -205,6 +205,27 @@ test.each([
   );
 });
 
+test("proposals: a broker config change that waits behind its owner's topic creations is made", () => {
+  const node = startNode();
+  const held: Parameters<ScriptedNode["propose"]>[] = [];
+  const propose = spyOn(node, "propose").mockImplementation((...args) => void held.push(args));
+  const base = { replicationFactor: 1, assignments: [], configs: [] };
+  for (let i = 0; i < plannedCommandsMax; i += 1) {
+    // The change leaves the queue after the first creation, which multiplies its estimated size.
+    const topics = [{ ...base, name: `t${i}`, numPartitions: i === 0 ? 2000 : 1 }];
+    sendAs(node, "admin", "CreateTopics", { topics, validateOnly: false });
+  }
+  const configs = [{ name: "log.retention.ms", configOperation: 0, value: "5000" }];
+  const resources = [{ resourceType: 4, resourceName: "", configs }];
+  const call = sendAs(node, "admin", "IncrementalAlterConfigs", { resources, validateOnly: false });
+  propose.mockRestore();
+  expect(held.map(([, command]) => command.kind)).not.toContain("alter-configs");
+  for (const args of held) node.propose(...args);
+  for (let i = 0; i < 2 * plannedCommandsMax; i += 1) node.tick(10);
+  expect(node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode).toBe(0);
+  expect(node.node.broker.image.configs.brokerValue("log.retention.ms")).toBe("5000");
+});
+
 test("proposals: a pending partition counts more with a high replication factor", () => {
   const node = startNode();
   const held: number[] = [];

@@ -279,6 +279,36 @@ test("dead letters: a client copies one large record at a time, even from a smal
   expect(lettersOf(cluster)).toHaveLength(2);
 });
 
+test("dead letters: a retry does not read a large batch while its client is copying another", () => {
+  const cluster = startQueue();
+  const node = cluster.node(1);
+  enqueue(cluster, 1);
+  const workers = ["first", "second", "third"].map((group) => {
+    configure(cluster, copies, 32, group);
+    const worker = new Worker(cluster, "a", 0, group);
+    worker.take();
+    return worker;
+  });
+  createTopic(node, "dlq.t", 1, [enabled]);
+  const readPage = node.readPage.bind(node);
+  const decompressed = batchOf(["x".repeat(3_000_000)]);
+  const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
+  const finishReads = (): number => {
+    const calls = [...pages.mock.calls];
+    pages.mockClear();
+    for (const [request, , bounds] of calls) readPage(request, decompressed, bounds);
+    cluster.tick(100, 10);
+    return calls.length;
+  };
+  for (const worker of workers) worker.settle(0, 0, "reject");
+  expect([finishReads(), lettersOf(cluster).length]).toEqual([3, 1]);
+  // One retry takes the large write and waits for its page. The other is retried meanwhile.
+  for (const letterCount of [2, 3]) {
+    cluster.tick(2500, 250);
+    expect([finishReads(), lettersOf(cluster).length]).toEqual([1, letterCount]);
+  }
+});
+
 test("dead letters: the headers of a copied record are not decoded", () => {
   const cluster = startQueue(copies);
   const headers = Array.from({ length: 100 }, () => ({ key: "unused", value: null }));

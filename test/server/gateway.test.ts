@@ -8,8 +8,11 @@ import { describeGroup, lagFindingCodes } from "../../src/admin/admin.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
 import { lagPartitionBytes } from "../../src/base/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
+import { Users } from "../../src/core/metadata/metadata.ts";
 import { RegistryState } from "../../src/registry/state.ts";
+import { Authenticator } from "../../src/server/access/auth/authenticator.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
+import { newUser } from "../../src/server/access/auth/scram.ts";
 import { Gateway } from "../../src/server/gateway/gateway.ts";
 import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
 import { Receive } from "../../src/server/gateway/groups/receive.ts";
@@ -22,7 +25,9 @@ import { RecordBatcher, sendRecords } from "../../src/server/gateway/record_batc
 import { Session } from "../../src/server/gateway/session.ts";
 import { createApi } from "../../src/server/listeners/http/api.ts";
 import { authentication } from "../../src/server/listeners/http/authentication.ts";
+import { toProblem } from "../../src/server/listeners/http/errors.ts";
 import { Coalescer } from "../../src/server/listeners/http/ingest/coalescer.ts";
+import { userRoutes } from "../../src/server/listeners/http/routes/users.ts";
 import { rawMessages } from "../../src/server/listeners/http/routes/websocket.ts";
 import { Rpc } from "../../src/server/listeners/rpc/rpc.ts";
 import { recordStats } from "../../src/server/observability/record_stats.ts";
@@ -154,6 +159,23 @@ test("gateway: the results that an owner's requests hold stay within its share",
   requests.charge(owner, -held);
   expect(new Set(results.map(({ status }) => status)).size).toBe(2);
   expect(used).toBeLessThanOrEqual(requests.shareMaxOf(owner));
+});
+
+test("gateway: a full pool rejects the result of a read, but not that of a ShareFetch", async () => {
+  const session = new Session(gateway, caller);
+  const result = { responses: ["x".repeat(100_000)] };
+  // The pool has filled up while the request was in flight.
+  using _admit = spyOn(gateway, "admit").mockResolvedValue(result);
+  const held = requests.roomFor(session.owner);
+  requests.charge(session.owner, held);
+  const { used } = requests;
+  const send = (api: "Metadata" | "ShareFetch") => session.requestAt(nodeId(1), api, {} as never);
+  const results = await Promise.allSettled([send("Metadata"), send("ShareFetch")]);
+  const charged = requests.used - used;
+  session.release();
+  requests.charge(session.owner, -held);
+  expect(results).toMatchObject([{ reason: { slug: "busy" } }, { value: result }]);
+  expect(charged).toBeGreaterThan(100_000);
 });
 
 test("gateway: batches that span several turns keep their order", async () => {
@@ -597,6 +619,36 @@ test("http: requests that wait for one login do not share a time slice", async (
     return guarded.handle(new Request("http://localhost/private", { headers }));
   });
   expect(unsliced).toBeLessThan(10);
+});
+
+test("http: a request that waits during a password change starts no session", async () => {
+  const users = new Users();
+  users.set(await newUser("alice", "old"));
+  const changed = await newUser("alice", "new");
+  const authenticator = new Authenticator({
+    users,
+    oidc: { issuer: "", audience: "", jwksUrl: null, principalClaim: "sub" },
+    clusterSecrets: () => ["t"],
+    decoySecret: () => "s",
+    memory: gateway.budgets.logins,
+    log,
+    onLogin() {},
+  });
+  const sasl = { mechanisms: ["PLAIN"], authenticator } as never;
+  const guarded = new Elysia()
+    .use(authentication(gateway, sasl))
+    .onError(({ error, path }) => toProblem(error, log).response(path))
+    .use(userRoutes(gateway, sasl));
+  const startSession = async (password: string) => {
+    const headers = { authorization: `Basic ${btoa(`alice:${password}`)}` };
+    const request = new Request("http://localhost/v1/sessions", { method: "POST", headers });
+    return (await guarded.handle(request)).status;
+  };
+  using _burst = spyOn(gateway, "joinBurst").mockReturnValue(true);
+  using _slice = spyOn(gateway, "nextSlice").mockImplementationOnce(() =>
+    Promise.resolve().then(() => users.set(changed)),
+  );
+  expect([await startSession("old"), await startSession("new")]).toEqual([403, 200]);
 });
 
 test("gateway: concurrent polls take time slices, and reserve their copies", async () => {

@@ -408,6 +408,29 @@ test("chunk lookups: headers that promise a timestamp cannot make one decompress
     expect(() => read({ kind, from: 0, value: 5 })).toThrow("before offset 4 lack");
 });
 
+test("chunk lookups: input without output counts as wasted, unless its batch is partly deleted", () => {
+  const writer = new ChunkWriter(new ChunkDirectory(directory), "padded.tmp");
+  for (let baseOffset = 0; baseOffset < 20; baseOffset += 2) {
+    const batch = buildBatch([record("a", "v"), record("b", "v")], { baseOffset });
+    viewOf(batch).setBigInt64(35, 9n); // The maximum timestamp.
+    const records = batch.subarray(batchHeaderBytes);
+    // A zstd frame (RFC 8878): a header, 40,000 empty compressed blocks and a raw block.
+    // It counts as 41 MB, so four batches exceed the limit.
+    const frame = concat([
+      Uint8Array.of(0x28, 0xb5, 0x2f, 0xfd, 0, 0),
+      Buffer.alloc(5 * 40_000, Uint8Array.of(20, 0, 0, 0, 0)),
+      Uint8Array.of((records.length << 3) | 1, 0, 0),
+      records,
+    ]);
+    writer.append(replaceRecords(batch, frame, Codec.zstd));
+  }
+  writer.finish(chunk, noBytes);
+  for (const kind of ["timestamp", "max-timestamp"] as const) {
+    expect(() => read({ kind, from: 0, value: 5 })).toThrow("before offset 8 lack");
+    expect(() => read({ kind, from: 1, value: 5 })).toThrow("before offset 10 lack");
+  }
+});
+
 test("chunk workers: one owner's lookups hold up neither reads nor other owners", async () => {
   const workers = new ChunkWorkers(directory);
   const writer = new ChunkWriter(new ChunkDirectory(join(directory, "chunks")), "dense.tmp");
