@@ -73,6 +73,15 @@ async function sendLargeFirstRequest(): Promise<"response" | "closed"> {
   return outcome;
 }
 
+test("[system] hostile: a connection that is reset before it is accepted is ignored", async () => {
+  process.kill(node.server.pid, "SIGSTOP");
+  const socket = connect(node.server.port, "127.0.0.1");
+  await once(socket, "connect");
+  await once(socket.resetAndDestroy(), "close");
+  process.kill(node.server.pid, "SIGCONT");
+  expect(await sendLargeFirstRequest()).toBe("response");
+});
+
 // The pool has room for two of 90 KB.
 test.each([
   ["Kafka", () => node.server.port, 30, 15],

@@ -6,7 +6,10 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { needTool } from "../harness/tools/tools.ts";
-import { certificatesProblem } from "../../src/server/config/certificates.ts";
+import {
+  certificatesProblem,
+  peerCertificateProblem,
+} from "../../src/server/config/certificates.ts";
 import { lingeringSocketsMax } from "../../src/server/sockets/close_socket.ts";
 import { createTopic } from "../harness/kafka/apis.ts";
 import { createCertificate, type Certificate } from "../harness/tools/certificates.ts";
@@ -213,6 +216,9 @@ test("[system] server: certificates are validated, and TLS with authentication a
   expect(certificatesProblem({ cert, key: other, clientCa: null })).toContain(
     "not the private key",
   );
+  const truncated = cert + cert.slice(0, 300);
+  expect(certificatesProblem({ cert: truncated, key, clientCa: cert })).toContain("malformed");
+  expect(peerCertificateProblem(cert.repeat(40), cert)).toContain("more than 12288 bytes");
   expect(certificatesProblem({ cert, key, clientCa: key })).toContain("client_ca contains no");
   const pair = [`security.tls.cert=${first.cert}`, `security.tls.key=${first.key}`];
   const all = [

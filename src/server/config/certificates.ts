@@ -2,6 +2,7 @@
 // show up only as failed client handshakes.
 
 import { assert } from "../../base/assert.ts";
+import { tlsHandshakeBytesMax } from "../../base/limits.ts";
 
 /** PEM-encoded. */
 export interface Certificates {
@@ -29,9 +30,15 @@ export function certificatesProblem({ cert, key, clientCa }: Certificates): stri
   if (!certificate.checkPrivateKey(privateKey)) return "key is not the private key of cert";
   if (clientCa !== null && parse(() => new X509Certificate(clientCa)) === null)
     return "client_ca contains no PEM certificate";
+  // A mutual TLS listener would parse the whole files only for its first connection.
+  const { createSecureContext } = process.getBuiltinModule("node:tls");
+  if (parse(() => createSecureContext({ cert, key, ca: clientCa ?? undefined })) === null)
+    return "cert or its CA file contains a malformed or unsupported certificate";
   return null;
 }
 
+/** Leaves room for the other messages of a handshake. */
+const peerChainBytesMax = tlsHandshakeBytesMax - 4096;
 const serverAuth = "1.3.6.1.5.5.7.3.1";
 const clientAuth = "1.3.6.1.5.5.7.3.2";
 
@@ -47,6 +54,8 @@ export function peerCertificateProblem(cert: string, ca: string): string | null 
     const [chain, authorities] = [split(cert), split(ca)];
     if (!chain.some((each) => authorities.some(({ publicKey }) => each.verify(publicKey))))
       return "is not signed by a CA in peer_ca. Add the CA on all nodes before you replace a certificate";
+    if (chain.reduce((sum, { raw }) => sum + raw.length, 0) > peerChainBytesMax)
+      return `has more than ${peerChainBytesMax} bytes of certificates. Use fewer names or a shorter chain`;
     const usages = chain[0]?.keyUsage ?? [serverAuth, clientAuth];
     if (usages.includes(serverAuth) && usages.includes(clientAuth)) return null;
     return "needs the extended key usages serverAuth and clientAuth for peer connections. Reissue it, or set peer_cert and peer_key";

@@ -6,6 +6,7 @@
 
 import type { Socket, SocketHandler, TCPSocketListener } from "bun";
 import { unmapAddress } from "../../base/address.ts";
+import { freeBuffer } from "../../base/arrays.ts";
 import type { Budget, Claim } from "../../base/budget.ts";
 import { tlsHandshakeBytesMax } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
@@ -91,6 +92,8 @@ function listenWithMutualTls<Data>(
   };
   const open = (accepted: RawSocket<Data>): void => {
     countAccept(accepted.listener);
+    // A connection that was reset in the backlog has no address.
+    if (!accepted.remoteAddress) return accepted.terminate();
     const address = unmapAddress(accepted.remoteAddress);
     const handshake: SocketHandler<Data>["handshake"] = (secure, success, error) => {
       // Bun reports success even for an untrusted certificate, together with an error.
@@ -108,7 +111,7 @@ function listenWithMutualTls<Data>(
     raw.data = { socket, address, claim, bytes: 0 };
   };
   const data = ({ data: handshake }: RawSocket<Data>, chunk: Uint8Array): void => {
-    if (!handshake) return;
+    if (!handshake) return freeBuffer(chunk);
     const wasWithinLimit = handshake.bytes <= tlsHandshakeBytesMax;
     handshake.bytes += chunk.length;
     if (handshake.bytes <= tlsHandshakeBytesMax)
@@ -119,6 +122,7 @@ function listenWithMutualTls<Data>(
   };
   // The charge outlasts `closeSocket`, because a lingering socket keeps its certificates.
   const close = (raw: RawSocket<Data>): void => raw.data?.claim.resize(0);
-  const options = { hostname, port, reusePort: true, socket: { open, data, close } };
+  const error = (raw: RawSocket<Data>): void => raw.terminate();
+  const options = { hostname, port, reusePort: true, socket: { open, data, close, error } };
   return Bun.listen(options);
 }
