@@ -435,6 +435,28 @@ test.each([
   },
 );
 
+test("configs: pending changes count toward the limit on sealed epochs", () => {
+  const node = limitTo100Partitions(startNode({}, { authorization }));
+  createTopic(node, "t", 40);
+  node.cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "t")] });
+  const held: Parameters<ScriptedNode["propose"]>[] = [];
+  const propose = spyOn(node, "propose").mockImplementation((...args) => void held.push(args));
+  const change = () =>
+    sendAs(node, "tenant", "IncrementalAlterConfigs", setConfig("pyralog.durability", "os"));
+  const calls = Array.from({ length: 5 }, change);
+  propose.mockRestore();
+  for (const args of held) node.propose(...args);
+  node.tick(100);
+  calls.push(change());
+  node.tick(100);
+  const throttled = ErrorCode.THROTTLING_QUOTA_EXCEEDED;
+  expect(
+    calls.map(
+      (call) => node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode,
+    ),
+  ).toEqual([0, 0, 0, throttled, throttled, 0]);
+});
+
 test("topics: only the owner that keeps creating and deleting partitions is throttled", () => {
   const node = limitTo100Partitions(startNode());
   const recreate = (user: string, numPartitions: number): number | undefined => {

@@ -193,9 +193,14 @@ export class ClientProposals {
     refilledAt: new WeakMap(),
   };
   /** What each change in flight was counted against, and under which key. */
-  readonly #counted = new WeakMap<ConfigChange, { allowance: Allowance; subject: object }>();
+  readonly #counted = new WeakMap<
+    ConfigChange,
+    { allowance: Allowance; subject: object; partitionCount: number }
+  >();
   /** The number of counted changes in flight, by the same key. */
   readonly #inFlight = new WeakMap<object, number>();
+  /** The epochs that those changes can start. */
+  #inFlightEpochCount = 0;
 
   constructor(env: Environment & { readonly access: Access }, deletedStreamCount: () => number) {
     this.#env = env;
@@ -435,15 +440,28 @@ export class ClientProposals {
     };
     const config = epochConfigs.find(isChanged);
     if (config === undefined) return null;
-    const epochCount = image.sealedEpochCount + (topic?.slots.length ?? image.partitionCount);
-    const isExcess = epochCount > partitionLimitOf(image);
-    const sealedMax = isExcess ? excessSealedEpochsMax : sealedEpochsMax;
+    const partitionCount = topic?.slots.length ?? image.partitionCount;
+    const freeEpochs = partitionLimitOf(image) - image.sealedEpochCount - partitionCount;
+    // Every other node may have as many changes in flight as this one.
+    const nodeCount = [...image.nodes()].length;
+    const isExcess = nodeCount * this.#inFlightEpochCount > freeEpochs;
     if (
-      !image.authorizer.isAllowed(call, "Alter", "Cluster", clusterResource) &&
-      topic?.slots.some((each) => image.sealedEpochCountOf(slotOf(each)) >= sealedMax) === true
+      topic !== undefined &&
+      !image.authorizer.isAllowed(call, "Alter", "Cluster", clusterResource)
     ) {
-      const message = `${config} cannot change while a partition of ${name} has records of ${sealedMax} or more old leader epochs; delete old records, or make the change as a user with Alter on the cluster`;
-      return { code: ErrorCode.POLICY_VIOLATION, message };
+      const sealedCount = topic.slots.reduce(
+        (max, each) => Math.max(max, image.sealedEpochCountOf(slotOf(each))),
+        0,
+      );
+      const sealedMax = freeEpochs < 0 ? excessSealedEpochsMax : sealedEpochsMax;
+      if (sealedCount >= sealedMax) {
+        const message = `${config} cannot change while a partition of ${name} has records of ${sealedMax} or more old leader epochs; delete old records, or make the change as a user with Alter on the cluster`;
+        return { code: ErrorCode.POLICY_VIOLATION, message };
+      }
+      if (sealedCount + nodeCount * inFlight >= (isExcess ? excessSealedEpochsMax : sealedMax)) {
+        const message = `${config} cannot change while other changes that start leader epochs are pending; retry when they have completed`;
+        return { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message };
+      }
     }
     const allowance = isExcess ? this.#excessEpochChanges : this.#epochChanges;
     const { countMax, intervalMs } = allowance;
@@ -455,7 +473,8 @@ export class ClientProposals {
       return { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message };
     }
     allowance.refilledAt.set(subject, refilledAt);
-    this.#counted.set(change, { allowance, subject });
+    this.#counted.set(change, { allowance, subject, partitionCount });
+    this.#inFlightEpochCount += partitionCount;
     this.#inFlight.set(subject, inFlight + 1);
     return null;
   }
@@ -464,7 +483,8 @@ export class ClientProposals {
   settleChange(change: ConfigChange, mayBeMade: boolean): void {
     const counted = this.#counted.get(change);
     if (counted === undefined) return;
-    const { allowance, subject } = counted;
+    const { allowance, subject, partitionCount } = counted;
+    this.#inFlightEpochCount -= partitionCount;
     this.#inFlight.set(subject, (this.#inFlight.get(subject) ?? 1) - 1);
     if (mayBeMade) return;
     const { refilledAt, intervalMs } = allowance;
