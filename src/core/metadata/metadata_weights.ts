@@ -4,11 +4,16 @@
 
 import type { Settings } from "../../contracts/host/settings.ts";
 
-/** The part of `server.memory_limit` that the weights may add up to. The pools need the rest. */
-export const metadataShare = 0.4;
+/**
+ * The part of `server.memory_limit` that the weights may add up to. The pools need the rest. With a
+ * bucket, the remote worker has a further image, and loads another for each cleanup.
+ */
+export function metadataShareOf({ remote }: Pick<Settings, "remote">): number {
+  return remote === undefined ? 0.4 : 0.25;
+}
 
-export function metadataWeightMaxOf({ memory }: Pick<Settings, "memory">): number {
-  return metadataShare * (memory?.limit ?? Infinity);
+export function metadataWeightMaxOf(settings: Pick<Settings, "memory" | "remote">): number {
+  return metadataShareOf(settings) * (settings.memory?.limit ?? Infinity);
 }
 
 /** A topic of one partition takes about 6.6 KB of resident memory once it has records. */

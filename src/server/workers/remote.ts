@@ -61,6 +61,8 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
           finish({ ...result, bytes: noBytes }, buffers.write(result.bytes));
         else finish(result, noBytes);
         collectWhenIdle.refresh();
+        // These leave a copy of the metadata behind.
+        if (task.kind === "snapshot" || task.kind === "cleanup") setImmediate(() => Bun.gc(true));
         onEnd?.();
       });
       buffers.release(payload);

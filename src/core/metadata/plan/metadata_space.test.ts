@@ -2,13 +2,13 @@ import { expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
-import type { ClusterImage } from "../metadata.ts";
-import { metadataShare } from "../metadata_weights.ts";
+import { type ClusterImage, partitionLimitOf } from "../metadata.ts";
+import { metadataShareOf } from "../metadata_weights.ts";
 
 const { NONE, POLICY_VIOLATION } = ErrorCode;
 
 function limitedTo(limit: number, cluster = new MetadataFixture()): MetadataFixture {
-  Object.assign(cluster.settings, { memory: { limit: limit / metadataShare } });
+  Object.assign(cluster.settings, { memory: { limit: limit / metadataShareOf(cluster.settings) } });
   return cluster;
 }
 
@@ -215,4 +215,11 @@ test("metadata space: the topics of one command count together", () => {
   expect(
     cluster.run({ kind: "create-partitions", topics: increases, validateOnly: false }),
   ).toMatchObject({ topics: [{ code: NONE }, full] });
+});
+
+test("metadata space: a bucket lowers the number of partitions that fit", () => {
+  const cluster = limitedTo(8_000_000);
+  const withoutBucket = partitionLimitOf(cluster.image);
+  Object.assign(cluster.settings, { remote: {} });
+  expect([withoutBucket, partitionLimitOf(cluster.image)]).toEqual([800, 500]);
 });

@@ -5,7 +5,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import type { ClusterImage } from "../image/image.ts";
 import {
-  metadataShare,
+  metadataShareOf,
   metadataWeightMaxOf,
   partitionWeight,
   userWeight,
@@ -37,6 +37,7 @@ export function totalMetadataWeightOf(image: ClusterImage): number {
 /** The room that one command has left for its kind of metadata. */
 export class MetadataSpace {
   readonly #limit: number;
+  readonly #share: number;
   #used: number;
   #free: number;
   /** Shared by all rejected changes of the command. */
@@ -44,6 +45,7 @@ export class MetadataSpace {
 
   constructor(image: ClusterImage, kind: MetadataKind) {
     this.#limit = metadataWeightMaxOf(image.settings);
+    this.#share = metadataShareOf(image.settings);
     this.#used = totalMetadataWeightOf(image);
     const free = this.#limit - this.#used;
     const own = metadataWeightsOf(image)[kind];
@@ -54,7 +56,7 @@ export class MetadataSpace {
   reserve(growth: number): CommandResult | null {
     if (growth <= 0) return null;
     if (growth > this.#free) {
-      this.#full ??= fullError(this.#used, this.#limit);
+      this.#full ??= fullError(this.#used, this.#limit, this.#share);
       return this.#full;
     }
     this.#free -= growth;
@@ -63,10 +65,10 @@ export class MetadataSpace {
   }
 }
 
-function fullError(used: number, limit: number): CommandResult {
+function fullError(used: number, limit: number, share: number): CommandResult {
   const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(1)} MB`;
   return {
     code: ErrorCode.POLICY_VIOLATION,
-    message: `The cluster's metadata uses ${megabytes(used)} and would exceed ${megabytes(limit)}, ${100 * metadataShare}% of server.memory_limit; raise it, or delete topics, configs, ACLs, quotas or users`,
+    message: `The cluster's metadata uses ${megabytes(used)} and would exceed ${megabytes(limit)}, ${100 * share}% of server.memory_limit; raise it, or delete topics, configs, ACLs, quotas or users`,
   };
 }
