@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xf0f195c2;
+export const abiHash = 0xbe7c862e;
 
 export const Status = {
   ok: 0,
@@ -313,9 +313,9 @@ export const symbols = {
     args: ["u32", "u32", "u32", "u32", "f64", "f64", "f64"],
     returns: "i32",
   },
-  // pyralog_headers_async(store, request, stream, offset, limit)
+  // pyralog_headers_async(store, request, stream, offset, limit, bytes_max)
   pyralog_headers_async: {
-    args: ["u32", "u32", "u32", "f64", "f64"],
+    args: ["u32", "u32", "u32", "f64", "f64", "u32"],
     returns: "i32",
   },
   // pyralog_producer_snapshot_async(store, request, stream)

@@ -490,14 +490,21 @@ export class Store {
     return this.#library.pyralog_producer_snapshot_async(this.handle, u32(request), u32(stream));
   }
 
-  /** Reads one page of batch headers. */
-  headersAsync(request: number, stream: number, from: Offset, limit: Offset): number {
+  /** Reads one page of batch headers, of at most `bytesMax`. */
+  headersAsync(
+    request: number,
+    stream: number,
+    from: Offset,
+    limit: Offset,
+    bytesMax: number,
+  ): number {
     return this.#library.pyralog_headers_async(
       this.handle,
       u32(request),
       u32(stream),
       safeInteger(from),
       safeInteger(limit),
+      u32(bytesMax),
     );
   }
 

@@ -432,16 +432,18 @@ fn lookup_async(
     return Store.Reader.submit(target, .lookup, request, query, mode, timestamp);
 }
 
+/// The page has at most `bytes_max` bytes, and room for one header in any case.
 fn headers_async(
     store: u32,
     request: u32,
     stream: u32,
     offset: f64,
     limit: f64,
+    bytes_max: u32,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     const query = read_request_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
-    return Store.Reader.submit(target, .headers, request, query, .timestamp, 0);
+    return Store.Reader.submit(target, .headers, request, query, .timestamp, bytes_max);
 }
 
 fn producer_snapshot_async(store: u32, request: u32, stream: u32) callconv(.c) Status {
@@ -710,7 +712,7 @@ pub const functions = .{
         &read_async,
     },
     .{ "lookup_async", .{ "store", "request", "stream", "by", "value", "offset", "limit" }, &lookup_async },
-    .{ "headers_async", .{ "store", "request", "stream", "offset", "limit" }, &headers_async },
+    .{ "headers_async", .{ "store", "request", "stream", "offset", "limit", "bytes_max" }, &headers_async },
     .{ "producer_snapshot_async", .{ "store", "request", "stream" }, &producer_snapshot_async },
     .{
         "replica_read_async",

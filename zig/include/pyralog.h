@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xf0f195c2u
+#define PYRALOG_ABI_HASH 0xbe7c862eu
 
 typedef int32_t pyralog_status;
 
@@ -474,7 +474,8 @@ pyralog_status pyralog_headers_async(
     uint32_t request,
     uint32_t stream,
     double offset,
-    double limit);
+    double limit,
+    uint32_t bytes_max);
 pyralog_status pyralog_producer_snapshot_async(
     uint32_t store,
     uint32_t request,

@@ -277,7 +277,12 @@ pub fn ReaderType(comptime Store: type) type {
             switch (request.kind) {
                 .producer_snapshot => unreachable,
                 .read, .replica_read => return serve_batches(&cursor, request, target, result),
-                .headers => return serve_headers(&cursor, target, result),
+                .headers => {
+                    // `value` limits the size of the page, unless it is 0.
+                    const size: usize = if (request.value == 0) target.len else @intCast(request.value);
+                    const page = target[0..@min(target.len, @max(size, frame.Batch.marker_bytes))];
+                    return serve_headers(&cursor, page, result);
+                },
                 .lookup => return serve_lookup(&cursor, request, target, result),
                 .digest => {
                     const level: digest.Level = if (request.value == 0) .fsync else .os;

@@ -157,6 +157,26 @@ test("server: a lookup returns only the matching record of a compressed batch", 
     expect(readBatch(outcome.records)).toMatchObject([{ offset: 5, timestamp: 5 }]);
 });
 
+test("server: pages of headers shrink with the number of reads in flight", async () => {
+  const [batchCount, readCount] = [1000, 64];
+  const slots = Array.from({ length: readCount }, (_, i) => openPartition(500 + i));
+  const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
+  for (const slot of slots)
+    for (let at = 0; at < batchCount; at += 1)
+      disk.replicas.append(slot, leaderEpoch(0), offset(at), 1, offset(0), false, batch);
+  const pageEnds = async (count: number): Promise<number[]> => {
+    inputs = [];
+    const pages = () =>
+      inputs.flatMap((each) => (each.kind === "headers-read" ? each.outcome : []));
+    for (const slot of slots.slice(-count)) disk.readHeaders(slot, offset(0), offset(batchCount));
+    while (pages().length < count) await new Promise((resolve) => setImmediate(resolve));
+    return pages().map(({ nextOffset }) => nextOffset);
+  };
+  const ends = await pageEnds(readCount);
+  expect([Math.min(...ends), Math.max(...ends)]).toEqual([268, batchCount]);
+  expect(await pageEnds(1)).toEqual([batchCount]);
+});
+
 function gzipBatch(batch: Uint8Array): Uint8Array {
   return replaceRecords(batch, gzipSync(batch.subarray(batchHeaderBytes)), Codec.gzip);
 }

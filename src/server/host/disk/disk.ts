@@ -111,6 +111,9 @@ export interface DiskSink {
 /** Corrupt locations that are reported, and remembered so that each is reported once. */
 const reportedLocationsMax = 4096;
 
+/** One turn can deliver the pages of all header reads, so a page is smaller the more are in flight. */
+const headerPageBytes = { min: 16 * 1024, max: 1024 * 1024 } as const;
+
 export class Disk {
   readonly #store: Store;
   #sink: DiskSink | null = null;
@@ -134,6 +137,7 @@ export class Disk {
   #needsSweep = true;
   #nextRequest = 1;
   #buffer = new Uint8Array(readBufferBytes);
+  #headerReadCount = 0;
   #isWritable = true;
 
   constructor(store: Store) {
@@ -212,8 +216,13 @@ export class Disk {
 
   readHeaders(slot: Slot, from: Offset, limit: Offset): void {
     const stream = this.#streams.of(slot);
+    this.#headerReadCount += 1;
+    const bytesMax = Math.max(
+      headerPageBytes.min,
+      Math.floor(headerPageBytes.max / this.#headerReadCount),
+    );
     this.#submit({ kind: "headers", slot }, (id) =>
-      this.#store.headersAsync(id, stream, from, limit),
+      this.#store.headersAsync(id, stream, from, limit, bytesMax),
     );
   }
 
@@ -583,6 +592,7 @@ export class Disk {
         });
       }
       case "headers": {
+        this.#headerReadCount -= 1;
         const { slot } = pending;
         const nextOffset = offset(completion?.nextOffset ?? 0);
         const outcome = { status, headers: bytes, nextOffset };
