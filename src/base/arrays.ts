@@ -78,7 +78,7 @@ const freedBytesMin = 16 * 1024;
  * Frees the whole buffer behind `bytes` now if it is large, so no view of it may be used afterward.
  * The garbage collector would let hundreds of megabytes of large buffers pile up first.
  */
-export function freeBuffer({ buffer, byteLength }: Uint8Array): void {
+export function freeBuffer({ buffer, byteLength }: ArrayBufferView): void {
   if (byteLength > 0 && buffer.byteLength >= freedBytesMin && buffer instanceof ArrayBuffer)
     buffer.transfer(0);
 }

@@ -7,7 +7,7 @@
 //   batch      0 base offset float64   8 timestamp float64   16 next older batch int32
 //             20 first sequence       24 records uint32
 
-import { f64At, i32At } from "../../base/arrays.ts";
+import { f64At, freeBuffer, i32At } from "../../base/arrays.ts";
 
 /** What a cell costs, with the spare capacity of the buffer. A producer also has an index entry. */
 export const cellBytes = 36;
@@ -119,6 +119,8 @@ export class ProducerRows {
       if (4 * cell === this.#wide.length) {
         const narrow = new Int32Array(8 * grownCapacity(cell));
         narrow.set(this.#narrow);
+        // The outgrown buffers of a table add up to eight times its size.
+        freeBuffer(this.#narrow);
         this.#narrow = narrow;
         this.#wide = new Float64Array(narrow.buffer);
       }
