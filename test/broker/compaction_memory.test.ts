@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { offset, type Slot } from "../../src/base/ids.ts";
-import { localEndOf } from "../../src/contracts/log/prefix.ts";
+import { localEndOf, totalBytes } from "../../src/contracts/log/prefix.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { fastCleaner, slot, Table } from "./compaction_fixture.ts";
 import { startNode } from "../sim/scripted.ts";
@@ -129,4 +129,19 @@ test("compaction: passes take turns to hold a large batch", () => {
   const batch = batchOf(["v".repeat(5e6)]);
   for (const index of [0, 1, 2]) expect(produceBatch(node, batch, { index })?.errorCode).toBe(0);
   expect(compact(1)).toBeWithin(2 * batch.length, 3 * batch.length);
+});
+
+test("compaction: passes over a few records leave one producer snapshot on disk", () => {
+  const table = new Table();
+  table.leader.node.broker.partitions.cleaner.limits.chunkBytes = 2000;
+  for (let producerId = 0; producerId < 200; producerId += 1)
+    table.write("a=1", table.cluster.wall, { producerId, producerEpoch: 0, baseSequence: 0 });
+  table.wait();
+  const bytes = totalBytes(table.prefix.chunks);
+  for (let i = 0; i < 10; i += 1) {
+    table.write(`key-${i}=1`);
+    table.wait();
+  }
+  expect(table.prefix.end).toBe(210);
+  expect(totalBytes(table.prefix.chunks)).toBeLessThan(bytes + 2000);
 });

@@ -7,15 +7,22 @@ import type { Chunk } from "../../../contracts/log/prefix.ts";
 /** Copying this much costs less than another file, and another fetch in every restore. */
 const tinyBytes = 1024 * 1024;
 
-/** How many of the last chunks are rewritten together with `tailBytes` of the tail. */
+/**
+ * How many of the last chunks are rewritten together with `tailBytes` of the tail. The last one has a
+ * producer snapshot of `snapshotBytes`, which the new chunk makes obsolete, so it goes if that is half.
+ */
 export function absorbedCount(
   chunks: readonly Chunk[],
   tailBytes: number,
   chunkBytes: number,
+  snapshotBytes: number,
 ): number {
   let [count, sum] = [0, 0];
-  for (const { bytes } of chunks.toReversed()) {
-    if (bytes > Math.max(tinyBytes, sum + tailBytes) || sum + bytes > chunkBytes / 2) break;
+  for (const chunk of chunks.toReversed()) {
+    const obsoleteBytes = count === 0 ? Math.min(snapshotBytes, chunk.bytes) : 0;
+    const bytes = chunk.bytes - obsoleteBytes;
+    const isLarge = bytes > Math.max(tinyBytes, sum + tailBytes) || sum + bytes > chunkBytes / 2;
+    if (isLarge && bytes > obsoleteBytes) break;
     count += 1;
     sum += bytes;
   }

@@ -139,6 +139,8 @@ export class Pass {
   #firstUnreadable = Infinity;
   /** The producer state at the end of the draft, or of the remote prefix. */
   #producers = new ProducerTable();
+  /** The size of the producer snapshot in the last chunk. */
+  #snapshotBytes = 0;
   readonly #expectedBytes: number;
   #readBytes = 0;
   #committedReadBytes = 0;
@@ -209,6 +211,8 @@ export class Pass {
     return Math.max(
       Math.min(limits.chunkBytes, this.plan.topic.segmentBytes, this.#diskShareBytes),
       (totalBytes(chunks) + this.#mappedBytes) / chunksMax,
+      // Every step writes a snapshot.
+      this.#snapshotBytes,
     );
   }
 
@@ -242,9 +246,11 @@ export class Pass {
       () => this.#host.reads.prefix.readProducers(this.plan.slot),
       (read) => read.bytes.byteLength,
     );
+    const snapshotBytes = bytes.byteLength;
     const table = yield* ProducerTable.load(bytes, end, this.#host.ticked);
     if (table === null) return `the producer snapshot cannot be read (${status})`;
     this.#producers = table;
+    this.#snapshotBytes = snapshotBytes;
     return null;
   }
 
@@ -320,7 +326,8 @@ export class Pass {
   /** The start of the last chunks, which are rewritten together with the mapped tail. */
   get #absorbedFrom(): number {
     const { chunks } = this.#draft;
-    return chunks.at(-absorbedCount(chunks, this.#mappedBytes, this.#chunkBytes) - 1)?.end ?? 0;
+    const count = absorbedCount(chunks, this.#mappedBytes, this.#chunkBytes, this.#snapshotBytes);
+    return chunks.at(-count - 1)?.end ?? 0;
   }
 
   /** Maps up to `tailBytesMax` of the tail, and the dirty part of the prefix before it. */
@@ -512,6 +519,8 @@ export class Pass {
     assert(chunk !== null, "a pass ends when its topic is deleted");
     this.#expireProducers();
     const producers = hasProducers ? this.#producers.snapshot() : new Uint8Array(0);
+    if (hasProducers) this.#snapshotBytes = producers.byteLength;
+    this.#host.throttle.take(producers.byteLength);
     const task = { kind: "finish-chunk", pass: this.#id, chunk, producers } as const;
     // The file must be tracked even if the pass is interrupted during this wait.
     const result = yield* waitFor<ChunkResultOf<typeof task>>((done) =>
