@@ -603,6 +603,24 @@ test.each(["ACL", "login"])(
   },
 );
 
+test("share fetch: a read acquires nothing if the ACL on its topic is lost meanwhile", () => {
+  const cluster = startQueue(earliest, 1, {
+    authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
+  });
+  const worker = new Worker(cluster, "a");
+  enqueue(cluster, 1);
+  const { disk } = worker.node;
+  const held = spyOn(disk, "read").mockImplementation(() => {});
+  const poll = worker.startFetch(longPoll);
+  const calls = [...held.mock.calls];
+  held.mockRestore();
+  ask(worker.node, "CreateAcls", {
+    creations: [encodeAcl(allow("other", ["Read", "Topic"], "t"))],
+  });
+  for (const call of calls) disk.read(...call);
+  expect([calls.length, acquiredIn(worker.await(poll))]).toEqual([1, ""]);
+});
+
 test("share fetch: 50 fetches without a session share the work on 300 partitions", () => {
   const cluster = startQueue();
   cluster.createTopic("wide", 300);

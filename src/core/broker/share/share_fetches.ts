@@ -503,6 +503,8 @@ export class ShareFetches {
       const outcome = elementAt(outcomes, i);
       const bytes = outcome.records.byteLength;
       if (loaded.state === null) continue;
+      // The ACL on the topic may have changed during the read.
+      if (locate(this.#host, job.call, part.source).code !== ErrorCode.NONE) continue;
       if (outcome.status !== "ok" && read.offset >= partitions.logStartOf(slot))
         part.code =
           outcome.status === "corrupt" ? ErrorCode.CORRUPT_MESSAGE : ErrorCode.KAFKA_STORAGE_ERROR;
