@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type Effects, internalCaller } from "../../src/contracts/host/node_contract.ts";
 import { slot } from "../../src/base/ids.ts";
+import { retriesPerSecondMax } from "../../src/core/broker/share/dead_letters.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../src/wire/records.ts";
@@ -250,6 +251,32 @@ test("dead letters: few are written at once, in turns by client and at its expen
     cluster.tick(10, 10);
   }
   expect(lettersOf(cluster)).toHaveLength(groups.length);
+});
+
+test("dead letters: a node limits the retries and warnings of failing partitions", () => {
+  const cluster = startQueue();
+  const node = cluster.node(1);
+  const groupCount = 2 * retriesPerSecondMax;
+  enqueue(cluster, 1);
+  const log = spyOn(node as Effects, "log");
+  const startedAt = cluster.wall;
+  for (let i = 0; i < groupCount; i += 1) {
+    // The controller plans a limited number of changes per tick.
+    if (i % 50 === 0) node.tick(10);
+    configure(cluster, copies, 32, `g${i}`);
+    const worker = new Worker(cluster, "a", 0, `g${i}`);
+    worker.take();
+    worker.settle(0, 0, "reject");
+  }
+  cluster.tick(2000, 100);
+  const failures = spyOn(node.node.broker.shares.deadLetters.failures, "set");
+  cluster.tick(4000, 100);
+  expect(failures).toHaveBeenCalledTimes(4 * retriesPerSecondMax);
+  const warnings = log.mock.calls.filter(([, event]) => event === "dead-letters-failing");
+  expect(warnings.length).toBeWithin(1, (cluster.wall - startedAt) / 1000 + 1);
+  createTopic(node, "dlq.t", 1, [enabled]);
+  cluster.tick(3000, 100);
+  expect(node.node.broker.shares.deadLetters.writtenCount).toBe(groupCount);
 });
 
 test("dead letters: a client copies one large record at a time, even from a small batch", () => {

@@ -25,9 +25,9 @@ export { countdown } from "./runtime/runtime.ts";
 const textLengthMax = 255;
 /** The random stream for member ids. */
 const randomStream = 2;
-/** How often a shard reminds leaders of unwritten dead letters, and of how many partitions at most. */
+/** How often a node reminds leaders of unwritten dead letters, and of about how many partitions. */
 const resumeIntervalMs = 1000;
-const resumesMax = 100;
+const resumesMax = 200;
 
 export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   /** Totals since this node started. */
@@ -62,15 +62,15 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     super.tick(now);
     if (now < this.#nextResumeAt) return;
     this.#nextResumeAt = now + resumeIntervalMs;
-    for (const shard of this.loadedShards) this.#resumeDeadLetters(shard);
+    const shards = [...this.loadedShards].filter(({ shares }) => shares.hasArchiving);
+    for (const shard of shards)
+      this.#resumeDeadLetters(shard, Math.ceil(resumesMax / shards.length));
   }
 
   /** A leader that is new, or has evicted the state, would otherwise wait for the group's next fetch. */
-  #resumeDeadLetters(shard: Shard): void {
+  #resumeDeadLetters(shard: Shard, countMax: number): void {
     const { image, partitions } = this.#host;
-    for (const { group, topicId, partition, stateId } of shard.shares.takeArchivingTurn(
-      resumesMax,
-    )) {
+    for (const { group, topicId, partition, stateId } of shard.shares.takeArchivingTurn(countMax)) {
       const slot = image.topicById(topicId)?.slotOf(partition);
       if (slot === undefined) continue;
       const message = {

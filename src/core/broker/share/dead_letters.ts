@@ -42,6 +42,10 @@ type Page = {
 
 const enableConfig = "errors.deadletterqueue.group.enable";
 const retryMs = 1000;
+/** A client can leave any number of partitions failing, so a node limits its retries and warnings. */
+export const retriesPerSecondMax = 250;
+const retryBurstMs = 250;
+const warningIntervalMs = 1000;
 /** Each write holds a few MiB, for a page of records and a batch of letters. */
 const writesMax = 12;
 /** A write can wait for seconds, so one owner must not have them all. */
@@ -70,6 +74,10 @@ export class DeadLetters {
   /** By owner. */
   readonly #largeWrites = new Map<string, LoadedPartition>();
   readonly #retries = new Deadlines<LoadedPartition>();
+  readonly #dueRetries = new FairQueue<string, LoadedPartition>();
+  /** In monotonic ms, when the next retry and the next warning are allowed. */
+  #retryAt = 0;
+  #warnAt = 0;
 
   constructor(host: ShareHost) {
     this.#host = host;
@@ -77,6 +85,11 @@ export class DeadLetters {
 
   onChange(loaded: LoadedPartition): void {
     if (loaded.state === null) this.failures.delete(loaded);
+    if (loaded.isDropped) {
+      this.#retries.cancel(loaded);
+      this.#dueRetries.cancel(loaded);
+      this.#active.delete(loaded);
+    }
     if (!loaded.state?.archivingCount || this.#active.has(loaded)) return;
     this.#active.add(loaded);
     this.#queue.add(loaded.owner, loaded);
@@ -110,7 +123,15 @@ export class DeadLetters {
   }
 
   tick(): void {
-    this.#retries.advance(this.#host.now, (loaded) => this.#resume(loaded));
+    const { now } = this.#host;
+    this.#retries.advance(now, (loaded) => this.#dueRetries.add(loaded.owner, loaded));
+    this.#retryAt = Math.max(this.#retryAt, now - retryBurstMs);
+    for (const [, loaded] of this.#dueRetries.heads()) {
+      if (this.#retryAt >= now) return;
+      this.#retryAt += 1000 / retriesPerSecondMax;
+      this.#dueRetries.take(loaded);
+      this.#resume(loaded);
+    }
   }
 
   /** Appends the dead letters of another leader to a partition of this node. */
@@ -128,8 +149,10 @@ export class DeadLetters {
     const { now } = this.#host;
     const before = this.failures.get(loaded);
     const fields = { group: loaded.group, reason };
-    if (before?.reason !== reason)
+    if (before?.reason !== reason && now >= this.#warnAt) {
+      this.#warnAt = now + warningIntervalMs;
       logPartition(this.#host, loaded.slot, "warn", "dead-letters-failing", fields);
+    }
     this.failures.set(loaded, { since: before?.since ?? now, reason });
     this.#retries.set(loaded, now + retryMs);
   }

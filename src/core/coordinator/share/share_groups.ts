@@ -63,6 +63,10 @@ export class ShareGroups {
     return turn.map(([{ stateId }, key]) => ({ ...key, stateId }));
   }
 
+  get hasArchiving(): boolean {
+    return this.#archiving.size > 0;
+  }
+
   write(operation: Operation, record: ShareRecord): void {
     operation.records.push(record);
     this.apply(record);
