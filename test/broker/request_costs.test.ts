@@ -32,7 +32,7 @@ import { ProducerTable } from "../../src/core/partition/producers.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
 import { allow } from "../access/probes.ts";
-import { type ScriptedNode, startNode } from "../sim/scripted.ts";
+import { ScriptedCluster, type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { create } from "./admin_requests.ts";
 import {
   batchOf,
@@ -455,6 +455,24 @@ test("configs: pending changes count toward the limit on sealed epochs", () => {
       (call) => node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode,
     ),
   ).toEqual([0, 0, 0, throttled, throttled, 0]);
+});
+
+test("configs: the changes of one request count once, whatever the number of nodes", () => {
+  const cluster = new ScriptedCluster(3, { authorization });
+  const node = limitTo100Partitions(cluster.node(1));
+  const names = ["a", "b", "c", "d"];
+  for (const name of names) createTopic(node, name, 20);
+  cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "*")] });
+  spyOn(node.node.broker.image, "sealedEpochCountOf").mockReturnValue(3);
+  const configs = [{ name: "pyralog.durability", configOperation: 0, value: "os" }];
+  const resources = names.map((resourceName) => ({ resourceType: 2, resourceName, configs }));
+  const call = sendAs(node, "tenant", "IncrementalAlterConfigs", {
+    resources,
+    validateOnly: false,
+  });
+  cluster.tick(100);
+  const { responses = [] } = node.responseTo<IncrementalAlterConfigsResponse>(call) ?? {};
+  expect(responses.map(({ errorCode }) => errorCode)).toEqual([0, 0, 0, 0]);
 });
 
 test("topics: only the owner that keeps creating and deleting partitions is throttled", () => {

@@ -201,6 +201,8 @@ export class ClientProposals {
   readonly #inFlight = new WeakMap<object, number>();
   /** The epochs that those changes can start. */
   #inFlightEpochCount = 0;
+  /** Each request's part of those. A request admits all its changes before any is settled. */
+  readonly #epochCountByCall = new WeakMap<Call, number>();
 
   constructor(env: Environment & { readonly access: Access }, deletedStreamCount: () => number) {
     this.#env = env;
@@ -442,9 +444,10 @@ export class ClientProposals {
     if (config === undefined) return null;
     const partitionCount = topic?.slots.length ?? image.partitionCount;
     const freeEpochs = partitionLimitOf(image) - image.sealedEpochCount - partitionCount;
-    // Every other node may have as many changes in flight as this one.
+    const ownEpochs = this.#epochCountByCall.get(call) ?? 0;
+    // Every other node may have as many earlier requests in flight as this one.
     const nodeCount = [...image.nodes()].length;
-    const isExcess = nodeCount * this.#inFlightEpochCount > freeEpochs;
+    const isExcess = nodeCount * (this.#inFlightEpochCount - ownEpochs) + ownEpochs > freeEpochs;
     if (
       topic !== undefined &&
       !image.authorizer.isAllowed(call, "Alter", "Cluster", clusterResource)
@@ -463,18 +466,19 @@ export class ClientProposals {
         return { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message };
       }
     }
-    const allowance = isExcess ? this.#excessEpochChanges : this.#epochChanges;
+    const allowance = freeEpochs < 0 ? this.#excessEpochChanges : this.#epochChanges;
     const { countMax, intervalMs } = allowance;
     const refilledAt = Math.max(now, allowance.refilledAt.get(subject) ?? 0) + intervalMs;
     const waitMs = refilledAt - now - countMax * intervalMs;
     if (waitMs > 0) {
-      const remedy = isExcess ? ", delete old records or raise server.memory_limit" : "";
+      const remedy = freeEpochs < 0 ? ", delete old records or raise server.memory_limit" : "";
       const message = `${config} and related configs have changed too often; retry in ${Math.ceil(waitMs / 60_000)} minutes${remedy}`;
       return { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message };
     }
     allowance.refilledAt.set(subject, refilledAt);
     this.#counted.set(change, { allowance, subject, partitionCount });
     this.#inFlightEpochCount += partitionCount;
+    this.#epochCountByCall.set(call, ownEpochs + partitionCount);
     this.#inFlight.set(subject, inFlight + 1);
     return null;
   }
