@@ -273,7 +273,7 @@ test("dead letters: a node limits the retries and warnings of failing partitions
   cluster.tick(4000, 100);
   expect(failures).toHaveBeenCalledTimes(4 * retriesPerSecondMax);
   const warnings = log.mock.calls.filter(([, event]) => event === "dead-letters-failing");
-  expect(warnings.length).toBeWithin(1, (cluster.wall - startedAt) / 1000 + 1);
+  expect(warnings.length).toBeWithin(5, (cluster.wall - startedAt) / 1000 + 1);
   createTopic(node, "dlq.t", 1, [enabled]);
   cluster.tick(3000, 100);
   expect(node.node.broker.shares.deadLetters.writtenCount).toBe(groupCount);

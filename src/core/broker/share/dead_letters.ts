@@ -63,7 +63,10 @@ export class DeadLetters {
   /** Dead letters of this node's partitions that were committed since it started. */
   writtenCount = 0;
   /** Why a partition's last attempt failed, and since when they have, in monotonic ms. */
-  readonly failures = new Map<LoadedPartition, { readonly since: number; reason: string }>();
+  readonly failures = new Map<
+    LoadedPartition,
+    { readonly since: number; reason: string; isLogged: boolean }
+  >();
   /** Completed by the `page-read` input. */
   readonly pages = new Callbacks<Uint8Array | null>();
   readonly #host: ShareHost;
@@ -149,11 +152,13 @@ export class DeadLetters {
     const { now } = this.#host;
     const before = this.failures.get(loaded);
     const fields = { group: loaded.group, reason };
-    if (before?.reason !== reason && now >= this.#warnAt) {
+    let isLogged = before?.reason === reason && before.isLogged;
+    if (!isLogged && now >= this.#warnAt) {
+      isLogged = true;
       this.#warnAt = now + warningIntervalMs;
       logPartition(this.#host, loaded.slot, "warn", "dead-letters-failing", fields);
     }
-    this.failures.set(loaded, { since: before?.since ?? now, reason });
+    this.failures.set(loaded, { since: before?.since ?? now, reason, isLogged });
     this.#retries.set(loaded, now + retryMs);
   }
 
