@@ -440,6 +440,7 @@ export class Pass {
         const chunk = yield* this.#finishChunk(next, hasProducers);
         if (typeof chunk === "string") return chunk;
         written.push(chunk);
+        if (hasProducers) throttle.take(this.#snapshotBytes);
       }
       pendingBytes = 0;
       if (next < to && !endsStep) continue;
@@ -520,7 +521,6 @@ export class Pass {
     this.#expireProducers();
     const producers = hasProducers ? this.#producers.snapshot() : new Uint8Array(0);
     if (hasProducers) this.#snapshotBytes = producers.byteLength;
-    this.#host.throttle.take(producers.byteLength);
     const task = { kind: "finish-chunk", pass: this.#id, chunk, producers } as const;
     // The file must be tracked even if the pass is interrupted during this wait.
     const result = yield* waitFor<ChunkResultOf<typeof task>>((done) =>

@@ -173,7 +173,7 @@ test("server: pages of headers shrink with the number of reads in flight", async
     return pages().map(({ nextOffset }) => nextOffset);
   };
   const ends = await pageEnds(readCount);
-  expect([Math.min(...ends), Math.max(...ends)]).toEqual([268, batchCount]);
+  expect([Math.min(...ends), Math.max(...ends)]).toEqual([536, batchCount]);
   expect(await pageEnds(1)).toEqual([batchCount]);
 });
 

@@ -112,7 +112,7 @@ export interface DiskSink {
 const reportedLocationsMax = 4096;
 
 /** One turn can deliver the pages of all header reads, so a page is smaller the more are in flight. */
-const headerPageBytes = { min: 16 * 1024, max: 1024 * 1024 } as const;
+const headerPageBytes = { min: 32 * 1024, max: 1024 * 1024 } as const;
 
 export class Disk {
   readonly #store: Store;
