@@ -161,6 +161,19 @@ test("gateway: the results that an owner's requests hold stay within its share",
   expect(used).toBeLessThanOrEqual(requests.shareMaxOf(owner));
 });
 
+test("gateway: routes whose responses arrive together continue in time slices", async () => {
+  const response = Promise.withResolvers<object>();
+  using _admit = spyOn(gateway, "admit").mockReturnValue(response.promise);
+  const sessions = Array.from({ length: 100 }, () => new Session(gateway, caller));
+  const results = sessions.map((each) => each.requestAt(nodeId(1), "ListGroups", {} as never));
+  response.resolve({});
+  for (let i = 0; i < 20; i += 1) await Promise.resolve();
+  const continued = results.filter((each) => Bun.peek.status(each) === "fulfilled").length;
+  await Promise.all(results);
+  for (const session of sessions) session.release();
+  expect(continued).toBeLessThanOrEqual(8);
+});
+
 test("gateway: a full pool rejects the result of a read, but not that of a ShareFetch", async () => {
   const session = new Session(gateway, caller);
   const result = { responses: ["x".repeat(100_000)] };

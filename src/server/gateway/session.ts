@@ -165,21 +165,31 @@ export class Session implements Endpoint, Cluster {
    * largest one is charged, up to an amount that leaves a single route room for those requests.
    * Throws `busy` if the result of a read does not fit. A write that has committed must not fail.
    */
-  #retainResult<T>(api: RequestName, result: T): T {
-    if (this.#retainedBytes === null) return result;
+  #retainResult(api: RequestName, result: unknown): void {
     const { requests } = this.gateway.budgets;
     const bytes = Math.min(
       // Its reader charges the records of a ShareFetch.
       estimateSize(result, api !== "ShareFetch"),
       Math.floor(requests.capacity / 4),
     );
-    if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return result;
+    if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return;
     const growth = bytes - this.#resultBytes;
     const isRead = !changesState(api);
     if (isRead && !requests.makeRoom(this.owner, growth)) throw busy();
     this.retain(growth);
     this.#resultBytes = bytes;
-    return result;
+  }
+
+  /** A delayed node's responses arrive together, so a route needs a time slice to continue. */
+  #continueWith<T>(api: RequestName, result: T): T | Promise<T> {
+    if (this.#retainedBytes === null) return result;
+    this.#retainResult(api, result);
+    const slice = changesState(api) ? null : this.gateway.nextSlice(this.owner);
+    if (slice === null) return result;
+    return slice.then(() => {
+      this.checkLogin();
+      return result;
+    });
   }
 
   /** Charges response memory that stays in use until `wait` settles, even after a disconnect. */
@@ -279,7 +289,7 @@ export class Session implements Endpoint, Cluster {
       atMostOnce: api === "DeleteGroups",
     };
     return this.#admit(request, (router) => router.request(validate(request))).then((response) =>
-      this.#retainResult(api, throwIfDenied(response)),
+      this.#continueWith(api, throwIfDenied(response)),
     );
   }
 
@@ -358,7 +368,7 @@ export class Session implements Endpoint, Cluster {
   ): Promise<ResponseBody<N>> {
     const request = { api, body, caller: this.caller, ...(signal && { signal }), ...memory };
     return this.#admit(request, (router) => router.requestAt(node, validate(request))).then(
-      (response) => this.#retainResult(api, response),
+      (response) => this.#continueWith(api, response),
     );
   }
 

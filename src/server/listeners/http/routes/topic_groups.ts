@@ -24,11 +24,10 @@ const topicGroup = Type.Object({
 
 async function listGroups(session: Session, name: string, query: Static<typeof pageQuery>) {
   const page = paginate(await listAllGroups(session), ({ group }) => group, query);
-  const partitions = Array.from(session.topic(name).slots, (_, partition) => ({
-    topic: name,
-    partition,
-  }));
-  const ends = await listEndOffsets(session, partitions);
+  const { slots } = session.topic(name);
+  // This covers the whole topic, and reserves the memory for its partitions.
+  const ends = await listEndOffsets(session, [{ topic: name, partition: 0 }]);
+  const partitions = Array.from(slots, (_, partition) => ({ topic: name, partition }));
   const items: Static<typeof topicGroup>[] = [];
   for (const { group, state, type } of page.items) {
     if (!session.isAllowed("Describe", "Group", group)) continue;
