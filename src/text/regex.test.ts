@@ -138,3 +138,18 @@ test("regex: a list of tables costs little more per topic than its name's length
   expect(result).toEqual(new Set(names.slice(0, 100)));
   expect(costs.reduce((a, b) => a + b)).toBeLessThan(4_000_000);
 });
+
+test("regex: a class with thousands of ranges gets no DFA tables, and is charged for that", () => {
+  const ranges = Array.from({ length: 4000 }, (_, i) => String.fromCharCode(0x4e00 + 2 * i));
+  const { RE2Set } = require("re2js") as typeof Re2;
+  const set = new RE2Set(RE2Set.ANCHOR_BOTH);
+  set.add("a");
+  set.compile();
+  using tables = spyOn(Object.getPrototypeOf(set.dfa), "allocTable");
+  const text = "ab".repeat(120);
+  const { result, costs } = run(`[ab${ranges.join("")}]*a.{9}`, [text, `${text}b`]);
+  expect([result, tables.mock.calls.length]).toEqual([new Set([text]), 0]);
+  expect(costs.at(-1)).toBeGreaterThan(10 * text.length);
+  run("[ab]*a.{9}", [text]);
+  expect(tables).toHaveBeenCalled();
+});

@@ -26,6 +26,12 @@ const operatorsMax = 512;
 const foldedClassesMax = 128;
 const foldedUnicodeRangesMax = 2;
 
+/**
+ * A DFA state has a table with 8 bytes for each range of characters that the pattern tells apart. With
+ * more ranges than this, the data thread matches without a DFA.
+ */
+const dfaClassesMax = 256;
+
 const tooComplex = "it is too complex; use fewer operators and smaller repetition counts";
 
 /** May overestimate, because it does not tell operators from escaped text. */
@@ -78,7 +84,7 @@ export interface Regex {
 }
 
 /** Returns the compiled pattern, the reason why it is invalid, or null if it is too large. */
-function* compile(pattern: string): Generator<number, Regex | string | null> {
+function* compile(pattern: string, classesMax: number): Generator<number, Regex | string | null> {
   yield pattern.length;
   if (isCostlyToParse(pattern)) return null;
   // Loaded on first use, because most nodes never need it.
@@ -100,28 +106,35 @@ function* compile(pattern: string): Generator<number, Regex | string | null> {
   if (instructions > instructionsMax) return null;
   const prefix = String(set.prog.prefix()[1]);
   const { dfa } = set;
+  dfa.failed ||= dfa.numClasses > classesMax;
   const regex = {
     instructions,
     prefix,
     cost: 0,
     matches(text: string): boolean {
-      const isMatch = set.match(text).length > 0;
-      regex.cost += text.length * (dfa.failed ? instructions : 1);
-      return isMatch;
+      regex.cost += text.length;
+      return set.match(text).length > 0;
     },
   };
   // The engine caches the transitions of a DFA. Only a new one runs the program on a character.
   const makeState = dfa.makeState.bind(dfa);
   dfa.makeState = (...args): unknown => {
-    regex.cost += instructions;
+    regex.cost += instructions + dfa.numClasses;
     return makeState(...args);
+  };
+  // If the DFA gives up, the program runs on every character.
+  const matchSet = dfa.matchSet.bind(dfa);
+  dfa.matchSet = (input: { endPos(): number }, ...args) => {
+    const ids: number[] | null = matchSet(input, ...args);
+    if (ids === null) regex.cost += instructions * input.endPos();
+    return ids;
   };
   return regex;
 }
 
 /** Compiles a pattern in one piece, for a worker thread. Returns the reason if that fails. */
 export function compileRegex(pattern: string): Regex | string {
-  const steps = compile(pattern);
+  const steps = compile(pattern, Infinity);
   for (let step = steps.next(); ; step = steps.next())
     if (step.done) return step.value ?? tooComplex;
 }
@@ -191,7 +204,7 @@ export function* filterByRegex(
   const pieces = [pattern];
   let repeatedChars = 0;
   for (let piece = pieces.pop(); piece !== undefined; piece = pieces.pop()) {
-    const regex = yield* compile(piece);
+    const regex = yield* compile(piece, dfaClassesMax);
     if (typeof regex === "string") return regex;
     if (regex === null) {
       const halves = split(piece);
