@@ -19,7 +19,7 @@ import { Receive } from "../../src/server/gateway/groups/receive.ts";
 import { awaitCoordinator } from "../../src/server/gateway/groups/requests.ts";
 import { Page } from "../../src/server/gateway/page.ts";
 import { Poll } from "../../src/server/gateway/poll.ts";
-import { busy } from "../../src/server/gateway/problems.ts";
+import { busy, shuttingDown } from "../../src/server/gateway/problems.ts";
 import { ProduceQueue } from "../../src/server/gateway/produce_queue.ts";
 import { RecordBatcher, sendRecords } from "../../src/server/gateway/record_batcher.ts";
 import { Session } from "../../src/server/gateway/session.ts";
@@ -250,12 +250,29 @@ test("http: an NDJSON upload is charged for each group of lines, and for its lat
 
 test("gateway: a request is charged for the failures of its batches", async () => {
   const session = new Session(gateway, caller);
-  session.produce = () => Promise.reject(busy());
+  session.produce = () => Promise.reject(shuttingDown());
   const before = requests.used;
   const records = Array.from({ length: 100 }, (_, partition) => ({ ...recordOf(1), partition }));
   await sendRecords(new RecordBatcher(session, session.topic("wide"), -1), records);
   expect(requests.used - before).toBeGreaterThan(100_000);
   session.release();
+});
+
+test("gateway: the batches beyond an owner's share have one problem together", async () => {
+  const session = new Session(gateway, caller);
+  const held = requests.roomFor(session.owner) - 100_000;
+  requests.charge(session.owner, held);
+  const before = requests.used;
+  const records = Array.from({ length: 500 }, (_, partition) => ({ ...recordOf(1), partition }));
+  const { problems } = await sendRecords(
+    new RecordBatcher(session, session.topic("wide"), -1),
+    records,
+  );
+  const charged = requests.used - before;
+  session.release();
+  requests.charge(session.owner, -held);
+  expect(problems.size).toBeGreaterThan(400);
+  expect([new Set(problems.values()).size, charged < 100_000]).toEqual([1, true]);
 });
 
 test("http: unread events are charged as they were rendered", async () => {

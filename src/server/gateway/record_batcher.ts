@@ -30,6 +30,7 @@ export class ProduceResults {
   readonly timestamps: number[] = [];
   readonly problems = new NameMap<number, Problem>();
   readonly #charge: (bytes: number) => void;
+  #lastProblem: Problem | null = null;
 
   /** `charge` gets the memory of each failure, which can arrive long before the results are used. */
   constructor(charge: (bytes: number) => void) {
@@ -46,8 +47,14 @@ export class ProduceResults {
   }
 
   fail(indexes: readonly number[], problem: Problem): void {
-    for (const index of indexes) this.problems.set(index, problem);
-    this.#charge(problemBytesOf(problem, indexes.length));
+    // Every batch beyond the owner's share gets the same problem, and there is no room for copies.
+    const last = this.#lastProblem;
+    const isRepeated = last?.slug === "busy" && last.message === problem.message;
+    this.#lastProblem = isRepeated ? last : problem;
+    for (const index of indexes) this.problems.set(index, this.#lastProblem);
+    this.#charge(
+      isRepeated ? problemEntryBytes * indexes.length : problemBytesOf(problem, indexes.length),
+    );
   }
 
   /** Adds a record without an offset yet, and returns its index. */
