@@ -60,8 +60,8 @@ export class KafkaListener {
   /** Connections that were not established at the last sweep, with their opening times. */
   readonly #unauthenticated = new Map<KafkaConnection, number>();
   limits: KafkaLimits;
-  /** Connections rejected since the last sweep, which logs them in one line. */
   readonly #largeReads = new LargeReads();
+  /** Connections rejected since the last sweep, which logs them in one line. */
   #rejectedCount = 0;
   /** The same for requests above the size limit. The line describes the last one. */
   #tooLarge: (Fields & { readonly count: number }) | null = null;
