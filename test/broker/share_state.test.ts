@@ -279,17 +279,23 @@ test("dead letters: a node limits the retries and warnings of failing partitions
   expect(node.node.broker.shares.deadLetters.writtenCount).toBe(groupCount);
 });
 
-test("dead letters: a client copies one large record at a time, even from a small batch", () => {
+/** A worker of each group holds the same record, and the dead-letter topic exists. */
+function startCopying(groups: readonly string[]) {
   const cluster = startQueue();
   const node = cluster.node(1);
   enqueue(cluster, 1);
-  const workers = ["first", "second"].map((group) => {
+  const workers = groups.map((group) => {
     configure(cluster, copies, 32, group);
     const worker = new Worker(cluster, "a", 0, group);
     worker.take();
     return worker;
   });
   createTopic(node, "dlq.t", 1, [enabled]);
+  return { cluster, node, workers };
+}
+
+test("dead letters: a client copies one large record at a time, even from a small batch", () => {
+  const { cluster, node, workers } = startCopying(["first", "second"]);
   const readPage = node.readPage.bind(node);
   const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
   for (const worker of workers) worker.settle(0, 0, "reject");
@@ -307,16 +313,7 @@ test("dead letters: a client copies one large record at a time, even from a smal
 });
 
 test("dead letters: a retry does not read a large batch while its client is copying another", () => {
-  const cluster = startQueue();
-  const node = cluster.node(1);
-  enqueue(cluster, 1);
-  const workers = ["first", "second", "third"].map((group) => {
-    configure(cluster, copies, 32, group);
-    const worker = new Worker(cluster, "a", 0, group);
-    worker.take();
-    return worker;
-  });
-  createTopic(node, "dlq.t", 1, [enabled]);
+  const { cluster, node, workers } = startCopying(["first", "second", "third"]);
   const readPage = node.readPage.bind(node);
   const decompressed = batchOf(["x".repeat(3_000_000)]);
   const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
