@@ -174,6 +174,20 @@ test("gateway: routes whose responses arrive together continue in time slices", 
   expect(continued).toBeLessThanOrEqual(8);
 });
 
+test("gateway: a result is withheld if the login ends while the route waits for a slice", async () => {
+  const identity = { ...anonymousIdentity, isValid: () => true };
+  const session = new Session(gateway, caller, identity);
+  using _admit = spyOn(gateway, "admit").mockResolvedValue({});
+  using _slice = spyOn(gateway, "nextSlice").mockImplementation(async () => {
+    identity.isValid = () => false;
+  });
+  const [result] = await Promise.allSettled([
+    session.requestAt(nodeId(1), "ListGroups", {} as never),
+  ]);
+  session.release();
+  expect(result).toMatchObject({ reason: { slug: "unauthenticated" } });
+});
+
 test("gateway: a full pool rejects the result of a read, but not that of a ShareFetch", async () => {
   const session = new Session(gateway, caller);
   const result = { responses: ["x".repeat(100_000)] };
