@@ -68,6 +68,29 @@ test("compression: a zstd block counts toward the size limit even if it yields l
   expect(decompressRecords(zstdOfTinyBlocks(1001), 1024 * 1000)).toBe("too-large");
 });
 
+const largeGzip = gzipSync(new Uint8Array(2 * mebibyte), { level: 0 });
+const repeated = (bytes: Uint8Array, count: number) => Buffer.alloc(count * bytes.length, bytes);
+const gunzip = (...parts: Uint8Array[]) =>
+  decompressRecords(batchOf(Buffer.concat(parts), Codec.gzip), 4 * mebibyte);
+
+test.each([
+  ["stored", "000000ffff", 1],
+  ["fixed", "0208208000", 4],
+])("compression: empty %s blocks of a large gzip batch count toward the limit", (_, hex, each) => {
+  const [header, rest] = [largeGzip.subarray(0, 10), largeGzip.subarray(10)];
+  const blocks = (count: number) => repeated(Buffer.from(hex, "hex"), count / each);
+  expect(gunzip(header, blocks(4000), rest)).toHaveLength(2 * mebibyte);
+  expect(gunzip(header, blocks(4100), rest)).toBe("too-large");
+});
+
+test("compression: a large gzip batch is checked to its last member", () => {
+  expect(gunzip(largeGzip, largeGzip)).toHaveLength(4 * mebibyte);
+  expect(gunzip(largeGzip, largeGzip, gzipSync("x"))).toBe("too-large");
+  expect(gunzip(largeGzip, repeated(gzipSync(""), 4100))).toBe("too-large");
+  expect(gunzip(largeGzip.subarray(0, -1))).toBe("malformed");
+  expect(gunzip(largeGzip.with(10, 7))).toBe("malformed");
+});
+
 test("compression: input that can be slow to decompress stays off the data thread", () => {
   const gzipOf = (bytes: number) =>
     batchOf(gzipSync(new Uint8Array(bytes), { level: 0 }), Codec.gzip);

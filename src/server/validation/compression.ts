@@ -1,7 +1,14 @@
 // Kafka's four codecs, applied to the records section of a batch. gzip and zstd come from node:zlib,
 // LZ4 and Snappy from the native library. All calls block, so large inputs belong on a worker.
 
-import { constants, gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
+import {
+  constants,
+  createGunzip,
+  gunzipSync,
+  gzipSync,
+  zstdCompressSync,
+  zstdDecompressSync,
+} from "node:zlib";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { inlineBatchBytesMax } from "../../base/limits.ts";
 import { nativeCompress, nativeDecompress } from "../../storage/storage.ts";
@@ -95,7 +102,7 @@ export function collectDecompressedRecords(): void {
 
 /**
  * Returns the uncompressed records section of one whole batch. Stops with "too-large" as soon as the
- * output, or the work for its zstd blocks, exceeds `bytesMax`. The result is valid until this thread's next call.
+ * output, or the work for its blocks, exceeds `bytesMax`. The result is valid until this thread's next call.
  */
 export function decompressRecords(
   batch: Uint8Array,
@@ -119,11 +126,13 @@ function decompress(batch: Uint8Array, bytesMax: number): Uint8Array | Decompres
     case Codec.none:
       return source.length > bytesMax ? "too-large" : source;
     case Codec.gzip:
+      if (source.length > uncountedGzipBytesMax && isGzipTooLarge(source, bytesMax))
+        return "too-large";
       return inflate(gunzipSync, source, bytesMax);
     case Codec.zstd: {
       const blockCount = countZstdBlocks(source);
       if (blockCount === null) return "malformed";
-      if (blockCount * zstdBlockWorkBytes > bytesMax) return "too-large";
+      if (blockCount * blockWorkBytes > bytesMax) return "too-large";
       return inflate(zstdDecompressSync, source, bytesMax);
     }
     default:
@@ -132,16 +141,18 @@ function decompress(batch: Uint8Array, bytesMax: number): Uint8Array | Decompres
 }
 
 /** A block of 16 bytes can make the decoder build tables for as long as this much output takes. */
-const zstdBlockWorkBytes = 1024;
+const blockWorkBytes = 1024;
 /** The same for each byte of gzip, whose blocks cannot be counted without inflating them. */
 const gzipWorkPerByte = 8;
+/** Counting the blocks inflates a batch twice. One of this size takes about 80 ms at worst. */
+const uncountedGzipBytesMax = 1024 * 1024;
 
 /** Bounds the work of decompressing a batch that has little output, in bytes of output. */
 export function inputWorkBytes(batch: Uint8Array): number {
   const codec = batchCodec(batch);
   if (codec === Codec.gzip) return gzipWorkPerByte * batch.length;
   const blockCount = codec === Codec.zstd ? countZstdBlocks(batch.subarray(batchHeaderBytes)) : 0;
-  return Math.max(batch.length, (blockCount ?? 0) * zstdBlockWorkBytes);
+  return Math.max(batch.length, (blockCount ?? 0) * blockWorkBytes);
 }
 
 /** First guess of the output size, as a multiple of the input size. */
@@ -178,6 +189,38 @@ function inflate(
 
 function isOutputTooLarge(error: unknown): boolean {
   return error instanceof Error && "code" in error && error.code === "ERR_BUFFER_TOO_LARGE";
+}
+
+/** What `gunzipSync` uses. The public API cannot continue after a block without a callback. */
+interface ZlibInternals {
+  readonly _handle: {
+    writeSync(flush: number, ...buffers: [...input: ByteRange, ...output: ByteRange]): void;
+  };
+  readonly _writeState: readonly [outputLeft: number, inputLeft: number];
+}
+type ByteRange = [bytes: Uint8Array, start: number, length: number];
+
+/**
+ * Whether the output or the work for the blocks exceeds `bytesMax`, before the end or the first error.
+ * With Z_BLOCK, zlib returns after each member's header and each block.
+ */
+function isGzipTooLarge(source: Uint8Array, bytesMax: number): boolean {
+  const output = (scratch ??= new Uint8Array(inlineBatchBytesMax));
+  // `inflate` reports the error.
+  const stream = createGunzip().on("error", () => {});
+  const { _handle: zlib, _writeState: state } = stream as unknown as ZlibInternals; // proof: compression.test.ts
+  let [left, outputBytes, workBytes, idleCount] = [source.length, 0, 0, 0];
+  // zlib holds up to 64 bits of input, which can contain several empty blocks.
+  while (!stream.destroyed && idleCount < 8 && Math.max(outputBytes, workBytes) <= bytesMax) {
+    zlib.writeSync(constants.Z_BLOCK, source, source.length - left, left, output, 0, output.length);
+    const [outputLeft, inputLeft] = state;
+    idleCount = inputLeft === left && outputLeft === output.length ? idleCount + 1 : 0;
+    left = inputLeft;
+    outputBytes += output.length - outputLeft;
+    workBytes += blockWorkBytes;
+  }
+  stream.destroy();
+  return Math.max(outputBytes, workBytes) > bytesMax;
 }
 
 const zstdMagic = 0xfd2fb528;
