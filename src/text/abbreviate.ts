@@ -7,8 +7,12 @@ export function abbreviate(text: string, charsMax = 4096): string {
   if (text.length <= charsMax) return text;
   const half = Math.floor((charsMax - marker.length) / 2);
   const kept = text.slice(0, half) + marker + text.slice(-half);
-  // A slice would keep the whole string in memory.
-  return kept.toWellFormed().split("").join("");
+  return copyOf(kept.toWellFormed());
+}
+
+/** The result of `slice` or `trim` keeps the whole string in memory, and a copy of it does not. */
+export function copyOf(text: string): string {
+  return text.split("").join("");
 }
 
 /** The stack trace of a thrown value, for the log. Its message can repeat a client's text. */
