@@ -6,14 +6,18 @@ import { leaderEpoch, nodeId, noTopicId, partitionIndex } from "../../../base/id
 import {
   accessNameCharsMax,
   configExcessCharsMax,
+  metadataEntryBytesMax,
   movableLeaderEpochMax,
   usersMax,
 } from "../../../base/limits.ts";
+import { Random } from "../../../base/random.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import type { ConfigChange } from "../../../contracts/host/commands.ts";
 import { configWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import { parseRanges } from "../../../contracts/operations/search.ts";
+import { encodeMetadata } from "../../../wire/metadata_records.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
+import { restoreEntries } from "./plan_restore.ts";
 
 const padded = { "retention.ms": "1".padEnd(32_000), "segment.ms": "1".padEnd(32_000) };
 
@@ -142,4 +146,18 @@ test("epochs: clients cannot move a partition whose remaining leader epochs are 
     cluster.run({ kind: "drain", node: nodeId(1), isMachine: false }).result.code,
   ]).toEqual(new Array(3).fill(ErrorCode.POLICY_VIOLATION));
   expect(cluster.log).toHaveLength(length);
+});
+
+test("restore: large configs are spread over entries that the controller accepts", () => {
+  const source = new MetadataFixture();
+  const name = "errors.deadletterqueue.topic.name";
+  const operations = [{ name, operation: "set", value: "€".repeat(10_000) }] as const;
+  for (let i = 0; i < 120; i += 1) {
+    if (i < 60) source.create(`t${i}`, 1, padded);
+    alter(source, { resource: "group", name: `g${i}`, operations });
+  }
+  const entries = restoreEntries(source.image, new MetadataFixture().image, 1, new Random(1, 0));
+  const sizes = entries.map((records) => encodeMetadata(records, 0, 0).length);
+  expect(Math.max(...sizes)).toBeLessThan(metadataEntryBytesMax);
+  expect(sizes.reduce((sum, size) => sum + size)).toBeGreaterThan(2 * metadataEntryBytesMax);
 });

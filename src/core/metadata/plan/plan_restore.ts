@@ -10,6 +10,7 @@
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { leaderEpoch, type NodeId, offset, partitionIndex, type Slot } from "../../../base/ids.ts";
+import { metadataEntryBytesMax } from "../../../base/limits.ts";
 import { restoredPrefix } from "../../../contracts/log/prefix.ts";
 import type { Random } from "../../../base/random.ts";
 import { inheritRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";
@@ -33,11 +34,14 @@ const partitionsPerRecord = 1024;
 /** Partitions and chunks. Each takes about 100 bytes. */
 const rowsPerEntry = 4096;
 const rowsPerRecord = 16;
+/** Of configs and names. A character takes up to 3 bytes, which leaves half of an entry for the rows. */
+const charsPerEntry = metadataEntryBytesMax / 6;
 
 /** Records that must be committed together. */
 interface Unit {
   readonly records: readonly MetadataRecord[];
   readonly rows: number;
+  readonly chars: number;
 }
 
 /** Accepts an entry from `restoreEntries` if it is the next one. */
@@ -96,20 +100,22 @@ export function restoreEntries(
     ...clusterRecords(source).map((record) => ({
       records: exists(record) ? [] : [record],
       rows: 0,
+      chars: JSON.stringify(record).length,
     })),
     ...restoredTopics(source).flatMap((topic) => [
       ...topicUnits(source, target, topic, replicasMax, random),
     ]),
   ];
   const entries: MetadataRecord[][] = [[], []];
-  let rows = rowsPerEntry;
+  let [rows, chars] = [rowsPerEntry, 0];
   for (const unit of units) {
-    if (rows >= rowsPerEntry) {
+    if (rows >= rowsPerEntry || chars + unit.chars > charsPerEntry) {
       entries.push([]);
-      rows = 0;
+      [rows, chars] = [0, 0];
     }
     elementAt(entries, entries.length - 1).push(...unit.records);
     rows += unit.rows + rowsPerRecord;
+    chars += unit.chars;
   }
   const ancestors = [...source.restoreState.ancestors, source.clusterId];
   const state = { ancestors, snapshot: source.index, stepCount: entries.length };
@@ -178,7 +184,7 @@ function* topicUnits(
         partitions,
       },
     ];
-    yield { records, rows: added.length };
+    yield { records, rows: added.length, chars: first === 0 ? JSON.stringify(configs).length : 0 };
   }
   for (const slot of slots) {
     const [partition, end] = [source.slotPartition(slot), source.remoteEndOf(slot)];
@@ -188,6 +194,7 @@ function* topicUnits(
       yield {
         records: [{ kind: "remote-log", topicId, partition, change }],
         rows: change.chunks.length,
+        chars: 0,
       };
   }
 }
