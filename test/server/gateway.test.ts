@@ -13,6 +13,7 @@ import { RegistryState } from "../../src/registry/state.ts";
 import { Authenticator } from "../../src/server/access/auth/authenticator.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { newUser } from "../../src/server/access/auth/scram.ts";
+import { TimeSlices } from "../../src/server/access/time_slices.ts";
 import { Gateway } from "../../src/server/gateway/gateway.ts";
 import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
 import { Receive } from "../../src/server/gateway/groups/receive.ts";
@@ -133,7 +134,15 @@ test("gateway: a request whose connection has been reset does not run", async ()
   expect(authorize).not.toHaveBeenCalled();
 });
 
+/** The node's own slices have a clock that stands still. */
+function useRealSlices(): Disposable {
+  const { slices } = host;
+  host.slices = new TimeSlices({ now: () => host.now(), defer: (run) => void setImmediate(run) });
+  return { [Symbol.dispose]: () => void (host.slices = slices) };
+}
+
 test("gateway: the only owner's loop of local requests lets the event loop run", async () => {
+  using _slices = useRealSlices();
   const session = new Session(gateway, caller);
   const state = { hasYielded: false };
   setImmediate(() => (state.hasYielded = true));
@@ -629,6 +638,34 @@ test("gateway: the only owner waits for a time slice once a turn is long", async
     void gateway.nextSlice(writer.owner);
   }
   expect(tryStart.mock.calls.at(-1)).toEqual([writer.owner, true]);
+});
+
+test("gateway: in a long turn, a request passes those that another owner has queued", async () => {
+  using _slices = useRealSlices();
+  const other = new Session(gateway, { ...caller, clientAddress: "127.0.0.2" });
+  await gateway.endOfTurn;
+  let now = performance.now();
+  using _clock = spyOn(performance, "now").mockImplementation(() => (now += 1));
+  const queued = Array.from({ length: 300 }, () => produce(writer));
+  const { baseOffset } = await produce(other);
+  const later = (await Promise.all(queued)).filter((each) => each.baseOffset > baseOffset);
+  expect(later.length).toBeGreaterThan(200);
+});
+
+test("http: a proxy's request does not wait in the queue of the connection's last user", async () => {
+  const socket = { owner: "User:a", address: "10.0.0.1", isClosed: false };
+  using _identify = spyOn(gateway.sockets, "identify").mockReturnValue({
+    ...socket,
+    admitResponse: () => true,
+    addOutput() {},
+  } as never);
+  const queueOf = async (authorization: string) => {
+    using nextSlice = spyOn(gateway, "nextSlice");
+    await handle("/v1/topics/narrow", { headers: { authorization } });
+    return nextSlice.mock.calls[0]?.[0];
+  };
+  await queueOf("a");
+  expect([await queueOf("a"), await queueOf("b")]).toEqual([socket.owner, socket.address]);
 });
 
 /** Starts 100 requests, and returns how many of them work before the event loop continues. */

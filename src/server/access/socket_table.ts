@@ -54,6 +54,8 @@ export interface ClientSocket {
   readonly address: string;
   /** Null until a request has logged in, and after that login has ended. */
   readonly owner: string | null;
+  /** Identifies the Authorization header that set `owner`. A proxy sends those of many users. */
+  credentialsHash: number;
   /** Requests that Bun had already read still arrive after `close`. */
   readonly isClosed: boolean;
   /** Called in each scan with the bytes that have arrived since the connection opened. */
@@ -288,6 +290,7 @@ export class SocketTable {
       port,
       owner: port.requiresLogin ? null : address,
       identity: null,
+      credentialsHash: 0,
       isUntrusted: port.requiresCertificate,
       descriptor: -1,
       lastActive: this.#host.now(),

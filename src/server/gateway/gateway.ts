@@ -36,8 +36,6 @@ export interface Stream {
   checkLogin?(): boolean;
 }
 
-/** How long one turn of the event loop may go on sending requests. */
-const turnMsMax = 10;
 /** After this long, even the only owner waits for time slices, so that replication goes on. */
 const longTurnMs = 100;
 /** How many requests may continue together before the clock has measured the work of any. */
@@ -103,7 +101,6 @@ export class Gateway {
     // Every attempt of every HTTP and RPC request passes here, so this is where logins are checked.
     this.#router = new Router(topology, async (node, request) => {
       const { identity } = request.caller;
-      for (let turn = this.#nextTurn(); turn !== null; turn = this.#nextTurn()) await turn;
       // A burst is harmless here, because each request is submitted before the next one is checked.
       const slice = this.#takeSlice(ownerOf(request.caller), false);
       if (slice !== null) await slice;
@@ -113,15 +110,6 @@ export class Gateway {
       const result = await (isLocal ? dispatcher.submit(request) : peers.send(node, request));
       return isResponseWithheld(identity, request.api) ? { kind: "revoked" } : result;
     });
-  }
-
-  /**
-   * Null while this turn has time left. Local requests complete in microtasks, so a route that sends
-   * thousands would keep other owners from even asking for a time slice. Waiters resume in order.
-   */
-  #nextTurn(): Promise<void> | null {
-    const { start, end } = this.#currentTurn();
-    return performance.now() - start < turnMsMax ? null : end;
   }
 
   #currentTurn() {

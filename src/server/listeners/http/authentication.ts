@@ -8,6 +8,7 @@ import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import { holdUntil } from "../../access/auth/authenticator.ts";
 import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
+import type { ClientSocket } from "../../access/socket_table.ts";
 import { authenticate } from "../../gateway/login.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
@@ -79,9 +80,20 @@ export function sessionOf(
   const caller = { principal: identity.principal, clientAddress: peer?.address ?? "" };
   const session = new Session(gateway, caller, identity).continueTrace(request);
   session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session);
+  if (session.socket !== null) session.socket.credentialsHash = credentialsHashOf(request);
   sessions.set(request, session);
   if (isCharged) session.reserve(headBytesOf(request));
   return session;
+}
+
+function credentialsHashOf({ headers }: Request): number {
+  return Bun.hash.crc32(headers.get("authorization") ?? "");
+}
+
+/** The owner of a request that has not logged in yet, or null if its connection does not show it. */
+export function presumedOwnerOf(socket: ClientSocket, request: Request): string | null {
+  const { owner, address, credentialsHash } = socket;
+  return owner === address || credentialsHash === credentialsHashOf(request) ? owner : null;
 }
 
 export function findSession(request: Request): Session | undefined {

@@ -11,7 +11,7 @@ import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { hasIntegerName, hasIntegerParameter } from "../../requests/integer_names.ts";
-import { bufferedBytesOf, findSession } from "./authentication.ts";
+import { bufferedBytesOf, findSession, presumedOwnerOf } from "./authentication.ts";
 
 /** Larger responses are streamed in chunks of this size. */
 export const chunkBytes = 32 * 1024;
@@ -196,7 +196,10 @@ export function trackRequests(
     if (shared === undefined) return chargeResponse(response, hold);
     return new Response(chargedStream(shared, null, hold, { isShared: true }), response);
   };
-  const nextSlice = ({ owner, address, close }: ClientSocket, bodyBytes: number) => {
+  const nextSlice = (socket: ClientSocket, request: Request) => {
+    const { address, close } = socket;
+    const owner = presumedOwnerOf(socket, request);
+    const bodyBytes = bufferedBytesOf(request);
     const sliceOwner = owner ?? budgets.logins.ownerOf(address);
     // Bun buffers a megabyte of a body that is not being read, so such a request should not wait.
     if (bodyBytes > gatewayRequestBytes && gateway.trySkipSlice(sliceOwner)) return null;
@@ -221,7 +224,7 @@ export function trackRequests(
     const socket = sockets.identify(app.server?.port ?? 0, peer ?? null, null);
     if (socket?.isClosed === false) limitUrls(socket, request);
     if (socket?.isClosed === false) {
-      const slice = nextSlice(socket, bufferedBytesOf(request));
+      const slice = nextSlice(socket, request);
       if (slice !== null) await slice;
     }
     // Bun starts every request that it has read, which can be thousands on a connection that has been
