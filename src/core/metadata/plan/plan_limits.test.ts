@@ -15,7 +15,6 @@ import type { Acl } from "../../../contracts/access/acls.ts";
 import type { ConfigChange } from "../../../contracts/host/commands.ts";
 import { configWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import { parseRanges } from "../../../contracts/operations/search.ts";
-import { encodeMetadata } from "../../../wire/metadata_records.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
 import { restoreEntries } from "./plan_restore.ts";
 
@@ -156,8 +155,13 @@ test("restore: large configs are spread over entries that the controller accepts
     if (i < 60) source.create(`t${i}`, 1, padded);
     alter(source, { resource: "group", name: `g${i}`, operations });
   }
-  const entries = restoreEntries(source.image, new MetadataFixture().image, 1, new Random(1, 0));
-  const sizes = entries.map((records) => encodeMetadata(records, 0, 0).length);
+  const entries = restoreEntries(
+    source.image,
+    new MetadataFixture().image,
+    1,
+    new Random([1, 2, 3, 4], 0),
+  );
+  const sizes = entries.map((records) => Buffer.byteLength(JSON.stringify(records)));
   expect(Math.max(...sizes)).toBeLessThan(metadataEntryBytesMax);
   expect(sizes.reduce((sum, size) => sum + size)).toBeGreaterThan(2 * metadataEntryBytesMax);
 });
