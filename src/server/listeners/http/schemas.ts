@@ -123,6 +123,14 @@ export function pageResponses<T extends TSchema>(element: T, items: string, ...s
   return { 200: responseSchema(page, `A page of ${items}.`), ...problems(...statuses) };
 }
 
+const sortedCharsMax = 255;
+
+/** A cursor must fit in a URL, and a group ID or transactional ID can have 32 KB. */
+function pageKeyOf(name: string): string {
+  if (name.length <= sortedCharsMax) return name;
+  return name.slice(0, sortedCharsMax).toWellFormed() + Bun.SHA256.hash(name, "base64url");
+}
+
 /** Returns the page after the cursor, sorted by name. */
 export function paginate<T>(
   rows: readonly T[],
@@ -130,8 +138,10 @@ export function paginate<T>(
   { limit = 100, cursor = "", prefix = "" }: Static<typeof pageQuery>,
 ) {
   const sorted = rows
-    .filter((row) => nameOf(row).startsWith(prefix) && nameOf(row) > cursor)
-    .sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
+    .filter((row) => nameOf(row).startsWith(prefix))
+    .map((row) => ({ row, key: pageKeyOf(nameOf(row)) }))
+    .filter(({ key }) => key > cursor)
+    .sort((a, b) => (a.key < b.key ? -1 : 1));
   const last = sorted.length > limit ? sorted[limit - 1] : undefined;
-  return { items: sorted.slice(0, limit), nextCursor: last === undefined ? null : nameOf(last) };
+  return { items: sorted.slice(0, limit).map(({ row }) => row), nextCursor: last?.key ?? null };
 }
