@@ -37,11 +37,13 @@ import {
   codeOf,
   commitRequest,
   findCoordinator,
+  joinAndSync,
   joinRequest,
   noRebalanceDelay,
   roundTrip,
   startCoordinator,
   sync,
+  syncRequest,
 } from "./group_requests.ts";
 
 const unavailable = ErrorCode.COORDINATOR_NOT_AVAILABLE;
@@ -85,6 +87,7 @@ class Coordinator extends ShardFixture {
       },
       topicByName: (name: string) => topics.get(name),
       topicById: (id: TopicId) => topics.get(id),
+      topicNamesVersion: 0,
       topicNames: () => names,
     };
     super({ cluster, initialRebalanceDelayMs: 0 }, subscribedTopics);
@@ -236,10 +239,10 @@ test("group isolation: DeleteGroups waits for the audit log", () => {
 const slowRegex = namesOf(3000, "table_").join("|");
 const slowJoin = { ...heartbeatRequest("a", 0), subscribedTopicRegex: slowRegex };
 
-test("group isolation: a heartbeat whose ACL is revoked while its regex is validated does not join", () => {
-  const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
-  const node = startCoordinator(noRebalanceDelay, ["t"], { authorization });
-  const call = sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, slowJoin);
+const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
+
+/** The first ACL on the group denies every other user. */
+function reserveGroupForAnonymous(node: ScriptedNode): void {
   const acl = {
     resourceType: "Group",
     resourceName: "g",
@@ -250,6 +253,32 @@ test("group isolation: a heartbeat whose ACL is revoked while its regex is valid
     permission: "Allow",
   } as const;
   node.cluster.commit({ kind: "create-acls", acls: [acl] });
+}
+
+test.each(["JoinGroup", "SyncGroup"])(
+  "group isolation: a waiting %s whose ACL is revoked returns no data",
+  (api) => {
+    const node = startCoordinator(noRebalanceDelay, ["t"], { authorization });
+    const { memberId, generationId } = joinAndSync(node);
+    let call = sendAs(node, "mallory", "JoinGroup", 3, joinRequest());
+    if (api === "JoinGroup") reserveGroupForAnonymous(node);
+    roundTrip(node, "JoinGroup", 9, joinRequest({ memberId }));
+    if (api === "SyncGroup") {
+      const joined = node.responseTo(call) as { memberId: string };
+      call = sendAs(node, "mallory", api, 5, syncRequest(joined.memberId, generationId + 1));
+      reserveGroupForAnonymous(node);
+      expect(sync(node, memberId, generationId + 1, []).errorCode).toBe(ErrorCode.NONE);
+    }
+    expect(node.responseTo(call)).toMatchObject({
+      errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED,
+    });
+  },
+);
+
+test("group isolation: a heartbeat whose ACL is revoked while its regex is validated does not join", () => {
+  const node = startCoordinator(noRebalanceDelay, ["t"], { authorization });
+  const call = sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, slowJoin);
+  reserveGroupForAnonymous(node);
   node.cluster.tick(1000, 10);
   expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED });
   expect(memberIds(node)).toEqual([]);

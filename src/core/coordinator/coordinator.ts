@@ -246,6 +246,11 @@ export class Shard {
     resumeShareMembers(this.shares, operation);
   }
 
+  /** Returns an equal string that is charged to the group, for a request that waits in it. */
+  internId(groupId: string): string {
+    return this.#state.groups.get(groupId)?.id ?? groupId;
+  }
+
   join(operation: Operation, waiter: Waiter<JoinResult>, request: JoinRequest): void {
     assert(this.#isLoaded, "shard must be loaded");
     const code = this.shares.byId.has(request.groupId)

@@ -147,6 +147,14 @@ export class Access {
     return denied === undefined;
   }
 
+  /** For a JoinGroup or SyncGroup request that has waited, and has kept only its group ID. */
+  canReadGroup(call: Call<{ readonly groupId: string }>): boolean {
+    const action = ["Read", "Group", call.request.groupId] as const;
+    if (!this.#host.image.authorizer.isEnabled || this.isAllowed(call, action)) return true;
+    this.deny(call, action);
+    return false;
+  }
+
   /** Like `check`, for listings. Hiding a resource is not audited. */
   isVisible(call: Call, type: GuardedType, name: string): boolean {
     return (

@@ -37,7 +37,13 @@ function handle(broker: Broker, call: JoinCall): void {
     broker.groups.run(
       request.groupId,
       waiter,
-      (shard, operation) => shard.join(operation, waiter, request),
+      (shard, operation) => {
+        releaseRequest(call, {
+          memberId: request.memberId,
+          groupId: shard.internId(request.groupId),
+        });
+        shard.join(operation, waiter, request);
+      },
       call,
     );
   });
@@ -46,6 +52,8 @@ function handle(broker: Broker, call: JoinCall): void {
 /** A closure in `handle` would keep the request alive for as long as the member waits. */
 function waiterOf(broker: Broker, call: JoinCall): Waiter<JoinResult> {
   return new Waiter((code, result) => {
+    if (result !== null && !broker.access.canReadGroup(call))
+      return broker.reply(call, errorResponse(call, ErrorCode.GROUP_AUTHORIZATION_FAILED));
     broker.reply(call, result === null ? errorResponse(call, code) : response(call, result));
   });
 }

@@ -31,7 +31,10 @@ function handle(broker: Broker, call: SyncCall): void {
   broker.groups.run(
     request.groupId,
     waiter,
-    (shard, operation) => shard.sync(operation, waiter, request),
+    (shard, operation) => {
+      releaseRequest(call, { groupId: shard.internId(request.groupId) });
+      shard.sync(operation, waiter, request);
+    },
     call,
   );
 }
@@ -39,13 +42,12 @@ function handle(broker: Broker, call: SyncCall): void {
 /** A closure in `handle` would keep the request alive for as long as the member waits. */
 function waiterOf(broker: Broker, call: SyncCall): Waiter<SyncResult> {
   return new Waiter((error, result) => {
+    if (result !== null && !broker.access.canReadGroup(call))
+      return broker.reply(call, errorResponse(ErrorCode.GROUP_AUTHORIZATION_FAILED));
     // As in Kafka, because the Java client does not retry that error here.
     const isLoading = error === ErrorCode.COORDINATOR_LOAD_IN_PROGRESS;
     const code = isLoading ? ErrorCode.REBALANCE_IN_PROGRESS : error;
-    broker.reply(
-      call,
-      response(result ?? { code, protocolType: null, protocol: null, assignment: noBytes }),
-    );
+    broker.reply(call, result === null ? errorResponse(code) : response(result));
   });
 }
 
@@ -67,6 +69,10 @@ function syncRequest({ request }: SyncCall): SyncRequest {
 
 function response({ code, protocolType, protocol, assignment }: SyncResult): SyncGroupResponse {
   return { throttleTimeMs: 0, errorCode: code, protocolType, protocolName: protocol, assignment };
+}
+
+function errorResponse(code: number): SyncGroupResponse {
+  return response({ code, protocolType: null, protocol: null, assignment: noBytes });
 }
 
 export const syncGroup = defineHandler<SyncGroupRequest, SyncGroupResponse>("SyncGroup", handle);

@@ -11,7 +11,8 @@ export interface ClusterView {
   readonly authorizer: Pick<Authorizer, "isEnabled" | "isAllowed" | "version">;
   topicByName(name: string): Topic | undefined;
   topicById(id: TopicId): Topic | undefined;
-  /** Returns the same array until a topic is created or deleted. */
+  /** Increases when a topic is created or deleted. */
+  readonly topicNamesVersion: number;
   topicNames(): readonly string[];
 }
 

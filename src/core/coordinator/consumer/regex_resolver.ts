@@ -30,9 +30,6 @@ export class RegexResolver {
   readonly #queues = new NameMap<string, Queue>();
   readonly #work: ShardWork;
   readonly #store: Store;
-  #names: readonly string[] = [];
-  /** Increases when a topic is created or deleted. */
-  #version = 0;
 
   constructor(cluster: ClusterView, work: ShardWork, store: Store) {
     this.#cluster = cluster;
@@ -62,10 +59,7 @@ export class RegexResolver {
    */
   refresh(group: ConsumerGroup): void {
     if (group.regexes.size === 0 || group.regexCaller === null) return;
-    const names = this.#cluster.topicNames();
-    if (names !== this.#names) this.#version += 1;
-    this.#names = names;
-    const version = this.#version + this.#cluster.authorizer.version;
+    const version = this.#cluster.topicNamesVersion + this.#cluster.authorizer.version;
     if (group.regexVersion === version) return;
     group.regexVersion = version;
     for (const regex of group.regexes.keys()) this.enqueue(group, regex);

@@ -37,6 +37,7 @@ const testSettings: Omit<GroupSettings, "memory" | "work" | "execute"> = {
     authorizer: { isEnabled: false, isAllowed: () => true, version: 0 },
     topicByName: () => undefined,
     topicById: () => undefined,
+    topicNamesVersion: 0,
     topicNames: () => [],
   },
 };

@@ -248,6 +248,9 @@ export abstract class MetadataView {
   topicNames(): readonly string[] {
     return this.sortedNames.all();
   }
+  get topicNamesVersion(): number {
+    return this.sortedNames.version;
+  }
   /** Up to `count` of them, from the first that is not below `from`. */
   topicNamesFrom(from: string, count: number): readonly string[] {
     return this.sortedNames.from(from, count);

@@ -4,6 +4,8 @@ import { NameMap } from "../../../base/name_map.ts";
 import { countLeading, elementAt } from "../../../base/arrays.ts";
 
 export class SortedNames {
+  /** Increases with each change. */
+  version = 0;
   readonly #map: ReadonlyMap<string, unknown>;
   #sorted: readonly string[] = [];
   /** The keys added or removed since `#sorted` was built. Null if all keys must be sorted. */
@@ -14,6 +16,7 @@ export class SortedNames {
   }
 
   onChange(name: string): void {
+    this.version += 1;
     this.#changed?.set(name, true);
     if ((this.#changed?.size ?? 0) > this.#sorted.length) this.#changed = null;
   }
