@@ -67,6 +67,7 @@ interface Load {
   readonly request: PeerRequest;
   readonly limit: Offset;
   readonly needsHeaders: boolean;
+  readonly isOptional: () => boolean;
   /** When the load began. */
   readonly epochs: PartitionEpochs;
   readonly done: (load: Load | null) => void;
@@ -138,10 +139,16 @@ export class ProducerLoader implements PartitionFeature {
   /**
    * Loads the state after all batches below `limit`. Unless the load is canceled, `done` runs in a
    * later step, with null if I/O errors or offline replicas prevent a read quorum, or if a marker may
-   * be missing. Waits for an unreachable replica until it is fenced.
+   * be missing. Waits for an unreachable replica until it is fenced. While `isOptional`, it also ends
+   * with null if the snapshot has no producers, because the replay could read the whole log for nothing.
    */
-  load(slot: Slot, limit: Offset, done: (table: ProducerTable | null) => void): void {
-    this.#start(slot, limit, true, (load) => done(load?.table ?? null));
+  load(
+    slot: Slot,
+    limit: Offset,
+    done: (table: ProducerTable | null) => void,
+    isOptional?: () => boolean,
+  ): void {
+    this.#start(slot, limit, true, (load) => done(load?.table ?? null), isOptional);
   }
 
   /**
@@ -158,7 +165,13 @@ export class ProducerLoader implements PartitionFeature {
     return false;
   }
 
-  #start(slot: Slot, limit: Offset, needsHeaders: boolean, done: Load["done"]): void {
+  #start(
+    slot: Slot,
+    limit: Offset,
+    needsHeaders: boolean,
+    done: Load["done"],
+    isOptional = () => false,
+  ): void {
     this.cancel(slot);
     const load: Load = {
       slot,
@@ -171,6 +184,7 @@ export class ProducerLoader implements PartitionFeature {
       }),
       limit,
       needsHeaders,
+      isOptional,
       epochs: this.#env.image.epochsOf(slot),
       done,
       phase: "snapshot",
@@ -351,8 +365,9 @@ export class ProducerLoader implements PartitionFeature {
     if (load.phase === "backlog") this.#finish(load, true);
     if (load.phase === "prefix" || load.phase === "backlog") return [];
     if (load.phase === "snapshot") return this.#advanceSnapshot(load);
-    if (!this.#prefix.overlaps(load.slot, load.replayedTo)) return this.#advanceHeaders(load);
-    this.#loadPrefix(load);
+    if (this.#prefix.overlaps(load.slot, load.replayedTo)) this.#loadPrefix(load);
+    else if (load.isOptional() && !load.table.hasSnapshotProducers) this.#finish(load, false);
+    else return this.#advanceHeaders(load);
     return [];
   }
 
@@ -555,7 +570,7 @@ export class ProducerLoader implements PartitionFeature {
       return;
     }
     if (needsHeaders && hasMoved(load.epochs, this.#env.image.epochsOf(slot)))
-      return this.#start(slot, limit, needsHeaders, done);
+      return this.#start(slot, limit, needsHeaders, done, load.isOptional);
     this.cancel(slot);
     done(isOk ? load : null);
   }

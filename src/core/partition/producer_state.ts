@@ -2,7 +2,8 @@
 // so startup reads no log, and saved in periodic snapshots, so a load reads little (ADR 14).
 //
 // A producer is charged to the client that wrote its first batch. Neither one client nor one topic
-// can use up the pool (ADR 81).
+// can use up the pool (ADR 81). State that is not loaded is not charged, so once clients hold much, the
+// leader loads its other partitions in the background. Otherwise each restart would renew their shares.
 //
 // No batch overtakes another. During a load, idempotent batches wait, and so does every batch that
 // arrives after one. All are released in arrival order within one step.
@@ -20,6 +21,7 @@ import {
   type LeaderEpoch,
   type Offset,
   type Slot,
+  slot as slotOf,
   type TopicId,
 } from "../../base/ids.ts";
 import {
@@ -33,7 +35,7 @@ import {
 import { canAddState, nodeOwner } from "../../contracts/host/memory_plan.ts";
 import type { Environment } from "./environment.ts";
 import type { PartitionFeature } from "./features.ts";
-import type { ProducerLoader } from "./producer_loader.ts";
+import { markerOwner, type ProducerLoader } from "./producer_loader.ts";
 import { cellBytes, rowBytes } from "./producer_rows.ts";
 import { ProducerTable } from "./producers.ts";
 import { clientBackoffMsMax, RejectedBatches } from "./rejected_batches.ts";
@@ -41,6 +43,8 @@ import { clientBackoffMsMax, RejectedBatches } from "./rejected_batches.ts";
 interface PartitionLogs {
   readonly transactions: { onChange(slot: Slot): void };
   hasStoredProducers(slot: Slot): boolean;
+  isLeader(slot: Slot): boolean;
+  isOpen(slot: Slot): boolean;
   epochOf(slot: Slot): LeaderEpoch;
   endOf(slot: Slot): Offset;
   highWatermarkOf(slot: Slot): Offset;
@@ -65,6 +69,8 @@ interface Load {
   readonly turns: Map<string, Turn>; // plain: principals, addresses or topic IDs
   /** The owner that the running load counts against, or null while it is queued. */
   startedBy: string | null;
+  /** True until something needs the state. Such a load may end without it, which affects no client. */
+  isBackground: boolean;
 }
 
 /** A load with this many turns gets more only for waiting batches, which are charged. */
@@ -84,6 +90,11 @@ const topicReserve = 1 / 16;
 const poolBytesPerAborted = 256;
 /** A smaller table is not worth pruning. */
 const replayedProducersMin = 1000;
+const backgroundOwner = "background loads";
+/** The other concurrent loads remain for clients and failovers. */
+const backgroundLoadsMax = producerLoadsMax / 4;
+/** Background loads delay new producers for at most this long, well within delivery.timeout.ms. */
+const backgroundWaitMsMax = 30_000;
 
 export class ProducerStates implements PartitionFeature {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
@@ -107,6 +118,10 @@ export class ProducerStates implements PartitionFeature {
   readonly #running = new Budget(producerLoadsMax);
   /** When a failed load may be retried. */
   readonly #retryAt = new Map<Slot, number>();
+  /** Led partitions for which no load has ended yet, so they may have uncharged producers. */
+  readonly #uncounted = new Set<Slot>();
+  /** Set while those load in the background, with what large owners have added meanwhile. */
+  #background: { readonly startedAt: number; addedBytes: number } | null = null;
   #expireAt = 0;
   /** The tables that the running expiry has not visited yet. */
   #expiring: Iterator<[Slot, ProducerTable]> | null = null;
@@ -121,6 +136,14 @@ export class ProducerStates implements PartitionFeature {
   onSlotsAdded(count: number): void {
     this.#isLoaded = ensureCapacity(this.#isLoaded, count);
     this.#rejected.onSlotsAdded(count);
+  }
+
+  /** Clients can write to some partitions before the others have opened. */
+  onNodeRegistered(): void {
+    for (let index = 0; index < this.#env.image.slotCount; index += 1) {
+      const slot = slotOf(index);
+      if (this.#logs.isLeader(slot) && !this.isLoaded(slot)) this.#uncounted.add(slot);
+    }
   }
 
   isLoaded(slot: Slot): boolean {
@@ -158,7 +181,7 @@ export class ProducerStates implements PartitionFeature {
 
   /** The partitions whose state is being loaded, or has just failed to load. */
   *blockedSlots(): Iterable<Slot> {
-    yield* this.#loads.keys();
+    for (const [slot, { isBackground }] of this.#loads) if (!isBackground) yield slot;
     // A failed load blocks until its clients have had time to retry.
     for (const [slot, retryAt] of this.#retryAt)
       if (this.#env.now < retryAt + clientBackoffMsMax) yield slot;
@@ -234,8 +257,10 @@ export class ProducerStates implements PartitionFeature {
     const free = this.limits.partition - table.count;
     const isFull =
       (free <= 0 && !isShared) || (free <= this.limits.partition / 8 && table.isDominatedBy(owner));
-    if (!isFull && canAddState(budgets.producers, owner, rowBytes + cellBytes + reserve))
+    if (!isFull && canAddState(budgets.producers, owner, rowBytes + cellBytes + reserve)) {
+      this.#onAdmitted(table, owner);
       return null;
+    }
     if (producerId >= keyedProducerIdMin && table.evictKey(wall)) {
       // A load would restore every key since the last snapshot, including the evicted ones.
       table.snapshotDueAt = Math.min(table.snapshotDueAt, this.#env.now);
@@ -245,6 +270,48 @@ export class ProducerStates implements PartitionFeature {
     return isFull
       ? `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`
       : `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.producer_state_size`;
+  }
+
+  /** Clients may add as much as a full pool would allow them before inherited state matters. */
+  #onAdmitted(table: ProducerTable, owner: string): void {
+    const pool = this.#env.budgets.producers;
+    const isLarge = this.#isLarge(owner);
+    if (!isLarge && pool.used - pool.heldBy(nodeOwner) <= pool.capacity / 4) return;
+    // The next leader's background load needs a snapshot, so one must follow this append.
+    if (!table.hasSnapshotProducers) table.bytesSinceSnapshot = Infinity;
+    if (this.#uncounted.size === 0) return;
+    this.#background ??= { startedAt: this.#env.now, addedBytes: 0 };
+    if (isLarge) this.#background.addedBytes += rowBytes + cellBytes;
+  }
+
+  #isLarge(owner: string): boolean {
+    const pool = this.#env.budgets.producers;
+    return (
+      owner !== nodeOwner && owner !== markerOwner && pool.heldBy(owner) > pool.smallHoldingMax
+    );
+  }
+
+  /** Whether the owner must retry a new producer, because it could outrun the background loads. */
+  isThrottled(owner: string): boolean {
+    return (
+      this.#background !== null &&
+      this.#background.addedBytes > this.#env.budgets.producers.smallHoldingMax &&
+      this.#env.now < this.#background.startedAt + backgroundWaitMsMax &&
+      this.#isLarge(owner)
+    );
+  }
+
+  #loadInBackground(): void {
+    let room = backgroundLoadsMax;
+    for (const slot of this.#uncounted) {
+      if (room === 0) return;
+      if (!this.#logs.isLeader(slot)) this.#uncounted.delete(slot);
+      else if (this.#logs.isOpen(slot)) {
+        const load = this.#loads.get(slot) ?? this.#load(slot, backgroundOwner);
+        if (load.isBackground) room -= 1;
+      }
+    }
+    if (this.#uncounted.size === 0) this.#background = null;
   }
 
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
@@ -289,6 +356,7 @@ export class ProducerStates implements PartitionFeature {
   #writeSnapshot(slot: Slot, table: ProducerTable): void {
     table.bytesSinceSnapshot = 0;
     table.snapshotDueAt = Infinity;
+    table.hasSnapshotProducers = table.count > 0;
     const [at, state] = [this.#logs.endOf(slot), table.snapshot()];
     const committed = (): void =>
       this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state);
@@ -304,10 +372,13 @@ export class ProducerStates implements PartitionFeature {
     const preload = this.#logs.hasStoredProducers(slot) || this.#env.image.isTransactional(slot);
     if (this.#logs.endOf(slot) === 0) this.#isLoaded[slot] = 1;
     else if (preload && this.#running.used < producerLoadsMax / 2) this.#load(slot);
+    if (this.isLoaded(slot)) this.#uncounted.delete(slot);
+    else this.#uncounted.add(slot);
   }
 
   onLeadershipLost(slot: Slot, code: number): void {
     this.#isLoaded[slot] = 0;
+    this.#uncounted.delete(slot);
     this.#retryAt.delete(slot);
     this.#removeTable(slot);
     this.#loader.cancel(slot);
@@ -324,6 +395,7 @@ export class ProducerStates implements PartitionFeature {
 
   tick(): void {
     const { now } = this.#env;
+    if (this.#background !== null) this.#loadInBackground();
     if (this.#expiring === null) {
       if (now < this.#expireAt) return;
       const intervalMs = Math.max(1000, this.#expirationMs * snapshotDelayRatio);
@@ -361,7 +433,13 @@ export class ProducerStates implements PartitionFeature {
   }
 
   #load(slot: Slot, owner: string = this.#env.image.slotTopic(slot)?.id ?? nodeOwner): Load {
-    const load: Load = this.#loads.get(slot) ?? { waiters: [], turns: new Map(), startedBy: null };
+    const load: Load = this.#loads.get(slot) ?? {
+      waiters: [],
+      turns: new Map(),
+      startedBy: null,
+      isBackground: true,
+    };
+    load.isBackground &&= owner === backgroundOwner;
     this.#loads.set(slot, load);
     if (load.startedBy !== null || load.turns.has(owner)) return load;
     const turn = { slot, load };
@@ -391,18 +469,20 @@ export class ProducerStates implements PartitionFeature {
       if (this.#env.image.slotTopic(slot) === undefined) continue;
       load.startedBy = owner;
       this.#running.charge(owner, 1);
-      this.#loader.load(slot, this.#logs.endOf(slot), (table) => {
-        this.#onLoaded(slot, table);
+      const done = (table: ProducerTable | null): void => {
+        this.#onLoaded(slot, table, load);
         this.#logs.transactions.onChange(slot);
-      });
+      };
+      this.#loader.load(slot, this.#logs.endOf(slot), done, () => load.isBackground);
     }
   }
 
-  #onLoaded(slot: Slot, table: ProducerTable | null): void {
+  #onLoaded(slot: Slot, table: ProducerTable | null, { isBackground }: Load): void {
     assert(typeof this.#loads.get(slot)?.startedBy === "string", "only a running load completes");
     assert(!this.isLoaded(slot), "producer state is loaded once per leadership");
+    this.#uncounted.delete(slot);
     if (table === null) {
-      this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
+      if (!isBackground) this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
       return this.#release(slot, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE);
     }
     this.#expire(slot, table);
@@ -410,6 +490,8 @@ export class ProducerStates implements PartitionFeature {
     if (table.bytesSinceSnapshot > 0) table.snapshotDueAt = this.#env.now;
     this.#rejected.deleteIf(slot, (producerId) => table.hasBatches(producerId));
     if (!table.isEmpty) this.#addTable(slot, table);
+    // Every producer has expired, so later background loads can skip this log.
+    else if (isBackground) this.#writeSnapshot(slot, table);
     this.#isLoaded[slot] = 1;
     this.#release(slot, ErrorCode.NONE, ErrorCode.NONE);
   }

@@ -204,6 +204,8 @@ function planPartition(
 const waitingRequestBytes = 1024;
 
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
+const loadingMessage =
+  "the client adds too many producers while the leader is loading the existing ones; retry";
 const backlogMessage =
   'too many batches of this client are waiting for replicas; check "pyralog health"';
 /** Adding a producer can move the index entries of all others, which takes about 0.15 ns each. */
@@ -267,6 +269,10 @@ function appendBatch(
     const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
     const sequence = f64At(summaries, at + BatchSummary.baseSequence);
     const startsAtZero = inTransaction && pending.version >= addsPartitionSince;
+    if (producers.isThrottled(pending.owner) && !table.has(producerId)) {
+      reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, loadingMessage);
+      return reserveSequenceOf(broker, pending, slot, summaries, at);
+    }
     if (table.count > 1000 && !table.has(producerId)) {
       pending.movedProducers += table.count;
       if (pending.movedProducers > movedProducersPerRequestMax) {
