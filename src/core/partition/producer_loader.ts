@@ -9,7 +9,7 @@
 // A replica that is ahead of the replay is paused while the pages of all loads exceed a shared bound.
 // A replica that the replay has reached needs no room, so no load waits for another load's pages.
 
-import { elementAt } from "../../base/arrays.ts";
+import { elementAt, viewOf } from "../../base/arrays.ts";
 import type { Budget } from "../../base/budget.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { copysetAt } from "../../contracts/log/copyset.ts";
@@ -34,10 +34,11 @@ import {
   batchMaxTimestamp,
   batchProducerEpoch,
   batchProducerId,
+  hasProducer,
 } from "../../wire/batch.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
-import { run } from "../../base/steps.ts";
+import { run, type Signal, type Steps } from "../../base/steps.ts";
 import { epochsBetween, hasMoved, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import { type Environment, isOnline, isResponsive, logPartition } from "./environment.ts";
 import type { PartitionFeature } from "./features.ts";
@@ -656,4 +657,35 @@ export function replayHeader(
     isAppendTime ? Math.min(timestamp, wall) : wall,
     owner,
   );
+}
+
+/**
+ * Replays runs of whole batches, and waits for a tick whenever it has done as much as a load does in
+ * one step. Returns `runs`, or copies if it has waited, because a read is valid only until then.
+ */
+export function* replayRuns(
+  table: ProducerTable,
+  runs: readonly Uint8Array[],
+  wall: number,
+  ticked: Signal,
+): Steps<readonly Uint8Array[]> {
+  let valid = runs;
+  let headersLeft = headersPerStepMax;
+  for (const [index, { byteLength }] of runs.entries()) {
+    for (let at = 0; at < byteLength; ) {
+      if (headersLeft <= 0) {
+        if (valid === runs) valid = runs.map((records) => new Uint8Array(records));
+        yield* ticked.wait();
+        headersLeft = headersPerStepMax;
+      }
+      const rest = elementAt(valid, index).subarray(at);
+      const header = viewOf(rest);
+      at += batchBytes(header, 0);
+      if (!hasProducer(rest)) continue;
+      const { movedCount } = table;
+      replayHeader(table, header, wall);
+      headersLeft -= 1 + (table.movedCount - movedCount) / movesPerHeader;
+    }
+  }
+  return valid;
 }

@@ -46,7 +46,7 @@ export const compactionBugs: readonly PlantedBug[] = [
   {
     name: "chunk-without-producer-state",
     description: "a pass forgets the producers of the batches that it compacts",
-    edits: [[pass, "if (hasProducer(batch))", "if (false)"]],
+    edits: [[pass, "replayRuns(this.#producers,", "replayRuns(new ProducerTable(),"]],
     violation: /duplicate|as out of order/,
     overrides: { ...oneNode, faults: "crash", faultIntervalMs: 250 },
   },

@@ -166,7 +166,7 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
   {
     name: "object-without-producer-state",
     description: "offloading forgets the producers of the remote batches",
-    edits: [[upload, "if (hasProducer(batch))", "if (false)"]],
+    edits: [[upload, "replayRuns(producers,", "replayRuns(new ProducerTable(),"]],
     violation: /duplicate|as out of order|changed from/,
     overrides: { ...oneNode, faults: "crash", faultIntervalMs: 250 },
   },

@@ -40,13 +40,13 @@ import {
   totalBytes,
   withLocalPart,
 } from "../../../contracts/log/prefix.ts";
-import { batchBaseOffset, batchesOf, hasProducer } from "../../../wire/batch.ts";
+import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
 import { resumablePassLevel, type Topic } from "../../metadata/metadata.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
-import { replayHeader } from "../producer_loader.ts";
+import { replayRuns } from "../producer_loader.ts";
 import type { ProducerStates } from "../producer_state.ts";
 import { ProducerTable } from "../producers.ts";
 import type { Reads } from "../reads.ts";
@@ -465,11 +465,10 @@ export class Pass {
     // not leave its transaction open.
     if (env.image.tailStartOf(this.plan.slot) > Math.max(from, this.#tailStart))
       this.#producers = new ProducerTable();
-    for (const batch of batchesOf(read.records))
-      if (hasProducer(batch)) replayHeader(this.#producers, viewOf(batch), env.wall);
+    const runs = yield* replayRuns(this.#producers, [read.records], env.wall, this.#host.ticked);
     this.#producers.pruneAborted(read.nextOffset);
     this.#host.producers.pruneReplayed(this.plan.slot, this.#producers);
-    return read;
+    return { ...read, records: elementAt(runs, 0) };
   }
 
   #replace(from: number, to: number, written: readonly Chunk[]): void {

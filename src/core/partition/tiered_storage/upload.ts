@@ -15,11 +15,10 @@ import {
   batchBaseOffset,
   batchEndOffset,
   batchesOf,
-  hasProducer,
 } from "../../../wire/batch.ts";
 import { BatchFilter } from "../../../wire/markers.ts";
 import type { Environment } from "../environment.ts";
-import { replayHeader } from "../producer_loader.ts";
+import { replayRuns } from "../producer_loader.ts";
 import type { ProducerStates } from "../producer_state.ts";
 import { ProducerTable } from "../producers.ts";
 import type { Reads } from "../reads.ts";
@@ -113,15 +112,12 @@ export class Upload {
       if (typeof read === "string") return read;
       const batches = read.runs.flatMap((records) => [...batchesOf(records)]);
       this.#findAborted(batches, stable.aborted);
-      for (const batch of batches) {
-        const header = viewOf(batch);
-        if (hasProducer(batch)) replayHeader(producers, header, env.wall);
-        onBatch(batchEndOffset(header, 0), batch.byteLength);
-      }
+      for (const batch of batches) onBatch(batchEndOffset(viewOf(batch), 0), batch.byteLength);
+      const runs = yield* replayRuns(producers, read.runs, env.wall, this.#host.ticked);
       next = read.nextOffset;
       producers.pruneAborted(next);
       this.#host.logs.producers.pruneReplayed(this.#slot, producers);
-      const error = yield* this.#append(read.runs);
+      const error = yield* this.#append(runs);
       if (error !== null) return error;
       yield* this.memory.chargeProducers(producers.snapshotBytesMax);
     }
