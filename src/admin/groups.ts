@@ -2,9 +2,8 @@
 
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../base/ids.ts";
-import { groupPartitionsMax } from "../base/limits.ts";
 import { NameMap } from "../base/name_map.ts";
-import { assignmentOf, describedPartitions } from "../wire/assignment.ts";
+import { assignmentOf, createAssignmentBudget, describedPartitions } from "../wire/assignment.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 import { PartitionMap } from "./partition_map.ts";
 import { deleteShareOffsets, describeShareProgress, type ShareProgress } from "./share_groups.ts";
@@ -83,12 +82,8 @@ export async function describeGroup(node: Endpoint, group: string): Promise<Grou
   if (result?.groupState === "Dead") return describeConsumerGroup(node, group);
   const found = checkResult(node, result, `group ${group}`);
   // The group's leader chooses the assignments, so one limit covers all members.
-  let countLeft: number = groupPartitionsMax;
-  const partitionsOf = (bytes: Uint8Array): PartitionId[] => {
-    const assigned = [...assignmentOf(bytes, countLeft)];
-    countLeft -= assigned.length;
-    return assigned;
-  };
+  const budget = createAssignmentBudget();
+  const partitionsOf = (bytes: Uint8Array): PartitionId[] => [...assignmentOf(bytes, budget)];
   return {
     group,
     state: found.groupState,

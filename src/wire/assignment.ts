@@ -10,10 +10,18 @@ export interface AssignedPartition {
 
 const decoder = new TextDecoder();
 
-/** The bytes come from a client. Returns an empty list if they are malformed or too large. */
+/** The topics and partitions that may still be decoded from the assignments of one group. */
+export function createAssignmentBudget(): { topics: number; partitions: number } {
+  return { topics: groupPartitionsMax, partitions: groupPartitionsMax };
+}
+
+/**
+ * The bytes come from a client. Returns an empty list if they are malformed or exceed `budget`. What
+ * has been decoded is deducted from `budget` even then.
+ */
 export function assignmentOf(
   bytes: Uint8Array,
-  countMax: number = groupPartitionsMax,
+  budget = createAssignmentBudget(),
 ): readonly AssignedPartition[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const assigned: AssignedPartition[] = [];
@@ -21,17 +29,19 @@ export function assignmentOf(
   try {
     const topics = view.getInt32(at);
     at += 4;
-    if (topics > groupPartitionsMax) return [];
+    if (topics > budget.topics) return [];
     for (let i = 0; i < topics; i += 1) {
       const length = view.getUint16(at);
+      budget.topics -= 1;
       const topic = decoder.decode(bytes.subarray(at + 2, at + 2 + length));
       at += 2 + length;
       const count = view.getInt32(at);
       at += 4;
-      if (length > topicNameMax || assigned.length + count > countMax) return [];
+      if (length > topicNameMax || count > budget.partitions) return [];
       for (let j = 0; j < count; j += 1, at += 4) {
         const partition = view.getInt32(at);
         if (partition < 0) return [];
+        budget.partitions -= 1;
         assigned.push({ topic, partition });
       }
     }
