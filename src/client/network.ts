@@ -71,7 +71,7 @@ export interface ClusterMetadata {
 }
 
 /** A long poll blocks later requests on its connection, so each purpose has its own connection. */
-export type Purpose = "admin" | "produce" | `fetch${string}`;
+export type Purpose = "admin" | `produce${string}` | `fetch${string}`;
 
 type CoordinatorKind = "group" | "transaction";
 

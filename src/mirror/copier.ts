@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { elementAt, noBytes, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { NameMap } from "../base/name_map.ts";
-import { KafkaError } from "../client/client.ts";
+import { KafkaError, UnreachableError } from "../client/client.ts";
 import { batchEndOffset } from "../wire/batch.ts";
 import { buildGap, convertBatches } from "../wire/mirrored_batches.ts";
 import { appendBatches, type Clusters, fetchBatches, messageOf } from "./cluster.ts";
@@ -18,6 +18,8 @@ const fetchBytesMax = 8 * mebibyte;
 const allFetchesBytesMax = 64 * mebibyte;
 /** Fewer than a leader queues for one partition (`parkedBatchesMax`). */
 const requestBatchesMax = 2048;
+/** A larger batch may exceed the destination's request limit, which clients cannot look up. */
+const sharedBatchBytesMax = 2 * mebibyte;
 /** Partitions that resume or delete records at the same time. */
 const tasksMax = 64;
 const tickMs = 100;
@@ -113,7 +115,9 @@ export class Copier {
       await appending;
       const appends = fetched.flatMap((each) => this.#convert(each));
       const byLeader = NameMap.groupBy(appends, ({ copy }) => copy.destinationLeader);
-      appending = Promise.all(Array.from(byLeader, ([to, each]) => this.#append(to, each)));
+      appending = Promise.all(
+        Array.from(byLeader, ([to, each]) => this.#appendAll(node, to, each)),
+      );
       if (bytes < smallResponse.bytes) await this.#sleep(smallResponse.pauseMs);
     }
   }
@@ -161,7 +165,25 @@ export class Copier {
     return batches.map((batch) => ({ copy, attempt, batch }));
   }
 
-  async #append(node: number, appends: readonly Append[]): Promise<void> {
+  /**
+   * A request that is too large closes its connection, which fails everything in flight on it. So
+   * partitions with a large batch take turns on a connection that only this loop uses.
+   */
+  async #appendAll(from: number, to: number, appends: readonly Append[]): Promise<void> {
+    const large = new Set(appends.filter(isLarge).map(({ copy }) => copy)); // plain: objects
+    const others = appends.filter(({ copy }) => !large.has(copy));
+    await this.#append(to, "produce", others);
+    for (const copy of large) {
+      const own = appends.filter((each) => each.copy === copy);
+      await this.#append(to, `produce large ${from}`, own);
+    }
+  }
+
+  async #append(
+    node: number,
+    purpose: `produce${string}`,
+    appends: readonly Append[],
+  ): Promise<void> {
     for (let from = 0; from < appends.length; from += requestBatchesMax) {
       const some = appends.slice(from, from + requestBatchesMax).filter(this.#isCurrent);
       if (some.length === 0) continue;
@@ -172,8 +194,12 @@ export class Copier {
         batch,
       }));
       const errors = await this.#clusters.destination.network
-        .node(node, "produce")
-        .then((connection) => appendBatches(connection, batches))
+        .node(node, purpose)
+        .then((connection) =>
+          appendBatches(connection, batches).catch((error: unknown) => {
+            throw withSizeAdvice(error, some);
+          }),
+        )
         .catch((error: unknown) => some.map(() => error));
       for (const [i, append] of some.entries()) {
         const error = elementAt(errors, i);
@@ -194,6 +220,19 @@ export class Copier {
   async #sleep(ms: number): Promise<void> {
     if (ms > 0) await sleep(ms, undefined, { signal: this.#signal }).catch(() => {});
   }
+}
+
+function isLarge({ batch }: Append): boolean {
+  return batch.byteLength > sharedBatchBytesMax;
+}
+
+function withSizeAdvice(error: unknown, appends: readonly Append[]): unknown {
+  if (!(error instanceof UnreachableError) || !appends.some(isLarge)) return error;
+  const bytes = appends.reduce((sum, { batch }) => sum + batch.byteLength, 0);
+  return new UnreachableError(
+    error.address,
+    `no response to a request with ${bytes} bytes of batches; if the destination logs request-too-large, raise its socket.request.max.bytes or server.memory_limit`,
+  );
 }
 
 function partOf(copy: PartitionCopy) {

@@ -2,6 +2,7 @@
 // and the failover of a standby. test/conformance/migration.test.ts covers the planned cutover.
 
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
+import { randomBytes } from "node:crypto";
 import { cpSync, rmSync } from "node:fs";
 import { Client } from "../../src/client/client.ts";
 import { commitOffsets } from "../../src/client/group_offsets.ts";
@@ -11,6 +12,8 @@ import {
   mirrorSourceConfig,
 } from "../../src/contracts/operations/mirror.ts";
 import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
+import { Copier } from "../../src/mirror/copier.ts";
+import { PartitionCopy } from "../../src/mirror/partition_copy.ts";
 import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
@@ -30,7 +33,7 @@ beforeAll(async () => {
   const kafka = { "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1 };
   [from, to] = await Promise.all([
     startHttp({ kafka: { ...kafka, "log.retention.hours": 1000 } }),
-    startHttp({ kafka }),
+    startHttp({ kafka: { ...kafka, "socket.request.max.bytes": 3_000_000 } }),
   ]);
   source = new Client({ bootstrap: [from.server.address] });
   destination = new Client({ bootstrap: [to.server.address] });
@@ -383,6 +386,47 @@ test("mirror: shards divide the topics, and the rate limit holds a copy back", a
   expect(await statusOf("shard0")).toMatchObject({ state: "copying", lagMs: null });
   const failover = await cli(command("failover", "shard0", "--yes"));
   expect(failover.err).toMatch(/shard0 was never copied in full, and lacks \d offsets/);
+}, 120_000);
+
+test("mirror: a batch above the destination's request limit fails no other topic", async () => {
+  const sizes = { "sized-over": 4_000_000, "sized-large": 2_500_000, "sized-small": 1 };
+  await using original = new Cluster({ bootstrap: [from.server.address] });
+  await using standby = new Cluster({ bootstrap: [to.server.address] });
+  const clusters = { source: original, destination: standby };
+  const stop = new AbortController();
+  const copier = new Copier(clusters, Infinity, stop.signal);
+  for (const [name, size] of Object.entries(sizes)) {
+    await source.admin.createTopic({ name, configs: { "max.message.bytes": "5000000" } });
+    await destination.admin.createTopic({ name, configs: { [mirrorSourceConfig]: "a/b" } });
+    await source.producer().send({ topic: name, value: randomBytes(size) });
+    const topic = {
+      name,
+      sourceId: (await clusters.source.network.topic(name)).topicId,
+      destinationId: (await clusters.destination.network.topic(name)).topicId,
+      allowsGaps: false,
+      isCompacted: false,
+      tombstoneMs: 0,
+      isFirstCopy: true,
+    };
+    const copy = new PartitionCopy(topic, 0, 0, () => {});
+    await copy.resume(clusters);
+    copier.copies.add(copy);
+  }
+  const [over, ...others] = copier.copies;
+  const copying = copier.run();
+  try {
+    await until(
+      "only one topic is left",
+      () => over?.attempt !== 0 && others.every(({ end }) => end === 1),
+    );
+    expect(others.map(({ attempt }) => attempt)).toEqual([0, 0]);
+    await until("the error names the limit", () =>
+      /socket.request.max.bytes/.test(over?.error ?? ""),
+    );
+  } finally {
+    stop.abort();
+    await copying;
+  }
 }, 120_000);
 
 test("mirror: a subject that cannot be imported fails only its own topic", async () => {
