@@ -19,6 +19,8 @@ import { serveTasks, transferList } from "../process/worker_pool.ts";
 import { collectDecompressedRecords } from "../validation/compression.ts";
 
 const idleMs = 5000;
+/** These leave a copy of the metadata behind. */
+const copyingTasks = new Set(["snapshot", "cleanup", "open-restore", "plan-restore"]);
 
 collectDecompressedRecords();
 serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memory }) => {
@@ -61,8 +63,7 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
           finish({ ...result, bytes: noBytes }, buffers.write(result.bytes));
         else finish(result, noBytes);
         collectWhenIdle.refresh();
-        // These leave a copy of the metadata behind.
-        if (task.kind === "snapshot" || task.kind === "cleanup") setImmediate(() => Bun.gc(true));
+        if (copyingTasks.has(task.kind)) setImmediate(() => Bun.gc(true));
         onEnd?.();
       });
       buffers.release(payload);

@@ -147,6 +147,9 @@ test("epochs: clients cannot move a partition whose remaining leader epochs are 
   expect(cluster.log).toHaveLength(length);
 });
 
+const restoreEntriesOf = ({ image }: MetadataFixture) =>
+  restoreEntries(image, new MetadataFixture().image, 1, new Random([1, 2, 3, 4], 0));
+
 test("restore: large configs are spread over entries that the controller accepts", () => {
   const source = new MetadataFixture();
   const name = "errors.deadletterqueue.topic.name";
@@ -155,13 +158,28 @@ test("restore: large configs are spread over entries that the controller accepts
     if (i < 60) source.create(`t${i}`, 1, padded);
     alter(source, { resource: "group", name: `g${i}`, operations });
   }
-  const entries = restoreEntries(
-    source.image,
-    new MetadataFixture().image,
-    1,
-    new Random([1, 2, 3, 4], 0),
+  const sizes = restoreEntriesOf(source).map((records) =>
+    Buffer.byteLength(JSON.stringify(records)),
   );
-  const sizes = entries.map((records) => Buffer.byteLength(JSON.stringify(records)));
   expect(Math.max(...sizes)).toBeLessThan(metadataEntryBytesMax);
   expect(sizes.reduce((sum, size) => sum + size)).toBeGreaterThan(2 * metadataEntryBytesMax);
+});
+
+test("restore: a Deny ACL is committed before an older Allow", () => {
+  const source = new MetadataFixture();
+  const rule = { resourceType: "Topic", resourceName: "t", patternType: "Literal" } as const;
+  const acls = (["Allow", "Deny"] as const).map(
+    (permission): Acl => ({
+      ...rule,
+      principal: "User:a",
+      host: "*",
+      operation: "Read",
+      permission,
+    }),
+  );
+  source.run({ kind: "create-acls", acls });
+  const restored = restoreEntriesOf(source)
+    .flat()
+    .flatMap((each) => (each.kind === "acls" ? each.added : []));
+  expect(restored).toEqual(acls.toReversed());
 });

@@ -138,7 +138,10 @@ function clusterRecords(source: ClusterImage): MetadataRecord[] {
     )
       records.push(record);
   });
-  return records;
+  // Each entry takes effect at once, so an Allow must not precede a Deny that limits it.
+  const isDeny = (record: MetadataRecord): boolean =>
+    record.kind === "acls" && record.added.some(({ permission }) => permission === "Deny");
+  return records.sort((a, b) => Number(isDeny(b)) - Number(isDeny(a)));
 }
 
 function* topicUnits(
