@@ -279,6 +279,43 @@ test.each([
   expect(codes?.[0]).toBe(ErrorCode.NONE);
 });
 
+const longNames = Array.from({ length: 100 }, (_, i) => `t${i}`.padEnd(30_000, "x"));
+const newTopic = { numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] };
+
+test.each([
+  ["CreateTopics", { topics: longNames.map((name) => ({ ...newTopic, name })) }],
+  [
+    "CreatePartitions",
+    { topics: longNames.map((name) => ({ name, count: 2, assignments: null })) },
+  ],
+  [
+    "IncrementalAlterConfigs",
+    {
+      resources: longNames.map((resourceName) => ({ resourceType: 32, resourceName, configs: [] })),
+    },
+  ],
+] as const)("proposals: %s with long names reaches the control thread in parts", (api, request) => {
+  const node = startNode();
+  const propose = spyOn(node, "propose");
+  sendAs(node, "tenant", api, { ...request, validateOnly: true });
+  expect(JSON.stringify(propose.mock.calls[0]).length).toBeWithin(30_000, 300_000);
+});
+
+test.each([
+  { configs: longNames.map((name) => ({ name, value: "" })) },
+  { assignments: [{ partitionIndex: 0, brokerIds: Array(300_000).fill(1) }] },
+])("proposals: one huge resource does not reach the control thread (%#)", (fields) => {
+  const node = startNode();
+  const propose = spyOn(node, "propose");
+  const call = sendAs(node, "tenant", "CreateTopics", {
+    topics: [{ ...newTopic, name: "t", ...fields }],
+  });
+  expect(node.responseTo(call)).toMatchObject({
+    topics: [{ errorCode: ErrorCode.POLICY_VIOLATION }],
+  });
+  expect(propose).not.toHaveBeenCalled();
+});
+
 test("proposals: a command that has waited too long for its turn is not sent", () => {
   const node = withTopic();
   const held: number[] = [];

@@ -70,7 +70,7 @@ describe("create and delete topics", () => {
   test("very long names and configs are rejected", () => {
     const name = "x".repeat(32_000);
     expect(create(startNode(), [{ name }])[0]?.errorCode).toBe(ErrorCode.INVALID_TOPIC_EXCEPTION);
-    const configs = Array.from({ length: 50 }, (_, i) => ({
+    const configs = Array.from({ length: 20 }, (_, i) => ({
       name: `${i}${"y".repeat(30_000)}`,
       value: i % 2 === 0 ? null : "v".repeat(30_000),
     }));

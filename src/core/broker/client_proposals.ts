@@ -42,6 +42,7 @@ import {
   requestedPartitions,
   splitCommand,
   validateAddedPartitions,
+  validateResourceSizes,
 } from "../metadata/metadata.ts";
 import type { Environment } from "../partition/partition.ts";
 import type { Access } from "./access/access.ts";
@@ -215,6 +216,8 @@ export class ClientProposals {
    * proposed in parts, one at a time. If one is rejected, the later resources fail with its error.
    */
   propose<C extends Command>(call: Call, command: C, done: (outcome: OutcomeOf<C>) => void): void {
+    const result = isBulk(command) ? validateResourceSizes(command) : null;
+    if (result !== null) return done({ kind: "rejected", result } as OutcomeOf<C>); // proof: any command can be rejected
     const { access, image } = this.#env;
     const bytes = bytesOf([call.clientId, call.request], new Set());
     const [isLoggedIn, aclVersion] = [access.watchLogin(call), image.authorizer.version];

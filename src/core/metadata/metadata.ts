@@ -66,6 +66,7 @@ export {
   outdated,
   planningWorkOf,
   splitCommand,
+  validateResourceSizes,
 } from "./plan/bulk_commands.ts";
 export { configsOf } from "./plan/plan_configs.ts";
 export {

@@ -4,7 +4,12 @@
 
 import type { Command, CommandResult, Outcome } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { planningWorkPerTick } from "../../../base/limits.ts";
+import {
+  partitionsPerCommandMax,
+  planningWorkPerTick,
+  topicNameMax,
+} from "../../../base/limits.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsOf } from "./plan_configs.ts";
 import { requestedPartitions } from "./plan_topics.ts";
@@ -20,6 +25,9 @@ const placementWork = 10;
 const charsPerWork = 32;
 /** So does visiting this many partitions. */
 const partitionsPerWork = 4;
+/** So does passing this `sizeOf` to the controller. */
+const sizePerWork = 128;
+const resourceSizeMax = 1024 * 1024;
 
 export function isBulk(command: Command): command is BulkCommand {
   const { kind } = command;
@@ -29,14 +37,23 @@ export function isBulk(command: Command): command is BulkCommand {
 /** The cost of planning each resource. A short config is 1, even an unchanged one. */
 export function planningWorkOf(image: ClusterImage, command: BulkCommand): number[] {
   if (command.kind === "create-partitions")
-    return command.topics.map(({ assignments }) => placementWork + (assignments?.length ?? 0));
+    return command.topics.map((topic) => {
+      const added = topic.count - (image.topicByName(topic.name)?.slots.length ?? topic.count);
+      return (
+        placementWork +
+        (topic.assignments?.length ?? 0) +
+        Math.floor(Math.min(Math.max(0, added), partitionsPerCommandMax) / partitionsPerWork) +
+        workOfSize(topic)
+      );
+    });
   if (command.kind === "create-topics")
     return command.topics.map(
       (topic) =>
         placementWork +
         topic.assignments.length +
         Math.floor(requestedPartitions(image, [topic]) / partitionsPerWork) +
-        workOfValues(topic.configs.map(({ value }) => value)),
+        workOfValues(topic.configs.map(({ value }) => value)) +
+        workOfSize(topic),
     );
   return command.changes.map((change) => {
     const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
@@ -44,9 +61,31 @@ export function planningWorkOf(image: ClusterImage, command: BulkCommand): numbe
       1 +
       Math.floor((topic?.slots.length ?? 0) / partitionsPerWork) +
       workOfValues(change.operations.map(({ value }) => value)) +
-      workOfValues(configsOf(image, change).values())
+      workOfValues(configsOf(image, change).values()) +
+      workOfSize(change)
     );
   });
+}
+
+/** Even an invalid name or assignment is encoded, forwarded and decoded. */
+function workOfSize(resource: object): number {
+  return Math.floor(sizeOf(resource) / sizePerWork);
+}
+
+/** The characters of all strings, and 4 for each other value. */
+function sizeOf(value: unknown): number {
+  if (typeof value === "string") return value.length;
+  if (typeof value !== "object" || value === null) return 4;
+  return Object.values(value).reduce((sum: number, field) => sum + sizeOf(field), 0);
+}
+
+/** One resource cannot be split. Returns an error if one is too large for the control thread. */
+export function validateResourceSizes(command: BulkCommand): CommandResult | null {
+  const resources = command.kind === "alter-configs" ? command.changes : command.topics;
+  const large = resources.find((resource) => sizeOf(resource) > resourceSizeMax);
+  if (large === undefined) return null;
+  const message = `the configs and assignments of ${abbreviate(large.name, topicNameMax)} exceed ${resourceSizeMax} bytes; send them in several requests`;
+  return { code: ErrorCode.POLICY_VIOLATION, message };
 }
 
 function workOfValues(values: Iterable<string | null>): number {
