@@ -13,3 +13,12 @@ test("paginate: long names give short cursors, and each is listed once", () => {
   }
   expect(listed.sort()).toEqual(names);
 });
+
+test("paginate: long fields end a page early", () => {
+  const rows = Array.from({ length: 90 }, (_, i) => ({
+    name: `${10 + i}`,
+    type: "x".repeat(32_000),
+  }));
+  const { items, nextCursor } = paginate(rows, ({ name }) => name, {});
+  expect([items.length, nextCursor]).toEqual([17, "26"]);
+});

@@ -110,7 +110,7 @@ export const pageQuery = strictObject({
     Type.Integer({
       minimum: 1,
       maximum: httpPageMax,
-      description: "Maximum items per page (default 100).",
+      description: "Maximum items per page (default 100). A page with long names has fewer.",
     }),
   ),
   cursor: Type.Optional(Type.String({ description: "nextCursor from the previous page." })),
@@ -124,6 +124,16 @@ export function pageResponses<T extends TSchema>(element: T, items: string, ...s
 }
 
 const sortedCharsMax = 255;
+/** Otherwise one user's long names could make a page too large for another user's response. */
+const pageCharsMax = 512 * 1024;
+
+function charsOf(row: unknown): number {
+  const fields: unknown[] = typeof row === "object" && row !== null ? Object.values(row) : [row];
+  return fields.reduce(
+    (sum: number, each) => sum + (typeof each === "string" ? each.length : 0),
+    0,
+  );
+}
 
 /** A cursor must fit in a URL, and a group ID or transactional ID can have 32 KB. */
 function pageKeyOf(name: string): string {
@@ -142,6 +152,13 @@ export function paginate<T>(
     .map((row) => ({ row, key: pageKeyOf(nameOf(row)) }))
     .filter(({ key }) => key > cursor)
     .sort((a, b) => (a.key < b.key ? -1 : 1));
-  const last = sorted.length > limit ? sorted[limit - 1] : undefined;
-  return { items: sorted.slice(0, limit).map(({ row }) => row), nextCursor: last?.key ?? null };
+  const page: typeof sorted = [];
+  let chars = 0;
+  for (const each of sorted) {
+    if (page.length >= limit || chars > pageCharsMax) break;
+    page.push(each);
+    chars += charsOf(each.row);
+  }
+  const last = page.length < sorted.length ? page.at(-1) : undefined;
+  return { items: page.map(({ row }) => row), nextCursor: last?.key ?? null };
 }

@@ -7,6 +7,7 @@ import {
   mirrorStates,
   mirrorStatusOf,
 } from "../../../../contracts/operations/mirror.ts";
+import { abbreviate } from "../../../../text/abbreviate.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { listTopics } from "../../../gateway/topic_list.ts";
@@ -30,6 +31,9 @@ const mirror = Type.Object({
   error: nullable(Type.String()),
 });
 
+/** A source is a config, which its topic's owner can pad. */
+const sourceCharsMax = 512;
+
 async function listMirrors(session: Session, query: Static<typeof pageQuery>) {
   const topics = await listTopics(session);
   const isVisible = (name: string) => session.isAllowed("DescribeConfigs", "Topic", name);
@@ -45,7 +49,12 @@ async function listMirrors(session: Session, query: Static<typeof pageQuery>) {
   const page = paginate(names, (name) => name, query);
   const sources = await describeMirrorSources(session, page.items);
   const items = page.items.map((topic) =>
-    mirrorStatusOf(topic, sources.get(topic) ?? "", reports?.get(topic) ?? null, now),
+    mirrorStatusOf(
+      topic,
+      abbreviate(sources.get(topic) ?? "", sourceCharsMax),
+      reports?.get(topic) ?? null,
+      now,
+    ),
   );
   return { ...page, items };
 }
