@@ -308,6 +308,20 @@ test("search: invalid requests name their cause", async () => {
   expect((await search({ ranges: "0:999999-9999999", order: "any" })).ids).toEqual([]);
 });
 
+test("search: a list that repeats a record is not converted to a huge key", async () => {
+  await post("/v1/topics", { name: "large", partitions: 1 });
+  await post("/v1/topics/large/records", { value: "x".repeat(900_000) });
+  const list = `dyn([${Array(200).fill("value").join()}])`;
+  for (const expression of [
+    `headers[${list}] == 1`,
+    `${list} in {"a": 1}`,
+    `size({${list}: 1}) > 0`,
+  ]) {
+    const { body } = await searchOnce({ expression }, "large");
+    expect(body.failed?.reason).toContain("a text of more than");
+  }
+});
+
 test("[system] search: an expression that takes too long is ended, and others continue", async () => {
   await post("/v1/topics", { name: "lists", partitions: 1 });
   await post("/v1/topics/lists/records", { value: Array.from({ length: 100_000 }, (_, i) => i) });

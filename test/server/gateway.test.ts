@@ -335,6 +335,18 @@ test("http: a WebSocket that does not read is charged for its page and its reque
   await until("it is released", () => responses.used === 0 && requests.used < from.length);
 });
 
+test.each([
+  ["read", () => handle("/v1/topics/wide/records?from=earliest&limit=1&valueFormat=schema")],
+  ["search", () => post("/v1/topics/wide/search", { partition: 0, limit: 1 })],
+])("http: a %s whose ACL is removed while a worker runs returns no records", async (_, send) => {
+  const taskCount = () => recordStats.tasks.render + recordStats.tasks.scan;
+  const before = taskCount();
+  using _acl = spyOn(Session.prototype, "isAllowed").mockImplementation(
+    () => taskCount() === before,
+  );
+  expect((await send()).status).toBe(403);
+});
+
 test("http: a search has at most one range for each partition", async () => {
   const response = await post("/v1/topics/narrow/search", { ranges: "0:0-1,0:0-1" });
   expect(await response.text()).toContain("more entries than");

@@ -4,6 +4,7 @@ import { hasCollidingStrings } from "../../collisions/collisions.ts";
 import { hasMoreJsonValues, JsonScanner } from "../../text/json_scanner.ts";
 import { registryLimits } from "../contract.ts";
 import { checkDepth } from "./format.ts";
+import { stringLimits } from "./string_limits.ts";
 
 declare global {
   /** Source text access (ECMAScript 2026). */
@@ -86,7 +87,7 @@ export class StringBudget {
       const code = text.charCodeAt(i);
       if (code < escapeChars.length) chars += escapeChars[code] ?? 0;
     }
-    if (chars > registryLimits.decodedBytesMax) throw new Error("its JSON is too large");
+    if (chars > stringLimits.decodedCharsMax) throw new Error("its JSON is too large");
     this.#chars = chars;
     return text;
   }

@@ -16,12 +16,18 @@ export type Receipts = Map<
 export type PageRecord = readonly [partition: number, record: StoredRecord];
 
 export class Page {
+  /** Null for a page that stays empty. */
+  readonly topic: string | null;
   readonly batches: Uint8Array[] = [];
   /** The partition of each batch. */
   readonly partitions: number[] = [];
   count = 0;
   headerCount = 0;
   size = 0;
+
+  constructor(topic: string | null = null) {
+    this.topic = topic;
+  }
 
   add(partition: number, part: { batch: Uint8Array; count: number; headerCount: number }): void {
     this.batches.push(part.batch);

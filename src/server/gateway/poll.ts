@@ -167,7 +167,7 @@ export class Poll {
     const roomBytes = Math.max(this.#session.readBytesMax, this.#memory.largestBytes);
     const bytes = Math.min(Math.max(this.#bytesMax, decodedBytesMax), roomBytes);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
-    const page = new Page();
+    const page = new Page(this.#topic.name);
     try {
       for (const each of this.#unread) await this.#fill(page, each, budget);
       // The partition that went first goes last in the next page.

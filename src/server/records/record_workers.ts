@@ -22,6 +22,11 @@ import { type Layout, type Rendered, render } from "./render.ts";
 import type { ScanResult, ScanTask } from "./scan.ts";
 import { recordStats } from "../observability/record_stats.ts";
 
+export interface RecordSetup {
+  readonly libraryPath: string;
+  readonly memoryLimit: number;
+}
+
 export interface RenderTask {
   readonly kind: "render";
   readonly batches: Uint8Array;
@@ -65,7 +70,7 @@ async function run<Result>(session: Session, task: QueuedTask, remedy: string): 
     workersMax: workersPerOwnerMax + 1,
     workersPerOwnerMax,
     limits: { ...limits, growthBytesMax, memoryLimit },
-    setup: libraryPath(),
+    setup: { libraryPath: libraryPath(), memoryLimit } satisfies RecordSetup,
     prepare: collectSchemas,
     onFailure: () => (recordStats.terminations += 1),
   }));
@@ -147,7 +152,8 @@ export async function renderPage(
     const bytes = page.size + gatewayElementBytes * result.missing.length;
     result = await onWorker(await session.holdUntil(bytes, selectSchemas(session, result.missing)));
   }
-  session.checkLogin();
+  if (page.topic === null) session.checkLogin();
+  else session.authorize("Read", "Topic", page.topic);
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   // Escapes and schemas make JSON larger than its records. Such a response would evict itself.
   if (result.body.length > session.gateway.budgets.responses.capacity)

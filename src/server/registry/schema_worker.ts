@@ -30,6 +30,7 @@ export class SchemaWorker {
     this.#tasks = new Budget(limits.queuedMax);
     this.#pool = new WorkerPool("schema", {
       limits,
+      setup: limits.memoryLimit,
       workersMax: 2,
       workersPerOwnerMax: 1,
       onFailure: () => (this.terminations += 1),

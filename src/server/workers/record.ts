@@ -1,10 +1,11 @@
 // Entry point of a record worker, which searches stored batches or renders a page of records.
 
+import { limitStrings } from "../../registry/formats/string_limits.ts";
 import { library } from "../../storage/storage.ts";
 import { batchesOf } from "../../wire/batch.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
 import { recordsOf } from "../gateway/page.ts";
-import type { RenderResult, RenderTask } from "../records/record_workers.ts";
+import type { RecordSetup, RenderResult, RenderTask } from "../records/record_workers.ts";
 import { render } from "../records/render.ts";
 import type { ScanTask } from "../records/scan.ts";
 import { SchemaDecoder } from "../records/schema_decoder.ts";
@@ -31,7 +32,8 @@ async function run(task: RenderTask | ScanTask) {
 }
 
 collectDecompressedRecords();
-serveTasks<string, RenderTask | ScanTask, object>((libraryPath) => {
+serveTasks<RecordSetup, RenderTask | ScanTask, object>(({ libraryPath, memoryLimit }) => {
+  limitStrings(memoryLimit);
   // For LZ4 and Snappy. The same code has already decompressed each stored batch once.
   library(libraryPath);
   let decodedBytes = 0;

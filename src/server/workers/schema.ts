@@ -1,5 +1,6 @@
 // Entry point of the schema worker, which parses schemas and converts records.
 
+import { limitStrings } from "../../registry/formats/string_limits.ts";
 import { attempt, type Outcome, tasks } from "../../registry/formats/tasks.ts";
 import { serveTasks } from "../process/worker_pool.ts";
 import type { SchemaTask } from "../registry/schema_worker.ts";
@@ -7,8 +8,11 @@ import type { SchemaTask } from "../registry/schema_worker.ts";
 /** A long task can leave much garbage, which the limits of the next one would not count. */
 const collectAfterMs = 10;
 
-serveTasks<undefined, SchemaTask, Outcome<unknown>>(() => ({ name, args }, respond) => {
-  const start = performance.now();
-  respond(attempt((): unknown => Reflect.apply(tasks[name], undefined, args)));
-  if (performance.now() - start >= collectAfterMs) Bun.gc(true);
+serveTasks<number, SchemaTask, Outcome<unknown>>((memoryLimit) => {
+  limitStrings(memoryLimit);
+  return ({ name, args }, respond) => {
+    const start = performance.now();
+    respond(attempt((): unknown => Reflect.apply(tasks[name], undefined, args)));
+    if (performance.now() - start >= collectAfterMs) Bun.gc(true);
+  };
 });

@@ -257,7 +257,7 @@ export class Receive {
       `group ${this.#group}`,
     );
     session.throttle.charge("consumer_byte_rate", recordBytesOf(responses));
-    const page = new Page();
+    const page = new Page(this.#topicName);
     // plain: the keys are valid partitions, and the map is sent to a worker.
     const receipts: Receipts = new Map();
     for (const fetched of partitionsIn(responses)) await this.#fill(page, receipts, topic, fetched);

@@ -374,7 +374,10 @@ class Connection implements Stream {
         subscription.poll.holdRendered(3 * lines.length);
         for (const message of decoder.decode(lines).split("\n").slice(0, -1)) {
           // Decoding can make a page larger than the socket's buffer.
-          while (this.#drained !== null && isActive()) await this.#drained.promise;
+          while (this.#drained !== null && isActive()) {
+            await this.#drained.promise;
+            this.#session.authorize("Read", "Topic", topic.name);
+          }
           if (!isActive()) return;
           this.#send(message);
         }
