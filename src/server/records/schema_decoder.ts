@@ -9,8 +9,7 @@ import {
   type SchemaId,
   schemaIdOf,
 } from "../../contracts/log/schema_frame.ts";
-import { stringLimits } from "../../registry/formats/string_limits.ts";
-import { attempt, decoderOf, type Outcome } from "../../registry/formats/tasks.ts";
+import { attempt, stringLimits, decoderOf, type Outcome } from "../../registry/formats/tasks.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import type { Decoded, Schemas } from "../registry/serde.ts";
 

@@ -1,6 +1,6 @@
 // Entry point of a record worker, which searches stored batches or renders a page of records.
 
-import { limitStrings } from "../../registry/formats/string_limits.ts";
+import { limitStrings } from "../../registry/formats/tasks.ts";
 import { library } from "../../storage/storage.ts";
 import { batchesOf } from "../../wire/batch.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";

@@ -1,7 +1,6 @@
 // Entry point of the schema worker, which parses schemas and converts records.
 
-import { limitStrings } from "../../registry/formats/string_limits.ts";
-import { attempt, type Outcome, tasks } from "../../registry/formats/tasks.ts";
+import { attempt, limitStrings, type Outcome, tasks } from "../../registry/formats/tasks.ts";
 import { serveTasks } from "../process/worker_pool.ts";
 import type { SchemaTask } from "../registry/schema_worker.ts";
 
