@@ -177,6 +177,7 @@ export class MarkerSender {
   }
 
   #onResponse(delivery: Delivery, response: TransactionMessage<"marker-response">): void {
+    let hasLogged = false;
     for (const { topicId, partition, leaderEpoch, code } of response.partitions) {
       const slot = this.#host.image.topicById(topicId)?.slotOf(partition);
       const target = slot === undefined ? undefined : delivery.remaining.get(slot);
@@ -187,11 +188,12 @@ export class MarkerSender {
         code === ErrorCode.INVALID_PRODUCER_EPOCH ||
         code === ErrorCode.TRANSACTION_COORDINATOR_FENCED;
       // No retry can succeed. If this coordinator was deposed, it cannot commit its Complete record.
-      if (isFenced)
+      if (isFenced && !hasLogged)
         logPartition(this.#host, target.slot, "warn", "transaction-marker-fenced", {
           producerId: delivery.message.producerId,
           code,
         });
+      hasLogged ||= isFenced;
       if (code === ErrorCode.NONE || isFenced) delivery.remaining.delete(target.slot);
       else target.retryAt = this.#host.now + retryBackoffMs;
     }
