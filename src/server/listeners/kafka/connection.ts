@@ -449,7 +449,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     // ApiVersions in an unknown version gets a response without its body being decoded.
     const version = header.versionKnown ? header.apiVersion : 0;
     if (!header.versionKnown) to = from;
-    const elementsMax = elementsMaxOf(this.#host.node.broker, api.key);
+    const elementsMax = elementsMaxOf(this.#host.node.broker, api.key, end - start);
     const elements = { left: elementsMax };
     const request = decodeRequest(api, version, body, from, to, elements);
     if (isRejected(request))

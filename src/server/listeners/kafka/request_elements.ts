@@ -10,16 +10,26 @@ import type { Broker } from "../../../core/broker/broker.ts";
 
 /** The estimate of a connection's memory covers this many elements. */
 const unchargedElements = 12;
+/** Each can be an append, which takes several times as long as an element of another request. */
+const produceElementsMax = 20_000;
 
 /**
  * A request may name every topic and partition twice, as a fetch does that replaces its session's
- * partitions. An admin change may not. No request's elements may take over half of the pool.
+ * partitions. An admin change may not. No request's elements may take over half of the pool, or
+ * five eighths with its `frameBytes`, because a request that waits cannot always be evicted.
  */
-export function elementsMaxOf({ access, budgets, image }: Broker, apiKey: number): number {
+export function elementsMaxOf(
+  { access, budgets, image }: Broker,
+  apiKey: number,
+  frameBytes = 0,
+): number {
+  const { capacity } = budgets.requests;
+  const roomBytes = Math.min(capacity / 2, (capacity * 5) / 8 - frameBytes);
+  const { api, isAudited } = access.ruleOf({ apiKey });
   const existing = namedElementWeight * image.topicCount + image.partitionCount;
   return Math.min(
-    requestElementsMax + (access.ruleOf({ apiKey }).isAudited ? 0 : 2 * existing),
-    Math.floor(budgets.requests.capacity / 2 / requestElementBytes),
+    (api === "Produce" ? produceElementsMax : requestElementsMax) + (isAudited ? 0 : 2 * existing),
+    Math.floor(roomBytes / requestElementBytes),
   );
 }
 
