@@ -8,11 +8,14 @@ import {
   pipelinedRequestsPerSecondMax,
   requestElementsMax,
 } from "../../src/base/limits.ts";
+import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { apis } from "../../src/wire/apis.ts";
+import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { InProcessNode, MemorySocket } from "../fuzz/in_process_node.ts";
+import { until } from "../harness/until.ts";
 
 const requestCount = pipelinedRequestsPerSecondMax + 40;
 
@@ -131,4 +134,33 @@ test("server: a connection that waits for the disk is resumed once, however ofte
   using resume = spyOn(connection, "resume");
   node.host.onDiskProgress();
   expect(resume).toHaveBeenCalledTimes(1);
+});
+
+test("server: a deferred Produce takes a time slice, and wakes no connection of a full owner", async () => {
+  const node = new InProcessNode({});
+  node.createTopic("t", 1);
+  const { validator, slices } = node.host;
+  const batch = buildBatch([{ key: null, value: null, timestamp: 1 }]);
+  const records = replaceRecords(batch, Bun.gzipSync(batch.slice(batchHeaderBytes)), Codec.gzip);
+  const topics = [
+    { name: "t", topicId: noTopicId, partitions: [{ index: partitionIndex(0), records }] },
+  ];
+  const [peer, writer] = [new MemorySocket(), new Writer()];
+  encodeRequestFrame(apis.Produce, 9, 7, "", writer, {
+    transactionalId: null,
+    acks: 1,
+    timeoutMs: 1000,
+    topics,
+  });
+  spyOn(validator, "tryInline").mockReturnValueOnce(null);
+  node.receive(node.connect(peer), writer.written());
+  spyOn(slices, "tryStart").mockReturnValueOnce(false);
+  const wait = spyOn(slices, "wait").mockReturnValue(() => {});
+  await until("it waits for a slice", () => wait.mock.calls.length > 0);
+  validator.isFull = () => true;
+  const wake = spyOn(node.host, "onDiskProgress");
+  wait.mock.calls[0]?.[1]();
+  expect(wake).not.toHaveBeenCalled();
+  node.runUntilIdle();
+  expect(responseIds(peer)).toEqual([7]);
 });

@@ -1,5 +1,6 @@
 // Ordering, fairness and budgets of the validator, with real workers and a real metadata image.
 
+import { heapStats } from "bun:jsc";
 import { beforeEach, expect, spyOn, test } from "bun:test";
 import { availableParallelism } from "node:os";
 import { zstdCompressSync } from "node:zlib";
@@ -17,7 +18,10 @@ import { library } from "../../src/storage/storage.ts";
 import { batchHeaderBytes, replaceRecords, stampCrc } from "../../src/wire/batch.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { runOnWorker } from "../../src/server/validation/task_scheduler.ts";
-import { ProduceValidator } from "../../src/server/validation/produce_validator.ts";
+import {
+  ProduceValidator,
+  type ValidatorHost,
+} from "../../src/server/validation/produce_validator.ts";
 
 library(embedded);
 const metadata = new MetadataFixture();
@@ -37,11 +41,13 @@ const large = zstd(batchOf(2 * inlineBatchBytesMax));
 const budgets = createBudgets({ memory: planMemory(512e6) });
 let submitted: Call[] = [];
 let sentCount = 0;
-const validator = new ProduceValidator({
+const host: ValidatorHost = {
   broker: { image: metadata.image, wall: 1, budgets },
   submit: (call) => submitted.push(call),
-  whenWritable: (_bytes, submit) => submit(),
-});
+  whenWritable: (_owner, _bytes, submit) => submit(),
+  measure: (_owner, run) => run(),
+};
+const validator = new ProduceValidator(host);
 
 beforeEach(async () => {
   submitted = [];
@@ -243,7 +249,7 @@ test("validator: a large batch does not delay another owner on its partition", a
   await drain();
 });
 
-test("validator: schema IDs are collected over several turns, charged, and checked once", async () => {
+test("validator: schema IDs are collected over several turns, not kept, and checked once", async () => {
   const records = Array.from({ length: 1000 }, (_, id) => ({
     key: null,
     value: frameWithSchemaId(id, new Uint8Array(0)),
@@ -257,7 +263,7 @@ test("validator: schema IDs are collected over several turns, charged, and check
   using tryInline = spyOn(validator, "tryInline");
   send(new Array(400).fill(0), buildBatch(records), "checked");
   expect(tryInline.mock.results.at(-1)?.value).toBeNull();
-  expect(budgets.requests.used).toBeGreaterThan(30e6);
+  expect(budgets.requests.used).toBeLessThan(6e6);
   await drain();
   expect(validationResults()).toMatchObject(
     new Array(400).fill({ recordErrors: [{ batchIndex: 999 }] }),
@@ -301,4 +307,33 @@ test("validator: small requests that grow in conversion stay within the owner's 
   await drain();
   expect(validationResults()).toEqual(new Array(120).fill(null));
   expect(peak).toBeWithin(2_000_000, budgets.requests.capacity / 3);
+});
+
+test("validator: requests that pass a waiting one leave no memory behind", async () => {
+  const { promise: held, resolve } = Promise.withResolvers<() => void>();
+  using wait = spyOn(host, "whenWritable").mockImplementationOnce((_o, _b, submit) =>
+    resolve(submit),
+  );
+  send([0], large);
+  const submitHeld = await held;
+  wait.mockRestore();
+  const bufferBytes = () => (Bun.gc(true), heapStats().extraMemorySize);
+  const before = bufferBytes();
+  const batch = zstd(batchOf(1_000_000));
+  for (let i = 0; i < 50; i += 1) {
+    [submitted, sentCount] = [[], 0];
+    send([1], batch, "converted");
+    await drain();
+  }
+  const growth = bufferBytes() - before;
+  submitHeld();
+  expect(growth).toBeLessThan(20e6);
+});
+
+test("validator: a request with very many batches is measured on arrival and after its wait", async () => {
+  using measure = spyOn(host, "measure");
+  send([0], large);
+  send(new Array(2000).fill(0), batchOf(1));
+  await drain();
+  expect(measure).toHaveBeenCalledTimes(2);
 });

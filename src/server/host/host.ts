@@ -197,7 +197,8 @@ export class Host implements Effects {
         // The client may have disconnected during the validation.
         if (!this.#connections.has(connection)) this.input({ kind: "closed", connection });
       },
-      whenWritable: (bytes, submit) => this.#whenWritable(bytes, submit),
+      whenWritable: (owner, bytes, submit) => this.#whenWritable(owner, bytes, submit),
+      measure: (owner, run) => this.slices.measure(owner, run),
     });
     this.audit = new AuditLog(log);
     this.quotas = new ClientQuotas(this.node.broker.image);
@@ -333,13 +334,15 @@ export class Host implements Effects {
     this.validator.validate(call as Omit<ProduceCall, "summaries">); // proof: the API key
   }
 
-  #whenWritable(bytes: number, submit: () => void): void {
-    if (!this.canAppend(2 * bytes + frameOverheadBytes)) {
-      return this.waitForDisk({ resume: () => this.#whenWritable(bytes, submit) });
-    }
+  #whenWritable(owner: string, bytes: number, submit: () => void): void {
+    const resume = (): void => this.#whenWritable(owner, bytes, submit);
+    if (!this.canAppend(2 * bytes + frameOverheadBytes)) return this.waitForDisk({ resume });
+    if (!this.slices.tryStart(owner)) return void this.slices.wait(owner, resume);
     this.wake();
     submit();
-    this.onDiskProgress();
+    // The owner's connections, of which there can be thousands, would only wait again.
+    if (this.validator.isFull(owner)) this.flush();
+    else this.onDiskProgress();
   }
 
   /**

@@ -17,6 +17,7 @@ import {
   summaryStride,
 } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { FairQueue } from "../../base/fair_queue.ts";
 import { noTopicId } from "../../base/ids.ts";
 import {
   decompressedBatchBytesMax,
@@ -51,8 +52,10 @@ export interface ValidatorHost {
   };
   /** Hands a validated request to the broker. */
   submit(call: Call): void;
-  /** Runs `submit` once the store can take `bytes`, then flushes responses and resumes listeners. */
-  whenWritable(bytes: number, submit: () => void): void;
+  /** Runs `submit` in the owner's time slice once the store can take `bytes`, then resumes listeners. */
+  whenWritable(owner: string, bytes: number, submit: () => void): void;
+  /** See `TimeSlices.measure`. */
+  measure(owner: string, run: () => void): void;
 }
 
 /** One batch of a request for an existing partition. */
@@ -83,17 +86,18 @@ interface Backlog {
   convertingBytes: number;
   /** Per slot: resolves when its newest deferred request has been submitted. */
   readonly tails: Map<number, Promise<void>>;
-  allSubmitted: Promise<void>;
+  /** One for each request, which is resolved when that request is the oldest. */
+  readonly turns: FairQueue<string, PromiseWithResolvers<void>>;
 }
 
 type ValidationResults = Map<number, BatchRejection | null>;
 
-/** A request with more batches gets its own array. */
+/** A request with more batches gets its own array, and its time is measured. */
 const reusedSummariesMax = 1024;
 /** Stands in for a batch that is already rejected. The broker only checks that it is not empty. */
 const rejectedBatch = new Uint8Array(1);
-/** Estimated memory of a schema ID or a record error. A compressed batch can have one per byte. */
-const findingBytes = 128;
+/** Estimated memory of a record error. */
+const recordErrorBytes = 128;
 const mebibyte = 1024 * 1024;
 /** zstd's limit, the highest of all codecs: four bytes encode a block of 128 KiB. */
 const compressionRatioMax = 32_768;
@@ -145,7 +149,6 @@ export class ProduceValidator {
   readonly #summaries = new Float64Array(reusedSummariesMax * summaryStride);
   /** By owner, so that one client's slow requests do not delay others on the same partition. */
   readonly #backlogs = new Map<string, Backlog>();
-  #allSubmitted = Promise.resolve();
 
   constructor(host: ValidatorHost) {
     this.#host = host;
@@ -155,7 +158,7 @@ export class ProduceValidator {
   isFull(owner: string): boolean {
     const bytes = this.#backlogs.get(owner)?.bytes;
     const { requests } = this.#host.broker.budgets;
-    // Deferred requests cannot be evicted, and the next one may take half of the pool.
+    // Deferred requests cannot be evicted, and the next one may take over half of the pool.
     return bytes !== undefined && (bytes > requests.capacity / 4 || !requests.canCharge(owner, 1));
   }
 
@@ -182,17 +185,25 @@ export class ProduceValidator {
 
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
   validate(call: Omit<ProduceCall, "summaries">): void {
+    const count = batchCount(call.request);
+    if (count <= reusedSummariesMax) this.#validate(call, count);
+    else this.#host.measure(ownerOf(call), () => this.#validate(call, count));
+  }
+
+  #validate(call: Omit<ProduceCall, "summaries">, count: number): void {
     const validationResults: ValidationResults = new Map();
-    const length = batchCount(call.request) * summaryStride;
+    const length = count * summaryStride;
     const summaries = length > this.#summaries.length ? new Float64Array(length) : this.#summaries;
     const entries = this.#summarize(call, summaries, validationResults);
     const tails = this.#backlogs.get(ownerOf(call))?.tails;
     let isDeferred = false;
     for (const entry of entries) {
-      const result = entry.task === null ? null : this.tryInline(entry.task);
+      const { task } = entry;
+      const result = task === null ? null : this.tryInline(task);
       if (result !== null) applyResult(entry, result, summaries, validationResults);
-      if (this.#hasUnknownSchemaId(entry) || entry.task !== null || tails?.has(entry.slot))
-        isDeferred = true;
+      // The IDs can take far more memory than their batch, so they are collected again after the wait.
+      if (this.#hasUnknownSchemaId(entry)) [entry.task, entry.schemaIds] = [task, null];
+      if (entry.task !== null || tails?.has(entry.slot)) isDeferred = true;
     }
     if (!isDeferred) return this.#submit({ ...call, summaries, validationResults }, entries);
     void this.#defer(
@@ -279,17 +290,17 @@ export class ProduceValidator {
   ): Promise<void> {
     const submitted = Promise.withResolvers<void>();
     const owner = ownerOf(call);
-    const backlog = this.#backlogs.get(owner) ?? {
+    const backlog: Backlog = this.#backlogs.get(owner) ?? {
       bytes: 0,
       convertingBytes: 0,
       tails: new Map<number, Promise<void>>(),
-      allSubmitted: Promise.resolve(),
+      turns: new FairQueue(),
     };
-    const { tails, allSubmitted: allEarlier } = backlog;
+    const { tails, turns } = backlog;
     const predecessors = new Set(entries.flatMap(({ slot }) => tails.get(slot) ?? []));
-    backlog.allSubmitted = allEarlier.then(() => submitted.promise);
-    const earlierOfAnyOwner = this.#allSubmitted;
-    this.#allSubmitted = earlierOfAnyOwner.then(() => submitted.promise);
+    const turn = Promise.withResolvers<void>();
+    turns.add(owner, turn);
+    turns.first?.resolve();
     const { requests } = this.#host.broker.budgets;
     const convertedBytesMax = Math.min(requestBytesMax, Math.floor(0.6 * requests.capacity));
     const listed = { recordErrorCount: 0 };
@@ -298,16 +309,14 @@ export class ProduceValidator {
       if (rejection?.recordErrors) validationResults.set(at, limitRecordErrors(rejection, listed));
     };
     let bytes = 0;
-    let idCount = 0;
     for (const entry of entries) {
       tails.set(entry.slot, submitted.promise);
       entry.batch = new Uint8Array(entry.batch);
       if (entry.task !== null) entry.task = { ...entry.task, batch: entry.batch };
       bytes += entry.batch.length;
-      idCount += (entry.schemaIds?.key.length ?? 0) + (entry.schemaIds?.value.length ?? 0);
       limitErrors(entry);
     }
-    const decodedBytes = detachRequest(call) + findingBytes * (idCount + listed.recordErrorCount);
+    const decodedBytes = detachRequest(call) + recordErrorBytes * listed.recordErrorCount;
     this.#charge(owner, backlog, bytes + decodedBytes);
     await Promise.all(predecessors);
 
@@ -328,7 +337,6 @@ export class ProduceValidator {
     let isRevoked = false;
     let budget = decompressedRequestBytesMax;
     for (const entry of entries) {
-      if (entry.schemaIds !== null) await recheck(entry);
       if (entry.task === null) continue;
       isRevoked ||= call.identity?.isValid() === false;
       if (isRevoked) break;
@@ -342,9 +350,8 @@ export class ProduceValidator {
       // Conversion can make a request grow, so only the oldest proceeds while memory is short.
       const growthMax = task.codec === batchCodec(batch) ? 0 : bytesMax;
       const mayExceed = backlog.bytes + backlog.convertingBytes + growthMax > requests.capacity / 4;
-      if (mayExceed || this.isFull(owner)) await allEarlier;
+      if (mayExceed || this.isFull(owner)) await turn.promise;
       backlog.convertingBytes += growthMax;
-      if (requests.used > requests.capacity) await earlierOfAnyOwner;
       const result = this.tryInline(task) ?? (await runOnWorker(task, owner));
       backlog.convertingBytes -= growthMax;
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
@@ -361,15 +368,18 @@ export class ProduceValidator {
       if (this.#hasUnknownSchemaId(entry)) await recheck(entry);
     }
 
-    this.#host.whenWritable(bytes, () => {
+    this.#host.whenWritable(owner, bytes, () => {
       this.#charge(owner, backlog, -bytes - decodedBytes);
       for (const { slot } of entries) {
         if (tails.get(slot) === submitted.promise) tails.delete(slot);
       }
       if (isRevoked || call.identity?.isValid() === false)
         for (const { at } of entries) validationResults.set(at, rejections.revoked);
-      this.#submit(call, entries);
+      if (entries.length <= reusedSummariesMax) this.#submit(call, entries);
+      else this.#host.measure(owner, () => this.#submit(call, entries));
       submitted.resolve();
+      turns.take(turn);
+      turns.first?.resolve();
     });
   }
 
