@@ -25,27 +25,36 @@ export function partitionEpochs(
     end = sealed.start;
   }
   epochs.reverse();
-  const unsealed = { end: none, lossPossible: false } as const;
   const { epoch, leader, target, targetStart: start } = partition;
-  const current = {
+  const isOpen = target === epoch;
+  // No spreads here: they are slow, and one record can bring every partition this way.
+  if (!isOpen)
+    epochs.push({
+      epoch: target,
+      leader: partition.targetLeader,
+      leaderIncarnation: 0,
+      placement: placements.at(partition.targetPlacement),
+      end: none,
+      lossPossible: false,
+      state: "open",
+      start,
+    });
+  epochs.push({
     epoch,
     leader,
     leaderIncarnation,
     placement: placements.at(partition.placement),
-  };
-  if (target === epoch) epochs.push({ ...current, ...unsealed, state: "open", start });
-  else {
-    const placement = placements.at(partition.targetPlacement);
-    const past = { epoch: target, leader: partition.targetLeader, leaderIncarnation: 0, placement };
-    epochs.push({ ...past, ...unsealed, state: "open", start });
-    epochs.push({ ...current, ...unsealed, state: "recovering", start: none });
-  }
+    end: none,
+    lossPossible: false,
+    state: isOpen ? "open" : "recovering",
+    start: isOpen ? start : none,
+  });
   const logStart = offset(
     Math.max(partition.logStart - partition.intoBatch, partition.prefix?.end ?? 0),
   );
-  const next = { placement: placements.at(partition.desired), reassignment };
+  const placement = placements.at(partition.desired);
   const { isTransactional } = partition;
-  return { current: epoch, logStart, durability, isTransactional, ...next, epochs };
+  return { current: epoch, logStart, durability, isTransactional, placement, reassignment, epochs };
 }
 
 /** Translates placement numbers between an image and a snapshot record, which has its own list. */
