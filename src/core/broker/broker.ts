@@ -256,7 +256,8 @@ export class Broker implements Environment, PartitionListener {
   #applyMetadata(batches: Uint8Array): void {
     const error = readMetadata(batches, (record, position) => {
       if (record.kind === "moves") this.availability.onMoves(record);
-      this.image.apply(record, position, this.#onMetadataChange);
+      const keepsEpochs = record.kind === "configs" || record.kind === "placements";
+      this.image.apply(record, position, (change) => this.#onMetadataChange(change, keepsEpochs));
       if (record.kind !== "snapshot-end") return;
       this.partitions.onSnapshotLoaded();
       this.clientProposals.onSnapshotLoaded();
@@ -267,11 +268,13 @@ export class Broker implements Environment, PartitionListener {
     this.leaderProbes.onMetadataChange();
   }
 
-  readonly #onMetadataChange = (change: MetadataChange): void => {
+  #onMetadataChange(change: MetadataChange, keepsEpochs: boolean): void {
     this.fetches.onMetadataChange(change);
-    this.partitions.onMetadataChange(change);
-    if (change.kind === "epochs-changed") this.availability.onEpochsChange(change.slot);
-    else if (change.kind === "configs-changed")
+    this.partitions.onMetadataChange(change, keepsEpochs);
+    if (change.kind === "epochs-changed") {
+      this.availability.onEpochsChange(change.slot);
+      if (keepsEpochs) this.clientProposals.onReconfigured(1);
+    } else if (change.kind === "configs-changed")
       this.clientProposals.onReconfigured(change.slots.length);
     else if (change.kind === "topic-deleted") {
       this.availability.onTopicDeleted(change.topic);
@@ -281,5 +284,5 @@ export class Broker implements Environment, PartitionListener {
       this.clusterHealth.onNodeChange(change.node);
       this.rebalancer.onNodeChange(change.node);
     }
-  };
+  }
 }

@@ -116,6 +116,11 @@ type OnReady = (code: number) => void;
 const unchargedRequestBytesMax = 1024 * 1024;
 /** The heap that an uncommitted batch takes besides its bytes. */
 const batchOverheadBytes = 512;
+/**
+ * The `#reconfigured` partitions that a tick visits. Each may propose an epoch bump, which every node
+ * has to apply, so there are fewer while the controller has yet to commit earlier proposals.
+ */
+export const reconfiguredPerTick = { normal: 256, proposing: 8 } as const;
 
 export class Partitions {
   readonly disk = new DiskCredit();
@@ -160,6 +165,11 @@ export class Partitions {
   readonly #storedElsewhere = new Set<Slot>();
   /** For a node in limbo: the epochs at registration of partitions whose stream is not open yet. */
   readonly #epochsAtRegistration = new Map<Slot, PartitionEpochs>();
+  /**
+   * Idle partitions whose new durability or desired placement the replicator has not seen, because one
+   * config can change those of every partition. It sees them before any append or peer message.
+   */
+  readonly #reconfigured = new Set<Slot>();
   readonly #openWaiters = new Map<Slot, { readonly since: number; readonly waiters: OnReady[] }>();
   readonly #commitWaiters = new CommitWaiters();
   readonly #trims: TrimProposals;
@@ -243,9 +253,9 @@ export class Partitions {
   isQuorumOffline(slot: Slot): boolean {
     return this.#started.isQuorumOffline(slot);
   }
-  /** Whether ticks still have partitions to open or producer state to replay. */
+  /** Whether ticks still have partitions to open or reconfigure, or producer state to replay. */
   get hasBacklog(): boolean {
-    return this.#streams.hasBacklog || this.#loader.hasBacklog;
+    return this.#streams.hasBacklog || this.#loader.hasBacklog || this.#reconfigured.size > 0;
   }
   /** The leader epoch of an open partition. */
   epochOf(slot: Slot): LeaderEpoch {
@@ -347,6 +357,7 @@ export class Partitions {
     owner = nodeOwner,
   ): Offset {
     const replicator = this.#started;
+    this.#applyConfigs(slot);
     if (!this.#leaders.has(slot)) this.#applyEpochs(slot);
     const assigned = this.#offsets.assign(slot, count);
     const bytes = batch.byteLength;
@@ -497,6 +508,7 @@ export class Partitions {
   };
 
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
+    this.#applyConfigs(message.slot);
     if (!this.isStored(message.slot) && !kindsWithoutReplica.has(message.kind)) return;
     this.hasServed = true;
     if (!isReplicationMessage(message) || message.kind === "read-response") {
@@ -538,6 +550,10 @@ export class Partitions {
     });
     if (!this.canWaitForDisk) this.#expireDiskReads();
     this.#streams.tick();
+    if (this.#reconfigured.size > 0) {
+      const count = reconfiguredPerTick[this.#host.isProposing ? "proposing" : "normal"];
+      for (const slot of this.#reconfigured.values().take(count)) this.#applyConfigs(slot);
+    }
     this.#buffers.tick(now);
     for (const feature of this.features.all) feature.tick?.();
     const { capacity, used } = this.#env.budgets.replication;
@@ -626,13 +642,18 @@ export class Partitions {
     this.isr.reset(slot);
   }
 
-  onMetadataChange(change: MetadataChange): void {
+  /** `keepsEpochs` means that the record changes only configs or desired placements. */
+  onMetadataChange(change: MetadataChange, keepsEpochs: boolean): void {
     this.reserveSlots();
     if (change.kind === "node-changed") return this.#onNodeChanged(change.node);
     if (change.kind === "isr-changed") {
       this.isr.onIsrChange(change.slot);
       if (this.isStored(change.slot)) this.#applyGap(change.slot);
       return this.#prioritizeGap(change.slot);
+    }
+    if (keepsEpochs && "slot" in change && this.#isIdle(change.slot)) {
+      this.#reconfigured.add(change.slot);
+      return this.#reportChange(change.slot);
     }
     if ("slot" in change) return this.#reconcile(change.slot);
     for (const each of change.slots) {
@@ -703,6 +724,14 @@ export class Partitions {
     this.#reconcile(slot);
   }
 
+  #isIdle(slot: Slot): boolean {
+    return this.isStored(slot) && this.#started.isIdle(slot);
+  }
+
+  #applyConfigs(slot: Slot): void {
+    if (this.#reconfigured.has(slot)) this.#applyRole(slot);
+  }
+
   #reconcile(slot: Slot): void {
     this.#applyRole(slot);
     this.#reportChange(slot);
@@ -714,6 +743,7 @@ export class Partitions {
 
   /** Brings this node's role in line with the metadata. */
   #applyRole(slot: Slot): void {
+    this.#reconfigured.delete(slot);
     this.#deposed.resolve(slot);
     if (this.#replicator === null) return;
     if (!this.isStored(slot)) {
@@ -792,6 +822,7 @@ export class Partitions {
 
   /** Deletes the local replica and fails waiting requests with `code`. */
   #remove(slot: Slot, code: number): void {
+    this.#reconfigured.delete(slot);
     this.#streams.remove(slot);
     this.#epochsAtRegistration.delete(slot);
     this.#host.idempotent.delete(slot);

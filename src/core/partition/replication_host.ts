@@ -69,6 +69,10 @@ export class ReplicationHost implements ReplicationEffects {
     return this.#env.image.featureLevel >= sendWindowLevel;
   }
 
+  get isProposing(): boolean {
+    return this.#commandsInFlight > 0;
+  }
+
   machineOf(node: NodeId): NodeId {
     return this.#env.image.machineOf(node);
   }

@@ -8,7 +8,12 @@
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { isOffline, type NodeState } from "../../contracts/host/commands.ts";
-import { minCopysetOverlap, nodesetOf, samePlacement } from "../../contracts/log/copyset.ts";
+import {
+  hasReplica,
+  minCopysetOverlap,
+  nodesetOf,
+  samePlacement,
+} from "../../contracts/log/copyset.ts";
 import {
   epochRecord,
   type Gap,
@@ -125,6 +130,19 @@ export class Replicator {
   }
   recoveryOf(slot: Slot): EpochRecovery | undefined {
     return this.recoveries.get(slot);
+  }
+
+  /**
+   * Whether a new durability or desired placement can wait for the partition's next batch or message:
+   * this node has no work in progress for it, and keeps its replica under any desired placement.
+   */
+  isIdle(slot: Slot): boolean {
+    if (this.recoveries.has(slot) || this.leaders.get(slot)?.isIdle === false) return false;
+    const known = this.member.epochsOf(slot);
+    if (known === undefined) return true;
+    if (known.reassignment !== null) return false;
+    if (this.leaders.has(slot)) return true;
+    return known.epochs.some(({ placement }) => hasReplica(placement, this.node));
   }
 
   recoveringSlots(): Iterable<Slot> {

@@ -4,6 +4,7 @@ import type { ScriptedBug } from "./plant.ts";
 
 const quorumTests = "test/broker/write_quorum.test.ts";
 const uncleanTests = "test/broker/unclean_election.test.ts";
+const reconfigurationTests = "test/broker/reconfiguration.test.ts";
 const memberTests = "src/core/replication/member.test.ts";
 const violation = /error: (expect\(received\)|never true)/;
 
@@ -20,6 +21,26 @@ export const quorumBugs: readonly ScriptedBug[] = [
     description: "a batch that failed early is counted again when it commits",
     edits: [["src/core/broker/produce/pending_produce.ts", "this.#isAbandoned = true;", ""]],
     test: [quorumTests, "does not complete its request"],
+    violation,
+  },
+  {
+    name: "append-with-old-configs",
+    description: "an idle leader appends with the durability from before a config change",
+    edits: [
+      [
+        "src/core/partition/partition.ts",
+        "this.#started; this.#applyConfigs(slot);",
+        "this.#started;",
+      ],
+    ],
+    test: [reconfigurationTests, "a sole replica syncs the next write"],
+    violation,
+  },
+  {
+    name: "store-with-old-configs",
+    description: "an idle follower acknowledges with the durability from before a config change",
+    edits: [["src/core/partition/partition.ts", "this.#applyConfigs(message.slot);", ""]],
+    test: [reconfigurationTests, "followers sync the next write"],
     violation,
   },
   {
