@@ -4,6 +4,7 @@
 import { expect, test } from "bun:test";
 import { BinaryWriter } from "@bufbuild/protobuf/wire";
 import { decoderOf, tasks } from "../../src/registry/formats/tasks.ts";
+import { SchemaWorker } from "../../src/server/registry/schema_worker.ts";
 import { source } from "./sources.ts";
 
 const name = "n".repeat(100_000);
@@ -112,4 +113,26 @@ test("registry: JSON whose strings collide is not parsed", () => {
   expect(
     tasks.encode(source("AVRO", { type: "array", items: "string" }), [json], null),
   ).toMatchObject([{ message: expect.stringContaining("same hash") }]);
+});
+
+test("registry: a small memory limit lowers the limits on values and on a validator's code", async () => {
+  const worker = new SchemaWorker({
+    memoryLimit: 2 ** 29,
+    growthBytesMax: Infinity,
+    taskMsMax: 60_000,
+  });
+  const encode = (schema: object, json: string) =>
+    worker.runnerFor("a")("encode", source("JSON", schema), [json], null);
+  const repeated = { properties: { [name]: { allOf: new Array(30).fill(false) } } };
+  try {
+    expect([
+      await encode({}, `[${"1,".repeat(300_000)}1]`),
+      await encode(repeated, "{}"),
+    ]).toMatchObject([
+      [{ message: "it has more than 250000 values" }],
+      [{ message: expect.stringContaining("too large to validate") }],
+    ]);
+  } finally {
+    worker.stop();
+  }
 });

@@ -495,6 +495,16 @@ test("registry: readers that share a sync resume in separate turns", async () =>
   expect(new Set(turns).size).toBe(3);
 });
 
+test("registry: a request whose ACL is removed during a task fails", async () => {
+  const session = new Session(gateway, caller);
+  session.authorize("Describe", "Subject", "s-value");
+  const registry = await registryOf(session);
+  const running = registry.run("digest", { schemaType: "JSON", text: "{}", dependencies: [] });
+  session.isAllowed = () => false;
+  expect(await rejectionOf(running)).toMatchObject({ slug: "forbidden" });
+  session.release();
+});
+
 test("registry: a waiting task is charged for the dependencies of its schema", async () => {
   // Its own owner, because the requests of earlier tests can still end.
   const session = new Session(gateway, { ...caller, clientAddress: "192.0.2.1" });

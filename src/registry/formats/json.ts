@@ -2,9 +2,8 @@
 
 import { hasCollidingStrings } from "../../collisions/collisions.ts";
 import { hasMoreJsonValues, JsonScanner } from "../../text/json_scanner.ts";
-import { registryLimits } from "../contract.ts";
 import { checkDepth } from "./format.ts";
-import { stringLimits } from "./string_limits.ts";
+import { threadLimits } from "./thread_limits.ts";
 
 declare global {
   /** Source text access (ECMAScript 2026). */
@@ -30,8 +29,8 @@ export function isObject(value: unknown): value is JsonObject {
 export function parseJson(text: string, toNumber: (source: string) => unknown = Number): unknown {
   const bytes = Buffer.from(text);
   checkDepth(scanner.reset(bytes).measureDepth());
-  if (hasMoreJsonValues(bytes, registryLimits.valuesMax))
-    throw new Error(`it has more than ${registryLimits.valuesMax} values`);
+  if (hasMoreJsonValues(bytes, threadLimits.jsonValuesMax))
+    throw new Error(`it has more than ${threadLimits.jsonValuesMax} values`);
   if (hasCollidingStrings(bytes)) throw new Error("too many of its strings have the same hash");
   return JSON.parse(text, (_key, value: unknown, parsed?: { readonly source: string }) =>
     typeof value === "number" && parsed !== undefined ? toNumber(parsed.source) : value,
@@ -87,7 +86,7 @@ export class StringBudget {
       const code = text.charCodeAt(i);
       if (code < escapeChars.length) chars += escapeChars[code] ?? 0;
     }
-    if (chars > stringLimits.decodedCharsMax) throw new Error("its JSON is too large");
+    if (chars > threadLimits.decodedCharsMax) throw new Error("its JSON is too large");
     this.#chars = chars;
     return text;
   }

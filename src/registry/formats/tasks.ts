@@ -11,7 +11,7 @@ import { jsonSchema } from "./json_schema/json_schema.ts";
 import type { ProtoSchema } from "./protobuf/compile.ts";
 import { protobuf, serializeDescriptor } from "./protobuf/protobuf.ts";
 
-export { limitStrings, stringLimits } from "./string_limits.ts";
+export { limitThread, threadLimits } from "./thread_limits.ts";
 
 export { attempt, type Outcome } from "./format.ts";
 

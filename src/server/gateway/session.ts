@@ -66,6 +66,8 @@ export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions
 
 type ResourceType = GuardedType | "Subject";
 
+/** A request's first checks are those of its route. A loop can add any number. */
+const grantsMax = 16;
 const produceTimeoutMs = 30_000;
 /** The feature level from which other nodes understand an API. */
 const apiLevels: Partial<Record<ApiName, number>> = {
@@ -93,6 +95,8 @@ export class Session implements Endpoint, Cluster {
   #resultBytes = 0;
   /** What its large requests in flight hold, such as one request to each node. */
   #inFlightBytes = 0;
+  /** The operations on groups and subjects that `authorize` has allowed for this request. */
+  readonly #grants: (readonly [AclOperation, ResourceType, string])[] = [];
   /** By slot, while it has batches in flight. */
   readonly #queues = new NameMap<number | undefined, ProduceQueue>();
 
@@ -210,6 +214,12 @@ export class Session implements Endpoint, Cluster {
     if (!this.identity.isValid()) throw loginEnded();
   }
 
+  /** Call after a wait that the client can prolong. Like `checkLogin`, and also throws `forbidden`. */
+  checkAccess(): void {
+    this.checkLogin();
+    for (const grant of this.#grants) if (!this.isAllowed(...grant)) this.authorize(...grant);
+  }
+
   /** For listings. `name` is omitted for the cluster. */
   isAllowed(operation: AclOperation, type: ResourceType, name = clusterResource): boolean {
     return this.gateway.authorizer.isAllowed(this.caller, ...actionOf(operation, type, name));
@@ -226,7 +236,11 @@ export class Session implements Endpoint, Cluster {
     shownName = name,
   ): void {
     this.checkLogin();
-    if (this.isAllowed(operation, type, name)) return;
+    if (this.isAllowed(operation, type, name)) {
+      const isKept = (type === "Group" || type === "Subject") && this.#retainedBytes !== null;
+      if (isKept && this.#grants.length < grantsMax) this.#grants.push([operation, type, name]);
+      return;
+    }
     this.gateway.audit.record("authorization-denied", this.caller, {
       api: "HTTP",
       operation,

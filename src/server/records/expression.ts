@@ -6,6 +6,7 @@ import { type ASTNode, Environment } from "@marcbachmann/cel-js";
 import { storedJsonValuesMax } from "../../base/limits.ts";
 import { NameMap } from "../../base/name_map.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
+import { threadLimits } from "../../registry/formats/tasks.ts";
 import { hasMoreJsonValues } from "../../text/json_scanner.ts";
 import { compileRegex, type Regex } from "../../text/regex.ts";
 import type { StoredRecord } from "../../wire/records.ts";
@@ -205,8 +206,8 @@ const ambiguousNumber =
 function parseJson(text: string): unknown {
   if (text.length > uncheckedCharsMax) {
     const bytes = Buffer.from(text);
-    if (hasMoreJsonValues(bytes, storedJsonValuesMax))
-      throw new Error(`it has more than ${storedJsonValuesMax} JSON values`);
+    if (hasMoreJsonValues(bytes, threadLimits.jsonValuesMax))
+      throw new Error(`it has more than ${threadLimits.jsonValuesMax} JSON values`);
     if (hasCollidingStrings(bytes)) throw new Error("too many of its strings have the same hash");
   }
   return ambiguousNumber.test(text) ? JSON.parse(text, keepIntegers) : withInts(JSON.parse(text));

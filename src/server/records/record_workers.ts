@@ -152,8 +152,8 @@ export async function renderPage(
     const bytes = page.size + gatewayElementBytes * result.missing.length;
     result = await onWorker(await session.holdUntil(bytes, selectSchemas(session, result.missing)));
   }
-  if (page.topic === null) session.checkLogin();
-  else session.authorize("Read", "Topic", page.topic);
+  session.checkAccess();
+  if (page.topic !== null) session.authorize("Read", "Topic", page.topic);
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   // Escapes and schemas make JSON larger than its records. Such a response would evict itself.
   if (result.body.length > session.gateway.budgets.responses.capacity)

@@ -9,7 +9,7 @@ import {
   type SchemaId,
   schemaIdOf,
 } from "../../contracts/log/schema_frame.ts";
-import { attempt, stringLimits, decoderOf, type Outcome } from "../../registry/formats/tasks.ts";
+import { attempt, threadLimits, decoderOf, type Outcome } from "../../registry/formats/tasks.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import type { Decoded, Schemas } from "../registry/serde.ts";
 
@@ -18,7 +18,7 @@ export class SchemaDecoder {
   readonly missing = new NameSet<SchemaId>();
   readonly #schemas: ReadonlyMap<SchemaId, Schemas[number][1]>;
   readonly #decoders = new NameMap<SchemaId, Outcome<ReturnType<typeof decoderOf>>>();
-  #charsLeft = stringLimits.decodedCharsMax;
+  #charsLeft = threadLimits.decodedCharsMax;
 
   constructor(schemas: Schemas) {
     this.#schemas = new NameMap(schemas);
@@ -26,7 +26,7 @@ export class SchemaDecoder {
 
   /** True once the task has decoded so much that it should end. */
   get isHalfSpent(): boolean {
-    return this.#charsLeft < stringLimits.decodedCharsMax / 2;
+    return this.#charsLeft < threadLimits.decodedCharsMax / 2;
   }
 
   /** Adds to `missing` unless the schemas of these parts are known. */
@@ -53,7 +53,7 @@ export class SchemaDecoder {
     if (json.kind === "error") return { ...label, error: json.message };
     this.#charsLeft -= json.value.length;
     if (this.#charsLeft >= 0) return { ...label, json: json.value };
-    const error = `the records decode to more than ${stringLimits.decodedCharsMax} bytes; request fewer`;
+    const error = `the records decode to more than ${threadLimits.decodedCharsMax} bytes; request fewer`;
     return { ...label, error };
   }
 }

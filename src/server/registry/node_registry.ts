@@ -55,7 +55,7 @@ export class NodeRegistry extends SchemaRegistry {
       async (name, ...args) => {
         const result = await session.gateway
           .admit(session.owner, dependencyBytesOf(args), () => run(name, ...args))
-          .finally(() => session.checkLogin());
+          .finally(() => session.checkAccess());
         // It can be far larger than the request, which keeps it while it waits for further tasks.
         session.reserve(estimateSize(result));
         return result;

@@ -1,6 +1,6 @@
 // Entry point of a record worker, which searches stored batches or renders a page of records.
 
-import { limitStrings } from "../../registry/formats/tasks.ts";
+import { limitThread } from "../../registry/formats/tasks.ts";
 import { library } from "../../storage/storage.ts";
 import { batchesOf } from "../../wire/batch.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
@@ -33,7 +33,7 @@ async function run(task: RenderTask | ScanTask) {
 
 collectDecompressedRecords();
 serveTasks<RecordSetup, RenderTask | ScanTask, object>(({ libraryPath, memoryLimit }) => {
-  limitStrings(memoryLimit);
+  limitThread(memoryLimit);
   // For LZ4 and Snappy. The same code has already decompressed each stored batch once.
   library(libraryPath);
   let decodedBytes = 0;

@@ -1,6 +1,6 @@
 // Entry point of the schema worker, which parses schemas and converts records.
 
-import { attempt, limitStrings, type Outcome, tasks } from "../../registry/formats/tasks.ts";
+import { attempt, limitThread, type Outcome, tasks } from "../../registry/formats/tasks.ts";
 import { serveTasks } from "../process/worker_pool.ts";
 import type { SchemaTask } from "../registry/schema_worker.ts";
 
@@ -8,7 +8,7 @@ import type { SchemaTask } from "../registry/schema_worker.ts";
 const collectAfterMs = 10;
 
 serveTasks<number, SchemaTask, Outcome<unknown>>((memoryLimit) => {
-  limitStrings(memoryLimit);
+  limitThread(memoryLimit);
   return ({ name, args }, respond) => {
     const start = performance.now();
     respond(attempt((): unknown => Reflect.apply(tasks[name], undefined, args)));

@@ -8,6 +8,7 @@ import Ajv04 from "ajv-draft-04";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { checkRepeatedChars, type Format } from "../format.ts";
 import { isObject, parseJson, parseVerbatim, sortKeys } from "../json.ts";
+import { threadLimits } from "../thread_limits.ts";
 import { checkReferenceCycles, compareJsonSchema } from "./compatibility.ts";
 import { type Documents, linkDocuments, mapSubschemas } from "./documents.ts";
 import { compilePattern } from "./patterns.ts";
@@ -100,8 +101,8 @@ function codeChecker(): NonNullable<CodeOptions["process"]> {
     if (isObject(env?.schema) && (env.schema["$id"] || env.schema["id"]))
       throw new Error("it has an ID in an unsupported place");
     chars += code.length;
-    // A character can take two bytes.
-    checkRepeatedChars(2 * chars);
+    if (chars > threadLimits.codeCharsMax)
+      throw new Error("it is too large to validate, or repeats long names too often; simplify it");
     return code;
   };
 }

@@ -189,7 +189,7 @@ export async function currentState(session: Session): Promise<RegistryState> {
   // Readers queue for their turns, and stay there after a disconnect.
   session.reserve(2 * gatewayRequestBytes);
   const state = await (await registryOf(session)).current();
-  session.checkLogin();
+  session.checkAccess();
   return state;
 }
 
