@@ -184,6 +184,24 @@ test("registry: a task gets less memory when the node is close to its limit", as
   expect(failure).toContain("more than 16000000 bytes of memory");
 });
 
+test("registry: an owner's tasks in different pools share the free memory", async () => {
+  const growthBytesMax = 100e6;
+  Bun.gc(true);
+  const limits = {
+    growthBytesMax,
+    memoryLimit: (process.memoryUsage.rss() + 200e6) / 0.9,
+    taskMsMax: 60_000,
+  };
+  const workers = [new SchemaWorker(limits), new SchemaWorker(limits)];
+  const failure = await Promise.race(
+    workers.map((each) => each.runnerFor("a")("encode", exponential, ["1"], null)),
+  ).catch(String);
+  for (const each of workers) each.stop();
+  expect(Number(/more than (\d+) bytes/.exec(JSON.stringify(failure))?.[1])).toBeLessThan(
+    growthBytesMax,
+  );
+});
+
 test("registry: a task does not fail for memory that the data thread took meanwhile", async () => {
   const worker = new SchemaWorker({ growthBytesMax: 64e6, taskMsMax: 60_000 });
   const encode = () => worker.runnerFor("a")("encode", source("AVRO", '"int"'), ["1"], null);

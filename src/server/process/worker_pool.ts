@@ -86,6 +86,19 @@ const spareThreadsMax = 4;
 /** How long an owner's tasks wait after one has cost a worker, whose successor pauses the listeners. */
 export const replacementDelayMs = 1000;
 
+/** The workers of all pools with `limits`, whose tasks count on the same free memory. */
+const limitedMembers = new Set<{
+  readonly running: ReadonlyMap<number, { readonly owner: string }>;
+}>();
+
+/** An owner's concurrent tasks share half of the free memory, because each can overshoot its part. */
+function partOfRoom(owner: string | undefined): number {
+  let count = 0;
+  for (const { running } of limitedMembers)
+    for (const job of running.values()) if (job.owner === owner) count += 1;
+  return count > 1 ? 1 / (2 * count) : 1;
+}
+
 export class WorkerPool<Task extends object, Result> {
   readonly #name: WorkerName;
   readonly #options: PoolOptions<Task>;
@@ -212,6 +225,7 @@ export class WorkerPool<Task extends object, Result> {
       threadPath: null,
     };
     this.#members.add(member);
+    if (limits !== undefined) limitedMembers.add(member);
     // A worker that hangs while it loads must not keep the listeners paused.
     setTimeout(resumeListeners, startPauseMsMax).unref();
     worker.onmessage = ({ data: [id, result, path] }: MessageEvent<[number, Result, string?]>) => {
@@ -242,8 +256,8 @@ export class WorkerPool<Task extends object, Result> {
       return;
     }
     let rss = residentBytes();
-    const room = Math.max(0.9 * memoryLimit - rss, growthBytesMax / 4);
-    const growthBytes = Math.floor(Math.min(growthBytesMax, room));
+    const room = 0.9 * memoryLimit - rss;
+    const [job] = member.running.values();
     const ownPartOf = threadGrowth(member.threadPath);
     // Counts ticks instead of reading the clock, so that a paused process does not fail the task.
     let elapsedMs = 0;
@@ -256,6 +270,8 @@ export class WorkerPool<Task extends object, Result> {
       const isLate = performance.now() - checkedAt > lateCheckMs;
       checkedAt = performance.now();
       const used = residentBytes();
+      const ownRoom = Math.max(room * partOfRoom(job?.owner), growthBytesMax / 4);
+      const growthBytes = Math.floor(Math.min(growthBytesMax, ownRoom));
       if (used <= rss + growthBytes) return;
       // Another user's task must not end this one, unless the node is about to exceed its limit.
       if (used < 0.95 * memoryLimit && ownPartOf(used - rss) <= growthBytes) return;
@@ -309,6 +325,7 @@ export class WorkerPool<Task extends object, Result> {
     clearTimeout(member.timer);
     member.worker.terminate();
     member.resumeListeners();
+    limitedMembers.delete(member);
     return this.#members.delete(member);
   }
 }

@@ -13,6 +13,8 @@ import { collectDecompressedRecords } from "../validation/compression.ts";
 
 /** Records that become objects leave several times their size as garbage. */
 const collectAfterBytes = 8 * 1024 * 1024;
+/** So can a long task with little input. */
+const collectAfterMs = 200;
 
 async function renderTask(task: RenderTask): Promise<RenderResult> {
   const { partitions, layout, formats } = task;
@@ -38,6 +40,7 @@ serveTasks<RecordSetup, RenderTask | ScanTask, object>(({ libraryPath, memoryLim
   library(libraryPath);
   let decodedBytes = 0;
   return (task, respond) => {
+    const start = performance.now();
     void run(task).then((result) => {
       // A collection takes several cores, which delays other clients. Without an expression, a scan
       // builds objects only for its matches, so it rarely needs one if its input is freed here.
@@ -45,7 +48,7 @@ serveTasks<RecordSetup, RenderTask | ScanTask, object>(({ libraryPath, memoryLim
       decodedBytes += (isInPlace && "body" in result ? result.body : task.batches).length;
       for (const buffer of transferList(task)) buffer.transfer(0);
       respond(result, transferList(result));
-      if (decodedBytes < collectAfterBytes) return;
+      if (decodedBytes < collectAfterBytes && performance.now() - start < collectAfterMs) return;
       decodedBytes = 0;
       Bun.gc(true);
     }, reportError);
