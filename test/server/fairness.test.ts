@@ -139,7 +139,7 @@ test("server: a connection that waits for the disk is resumed once, however ofte
 test("server: a deferred Produce takes a time slice, and wakes no connection of a full owner", async () => {
   const node = new InProcessNode({});
   node.createTopic("t", 1);
-  const { validator, slices } = node.host;
+  const { validator, deferredSlices: slices } = node.host;
   const batch = buildBatch([{ key: null, value: null, timestamp: 1 }]);
   const records = replaceRecords(batch, Bun.gzipSync(batch.slice(batchHeaderBytes)), Codec.gzip);
   const topics = [

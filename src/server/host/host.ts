@@ -21,7 +21,12 @@ import {
   type LogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import { frameOverheadBytes, readBytesMin, creditRequiredMax } from "../../base/limits.ts";
+import {
+  frameOverheadBytes,
+  smallRequestBytesMax,
+  readBytesMin,
+  creditRequiredMax,
+} from "../../base/limits.ts";
 import type {
   Call,
   DiskEffects,
@@ -137,6 +142,8 @@ export class Host implements Effects {
   slices = new TimeSlices(this);
   /** Separate from `slices`, so that a client's requests do not wait behind its reads. */
   readSlices = new TimeSlices(this);
+  /** Likewise, or a partition would get one deferred Produce per round of its owner's connections. */
+  readonly deferredSlices = new TimeSlices(this);
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
@@ -334,10 +341,14 @@ export class Host implements Effects {
     this.validator.validate(call as Omit<ProduceCall, "summaries">); // proof: the API key
   }
 
-  #whenWritable(owner: string, bytes: number, submit: () => void): void {
-    const resume = (): void => this.#whenWritable(owner, bytes, submit);
-    if (!this.canAppend(2 * bytes + frameOverheadBytes)) return this.waitForDisk({ resume });
-    if (!this.slices.tryStart(owner)) return void this.slices.wait(owner, resume);
+  #whenWritable(owner: string, bytes: number, submit: () => void, needsSlice = true): void {
+    if (!this.canAppend(2 * bytes + frameOverheadBytes)) {
+      // Small requests would take the credit while a large one waits for its slice.
+      const isSmall = bytes <= smallRequestBytesMax;
+      return this.waitForDisk({ resume: () => this.#whenWritable(owner, bytes, submit, isSmall) });
+    }
+    if (needsSlice && !this.deferredSlices.tryStart(owner))
+      return void this.deferredSlices.wait(owner, () => this.#whenWritable(owner, bytes, submit));
     this.wake();
     submit();
     // The owner's connections, of which there can be thousands, would only wait again.
