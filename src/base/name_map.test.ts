@@ -81,15 +81,16 @@ test("name map: groups like Map.groupBy", () => {
   expect([...NameMap.groupBy(mixedKeys, keyOf)]).toEqual([...Map.groupBy(mixedKeys, keyOf)]);
 });
 
+const heapBytes = (): number => {
+  Bun.gc(true);
+  return process.memoryUsage().heapUsed;
+};
+
 test("name map: maps do not keep the names that they do not contain", () => {
   const maps = Array.from(
     { length: 1000 },
     () => new NameMap([["a".repeat(hashedCharsMax + 1), 1]]),
   );
-  const heapBytes = (): number => {
-    Bun.gc(true);
-    return process.memoryUsage().heapUsed;
-  };
   const before = heapBytes();
   for (const map of maps) expect(map.has(Buffer.alloc(64_000, "b").toString())).toBe(false);
   expect(heapBytes() - before).toBeLessThan((maps.length * 64_000) / 4);
@@ -110,4 +111,13 @@ test("name map: a loop that looks up one long name searches each table once", ()
   maps[0]?.set(long("3"), "new");
   maps[2]?.delete(long("3"));
   expect(lookUp()).toEqual(["new", undefined, undefined]);
+});
+
+test("name map: memory shrinks when all but a few scattered names are deleted", () => {
+  const names = Array.from({ length: 256_000 }, (_, i) => i - 256_000);
+  const before = heapBytes();
+  const set = new NameSet(names);
+  for (const name of names) if (name % 256 !== 0) set.delete(name);
+  expect((heapBytes() - before) / set.size).toBeLessThan(2000);
+  expect(names.filter((name) => set.has(name))).toHaveLength(1000);
 });

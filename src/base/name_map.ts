@@ -3,7 +3,7 @@
 // Both iterate in insertion order. Do not pass them to structuredClone, postMessage, msgpackr or
 // Bun.deepEquals, which read the underlying collection.
 
-import { countLeading } from "./arrays.ts";
+import { countLeading, elementAt } from "./arrays.ts";
 import { partitionsMax } from "./limits.ts";
 
 /** Names that are hashed. Further ones are found by binary search. */
@@ -58,7 +58,7 @@ let lastMiss: { readonly tableId: number; readonly search: Search } | null = nul
 class Aliases {
   readonly #id = ++tableCount;
   /** Sorted by name, and split into nonempty runs so that an insertion moves few aliases. */
-  readonly #runs: Alias[][] = [];
+  #runs: Alias[][] = [];
   /** Of a name that is not long. */
   #lastHit: Search | null = null;
 
@@ -80,8 +80,8 @@ class Aliases {
 
   delete({ name }: Alias): void {
     const { run, at } = this.#search(name);
-    this.#runs[run]?.splice(at, 1);
-    if (this.#runs[run]?.length === 0) this.#runs.splice(run, 1);
+    this.#runs[run] = removeAt(elementAt(this.#runs, run), at);
+    if (this.#runs[run].length === 0) this.#runs = removeAt(this.#runs, run);
     this.#forgetSearches();
   }
 
@@ -275,6 +275,12 @@ export class NameSet<K> extends Set<K> {
     if (this.#aliases === null || !isName(key) || super.has(key)) return key;
     return this.#aliases.find<K>(key);
   }
+}
+
+/** `splice` keeps an array's capacity, so this returns a copy whenever the length has halved. */
+function removeAt<T>(array: T[], index: number): T[] {
+  array.splice(index, 1);
+  return (array.length & (array.length - 1)) === 0 ? array.slice() : array;
 }
 
 function nameOf<K>(stored: K): K {
