@@ -49,3 +49,13 @@ test("audit: a repeated topic name does not repeat the work on its partitions", 
   expect(changesOf("AlterPartitionReassignments", { topics }, { responses })).toHaveLength(100);
   expect(reads).toBe(100);
 });
+
+test("audit: an empty change of share offsets and the retention of a reset are recorded", () => {
+  expect(
+    changesOf("AlterShareGroupOffsets", { groupId: "g", topics: [] }, { errorCode: 0 }),
+  ).toEqual([[{ groupId: "g" }, 0]]);
+  const topics = [{ name: "t", partitions: [{ errorCode: 0 }] }];
+  expect(changesOf("OffsetCommit", { topics, retentionTimeMs: 0 }, { topics })).toMatchObject([
+    [{ retentionTimeMs: 0 }, 0],
+  ]);
+});

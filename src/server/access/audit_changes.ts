@@ -86,8 +86,11 @@ const splitters: Splitters = {
           })),
         )
       : [[{ groupId }, response.errorCode]],
-  AlterShareGroupOffsets: ({ groupId, topics }, response) =>
-    topics.flatMap(({ topicName, partitions }, t) => {
+  AlterShareGroupOffsets({ groupId, topics }, response) {
+    // Even this creates the group.
+    if (topics.every(({ partitions }) => partitions.length === 0))
+      return [[{ groupId }, response.errorCode]];
+    return topics.flatMap(({ topicName, partitions }, t) => {
       const results = partitions.map((partition, p) => ({
         partition,
         errorCode: response.responses[t]?.partitions[p]?.errorCode ?? response.errorCode,
@@ -97,12 +100,13 @@ const splitters: Splitters = {
         topicName,
         partitions: each.map(({ partition }) => partition),
       }));
-    }),
+    });
+  },
   DeleteShareGroupOffsets: ({ groupId }, response) =>
     response.errorCode === ErrorCode.NONE
       ? response.responses.map(({ topicName, errorCode }) => [{ groupId, topicName }, errorCode])
       : [[{ groupId }, response.errorCode]],
-  OffsetCommit: ({ groupId, topics }, response) => {
+  OffsetCommit: ({ groupId, topics, retentionTimeMs }, response) => {
     const byTopic = NameMap.groupBy(topics.entries(), ([, { name, topicId }]) => name || topicId);
     return [...byTopic.values()].flatMap((entries) => {
       const [, { name, topicId }] = elementAt(entries, 0);
@@ -115,6 +119,7 @@ const splitters: Splitters = {
       // The last entry of a repeated partition takes effect.
       return byResult(results, (each) => ({
         groupId,
+        ...(retentionTimeMs !== -1 && { retentionTimeMs }),
         ...(name === "" ? { topicId } : { name }),
         partitions: [
           ...new NameMap(
