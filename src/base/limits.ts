@@ -62,6 +62,8 @@ export const fetchWaitMsMax = 300_000;
 export const fetchSessionsMax = 10_000;
 /** Partitions in one fetch session. A client with more falls back to sessionless fetches. */
 export const fetchSessionPartitionsMax = 100_000;
+/** Beyond the cluster's, because a client can know of a topic before a node does, or after its deletion. */
+export const unknownSessionPartitionsMax = 1000;
 /** A session that was idle this long may be evicted for a new one. */
 export const fetchSessionIdleMs = 120_000;
 /** Unsent response bytes on a connection, above which its next request waits. */

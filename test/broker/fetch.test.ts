@@ -243,6 +243,7 @@ describe("limits of fetch sessions", () => {
 
   test("a session with too many partitions is not created, or dropped when it grows", () => {
     const node = withTopic();
+    Object.defineProperty(node.image, "partitionCount", { value: 2 * fetchSessionPartitionsMax });
     const { sessions } = node.node.broker.fetches;
     expect(openSession(node, wide(fetchSessionPartitionsMax + 1, 0, 0))).toBe(0);
     const id = openSession(node, wide(fetchSessionPartitionsMax, 0, 0));
@@ -257,6 +258,16 @@ describe("limits of fetch sessions", () => {
     expect(grown?.responses).toEqual([]);
     expect(node.node.broker.budgets.fetchSessions.used).toBe(0);
     expect(sessions.get(id)).toBeUndefined();
+  });
+
+  test("a request with far more partitions than the cluster gets no session, or ends it", () => {
+    const node = withTopic();
+    expect(openSession(node, wide(2000, 0, 0))).toBe(0);
+    const id = openSession(node, wide(1000, 0, 0));
+    expect(id).toBeGreaterThan(0);
+    expect(node.request("Fetch", 12, wide(2000, id, 1))).toMatchObject({
+      errorCode: ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
+    });
   });
 
   function openAs(node: ScriptedNode, user: string, request: ReturnType<typeof wide>): number {

@@ -474,6 +474,16 @@ test("share fetch: a record that is put back keeps its deliveries, and has no ba
   expect(acquiredIn(worker.fetch({ topics }))).toBe("1-2");
 });
 
+test("share fetch: a request cannot add too many partitions by forgetting them again", () => {
+  const worker = new Worker(startQueue(), "a");
+  const partitions = Array.from({ length: 2000 }, (_, i) => i);
+  const topics = worker.topics([], partitions);
+  const forgottenTopicsData = topics.map(({ topicId }) => ({ topicId, partitions }));
+  expect(worker.fetch({ topics, forgottenTopicsData } as never).errorCode).toBe(
+    ErrorCode.SHARE_SESSION_LIMIT_REACHED,
+  );
+});
+
 test("share fetch: a session ends if it outgrows the cluster or its client's memory", () => {
   const cluster = startQueue();
   const [a, b] = [new Worker(cluster, "a"), new Worker(cluster, "b")];

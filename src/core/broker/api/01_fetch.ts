@@ -14,6 +14,7 @@ import { type Broker, defineHandler } from "../broker.ts";
 import { FetchPartition } from "../fetch/fetch_partition.ts";
 import type { FetchSession } from "../fetch/fetch_sessions.ts";
 import type { FetchCall } from "../fetch/fetch_job.ts";
+import { hasTooManyPartitions } from "./session_requests.ts";
 
 const topicIdsSince = 13;
 /** Special session epochs (KIP-227). */
@@ -32,14 +33,16 @@ function handle(broker: Broker, call: FetchCall): void {
     if (session !== undefined) sessions.close(sessionId);
     if (isThrottled) return fetches.start(call, [], null, false);
     const parts = partsOf(call);
-    const opened = sessionEpoch === newSession ? sessions.open(call, parts, now) : null;
+    const opens = sessionEpoch === newSession && !hasTooManyPartitions(broker, call.request);
+    const opened = opens ? sessions.open(call, parts, now) : null;
     return fetches.start(call, parts, opened, false);
   }
   if (session === undefined) return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
   // A client has one fetch in flight per session, and creates a new session after an error.
   if (session.epoch !== sessionEpoch || session.isBusy)
     return reject(broker, call, ErrorCode.INVALID_FETCH_SESSION_EPOCH);
-  if (!sessions.advance(session, now, (current) => update(current, call)))
+  const fits = !hasTooManyPartitions(broker, call.request);
+  if (!sessions.advance(session, now, (current) => fits && update(current, call)))
     return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
   if (session.parts.size === 0) {
     sessions.close(sessionId);

@@ -24,6 +24,7 @@ import type { FetchedPartition } from "../share/share_fetches.ts";
 import { partitionKey } from "../share/share_sessions.ts";
 import type { Acknowledged } from "../share/shares.ts";
 import { endpointsOf } from "./leader_hints.ts";
+import { hasTooManyPartitions } from "./session_requests.ts";
 import { enterSession, hintsIn, leaderOf } from "./share_requests.ts";
 
 type FetchCall = Call<Request, Response>;
@@ -37,6 +38,13 @@ function handle(broker: Broker, call: FetchCall): void {
   const session = enterSession(broker, call, validate(request));
   if ("errorCode" in session) return reject(broker, call, session);
   const isClosing = request.shareSessionEpoch === ShareSessionEpoch.close;
+  if (!isClosing && hasTooManyPartitions(broker, request)) {
+    shares.sessions.close([session]);
+    return reject(broker, call, {
+      errorCode: ErrorCode.SHARE_SESSION_LIMIT_REACHED,
+      errorMessage: "The request has far more partitions than the cluster; refresh the metadata.",
+    });
+  }
   // A waiting fetch would keep the forgotten partitions after their charge has ended.
   if (request.forgottenTopicsData.length > 0) session.cancelFetch?.();
   // A closing session is not charged, and lasts until its acknowledgments are applied.

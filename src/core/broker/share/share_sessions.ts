@@ -5,7 +5,7 @@ import { NameMap } from "../../../base/name_map.ts";
 import { Budget, type Claim } from "../../../base/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
-import { fetchSessionPartitionsMax } from "../../../base/limits.ts";
+import { fetchSessionPartitionsMax, unknownSessionPartitionsMax } from "../../../base/limits.ts";
 import { partKey } from "../../../base/part_key.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
@@ -18,8 +18,6 @@ const epochMax = 0x7fffffff;
 /** Estimates of the heap that a session and each of its partitions take. */
 const sessionBytes = 1024;
 const partitionBytes = 256;
-/** A client can know of a topic before this node does, or after its deletion. */
-const unknownPartitionsMax = 1000;
 
 export interface SessionPartition {
   readonly topicId: TopicId;
@@ -162,7 +160,8 @@ export class ShareSessions {
     const bytes = sessionBytes + 4 * session.group.length + partitionBytes * entryCount;
     const growth = bytes - memory.amount;
     const fits =
-      size <= Math.min(fetchSessionPartitionsMax, image.partitionCount + unknownPartitionsMax) &&
+      size <=
+        Math.min(fetchSessionPartitionsMax, image.partitionCount + unknownSessionPartitionsMax) &&
       (growth <= 0 ||
         this.#loaded.hasSessionRoom(owner, growth) ||
         budgets.responses.makeRoom(owner, growth));
