@@ -234,7 +234,10 @@ test("memory: a waiting JoinGroup or SyncGroup does not keep its request", () =>
     sendAs(node, "hog", "JoinGroup", 3, roundTripRequest("JoinGroup", 3, joinRequest())),
     sendAs(node, "hog", "SyncGroup", 5, syncRequest("m", 1, assignments)),
   ];
-  expect(calls.map(({ request }) => request)).toEqual([{ memberId: "" }, {}]);
+  expect(calls.map(({ request }) => request)).toEqual([
+    { groupId: "g", memberId: "" },
+    { groupId: "g" },
+  ]);
 });
 
 test("memory: one user's groups do not displace another's from the lag samples", async () => {
