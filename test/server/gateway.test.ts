@@ -18,7 +18,7 @@ import { Gateway } from "../../src/server/gateway/gateway.ts";
 import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
 import { Receive } from "../../src/server/gateway/groups/receive.ts";
 import { awaitCoordinator } from "../../src/server/gateway/groups/requests.ts";
-import { Page } from "../../src/server/gateway/page.ts";
+import { chargedRecordsOf, Page } from "../../src/server/gateway/page.ts";
 import { Poll } from "../../src/server/gateway/poll.ts";
 import { busy, shuttingDown } from "../../src/server/gateway/problems.ts";
 import { ProduceQueue } from "../../src/server/gateway/produce_queue.ts";
@@ -857,4 +857,17 @@ test("gateway: a stream over its owner's share names the owner and the limit", (
   } finally {
     connections.charge("User:alice", -capacity);
   }
+});
+
+test("gateway: what outlives a poll is a copied header, or is charged with its bytes", async () => {
+  const batch = buildBatch([recordOf(100_000)]);
+  const [topic, index] = [writer.topic("narrow"), partitionIndex(0)];
+  const { baseOffset } = await writer.produce(topic, index, batch, -1);
+  const poll = new Poll(writer, topic, new Map([[index, baseOffset]]), 1, false);
+  const [header, page] = [await poll.batchHeader(), await poll.next(1, 0)];
+  poll.stop();
+  let reservedBytes = 0;
+  chargedRecordsOf({ reserve: (bytes) => void (reservedBytes += bytes) })(page);
+  expect(header.buffer.byteLength).toBe(61);
+  expect(reservedBytes).toBeGreaterThan(batch.length);
 });

@@ -49,14 +49,19 @@ export function recordsOf(page: Pick<Page, "batches" | "partitions">): PageRecor
 
 /**
  * Returns a `recordsOf` for a request that keeps the records of one page at a time while it waits. The
- * request is charged for its largest page, and fails like `Session.reserve` if that does not fit.
+ * request is charged for its largest page, and fails like `Session.reserve` if that does not fit. That
+ * includes the bytes unless `isRendered`, because a poll's charge for them ends with an eviction.
  */
-export function chargedRecordsOf(session: {
-  reserve(bytes: number): void;
-}): (page: Page) => PageRecord[] {
+export function chargedRecordsOf(
+  session: {
+    reserve(bytes: number): void;
+  },
+  { isRendered = false } = {},
+): (page: Page) => PageRecord[] {
   let reservedBytes = 0;
   return (page) => {
-    const bytes = gatewayElementBytes * (page.count + page.headerCount);
+    const bytes =
+      gatewayElementBytes * (page.count + page.headerCount) + (isRendered ? 0 : page.size);
     if (bytes > reservedBytes) session.reserve(bytes - reservedBytes);
     reservedBytes = Math.max(reservedBytes, bytes);
     return recordsOf(page);

@@ -192,10 +192,10 @@ export class Poll {
     this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
   }
 
-  /** Returns the raw batch at the position of a single partition; empty at the end of the log. */
-  async batch(): Promise<Uint8Array> {
+  /** Copies the header of the batch at the position of a single partition; empty at the end of the log. */
+  async batchHeader(): Promise<Uint8Array> {
     const [found] = await this.fetch(0);
-    return found?.records ?? new Uint8Array(0);
+    return new Uint8Array(found?.records.subarray(0, batchHeaderBytes) ?? []);
   }
 
   /** Returns the stored batches at the positions, which change only if they are clamped. */

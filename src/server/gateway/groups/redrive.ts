@@ -13,7 +13,7 @@ import { buildBatch, type StoredRecord } from "../../../wire/records.ts";
 import { chargedRecordsOf } from "../page.ts";
 import { Poll } from "../poll.ts";
 import { startOf } from "../positions.ts";
-import { Problem } from "../problems.ts";
+import { Problem, shuttingDown } from "../problems.ts";
 import { partitionOf, type Session } from "../session.ts";
 import { awaitCoordinator, commitOffsets, fetchStableOffsets } from "./requests.ts";
 
@@ -42,6 +42,7 @@ export async function redrive(
   group: string,
   lettersMax: number,
   topics: readonly string[],
+  signal: AbortSignal,
 ): Promise<RedriveResult> {
   await awaitCoordinator(session, group);
   const progress = await describeShareProgress(session, group);
@@ -88,6 +89,8 @@ export async function redrive(
       let doneCount = 0;
       try {
         for (const [, letter] of letters) {
+          if (signal.aborted) throw shuttingDown();
+          session.checkAccess();
           const source = sourceOf(letter);
           if (source.group === group) {
             const isSent = await sendBack(session, letter, source, sources, originalsOf);

@@ -151,7 +151,7 @@ export async function fetchRecord(
     isolation,
   );
   const page = await fetchPage(poll, request, 1, 0);
-  const record = chargedRecordsOf(session)(page)[0]?.[1];
+  const record = chargedRecordsOf(session, { isRendered: true })(page)[0]?.[1];
   if (record?.offset !== params.offset) throw recordNotFound(params);
   return { page, value: record.value };
 }

@@ -63,9 +63,9 @@ async function locateRecord(
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
   const poll = new Poll(session, topic, new NameMap([[partition, params.offset]]), 1, true);
-  const batch = await poll.batch().finally(() => poll.stop());
-  if (batch.byteLength < batchHeaderBytes) throw recordNotFound(params);
-  const view = new DataView(batch.buffer, batch.byteOffset, batch.byteLength);
+  const header = await poll.batchHeader().finally(() => poll.stop());
+  if (header.byteLength < batchHeaderBytes) throw recordNotFound(params);
+  const view = new DataView(header.buffer);
   const firstOffset = batchBaseOffset(view, 0);
   // Compaction may have removed the record from its batch.
   if (batchRecordsCount(view, 0) <= batchLastOffsetDelta(view, 0))

@@ -186,9 +186,15 @@ export function queueRoutes(gateway: Gateway) {
     )
     .post(
       "/v1/groups/:group/redrive",
-      async ({ session, params, body, disableTimeout }) => {
+      async ({ session, request, params, body, disableTimeout }) => {
         disableTimeout();
-        return redrive(session, params.group, body.maxRecords ?? 1000, body.topics ?? []);
+        return redrive(
+          session,
+          params.group,
+          body.maxRecords ?? 1000,
+          body.topics ?? [],
+          request.signal,
+        );
       },
       {
         detail: {

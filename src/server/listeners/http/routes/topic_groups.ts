@@ -22,7 +22,12 @@ const topicGroup = Type.Object({
   lag: nullable(Type.Integer(), "Total lag of those partitions, or null if one is offline."),
 });
 
-async function listGroups(session: Session, name: string, query: Static<typeof pageQuery>) {
+async function listGroups(
+  session: Session,
+  name: string,
+  query: Static<typeof pageQuery>,
+  signal: AbortSignal,
+) {
   const page = paginate(await listAllGroups(session), ({ group }) => group, query);
   const { slots } = session.topic(name);
   // This covers the whole topic, and reserves the memory for its partitions.
@@ -30,6 +35,7 @@ async function listGroups(session: Session, name: string, query: Static<typeof p
   const partitions = Array.from(slots, (_, partition) => ({ topic: name, partition }));
   const items: Static<typeof topicGroup>[] = [];
   for (const { group, state, type } of page.items) {
+    if (signal.aborted) break;
     if (!session.isAllowed("Describe", "Group", group)) continue;
     const lags =
       type === "share"
@@ -46,7 +52,8 @@ async function listGroups(session: Session, name: string, query: Static<typeof p
 export function topicGroupRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Groups"] }).get(
     "/v1/topics/:topic/groups",
-    async ({ session, params, query }) => listGroups(session, params.topic, query),
+    async ({ session, request, params, query }) =>
+      listGroups(session, params.topic, query, request.signal),
     {
       detail: {
         summary: "List the groups that consume a topic",
