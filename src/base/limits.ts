@@ -35,7 +35,7 @@ export const stringBytesMax = 32_767;
 export const requestElementsMax = 100_000;
 /** An element with a name counts as this many, because it is authorized, audited and reported. */
 export const namedElementWeight = 5;
-/** Distinct names of one request in one hash bucket, and partition numbers that no topic can have. */
+/** Distinct strings of a JSON text in one hash bucket, and partition numbers that no topic can have. */
 export const collidingNamesMax = 64;
 export const impossiblePartitionsMax = 1000;
 /** Memory for an element of a request, with its state in the handler and its result. */

@@ -27,7 +27,7 @@ export function engineHashOf(text: string): number {
  * Returns a function that adds a name, and returns whether its bucket has too many different ones.
  * Honest names never fill a bucket if there are at most a few for each of `bucketsMin`.
  */
-export function collisionDetector(bucketsMin: number): (name: string) => boolean {
+function collisionDetector(bucketsMin: number): (name: string) => boolean {
   const mask = 2 ** Math.ceil(Math.log2(bucketsMin)) - 1;
   // Unlike a Map, an array cannot be made to collide.
   const buckets = new Array<string[] | undefined>(mask + 1);

@@ -291,7 +291,7 @@ export class Session implements Endpoint, Cluster {
       return Promise.reject(
         new Problem(
           "validation",
-          "too many names have the same hash, or too many partition numbers are out of range. Split the request.",
+          "too many partition numbers are out of range. Split the request.",
         ),
       );
     // A repeated DeleteGroups would report that the group does not exist.

@@ -1,7 +1,7 @@
-// Detects a request whose names or partition numbers were chosen to collide in a Map or Set.
+// Detects a request whose partition numbers could have been chosen to collide in a Map or Set.
 // JavaScriptCore's hash functions have no secret, and such keys take quadratic time in a handler.
+// Names need a `NameMap` instead, because one user can choose those that another user must send.
 
-import { collisionDetector } from "../../collisions/collisions.ts";
 import { impossiblePartitionsMax, partitionsMax, topicNameMax } from "../../base/limits.ts";
 
 /** A request with fewer elements is cheap even if they all collide. */
@@ -12,7 +12,6 @@ const partitionField = /^(index|partition(s|Ids?|Index(es)?)?)$/;
 /** `elementCount` is the weighted number of array elements in the decoded `request`. */
 export function hasCollidingKeys(request: unknown, elementCount: number): boolean {
   if (elementCount < elementsMin) return false;
-  const collides = collisionDetector(elementCount / 4);
   // Too few valid partition numbers share a hash.
   const impossible = new Set<number>();
   let repeatedLongNames = 0;
@@ -21,7 +20,6 @@ export function hasCollidingKeys(request: unknown, elementCount: number): boolea
       const isImpossible = (value < 0 || value >= partitionsMax) && partitionField.test(field);
       return isImpossible && impossible.add(value).size > impossiblePartitionsMax;
     }
-    if (typeof value === "string") return collides(value);
     if (Array.isArray(value)) return value.some((element) => visit(element, field));
     if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
     // Handlers compare the topic's name for each of its partitions.

@@ -459,7 +459,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
           : `malformed ${api.name} request: ${request.reason}`,
       );
     if (hasCollidingKeys(request, elementsMax - elements.left))
-      return this.close(`colliding names or partitions in a ${api.name} request`);
+      return this.close(`too many impossible partitions in a ${api.name} request`);
     // Strings are copied from the body, but batches are not.
     const decodedBytes =
       bytesOfElements(elementsMax - elements.left) + (api.key === produceKey ? 0 : to);
