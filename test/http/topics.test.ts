@@ -89,3 +89,9 @@ test("http: health, readiness and metrics are served on the API port", async () 
   expect(metrics.headers.get("content-type")).toContain("version=0.0.4");
   expect(metrics.body).toContain("pyralog_appended_batches_total");
 });
+
+test("http: a mirrored topic is listed before any group has been used", async () => {
+  const config = { "pyralog.mirror.source": "a/b" };
+  await send(`${base}/v1/topics`, "POST", { name: "mirrored", partitions: 1, config });
+  expect((await get(`${base}/v1/mirrors`)).body.items).toMatchObject([{ state: "not-running" }]);
+});

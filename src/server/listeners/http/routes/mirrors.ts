@@ -4,11 +4,13 @@ import { type Static, Type } from "@sinclair/typebox";
 import { describeMirrorSources, fetchMirrorReports } from "../../../../admin/admin.ts";
 import {
   isSkipped,
+  mirrorGroup,
   mirrorStates,
   mirrorStatusOf,
 } from "../../../../contracts/operations/mirror.ts";
 import { abbreviate } from "../../../../text/abbreviate.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
+import { awaitCoordinator } from "../../../gateway/groups/requests.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { listTopics } from "../../../gateway/topic_list.ts";
 import { routeGroup } from "../route_group.ts";
@@ -38,6 +40,7 @@ async function listMirrors(session: Session, query: Static<typeof pageQuery>) {
   const topics = await listTopics(session);
   const isVisible = (name: string) => session.isAllowed("DescribeConfigs", "Topic", name);
   const hasMirrors = topics.some(({ name, isMirrored }) => isMirrored && isVisible(name));
+  if (hasMirrors) await awaitCoordinator(session, mirrorGroup);
   const reports = hasMirrors ? await fetchMirrorReports(session) : null;
   const now = Date.now();
   const names = topics
