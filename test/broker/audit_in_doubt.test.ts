@@ -59,3 +59,13 @@ test("audit: an empty change of share offsets and the retention of a reset are r
     [{ retentionTimeMs: 0 }, 0],
   ]);
 });
+
+test("audit: a share group is recorded even if all partitions of its reset fail", () => {
+  const topics = [{ topicName: "t", partitions: [{ errorCode: 3 }] }];
+  const changes = changesOf(
+    "AlterShareGroupOffsets",
+    { groupId: "g", topics },
+    { errorCode: 0, responses: topics },
+  );
+  expect(changes).toContainEqual([{ groupId: "g" }, 0]);
+});

@@ -578,3 +578,11 @@ test.each(["secret", "missing"])(
     expect(codeOfUpgrade("t", "t", hidden)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
   },
 );
+
+test("group isolation: an offset reset is retried while the audit log is behind on its user", () => {
+  const node = start();
+  const commit = () => codeOf(roundTrip(node, "OffsetCommit", 8, commitRequest(node, 8, 1)));
+  expect(commit()).toBe(ErrorCode.NONE);
+  node.auditBacklogOf = () => Infinity;
+  expect(commit()).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+});

@@ -87,10 +87,7 @@ const splitters: Splitters = {
         )
       : [[{ groupId }, response.errorCode]],
   AlterShareGroupOffsets({ groupId, topics }, response) {
-    // Even this creates the group.
-    if (topics.every(({ partitions }) => partitions.length === 0))
-      return [[{ groupId }, response.errorCode]];
-    return topics.flatMap(({ topicName, partitions }, t) => {
+    const changes = topics.flatMap(({ topicName, partitions }, t) => {
       const results = partitions.map((partition, p) => ({
         partition,
         errorCode: response.responses[t]?.partitions[p]?.errorCode ?? response.errorCode,
@@ -101,6 +98,11 @@ const splitters: Splitters = {
         partitions: each.map(({ partition }) => partition),
       }));
     });
+    // The request creates the group even if it changes no partition.
+    const isCovered = changes.some(
+      ([, code]) => code === response.errorCode || code === ErrorCode.REQUEST_TIMED_OUT,
+    );
+    return isCovered ? changes : [...changes, [{ groupId }, response.errorCode]];
   },
   DeleteShareGroupOffsets: ({ groupId }, response) =>
     response.errorCode === ErrorCode.NONE

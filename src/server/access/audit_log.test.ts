@@ -232,3 +232,11 @@ test.each(["a", '"', "\u0001", "\u3000", "\u{1f600}"])(
     expect(Math.max(...lines.map((line) => Buffer.byteLength(line)))).toBeLessThanOrEqual(4096);
   },
 );
+
+test("audit: an offset reset counts toward its owner's backlog", () => {
+  const audit = new AuditLog(createLog("info", { write() {}, once() {} }), () => 0);
+  const topics = [{ name: "t", partitions: [{ errorCode: 0 }] }];
+  const request = { groupId: "g", generationIdOrMemberEpoch: -1, topics };
+  audit.recordCommit({ ...alice, connection: 1, request }, { topics });
+  expect(audit.backlogOf(alice)).toBeGreaterThan(0);
+});

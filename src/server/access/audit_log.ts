@@ -103,7 +103,7 @@ export class AuditLog {
 
   #write(event: AuditEvent, { principal, clientAddress }: Caller, fields: Fields): void {
     this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
-    if (event === "admin-change") {
+    if (event === "admin-change" || event === "offsets-reset") {
       const bytes = lineOverheadBytes + Buffer.byteLength(String(fields["request"] ?? ""));
       this.#addBacklog({ principal, clientAddress }, bytes);
     }

@@ -61,7 +61,10 @@ function handle(broker: Broker, call: CommitCall): void {
 /** Rejects unknown and denied partitions, passes the others to `commit`, and responds. */
 export function commitExisting(
   broker: Broker,
-  call: Call<Pick<OffsetCommitRequest, "topics">, OffsetCommitResponse>,
+  call: Call<
+    Pick<OffsetCommitRequest, "topics" | "generationIdOrMemberEpoch">,
+    OffsetCommitResponse
+  >,
   byId: boolean,
   commit: Commit,
 ): void {
@@ -82,6 +85,12 @@ export function commitExisting(
     return broker.reply(
       call,
       responseOf(() => ErrorCode.NONE),
+    );
+  // A commit from outside the group is audited. Every client retries this error.
+  if (request.generationIdOrMemberEpoch < 0 && broker.access.checkAuditBacklog(call) !== null)
+    return broker.reply(
+      call,
+      responseOf(() => ErrorCode.COORDINATOR_LOAD_IN_PROGRESS),
     );
   commit(existing, (code, codes, inDoubt = null) => {
     const sent = responseOf((topic, partition) => codes?.[topic]?.[partition] ?? code);
