@@ -14,6 +14,7 @@ const signatures = {
   ioctl: { args: ["i32", "u64", "buffer"], returns: "i32" },
   socket: { args: ["i32", "i32", "i32"], returns: "i32" },
   dup3: { args: ["i32", "i32", "i32"], returns: "i32" },
+  listen: { args: ["i32", "i32"], returns: "i32" },
   close: { args: ["i32"], returns: "i32" },
   shutdown: { args: ["i32", "i32"], returns: "i32" },
   connect: { args: ["i32", "buffer", "u32"], returns: "i32" },
@@ -28,7 +29,7 @@ type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
 const [socketLevel, receiveBuffer, linger, acceptsConnections] = [1, 8, 13, 30];
 const [unixFamily, datagram, closeOnExec, duplicateCloseOnExec] = [1, 2, 0x80000, 1030];
-const unsentLowWatermark = 25;
+const [deferAccept, unsentLowWatermark] = [9, 25];
 /** Source: FIONREAD in tcp(7). */
 const unreadCount = 0x541b;
 const [epollModify, epollReadable] = [3, 1];
@@ -125,6 +126,17 @@ export class TcpSockets {
       if (inodeOf(descriptor) === inode) libc.dup3(duplicate, descriptor, closeOnExec);
       libc.close(duplicate);
     };
+  }
+
+  /**
+   * Lets up to `count` connections wait for `accept`, or net.core.somaxconn if that is lower. Bun asks
+   * for 512, and its HTTP server sets TCP_DEFER_ACCEPT, which keeps idle connections in the SYN queue.
+   * A few hundred of them then force SYN cookies on all clients, and the kernel resets a connection
+   * with a cookie if the first packet of its request finds the backlog full.
+   */
+  setBacklog(descriptor: number, count: number): void {
+    this.#libc.setsockopt(descriptor, tcpLevel, deferAccept, Int32Array.of(0), 4);
+    this.#libc.listen(descriptor, count);
   }
 
   /** The connections in the backlog of a listening socket, or 0 for any other descriptor. */

@@ -17,8 +17,15 @@ import { until } from "../harness/until.ts";
 import { batchOf, targetOf } from "./target.ts";
 
 const descriptorsMax = 300;
-/** More than the node has descriptors, and fewer than a listener's backlog holds. */
-const burstCount = 400;
+/** More than the node has descriptors, and more than Bun's backlog of 512. */
+const burstCount = 600;
+
+/** The connections that wait for `accept`. Source: `rx_queue` of a listening socket in proc_net(5). */
+function backlogOf(port: number): number {
+  const address = `0100007F:${port.toString(16).toUpperCase().padStart(4, "0")}`;
+  const listener = new RegExp(`${address} \\S+ 0A \\w+:(\\w+)`);
+  return Number.parseInt(listener.exec(readFileSync("/proc/net/tcp", "latin1"))?.[1] ?? "", 16);
+}
 
 /** Opens the connections while the node is stopped, so that it accepts them in one turn. */
 async function duringBurst<T>(server: Server, send: () => Promise<T>): Promise<T> {
@@ -35,8 +42,8 @@ async function duringBurst<T>(server: Server, send: () => Promise<T>): Promise<T
           connect({ port, host: "127.0.0.1", localAddress: "127.0.0.2" }).on("error", () => {}),
         );
     await Promise.all(sockets.map((socket) => once(socket, "connect")));
-    // The kernel can hold back a connection until it has data.
-    await Promise.all(sockets.map((socket) => new Promise((done) => socket.write("G", done))));
+    // In the SYN queue, idle connections would force SYN cookies on other clients.
+    for (const port of [http, registry]) expect(backlogOf(port)).toBeGreaterThanOrEqual(burstCount);
     const result = send();
     process.kill(server.pid, "SIGCONT");
     return await result;
