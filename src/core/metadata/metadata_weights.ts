@@ -33,8 +33,18 @@ export function textWeightOf(text: string): number {
 }
 
 export function configsWeightOf(resourceName: string, values: ReadonlyMap<string, string>): number {
-  let weight = values.size === 0 ? 0 : entryWeight + textWeightOf(resourceName);
-  for (const [name, text] of values)
-    weight += configWeight + textWeightOf(name) + Math.max(valueWeightMin, textWeightOf(text));
+  let weight = resourceWeightOf(resourceName, values);
+  for (const [name, text] of values) weight += configWeightOf(name, text);
   return weight;
+}
+
+/** Excludes the configs themselves. */
+export function resourceWeightOf(name: string, values: ReadonlyMap<string, string>): number {
+  return values.size === 0 ? 0 : entryWeight + textWeightOf(name);
+}
+
+/** A null text means that the config is not set. */
+export function configWeightOf(name: string, text: string | null): number {
+  if (text === null) return 0;
+  return configWeight + textWeightOf(name) + Math.max(valueWeightMin, textWeightOf(text));
 }

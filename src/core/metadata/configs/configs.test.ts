@@ -5,7 +5,8 @@ import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import { documentationOf, formatValue, validateValue } from "./config_spec.ts";
 import { ConfigResource, Configs, ConfigSource, validateStaticBrokerConfig } from "./configs.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
-import { fixtureSettings } from "../fixture.ts";
+import { fixtureSettings, MetadataFixture } from "../fixture.ts";
+import { configsWeightOf } from "../metadata_weights.ts";
 
 function configsWith(kafka: Record<string, string> = {}, over: Partial<Settings> = {}): Configs {
   return new Configs({ ...fixtureSettings, kafka: new Map(Object.entries(kafka)), ...over });
@@ -242,4 +243,45 @@ test("configs: group and broker numbers are parsed once after each change", () =
   expectValues(45_000, 45_000, 25_000);
   configs.change(ConfigResource.group, "g", [{ name, value: null }]);
   expectValues(25_000, 25_000, 25_000);
+});
+
+describe("configs: applying a change", () => {
+  function change({ image }: MetadataFixture, name: string, value: string | null): void {
+    const changes = [{ name, value }];
+    const record = { kind: "configs", resource: ConfigResource.topic, name: "t", changes } as const;
+    image.apply(record, image.index + 1);
+  }
+
+  test("does not read the topic's other values", () => {
+    const fixture = new MetadataFixture();
+    const padded = "5".padStart(stringBytesMax);
+    fixture.create("t", 1, { "retention.ms": padded });
+    const spies = [spyOn(Number, "parseFloat"), spyOn(RegExp.prototype, "test")];
+    change(fixture, "segment.ms", "7");
+    const texts = spies.flatMap((spy) => spy.mock.calls.map(([text]) => text));
+    for (const spy of spies) spy.mockRestore();
+    expect([texts.includes("7"), texts.includes(padded)]).toEqual([true, false]);
+  });
+
+  test("has the same result as reading all of them", () => {
+    const fixture = new MetadataFixture({ "log.retention.hours": "2" });
+    const { configs } = fixture.image;
+    fixture.create("t");
+    for (const [name, value] of [
+      ["pyralog.mirror.source", "a"],
+      ["max.message.bytes", "5"],
+      ["retention.ms", "6"],
+      ["min.insync.replicas", "2"],
+      ["pyralog.mirror.source", null],
+      ["max.message.bytes", "2000000000"],
+      ["retention.ms", null],
+      ["min.insync.replicas", null],
+      ["max.message.bytes", null],
+    ] as const) {
+      change(fixture, name, value);
+      const overrides = configs.of(ConfigResource.topic, "t");
+      expect(fixture.image.topicByName("t")?.configs).toEqual(configs.topicConfigs(overrides));
+      expect(configs.weight).toBe(configsWeightOf("t", overrides));
+    }
+  });
 });

@@ -13,7 +13,7 @@ import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../ba
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
-import { configsWeightOf } from "../metadata_weights.ts";
+import { configWeightOf, resourceWeightOf } from "../metadata_weights.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import {
   booleanOf,
@@ -271,10 +271,34 @@ export class Configs {
   }
 
   topicConfigs(overrides: ReadonlyMap<string, string>): TopicConfigs {
+    return this.#parse(this.#topicDefaults, overrides, overrides);
+  }
+
+  /** Equals `topicConfigs(overrides)`, but parses only the configs that have changed since `before`. */
+  changedTopicConfigs(
+    before: TopicConfigs,
+    overrides: ReadonlyMap<string, string>,
+    changes: readonly { readonly name: string }[],
+  ): TopicConfigs {
+    const values = changes.flatMap(({ name }) => {
+      const spec = topicConfigByName.get(name);
+      const text = spec === undefined ? null : this.topicValue(overrides, spec);
+      return text === null ? [] : [[name, text] as const];
+    });
+    const next = this.#parse(before, overrides, values);
+    // A mirror does not keep its max.message.bytes. A topic stops being one only once.
+    return next.isMirrored === before.isMirrored ? next : this.topicConfigs(overrides);
+  }
+
+  #parse(
+    base: TopicConfigs,
+    overrides: ReadonlyMap<string, string>,
+    values: Iterable<readonly [string, string]>,
+  ): TopicConfigs {
     if (overrides.size === 0) return this.#topicDefaults;
     const overridesMinInsyncReplicas = overrides.has("min.insync.replicas");
     return {
-      ...this.#capBatchSize(parseOnto(this.#topicDefaults, overrides)),
+      ...this.#capBatchSize(parseOnto(base, values)),
       overridesMinInsyncReplicas,
     };
   }
@@ -320,7 +344,10 @@ export class Configs {
     return [...(this.#dynamic.get(resource)?.keys() ?? [])];
   }
 
-  /** Applies changes to one resource. A null value deletes the config. */
+  /**
+   * Applies changes to one resource. A null value deletes the config. The texts of its other configs
+   * are not read, because the log is replayed in slices that count only the size of a change.
+   */
   change(
     resource: number,
     name: string,
@@ -335,6 +362,8 @@ export class Configs {
     this.#parsedGroups.delete(values);
     this.#addToTotals(name, values, -1);
     for (const change of changes) {
+      this.weight -= configWeightOf(change.name, values.get(change.name) ?? null);
+      this.weight += configWeightOf(change.name, change.value);
       if (change.value === null) values.delete(change.name);
       else values.set(change.name, change.value);
     }
@@ -345,13 +374,17 @@ export class Configs {
   }
 
   drop(resource: number, name: string): void {
-    this.#addToTotals(name, this.of(resource, name), -1);
-    this.#dynamic.get(resource)?.delete(name);
+    const names = [...this.of(resource, name).keys()];
+    this.change(
+      resource,
+      name,
+      names.map((each) => ({ name: each, value: null })),
+    );
   }
 
   #addToTotals(name: string, values: ReadonlyMap<string, string>, sign: 1 | -1): void {
     this.excessChars += sign * excessCharsOf(name, values);
-    this.weight += sign * configsWeightOf(name, values);
+    this.weight += sign * resourceWeightOf(name, values);
   }
 
   /** Returns the effective value of a broker config, or null if it is unset and has no default. */

@@ -616,7 +616,7 @@ export class ClusterImage extends MetadataView {
       const topic = this.topicsByName.get(record.name);
       if (topic === undefined) return false;
       this.configs.change(record.resource, record.name, record.changes);
-      this.#reconfigure(topic, onChange);
+      this.#reconfigure(topic, onChange, record.changes);
       return true;
     }
     this.configs.change(record.resource, record.name, record.changes);
@@ -627,10 +627,15 @@ export class ClusterImage extends MetadataView {
     return true;
   }
 
-  #reconfigure(topic: Topic, onChange: OnChange): void {
+  /** Without `changes`, any of the topic's configs or their defaults may have changed. */
+  #reconfigure(topic: Topic, onChange: OnChange, changes?: readonly { name: string }[]): void {
     const { durability } = topic;
     this.visitCount += topic.slots.length;
-    topic.configs = this.configs.topicConfigs(this.configs.of(ConfigResource.topic, topic.name));
+    const overrides = this.configs.of(ConfigResource.topic, topic.name);
+    topic.configs =
+      changes === undefined
+        ? this.configs.topicConfigs(overrides)
+        : this.configs.changedTopicConfigs(topic.configs, overrides, changes);
     onChange({ kind: "configs-changed", topic, slots: topic.slots });
     if (topic.durability === durability) return;
     for (const slot of topic.slots) onChange({ kind: "epochs-changed", slot: slot as Slot }); // proof: from the table
