@@ -159,7 +159,6 @@ export const quotaEntitiesMax = 100_000;
 export const reassignmentsPerRecordMax = 40_000;
 /** Partitions that one CommitSeal or Trim entry may name. */
 export const sealsPerCommandMax = 100_000;
-assert(requestElementsMax <= sealsPerCommandMax, "a DeleteRecords request must fit in one Trim");
 /** Producer ids that a node reserves at a time (Kafka: blocks of 1000). */
 export const producerIdBlock = 1000;
 /** The weight of metadata log after which a snapshot is written. See `partitionWeight`. */

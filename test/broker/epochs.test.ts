@@ -1,11 +1,12 @@
 // InitProducerId, OffsetForLeaderEpoch and DeleteRecords on an in-memory node.
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.ts";
 import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
 import type { OffsetForLeaderEpochResponse } from "../../proto/kafka/23_offset_for_leader_epoch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { retryIntervalMs, proposalWaitMs } from "../../src/base/limits.ts";
+import { offset as toOffset } from "../../src/base/ids.ts";
+import { partitionsPerCommandMax, retryIntervalMs, proposalWaitMs } from "../../src/base/limits.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { roundTrip, versionsOf, create, withTopics, produce } from "./admin_requests.ts";
 import { batchOf, produceRequest, trimDue } from "./data_requests.ts";
@@ -219,6 +220,30 @@ describe("producer ids, epochs and deleted records", () => {
     deleteRecords(node, "t", { 0: 3 });
     const [, logStart] = deleteRecords(node.powerCut(), "t", { 0: 0 }).flat();
     expect(logStart).toBe(3);
+  });
+
+  test("DeleteRecords splits its trims, and a rejected command fails only its own and later ones", () => {
+    const node = startNode();
+    const { clientProposals, partitions } = node.node.broker;
+    node.cluster.createTopic("t", partitionsPerCommandMax);
+    node.cluster.createTopic("u", 1);
+    // Producing to every partition would take seconds.
+    spyOn(partitions, "whenOpen").mockImplementation((_, done) => done(ErrorCode.NONE));
+    spyOn(partitions, "highWatermarkOf").mockReturnValue(toOffset(1));
+    const counts: number[] = [];
+    const result = { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message: null };
+    spyOn(clientProposals, "propose").mockImplementation((_, command, done) => {
+      if (command.kind === "trim") counts.push(command.trims.length);
+      done((counts.length === 1 ? { kind: "trim" } : { kind: "rejected", result }) as never);
+    });
+    const topics = Object.entries({ t: partitionsPerCommandMax, u: 1 }).map(([name, length]) => ({
+      name,
+      partitions: Array.from({ length }, (_, partitionIndex) => ({ partitionIndex, offset: -1 })),
+    }));
+    const response = node.request<DeleteRecordsResponse>("DeleteRecords", 2, { topics });
+    const codes = response?.topics.map((each) => each.partitions.at(-1)?.errorCode);
+    expect(counts).toEqual([partitionsPerCommandMax, 1]);
+    expect(codes).toEqual([ErrorCode.NONE, result.code]);
   });
 
   test("DeleteRecords rejects bad offsets, unknown partitions and compacted topics", () => {

@@ -13,9 +13,10 @@ import type {
   DeleteRecordsRequest,
   DeleteRecordsResponse,
 } from "../../../../proto/kafka/21_delete_records.ts";
-import { viewOf } from "../../../base/arrays.ts";
+import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset, type Offset, type Slot } from "../../../base/ids.ts";
+import { partitionsPerCommandMax } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
@@ -67,7 +68,7 @@ function handle(broker: Broker, call: DeleteCall): void {
   const isLoggedIn = broker.access.watchLogin(call);
   const finishOne = (): void => {
     pending -= 1;
-    if (pending === 0) trim(broker, call, jobs, !isLoggedIn());
+    if (pending === 0) trim(broker, call, jobs, isLoggedIn, 0);
   };
   for (const job of jobs) {
     if (job.slot < 0) continue;
@@ -112,10 +113,23 @@ function slotOf(job: Job): Slot {
   return job.slot as Slot; // proof: not negative, so it came from the image
 }
 
-function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[], isRevoked: boolean): void {
+/**
+ * Proposes the jobs from index `from` on, and then responds. A request can name every partition of the
+ * cluster, which takes several commands. If one is rejected, the later jobs fail with its error.
+ */
+function trim(
+  broker: Broker,
+  call: DeleteCall,
+  jobs: readonly Job[],
+  isLoggedIn: () => boolean,
+  from: number,
+): void {
   const { image, partitions } = broker;
+  const isRevoked = !isLoggedIn();
   const trims = [];
-  for (const job of jobs) {
+  let end = from;
+  for (; end < jobs.length && trims.length < partitionsPerCommandMax; end += 1) {
+    const job = elementAt(jobs, end);
     if (job.code !== ErrorCode.NONE) continue;
     const { to, intoBatch } = job;
     const slot = slotOf(job);
@@ -134,17 +148,19 @@ function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[], isRevoked:
         target: trimTargetOf(broker, slot),
       });
   }
-  if (trims.length === 0) {
-    // Success is audited even if it changes nothing.
-    const code = broker.access.checkAuditBacklog(call)?.code ?? ErrorCode.NONE;
-    for (const job of jobs) if (job.code === ErrorCode.NONE) job.code = code;
-    return respond(broker, call, jobs);
-  }
-  broker.clientProposals.propose(call, { kind: "trim", trims }, (outcome) => {
-    if (outcome.kind === "rejected") {
-      for (const job of jobs) if (job.code === ErrorCode.NONE) job.code = outcome.result.code;
-    }
+  const finish = (code: number): void => {
+    for (const job of jobs.slice(from)) if (job.code === ErrorCode.NONE) job.code = code;
     respond(broker, call, jobs);
+  };
+  // Success is audited even if it changes nothing.
+  if (trims.length === 0)
+    return finish(broker.access.checkAuditBacklog(call)?.code ?? ErrorCode.NONE);
+  // The request is audited when it ends, which must be before the node exits.
+  if (from > 0 && broker.clientProposals.isStopping)
+    return finish(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+  broker.clientProposals.propose(call, { kind: "trim", trims }, (outcome) => {
+    if (outcome.kind === "rejected") finish(outcome.result.code);
+    else trim(broker, call, jobs, isLoggedIn, end);
   });
 }
 
