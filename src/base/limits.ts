@@ -163,6 +163,8 @@ export const sealsPerCommandMax = 100_000;
 export const producerIdBlock = 1000;
 /** The weight of metadata log after which a snapshot is written. See `partitionWeight`. */
 export const snapshotAfterBytes = 16 * 1024 * 1024;
+/** The same in entries. Even the smallest one takes about 1 KB of memory until the log is trimmed. */
+export const snapshotAfterEntries = 16 * 1024;
 /**
  * Small metadata gets a snapshot sooner and retains fewer entries, down to this many bytes. In memory,
  * an entry takes several times its size.

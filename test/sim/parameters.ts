@@ -198,6 +198,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ringBytes: parameters.ringBytes,
     rebuildDelayMs: parameters.rebuildDelayMs,
     controlLimits: {
+      ...controlLimits,
       snapshotAfterBytes: parameters.snapshotAfterBytes,
       sliceBytes: parameters.snapshotAfterBytes / 3,
       journalChunkBytes: 500,

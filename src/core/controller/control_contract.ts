@@ -2,12 +2,14 @@
 
 import type { Command, Outcome } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId, LogPosition } from "../../base/ids.ts";
-import { metadataSliceBytes, snapshotAfterBytes } from "../../base/limits.ts";
+import { metadataSliceBytes, snapshotAfterBytes, snapshotAfterEntries } from "../../base/limits.ts";
 import { type Index, type RaftLimits, raftLimits } from "../raft/raft.ts";
 
 export interface ControlLimits {
   /** Bytes of entries after which a snapshot is written. */
   readonly snapshotAfterBytes: number;
+  /** The same in entries. */
+  readonly snapshotAfterEntries: number;
   /** Bytes of a snapshot that one tick encodes or loads. */
   readonly sliceBytes: number;
   /** The journal is trimmed in chunks of this size. */
@@ -17,6 +19,7 @@ export interface ControlLimits {
 
 export const controlLimits: ControlLimits = {
   snapshotAfterBytes,
+  snapshotAfterEntries,
   sliceBytes: metadataSliceBytes,
   journalChunkBytes: 256 * 1024,
   raft: raftLimits,

@@ -221,6 +221,12 @@ class ControllerFixture {
     this.propose(2, { kind: "delete-topics", topics: [topic] });
     this.progress();
   }
+  addEntries(count: number): void {
+    for (let i = 0; i < count; i += 1) {
+      this.propose(1, { kind: "allocate-producer-ids", count: 1 });
+      this.progress();
+    }
+  }
   /** Grows the log by at least `bytes`, using trims of a nonexistent topic. */
   grow(bytes: number): void {
     const trims = Array.from({ length: 500 }, (_, i) => ({
@@ -549,6 +555,36 @@ describe("controller", () => {
     expect(fixture.snapshots.length).toBe(0);
     fixture.churn(50);
     expect(fixture.snapshots.length).toBe(1);
+  });
+
+  test("small entries count toward the next snapshot by their number", () => {
+    const fixture = new ControllerFixture({ ...options.limits, snapshotAfterEntries: 10 }).start();
+    fixture.addEntries(8);
+    expect(fixture.snapshots.length).toBe(0);
+    fixture.addEntries(1);
+    expect(fixture.snapshots.length).toBe(1);
+  });
+
+  test("a follower that stops during a snapshot transfer delays the next snapshot only so long", () => {
+    const raft = { ...options.limits.raft, retainedBytes: 0 };
+    const fixture = new ControllerFixture({ ...options.limits, raft, snapshotAfterEntries: 10 });
+    fixture.start().addEntries(9);
+    fixture.snapshotDone();
+    const [from, to] = [memberId("e"), options.member];
+    fixture.step({ kind: "peer-up", node: nodeId(2), member: from });
+    fixture.receive(2, { kind: "greeting", host: "h", port: 1, clusterId: "", seen: [] });
+    fixture.syncAll();
+    expect(fixture.node.members.learners).toEqual([from]);
+    // The learner has none of the entries.
+    for (let index = 20; index > 10; index -= 1) {
+      const rejection = { accepted: false, index, hintIndex: 0, hintTerm: 0 };
+      fixture.receive(2, { kind: "append-reply", from, to, term: 1, ...rejection });
+    }
+    fixture.step({ kind: "peer-down", node: nodeId(2), isRejected: true });
+    fixture.addEntries(15);
+    expect(fixture.snapshots.length).toBe(1);
+    fixture.addEntries(5);
+    expect(fixture.snapshots.length).toBe(2);
   });
 
   test("a snapshot that is too large to receive is reported, once", () => {

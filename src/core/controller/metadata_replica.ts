@@ -32,9 +32,10 @@ interface UncommittedEntry extends EntryId {
   readonly visitCount: number;
 }
 
-/** An amount of log: its encoded size, and what it added to `ClusterImage.visitCount`. */
+/** An amount of log: its encoded size, its entries, and what it added to `ClusterImage.visitCount`. */
 export interface LogSize {
   readonly bytes: number;
+  readonly entryCount: number;
   readonly visitCount: number;
 }
 
@@ -50,8 +51,8 @@ export interface ReplicaListener {
 
 export class MetadataReplica {
   image: ClusterImage;
-  /** The committed entries that this process has applied. Those during a load add only their bytes. */
-  logSize: LogSize = { bytes: 0, visitCount: 0 };
+  /** The committed entries that this process has applied. Those during a load add no visits. */
+  logSize: LogSize = { bytes: 0, entryCount: 0, visitCount: 0 };
   /** The metadata index that the last snapshot from the controller leads to. Infinite while it loads. */
   restoredIndex = 0;
   readonly #settings: Settings;
@@ -216,7 +217,8 @@ export class MetadataReplica {
       if (entry.kind === "command") visitCount += this.#applyPayload(entry.payload);
     }
     if (entry.kind !== "command" || this.#hasFailed) return;
-    this.logSize = { bytes: this.logSize.bytes + entry.payload.byteLength, visitCount };
+    const bytes = this.logSize.bytes + entry.payload.byteLength;
+    this.logSize = { bytes, entryCount: this.logSize.entryCount + 1, visitCount };
     this.#publish(entry.payload);
   }
 

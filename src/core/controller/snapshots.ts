@@ -11,6 +11,7 @@ import {
   metadataLogBytesMin,
   metadataSnapshotBytesMax,
   partitionWeight,
+  snapshotAfterBytes,
 } from "../../base/limits.ts";
 import type { Index, Raft, RaftInput, SnapshotMetadata } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -26,7 +27,7 @@ type SnapshotStore = Pick<ControlEffects, "snapshot" | "readSnapshot" | "log">;
 export class Snapshots {
   readonly #settings: Settings;
   readonly #limits: ControlLimits;
-  #logSizeAtSnapshot: LogSize = { bytes: 0, visitCount: 0 };
+  #logSizeAtSnapshot: LogSize = { bytes: 0, entryCount: 0, visitCount: 0 };
   #building: {
     readonly index: Index;
     readonly logSize: LogSize;
@@ -68,12 +69,18 @@ export class Snapshots {
     // A follower that catches up from the log holds the slots of all partitions deleted in it.
     // Creating and deleting a partition are two visits.
     const hasChurned = visitCount >= 2 * partitionLimitOf(replica.image);
-    if (bytes + partitionWeight * visitCount < afterBytes && !hasChurned) return false;
+    const weight = bytes + partitionWeight * visitCount;
+    const entryCount = replica.logSize.entryCount - this.#logSizeAtSnapshot.entryCount;
+    const afterEntries =
+      this.#limits.snapshotAfterEntries * Math.max(1, afterBytes / snapshotAfterBytes);
+    if (weight < afterBytes && entryCount < afterEntries && !hasChurned) return false;
     if (this.#writing !== null || this.isBuilding || replica.isLoading) return false;
     // The journal must reach the snapshot, or a crash would discard its later entries.
     if (!raft.isAppliedDurable) return false;
-    // A new snapshot would restart a transfer that is in progress.
-    return !this.isReceiving(now) && !raft.isSendingSnapshot;
+    // A new snapshot would restart a transfer that is in progress. But a transfer to a follower that has
+    // stopped, or cannot store the snapshot, never ends.
+    const isOverdue = weight >= afterBytes + snapshotAfterBytes || entryCount >= 2 * afterEntries;
+    return !this.isReceiving(now) && (isOverdue || !raft.isSendingSnapshot);
   }
 
   /** From the first chunk until the snapshot is durable, unless the transfer stalls. */
