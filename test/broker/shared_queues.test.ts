@@ -23,6 +23,7 @@ import type { ApiName } from "../../src/wire/apis.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { ScriptedCluster, type ScriptedNode, startNode } from "../sim/scripted.ts";
+import { create as createTopics } from "./admin_requests.ts";
 import {
   batchOf,
   createTopic,
@@ -151,6 +152,13 @@ test("proposals: only the owner that makes the metadata log grow too fast is thr
   expect(change("User:other", count)).toBe(ErrorCode.NONE);
   node.tick(1000);
   expect(change("User:flood", 0)).toBe(ErrorCode.NONE);
+});
+
+test("proposals: while the metadata log grows too fast, a split request counts only once", () => {
+  const node = startNode();
+  node.node.broker.clientProposals.onMetadata(2 * logBurstBytes);
+  const topics = Array.from({ length: 1500 }, (_, i) => ({ name: `t${i}` }));
+  expect(createTopics(node, topics).at(-1)?.errorCode).toBe(ErrorCode.NONE);
 });
 
 test("proposals: a loaded snapshot does not count as growth of the metadata log", () => {

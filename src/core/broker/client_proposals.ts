@@ -279,8 +279,11 @@ export class ClientProposals {
     // The controller rejects more, so an absurd count must not block other owners.
     const promised = Math.min(added, partitionsPerCommandMax);
     this.#pendingPartitionCount += promised;
-    const weight = bytes + storedBytesOf(image, command);
-    if (this.#isLogTooFast) this.#excessWeights.set(owner, excess + weight);
+    const storedBytes = storedBytesOf(image, command);
+    const weight = bytes + storedBytes;
+    // Each part of a split request keeps all of it in memory, but adds only itself to the log.
+    if (this.#isLogTooFast)
+      this.#excessWeights.set(owner, excess + bytesOf(command, new Set()) + storedBytes);
     this.#pending.charge(owner, weight);
     budgets.requests.charge(owner, bytes);
     this.#send(request, command, (outcome) => {
