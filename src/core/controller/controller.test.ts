@@ -24,7 +24,7 @@ import {
 } from "../../base/limits.ts";
 import { planMemory } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { ClusterImage, outdated, splitCommandLevel } from "../metadata/metadata.ts";
+import { ClusterImage, ConfigResource, outdated, splitCommandLevel } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import {
@@ -36,7 +36,7 @@ import {
   type ControlOptions,
 } from "./controller.ts";
 import { type ControlMessage, encodeControl } from "./control_codec.ts";
-import { replay, snapshotBatches } from "./image_codec.ts";
+import { encodeImage, replay, snapshotBatches } from "./image_codec.ts";
 import { readSnapshot, snapshotBytes } from "./raft_values.ts";
 import { Snapshots } from "./snapshots.ts";
 
@@ -525,6 +525,14 @@ describe("controller", () => {
     expect(isRejected(snapshot) ? null : snapshotOf(imageOf([snapshot.state]))).toEqual(expected);
     const copy = imageOf(fixture.node.copyMetadata(fixture.snapshot));
     expect(snapshotOf(copy)).toEqual(snapshotOf(fixture.node.image));
+  });
+
+  test("the configs of groups are encoded in slices", () => {
+    const image = new ClusterImage(settings);
+    const changes = [{ name: "errors.deadletterqueue.topic.name", value: "x".repeat(1000) }];
+    for (let i = 1; i <= 1000; i += 1)
+      image.apply({ kind: "configs", resource: ConfigResource.group, name: `g${i}`, changes }, i);
+    expect([...encodeImage(image, 0, 100_000)].length).toBeGreaterThan(5);
   });
 
   test("a replay reuses deleted slots, and its slices count partitions", () => {

@@ -44,7 +44,7 @@ export function* snapshotSteps(
     ConfigResource.group,
   ]) {
     for (const name of image.configs.names(resource)) {
-      count({
+      yield count({
         kind: "configs",
         resource,
         name,
