@@ -127,6 +127,7 @@ export class Partitions {
   readonly diskWatch = new DiskWatch();
   readonly features = new Features();
   readonly peers: PeerChannel;
+  readonly streams: StreamStates;
   readonly producers: ProducerStates;
   readonly transactions: PartitionTransactions;
   readonly reads: Reads;
@@ -149,7 +150,6 @@ export class Partitions {
   readonly #deposed: DeposedAppends;
   readonly #offsets = new LogOffsets();
   readonly #buffers = new BatchBuffers();
-  readonly #streams: StreamStates;
   readonly #host: ReplicationHost;
   readonly #backlog: StoreBacklog;
   readonly #loader: ProducerLoader;
@@ -180,10 +180,10 @@ export class Partitions {
     const unowned = this.features.register(new UnownedBatches(env, this));
     const peers = new PeerChannel(env, (slot) => unowned.ownedSince(slot));
     this.peers = peers;
-    this.#streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
+    this.streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
     this.unclean = new UncleanElections(env);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
-    this.#host = new ReplicationHost(env, peers, this.disk, this.#streams, this.isr);
+    this.#host = new ReplicationHost(env, peers, this.disk, this.streams, this.isr);
     this.#trims = new TrimProposals(env);
     this.#backlog = new StoreBacklog(env, this.disk);
 
@@ -228,11 +228,11 @@ export class Partitions {
     return this.#offsets.isOpen(slot) && this.#env.image.slotTopic(slot) !== undefined;
   }
   isLocal(slot: Slot): boolean {
-    return this.#streams.isLocal(slot);
+    return this.streams.isLocal(slot);
   }
   /** Whether the local store has the partition's stream open, as leader or follower. */
   isStored(slot: Slot): boolean {
-    return this.#streams.isOpen(slot) && this.#env.image.slotTopic(slot) !== undefined;
+    return this.streams.isOpen(slot) && this.#env.image.slotTopic(slot) !== undefined;
   }
   /** Whether the local replica may have lost batches. */
   isInLimbo(slot: Slot): boolean {
@@ -255,7 +255,7 @@ export class Partitions {
   }
   /** Whether ticks still have partitions to open or reconfigure, or producer state to replay. */
   get hasBacklog(): boolean {
-    return this.#streams.hasBacklog || this.#loader.hasBacklog || this.#reconfigured.size > 0;
+    return this.streams.hasBacklog || this.#loader.hasBacklog || this.#reconfigured.size > 0;
   }
   /** The leader epoch of an open partition. */
   epochOf(slot: Slot): LeaderEpoch {
@@ -314,7 +314,7 @@ export class Partitions {
     const pending = this.#openWaiters.get(slot);
     if (pending === undefined) this.#openWaiters.set(slot, { since: now, waiters: [then] });
     else pending.waiters.push(then);
-    if (this.#replicator !== null) this.#streams.open(slot);
+    if (this.#replicator !== null) this.streams.open(slot);
   }
 
   /**
@@ -509,7 +509,11 @@ export class Partitions {
 
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
     this.#applyConfigs(message.slot);
-    if (!this.isStored(message.slot) && !kindsWithoutReplica.has(message.kind)) return;
+    if (!this.isStored(message.slot)) {
+      // The member keeps a batch until the stream is open. The senders of dropped messages retry.
+      this.streams.openIfQueued(message.slot);
+      if (!kindsWithoutReplica.has(message.kind)) return;
+    }
     this.hasServed = true;
     if (!isReplicationMessage(message) || message.kind === "read-response") {
       this.features.receive(from, message);
@@ -549,7 +553,7 @@ export class Partitions {
       isWritable: this.disk.isWritable,
     });
     if (!this.canWaitForDisk) this.#expireDiskReads();
-    this.#streams.tick();
+    this.streams.tick();
     if (this.#reconfigured.size > 0) {
       const count = reconfiguredPerTick[this.#host.isProposing ? "proposing" : "normal"];
       for (const slot of this.#reconfigured.values().take(count)) this.#applyConfigs(slot);
@@ -584,7 +588,7 @@ export class Partitions {
   }
 
   #hasClosed(slot: Slot, gap: Gap): boolean {
-    if (!this.isStored(slot)) return !this.#streams.isAssigned(slot);
+    if (!this.isStored(slot)) return !this.streams.isAssigned(slot);
     const hasBatches = this.isLocal(slot) || this.#started.repair.hasClosed(slot, gap);
     return hasBatches && this.chunks.isComplete(slot);
   }
@@ -601,7 +605,7 @@ export class Partitions {
 
   readonly #isAssigned = (topic: TopicId, partition: PartitionIndex): boolean => {
     const slot = this.#env.image.topicById(topic)?.slotOf(partition);
-    return slot !== undefined && this.#streams.isAssigned(slot);
+    return slot !== undefined && this.streams.isAssigned(slot);
   };
 
   /** Must run at the end of every step. */
@@ -625,7 +629,7 @@ export class Partitions {
     if (slotCount === this.#reservedSlots) return;
     this.#reservedSlots = slotCount;
     this.#offsets.reserve(slotCount);
-    this.#streams.reserve(slotCount);
+    this.streams.reserve(slotCount);
     for (const feature of this.features.all) feature.onSlotsAdded?.(slotCount);
   }
 
@@ -685,9 +689,9 @@ export class Partitions {
     for (const each of image.nodes()) replicator.applyNode(each, this.#host);
     for (let index = 0; index < image.slotCount; index += 1) {
       const slot = slotOf(index);
-      if (record.isLimbo && this.#streams.isAssigned(slot))
+      if (record.isLimbo && this.streams.isAssigned(slot))
         this.#epochsAtRegistration.set(slot, image.epochsOf(slot));
-      this.#streams.openEventually(slot);
+      this.streams.openEventually(slot, Infinity);
     }
     for (const feature of this.features.all) feature.onNodeRegistered?.();
     this.#configureThrottles();
@@ -697,7 +701,7 @@ export class Partitions {
   #onStreamOpened(slot: Slot, stored: OpenedPartition | null): void {
     const { image, settings } = this.#env;
     if (image.slotTopic(slot) === undefined) return;
-    this.#streams.onOpened(slot, stored);
+    this.streams.onOpened(slot, stored);
     if (stored === null) return this.#finishOpen(slot, ErrorCode.KAFKA_STORAGE_ERROR);
     const { member } = this.#started;
     member.restore({
@@ -747,12 +751,11 @@ export class Partitions {
     this.#deposed.resolve(slot);
     if (this.#replicator === null) return;
     if (!this.isStored(slot)) {
-      if (this.#epochsAtRegistration.has(slot) && !this.#streams.isAssigned(slot))
+      if (this.#epochsAtRegistration.has(slot) && !this.streams.isAssigned(slot))
         this.#epochsAtRegistration.delete(slot);
-      return this.#streams.openEventually(slot);
+      return this.streams.openEventually(slot);
     }
-    if (!this.#streams.isAssigned(slot))
-      return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    if (!this.streams.isAssigned(slot)) return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     if ((this.#env.image.slotTopic(slot)?.retentionBytes ?? none) >= 0)
       this.#configureRetention(slot);
     this.#applyEpochs(slot);
@@ -823,7 +826,7 @@ export class Partitions {
   /** Deletes the local replica and fails waiting requests with `code`. */
   #remove(slot: Slot, code: number): void {
     this.#reconfigured.delete(slot);
-    this.#streams.remove(slot);
+    this.streams.remove(slot);
     this.#epochsAtRegistration.delete(slot);
     this.#host.idempotent.delete(slot);
     this.#replicator?.remove(slot);

@@ -3,6 +3,9 @@
 // A partition that involves other nodes opens as soon as the metadata assigns it here. A local one
 // opens on first use, or in the background so that retention reaches it. That keeps startup time
 // independent of the number of local partitions.
+//
+// One record can assign thousands of partitions, so those beyond a tick's limit are queued. A request
+// or a peer's message opens a queued partition at once.
 
 import { f64At, ensureCapacity, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
@@ -16,11 +19,17 @@ const opensPerTick = 64;
 const trimsPerTick = 64;
 
 export class StreamStates {
+  /** How many streams metadata changes may open per tick. Simulations lower it. */
+  assignedPerTick = 256;
   readonly #env: Environment;
   #state = new Uint8Array(0);
   #logStart = new Float64Array(0);
   /** The next slot that background opening visits. */
   #cursor = 0;
+  /** The streams that have started to open since the last tick began. */
+  #openCount = 0;
+  /** Closed streams that exceeded `assignedPerTick`, oldest first. They may not be assigned here. */
+  readonly #queued = new Set<Slot>();
   /** Streams that the store could not open, in retry order. */
   readonly #failed = new Set<Slot>();
   readonly #canTrim: (slot: Slot) => boolean;
@@ -54,7 +63,7 @@ export class StreamStates {
   }
 
   get hasBacklog(): boolean {
-    return this.#cursor < this.#env.image.slotCount;
+    return this.#cursor < this.#env.image.slotCount || this.#queued.size > 0;
   }
 
   /** Starts opening the stream if it is closed and the partition is assigned to this node. */
@@ -63,23 +72,35 @@ export class StreamStates {
     const { image, effects } = this.#env;
     const topic = image.slotTopic(slot);
     this.#failed.delete(slot);
+    this.#queued.delete(slot);
     if (topic === undefined || !this.isAssigned(slot)) return;
     this.#state[slot] = State.opening;
+    this.#openCount += 1;
     effects.open(slot, topic.id, image.slotPartition(slot));
   }
 
-  openEventually(slot: Slot): void {
-    const canWait = this.#env.image.nodeCount === 1 || this.isLocal(slot);
-    if (slot < this.#cursor || !canWait) this.open(slot);
+  /** A node that is starting has no requests to delay, so it passes no limit. */
+  openEventually(slot: Slot, openCountMax = this.assignedPerTick): void {
+    if (u8At(this.#state, slot) !== State.closed) return;
+    if (slot >= this.#cursor && (this.#env.image.nodeCount === 1 || this.isLocal(slot))) return;
+    if (this.#openCount < openCountMax) this.open(slot);
+    else this.#queued.add(slot);
+  }
+
+  openIfQueued(slot: Slot): void {
+    if (this.#queued.has(slot)) this.open(slot);
   }
 
   tick(): void {
+    this.#openCount = 0;
+    if (this.#queued.size > 0)
+      for (const slot of this.#queued.values().take(this.assignedPerTick)) this.open(slot);
     if (this.#deferredTrims.size > 0)
       for (const trim of this.#deferredTrims.entries().take(trimsPerTick).toArray())
         this.trim(...trim);
     if (this.#failed.size > 0)
       for (const slot of this.#failed.values().take(opensPerTick)) this.open(slot);
-    for (let i = 0; i < opensPerTick && this.hasBacklog; i += 1) {
+    for (let i = 0; i < opensPerTick && this.#cursor < this.#env.image.slotCount; i += 1) {
       this.open(slotOf(this.#cursor));
       this.#cursor += 1;
     }
@@ -104,6 +125,7 @@ export class StreamStates {
 
   remove(slot: Slot): void {
     this.#deferredTrims.delete(slot);
+    this.#queued.delete(slot);
     this.#state[slot] = State.closed;
     this.#env.effects.disk.remove(slot);
   }

@@ -140,7 +140,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
       [
         "src/core/partition/partition.ts",
         "return this.#env.image.logStartOf(slot);",
-        "return this.#streams.stored(slot);",
+        "return this.streams.stored(slot);",
       ],
       ["src/core/replication/member.ts", "before?.logStart ?? 0", "before?.logStart ?? Infinity"],
     ],
