@@ -3,9 +3,11 @@
 import { expect, spyOn, test } from "bun:test";
 import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incremental_alter_configs.ts";
 import type { CreateTopicsResponse } from "../../proto/kafka/19_create_topics.ts";
+import type { DeleteTopicsResponse } from "../../proto/kafka/20_delete_topics.ts";
 import type { CreatePartitionsResponse } from "../../proto/kafka/37_create_partitions.ts";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId } from "../../src/base/ids.ts";
 import {
   batchRecordsMax,
   peerProbeIntervalMs,
@@ -277,6 +279,29 @@ test.each([
     node.node.broker.image.partitionCount,
   );
   expect(codes?.[0]).toBe(ErrorCode.NONE);
+});
+
+test.each([
+  [true, ErrorCode.NONE, 0],
+  [false, ErrorCode.TOPIC_AUTHORIZATION_FAILED, 100],
+])("topics: a large deletion is split (keeps its permission: %p)", (isAllowed, last, left) => {
+  const node = startNode({}, { authorization });
+  const base = { numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] };
+  const topics = Array.from({ length: 600 }, (_, i) => ({ ...base, name: `t${i}` }));
+  node.request("CreateTopics", 7, { topics, validateOnly: false });
+  const acl = allow("tenant", ["Delete", "Topic"], "*");
+  node.cluster.commit({ kind: "create-acls", acls: [acl] });
+  const propose = spyOn(node, "propose");
+  const call = sendAs(node, "tenant", "DeleteTopics", {
+    topics: topics.map(({ name }) => ({ name, topicId: noTopicId })),
+  });
+  if (!isAllowed)
+    node.cluster.commit({ kind: "create-acls", acls: [{ ...acl, permission: "Deny" }] });
+  for (let i = 0; i < 4; i += 1) node.tick(10);
+  const responses = node.responseTo<DeleteTopicsResponse>(call)?.responses ?? [];
+  expect([responses[0]?.errorCode, responses[599]?.errorCode]).toEqual([ErrorCode.NONE, last]);
+  expect(propose).toHaveBeenCalledTimes(isAllowed ? 2 : 1);
+  expect(node.node.broker.image.partitionCount).toBe(left);
 });
 
 const longNames = Array.from({ length: 100 }, (_, i) => `t${i}`.padEnd(30_000, "x"));

@@ -109,7 +109,7 @@ export class ScriptedNode extends DataThread {
     const call = this.send(name, version, request, connection);
     this.runUntilIdle();
     // The controller plans a limited amount of these per tick.
-    if (/^(Create(Topics|Partitions)|(Incremental)?AlterConfigs)$/.test(name))
+    if (/^(Create(Topics|Partitions)|DeleteTopics|(Incremental)?AlterConfigs)$/.test(name))
       for (let i = 0; i < 30 && this.responseTo(call) === undefined; i += 1)
         this.cluster.tickControl();
     return this.responseTo<R>(call);

@@ -226,7 +226,9 @@ export class ClientProposals {
       const { isEnabled, version } = this.#env.image.authorizer;
       if (!isEnabled || version === aclVersion) return null;
       const orCluster = part.kind === "create-topics" ? "Create" : undefined;
-      const denied = actionsOf(part).find((action) => !access.isAllowed(call, action, orCluster));
+      const denied = actionsOf(this.#env.image, part).find(
+        (action) => !access.isAllowed(call, action, orCluster),
+      );
       return denied === undefined ? null : access.deny(call, denied);
     };
     const uncounted = new Set(changesOf(command).filter((each) => isOfUnknownTopic(image, each)));
@@ -236,7 +238,8 @@ export class ClientProposals {
     const outcomes: Outcome[] = [];
     const finish = (rest: CommandResult): void =>
       done(joinOutcomes(command, outcomes, rest) as OutcomeOf<C>); // proof: it has the command's kind
-    const error = command.kind === "alter-configs" ? null : validateAddedPartitions(image, command);
+    const isAdding = command.kind === "create-topics" || command.kind === "create-partitions";
+    const error = isAdding ? validateAddedPartitions(image, command) : null;
     if (error !== null) return finish(error);
     const deadline = this.#env.now + splitMsMax;
     const proposeNext = (): void => {
@@ -510,7 +513,11 @@ function isOfUnknownTopic(image: ClusterImage, { resource, name }: ConfigChange)
   return resource === "topic" && image.topicByName(name) === undefined;
 }
 
-function actionsOf(command: BulkCommand): Action[] {
+function actionsOf(image: ClusterImage, command: BulkCommand): Action[] {
+  if (command.kind === "delete-topics")
+    return command.topics
+      .flatMap((id) => image.topicById(id) ?? [])
+      .map(({ name }) => ["Delete", "Topic", name]);
   if (command.kind !== "alter-configs") {
     const operation = command.kind === "create-topics" ? "Create" : "Alter";
     return command.topics.map(({ name }) => [operation, "Topic", name]);

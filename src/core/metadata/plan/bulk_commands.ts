@@ -16,11 +16,13 @@ import { requestedPartitions } from "./plan_topics.ts";
 
 export type BulkCommand = Extract<
   Command,
-  { kind: "alter-configs" | "create-topics" | "create-partitions" }
+  { kind: "alter-configs" | "create-topics" | "create-partitions" | "delete-topics" }
 >;
 
 /** Placing a topic takes about as long as validating this many configs. */
 const placementWork = 10;
+/** Deleting one takes every node about as long as validating this many. */
+const deletionWork = 4;
 /** Validating or merging this many characters of a list takes about as long as one config. */
 const charsPerWork = 32;
 /** So does visiting this many partitions. */
@@ -31,11 +33,21 @@ const resourceSizeMax = 1024 * 1024;
 
 export function isBulk(command: Command): command is BulkCommand {
   const { kind } = command;
-  return kind === "alter-configs" || kind === "create-topics" || kind === "create-partitions";
+  return (
+    kind === "alter-configs" ||
+    kind === "create-topics" ||
+    kind === "create-partitions" ||
+    kind === "delete-topics"
+  );
 }
 
 /** The cost of planning each resource. A short config is 1, even an unchanged one. */
 export function planningWorkOf(image: ClusterImage, command: BulkCommand): number[] {
+  if (command.kind === "delete-topics")
+    return command.topics.map(
+      (id) =>
+        deletionWork + Math.floor((image.topicById(id)?.slots.length ?? 0) / partitionsPerWork),
+    );
   if (command.kind === "create-partitions")
     return command.topics.map((topic) => {
       const added = topic.count - (image.topicByName(topic.name)?.slots.length ?? topic.count);
@@ -81,6 +93,7 @@ function sizeOf(value: unknown): number {
 
 /** One resource cannot be split. Returns an error if one is too large for the control thread. */
 export function validateResourceSizes(command: BulkCommand): CommandResult | null {
+  if (command.kind === "delete-topics") return null;
   const resources = command.kind === "alter-configs" ? command.changes : command.topics;
   const large = resources.find((resource) => sizeOf(resource) > resourceSizeMax);
   if (large === undefined) return null;
@@ -129,6 +142,8 @@ function sliceOf(command: BulkCommand, start: number, end: number): BulkCommand 
     return { ...command, changes: command.changes.slice(start, end) };
   if (command.kind === "create-topics")
     return { ...command, topics: command.topics.slice(start, end) };
+  if (command.kind === "delete-topics")
+    return { ...command, topics: command.topics.slice(start, end) };
   return { ...command, topics: command.topics.slice(start, end) };
 }
 
@@ -142,6 +157,10 @@ export function joinOutcomes(
   if (kind === "alter-configs") {
     const results = outcomes.flatMap((each) => (each.kind === kind ? each.changes : []));
     return { kind, changes: command.changes.map((_, i) => results[i] ?? rest) };
+  }
+  if (kind === "delete-topics") {
+    const results = outcomes.flatMap((each) => (each.kind === kind ? each.topics : []));
+    return { kind, topics: command.topics.map((_, i) => results[i] ?? rest) };
   }
   if (kind === "create-partitions") {
     const results = outcomes.flatMap((each) => (each.kind === kind ? each.topics : []));
