@@ -96,7 +96,7 @@ test("transaction floods: producers that have only a marker take a small part of
   cluster.tick(500);
   expect(new TestProducer(cluster, 2).produce(0)).toBe(0);
   expect(restarted.heldBy("transaction markers")).toBe(1000);
-  expect(restarted.used).toBeLessThan(1200);
+  expect(restarted.used).toBeLessThan(1300);
 });
 
 test.each([1, 2] as const)(

@@ -7,7 +7,8 @@ import {
   batchesPerProducerMax,
 } from "../../base/limits.ts";
 import { run, Signal } from "../../base/steps.ts";
-import { isNextSequence, ProducerTable } from "./producers.ts";
+import { cellBytes, rowBytes } from "./producer_rows.ts";
+import { isNextSequence, openTransactionBytes, ProducerTable } from "./producers.ts";
 
 const manyProducers = 20_000;
 
@@ -201,4 +202,28 @@ test("partition: a large snapshot is loaded over several ticks", () => {
   let ticks = 0;
   for (; loaded.length === 0; ticks += 1) ticked.notify();
   expect([ticks, loaded[0]?.snapshot()]).toEqual([4, table.snapshot()]);
+});
+
+test("producers: an open transaction is charged until its marker, also after a load", () => {
+  const table = new ProducerTable();
+  const chargesOf = (charged: ProducerTable) => {
+    const total = { bytes: 0 };
+    charged.chargeTo((_, bytes) => (total.bytes += bytes));
+    return total;
+  };
+  const total = chargesOf(table);
+  for (const offset of [0, 1]) {
+    table.transactions.recordBatch(1, offset, 5);
+    table.recordBatch(1, 0, offset, 1, offset, 5, 5, "User:a");
+  }
+  const producerBytes = rowBytes + 2 * cellBytes;
+  expect(total.bytes).toBe(producerBytes + openTransactionBytes);
+  expect(chargesOf(ProducerTable.fromSnapshot(table.snapshot(), 2) ?? table)).toEqual(total);
+  table.recordMarker(
+    { producerId: 1, producerEpoch: 0, coordinatorEpoch: 0, isCommit: true },
+    2,
+    5,
+    5,
+  );
+  expect(total.bytes).toBe(producerBytes);
 });

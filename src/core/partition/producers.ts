@@ -78,8 +78,11 @@ const keyBytes = 80;
  */
 const evictedKeyBytes = producerSnapshotIntervalRatio * (producerBytes + batchBytes);
 
+/** An entry of `TransactionIndex.open`, with its alias. */
+export const openTransactionBytes = 160;
+
 /** The low bits of a row's flags. The others are its index in `#owners`. */
-const Flag = { hasMarker: 1, endsWithMarker: 2, ownerShift: 2 } as const;
+const Flag = { hasMarker: 1, endsWithMarker: 2, hasTransaction: 4, ownerShift: 3 } as const;
 
 export class ProducerTable {
   #rows = new ProducerRows();
@@ -249,7 +252,7 @@ export class ProducerTable {
 
   /**
    * Records an appended batch. `wall` is the Unix time in ms from which the producer's expiry
-   * counts. `owner` is charged for a new producer.
+   * counts. `owner` is charged for a new producer. Record a transactional batch in `transactions` first.
    */
   recordBatch(
     producerId: number,
@@ -278,6 +281,14 @@ export class ProducerTable {
     rows.setNarrow(batch, Narrow.link, rows.linkOf(row));
     rows.setNarrow(row, Narrow.link, batch);
     rows.setNarrow(row, Narrow.flags, rows.narrow(row, Narrow.flags) & ~Flag.endsWithMarker);
+    if (this.isInTransaction(producerId)) this.#chargeTransaction(row, true);
+  }
+
+  #chargeTransaction(row: number, isOpen: boolean): void {
+    const flags = this.#rows.narrow(row, Narrow.flags);
+    if (isOpen === ((flags & Flag.hasTransaction) !== 0)) return;
+    this.#rows.setNarrow(row, Narrow.flags, flags ^ Flag.hasTransaction);
+    this.#charge(row, isOpen ? openTransactionBytes : -openTransactionBytes);
   }
 
   /**
@@ -295,6 +306,7 @@ export class ProducerTable {
     const row = this.#touch(marker.producerId, marker.producerEpoch, lastSeen, owner);
     this.#setMarker(row, marker.coordinatorEpoch, true);
     this.transactions.recordMarker(marker, offset);
+    this.#chargeTransaction(row, false);
   }
 
   #setMarker(row: number, coordinatorEpoch: number, isLast: boolean): void {
@@ -332,6 +344,7 @@ export class ProducerTable {
   /** Releases all of a producer but its row. */
   #release(row: number): void {
     this.#dropBatches(row);
+    this.#chargeTransaction(row, false);
     const wasKeyed = this.#keyed.delete(this.#rows.wide(row, Wide.id));
     this.#charge(row, -rowBytes - (wasKeyed ? keyBytes : 0));
   }
@@ -496,6 +509,10 @@ export class ProducerTable {
           if (row !== noCell) table.#setMarker(row, coordinatorEpoch, timestamp >= 0);
         },
       );
+    for (const id of table.#transactions?.open.keys() ?? []) {
+      const row = table.#rows.find(id);
+      if (row !== noCell) table.#chargeTransaction(row, true);
+    }
     return table.#transactions === null ? null : table;
   }
 
