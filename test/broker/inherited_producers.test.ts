@@ -1,9 +1,10 @@
 // Producers that a new leader has not loaded yet still limit what a client can add (ADR 81).
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, offset, partitionIndex, slot } from "../../src/base/ids.ts";
-import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
+import { DataThread } from "../sim/node/data_thread.ts";
+import { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { Table } from "./compaction_fixture.ts";
 import { batchOf, produceBatch, produceRequest } from "./data_requests.ts";
 
@@ -120,4 +121,30 @@ test("inherited producers: a stalled load delays new producers for a bounded tim
   expect(fill(node, 1)).toBe(count);
   expect(node.heldReads).toHaveLength(1);
   expect([...partitions.producers.blockedSlots()]).toEqual([]);
+});
+
+test("inherited producers: a partition that never opens does not disable the throttle", () => {
+  let node = start(3);
+  produce(node, 0, 7);
+  using held = spyOn(ScriptedNode.prototype, "open").mockImplementation(() => {});
+  node = node.powerCut();
+  node.cluster.tick(50);
+  const openLate = (index: number): void => {
+    const args = held.mock.calls.find(([, , partition]) => partition === index);
+    if (args === undefined) throw new Error("the node did not try to open the partition");
+    DataThread.prototype.open.apply(node, args);
+    node.runUntilIdle();
+  };
+  const isThrottledAfter = (first: number): boolean => {
+    for (let id = first; id < first + 100; id += 1)
+      if (produce(node, 1, id)?.errorCode === ErrorCode.NOT_ENOUGH_REPLICAS) return true;
+    return false;
+  };
+  poolOf(node);
+  openLate(1);
+  expect(isThrottledAfter(0)).toBe(true);
+  node.cluster.tick(31_000, 1000);
+  expect(isThrottledAfter(100)).toBe(false);
+  openLate(0);
+  expect(isThrottledAfter(200)).toBe(true);
 });

@@ -279,9 +279,13 @@ export class ProducerStates implements PartitionFeature {
     if (!isLarge && pool.used - pool.heldBy(nodeOwner) <= pool.capacity / 4) return;
     // The next leader's background load needs a snapshot, so one must follow this append.
     if (!table.hasSnapshotProducers) table.bytesSinceSnapshot = Infinity;
-    if (this.#uncounted.size === 0) return;
-    this.#background ??= { startedAt: this.#env.now, addedBytes: 0 };
-    if (isLarge) this.#background.addedBytes += rowBytes + cellBytes;
+    this.startBackgroundLoads();
+    if (isLarge && this.#background !== null) this.#background.addedBytes += rowBytes + cellBytes;
+  }
+
+  /** Has the next ticks load the partitions that may have uncharged producers. Simulations call it. */
+  startBackgroundLoads(): void {
+    if (this.#uncounted.size > 0) this.#background ??= { startedAt: this.#env.now, addedBytes: 0 };
   }
 
   #isLarge(owner: string): boolean {
@@ -301,14 +305,17 @@ export class ProducerStates implements PartitionFeature {
     );
   }
 
-  #loadInBackground(): void {
+  #loadInBackground(startedAt: number): void {
+    const isOverdue = this.#env.now >= startedAt + backgroundWaitMsMax;
     let room = backgroundLoadsMax;
     for (const slot of this.#uncounted) {
       if (room === 0) return;
-      if (!this.#logs.isLeader(slot)) this.#uncounted.delete(slot);
-      else if (this.#logs.isOpen(slot)) {
+      if (this.#logs.isOpen(slot)) {
         const load = this.#loads.get(slot) ?? this.#load(slot, backgroundOwner);
         if (load.isBackground) room -= 1;
+      } else if (isOverdue || !this.#logs.isLeader(slot)) {
+        // These loads must end, or later ones would throttle no client. Opening adds the slot again.
+        this.#uncounted.delete(slot);
       }
     }
     if (this.#uncounted.size === 0) this.#background = null;
@@ -395,7 +402,7 @@ export class ProducerStates implements PartitionFeature {
 
   tick(): void {
     const { now } = this.#env;
-    if (this.#background !== null) this.#loadInBackground();
+    if (this.#background !== null) this.#loadInBackground(this.#background.startedAt);
     if (this.#expiring === null) {
       if (now < this.#expireAt) return;
       const intervalMs = Math.max(1000, this.#expirationMs * snapshotDelayRatio);
