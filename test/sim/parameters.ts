@@ -53,6 +53,12 @@ export function drawParameters(
   unused.delete("machines");
   if (!Number.isInteger(machines) || machines < 0) throw new Error("machines must be a count");
 
+  const everyFourth = (name: string, remainder: number): number => {
+    unused.delete(name);
+    const isChosen = seed % 4 === remainder && Object.keys(overrides).length === 0;
+    return Number(overrides[name] ?? isChosen);
+  };
+
   // A run with fixed nodes, faults or workloads has an outage only on request.
   const isFixed = ["nodes", "faults", "workloads"].some((name) => name in overrides);
   const domain = machines > 0 ? "machine" : "rack";
@@ -127,6 +133,10 @@ export function drawParameters(
     drawn.strategy === "per_record_coordinator" && nodes >= 5 && drawn.blockShift === 5;
   const parameters = {
     ...drawn,
+    /** 1: a node opens one new partition per tick, unless a request or a peer needs another. */
+    slowOpens: everyFourth("slowOpens", 2),
+    /** 1: leaders load all producer state in the background, as if the pool were filling up. */
+    backgroundLoads: everyFourth("backgroundLoads", 3),
     nodesetSize: drawn.partitions === 1 ? 4 : 9,
     /** 1: the last node is a dedicated coordinator. */
     coordinators: Number(hasCoordinator && !hasOutage && drawn.racks + machines === 0),
@@ -222,6 +232,10 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       // Write a producer snapshot every few batches.
       thread.node.broker.partitions.producers.snapshotInterval = { bytes: 500, times: 1 };
       const { blocks, cleaner, chunks, reads } = thread.node.broker.partitions;
+      const { streams, producers, features } = thread.node.broker.partitions;
+      if (parameters.slowOpens === 1) streams.assignedPerTick = 1;
+      if (parameters.backgroundLoads === 1)
+        features.register({ tick: () => producers.startBackgroundLoads() });
       blocks.blockBytes = 200;
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
       chunks.pageBytes = parameters.chunkPageBytes;
