@@ -231,20 +231,19 @@ describe("group log", () => {
     () => {
       const again = startCoordinatorWith(1).powerCut();
       const beat = { groupId: "g", generationId: 1, memberId: "m", groupInstanceId: null };
+      again.heldReads = [];
       const calls = Array.from({ length: coordinatorRequestsParkedMax + 1 }, () =>
         again.send("Heartbeat", 4, beat),
       );
       again.runUntilIdle();
-      const codes = new Map(
-        again.responses.map(({ call, response }) => [
-          call,
-          (response as { errorCode: number }).errorCode,
-        ]),
-      ); // proof: heartbeats only
-      expect(codes.get(calls.at(-1) as Call)).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE); // proof: sent above
-      expect(new Set(calls.slice(0, -1).map((call) => codes.get(call)))).toEqual(
-        new Set([ErrorCode.UNKNOWN_MEMBER_ID]),
-      );
+      expect(again.responses).toMatchObject([
+        { call: calls.at(-1), response: { errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE } },
+      ]);
+      again.releaseReads();
+      expect(again.responses).toHaveLength(calls.length);
+      expect(again.responses[1]?.response).toMatchObject({
+        errorCode: ErrorCode.UNKNOWN_MEMBER_ID,
+      });
     },
     longMs,
   );

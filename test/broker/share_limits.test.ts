@@ -127,6 +127,8 @@ test("share limits: by_duration lookups take their owner's window", () => {
   const count = lookupsPerOwnerMax + 20;
   const topicsWith = createWide(cluster, count, 1);
   enqueue(cluster, 1);
+  // Loads the coordinator.
+  cluster.tick(10);
   const node = cluster.node(1);
   const sendAs = usersOf(node);
   const lookup = spyOn(node, "lookup");

@@ -91,6 +91,12 @@ const appendTimeoutMs = 5_000;
  * never be caught up, which the transactions of other owners need.
  */
 const batchesPerOwnerMax = parkedBatchesMax / 2;
+/**
+ * The state that an owner's requests may visit when a load ends. Each counts with the whole state of its
+ * key, and with a fixed amount for work such as the first slice of an assignor.
+ */
+const resumedBytesMax = 256 * 1024;
+const resumedRequestBytes = 4096;
 /** Backoff before a failed load is retried in the background. */
 const loadRetryMs = 5_000;
 
@@ -200,8 +206,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
 
   #admit(shard: S, { waiter, plan, sender, key }: ShardRequest<S, R, E>, wasParked = false): void {
     const { pendingResults } = this.#host;
-    const [call, owner] =
-      sender === null || typeof sender === "string" ? [null, sender] : [sender, ownerOf(sender)];
+    const [call, owner] = partsOf(sender);
     const payer = owner ?? this.#memory.payerOf(key);
     const hasRoom =
       this.#backlog.hasRoom(payer) &&
@@ -541,11 +546,38 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#execute(shard, (_, operation) => shard.finishLoading(operation));
     const parked = this.#parked;
     this.#parked = [];
-    for (const each of parked) {
+    this.#resume(shard, parked);
+  }
+
+  /**
+   * These requests run in one step, outside the time slices of their owners. So each owner gets a
+   * limited amount of work, and retries the rest.
+   */
+  #resume(shard: S, parked: readonly ShardRequest<S, R, E>[]): void {
+    const visited = new NameMap<string | null, number>();
+    let admitted: Call | undefined;
+    for (const request of parked) {
+      const { waiter, sender, key } = request;
       // An earlier request may have unloaded the shard, which already failed the rest.
-      if (this.#waiting.has(each.waiter) && this.#shard === shard) this.#admit(shard, each, true);
+      if (!this.#waiting.has(waiter) || this.#shard !== shard) continue;
+      // `PendingResults` limits the further keys of one call.
+      if (sender !== admitted) {
+        const [call, owner] = partsOf(sender);
+        const bytes = visited.get(owner) ?? 0;
+        if (bytes >= resumedBytesMax) {
+          this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+          continue;
+        }
+        visited.set(owner, bytes + resumedRequestBytes + this.#memory.bytesOf(key));
+        admitted = call ?? undefined;
+      }
+      this.#admit(shard, request, true);
     }
   }
+}
+
+function partsOf(sender: Sender): [call: Call | null, owner: string | null] {
+  return sender === null || typeof sender === "string" ? [null, sender] : [sender, ownerOf(sender)];
 }
 
 /** An ID may have 32 KB, and a rejected request can be retried many times. */
