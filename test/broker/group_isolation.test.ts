@@ -405,6 +405,21 @@ test("group isolation: a load parses the subscriptions of large groups over seve
   expect(known()).toBe(3);
 });
 
+test("group isolation: an owner's timers rest after they have parsed many topic names", () => {
+  const shard = new Coordinator();
+  const ids = namesOf(3);
+  for (const id of ids) shard.loadClassic(id, 1, namesOf(10_000), new Uint8Array());
+  shard.reload();
+  const known = () => ids.filter((id) => !shard.shard.membershipOf(id).isSubscribedTo("t")).length;
+  const counts = [known()];
+  for (let i = 0; i < 30; i += 1) {
+    shard.advance(10);
+    counts.push(known());
+  }
+  const ticksWith = (count: number) => counts.filter((each) => each === count).length;
+  expect(Math.min(ticksWith(1), ticksWith(2), ticksWith(3))).toBeGreaterThan(4);
+});
+
 test("group isolation: an upgrade needs the memory for its partitions, and has a limit on them", () => {
   const shard = new Coordinator({ t: 1000 });
   shard.loadClassic("g", 10, ["t"], assignmentTo("t", 1000));

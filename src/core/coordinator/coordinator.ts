@@ -62,6 +62,7 @@ import {
 import {
   joinError,
   onTimer,
+  parsingOwnerOf,
   startRebalance,
   updateSubscribed,
   resetSessionTimer,
@@ -415,8 +416,10 @@ export class Shard {
     const { timers } = this.#state;
     const delays = new Map<Group, number>();
     timers.advance(operation.now, (timer) => {
-      const delayMs = delays.get(timer.group) ?? this.#reserve(timer.group);
-      delays.set(timer.group, delayMs);
+      const { group, kind } = timer;
+      const owner = kind === "parse" ? parsingOwnerOf(group) : ownerOfGroup(this.#state, group);
+      const delayMs = delays.get(group) ?? this.#reserve(owner, group);
+      delays.set(group, delayMs);
       if (delayMs === 0) onTimer(this.#state, operation, timer);
       else timers.set(timer, operation.now + delayMs);
     });
@@ -463,8 +466,7 @@ export class Shard {
   }
 
   /** Returns how many ms a step that may visit all members of the classic group has to wait. */
-  #reserve(group: Group): number {
-    const owner = ownerOfGroup(this.#state, group);
+  #reserve(owner: string, group: Group): number {
     return this.#state.settings.work.reserve(owner, costOf(group.membersBytes));
   }
 
@@ -525,7 +527,7 @@ export class Shard {
       group.protocol ??= "";
     }
     if (stored.leader !== null && group.members.has(stored.leader)) group.leader = stored.leader;
-    const delayMs = group.members.size === 0 ? 0 : this.#reserve(group);
+    const delayMs = group.members.size === 0 ? 0 : this.#reserve(parsingOwnerOf(group), group);
     if (delayMs === 0) updateSubscribed(this.#state, group);
     else this.#state.timers.set(group.parseTimer, operation.now + delayMs);
     logEvent(operation, "group-loaded", group, "");

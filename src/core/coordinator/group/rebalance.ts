@@ -5,6 +5,7 @@
 import { assert, assertNever } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { embeddedElementsMax } from "../../../base/limits.ts";
+import type { ElementBudget } from "../../../wire/codec.ts";
 import { NameSet } from "../../../base/name_map.ts";
 import {
   type GroupTimer,
@@ -296,10 +297,20 @@ export function onTimer(state: ShardState, operation: Operation, timer: GroupTim
   removeIfUnused(state, group);
 }
 
+/** The job cost of parsing an element. A name of four bytes counts as five, so its size says little. */
+const elementCost = 12;
+
+/** Loaded groups take turns of their own, so that they do not postpone each other's timeouts. */
+export function parsingOwnerOf(group: Group): string {
+  return group.writer ?? "loaded groups";
+}
+
 /** Without the memory for them, the topics stay unknown, so all offsets count as in use. */
 export function updateSubscribed(state: ShardState, group: Group): void {
-  const { memory } = state.settings;
-  const topics = subscribedTopicsOf(state, group);
+  const { memory, work } = state.settings;
+  const elements = { left: embeddedElementsMax };
+  const topics = subscribedTopicsOf(state, group, elements);
+  work.charge(parsingOwnerOf(group), elementCost * (embeddedElementsMax - elements.left));
   const growth = namesBytes(topics) - namesBytes(group.subscribed);
   const hasRoom =
     group.writer === null
@@ -309,10 +320,13 @@ export function updateSubscribed(state: ShardState, group: Group): void {
 }
 
 /** Returns the union of the members' subscriptions, or null if they are malformed or too many. */
-function subscribedTopicsOf(state: ShardState, group: Group): ReadonlySet<string> | null {
+function subscribedTopicsOf(
+  state: ShardState,
+  group: Group,
+  elements: ElementBudget,
+): ReadonlySet<string> | null {
   if (group.protocolType !== consumerProtocolType) return null;
   const topics = new NameSet<string>();
-  const elements = { left: embeddedElementsMax };
   for (const member of group.members.values()) {
     const subscription = state.subscribedTopics(member.metadata(group.protocol), elements);
     if (subscription === null) return null;

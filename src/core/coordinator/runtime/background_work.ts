@@ -11,6 +11,8 @@ export type Job<T = void> = Generator<number, T, void>;
 /** A few milliseconds. */
 const workPerTick = 100_000;
 const tickMs = 10;
+/** One second. Requests add to a debt without waiting for it. */
+const debtMax = 100 * workPerTick;
 /** Jobs of requests that are waiting, in all and for one client. Each holds its request. */
 const requestJobsMax = 32;
 const requestJobsPerClientMax = 4;
@@ -42,6 +44,8 @@ export interface ShardWork {
    * this tick, and otherwise the ms after which to try again.
    */
   reserve(owner: string, cost: number): number;
+  /** Books work whose cost is known only afterward. `reserve` counts it until ticks have paid it off. */
+  charge(owner: string, cost: number): void;
 }
 
 /** Runs a job for one tick's worth of work. Returns its result, or else the cost so far. */
@@ -61,6 +65,8 @@ export class BackgroundWork {
   readonly #requesters = new Map<Entry, Requester>();
   /** By owner, since the last tick. */
   readonly #reserved = new NameMap<string, number>();
+  /** By owner. Each is positive. */
+  readonly #debts = new NameMap<string, number>();
   /** The work that jobs may still do on arrival until the next tick. */
   #immediateBudget = workPerTick;
   /** Negative after a step that overran a tick. The following ticks make up for it. */
@@ -75,6 +81,7 @@ export class BackgroundWork {
       run: (owner, job) => this.#runNow(this.#add({ owner, job, slot })),
       hasJobs: (owner) => this.#queues.has(owner),
       reserve: (owner, cost) => this.reserve(owner, cost),
+      charge: (owner, cost) => this.#addDebt(owner, cost),
     };
   }
 
@@ -82,7 +89,13 @@ export class BackgroundWork {
   reserve(owner: string, cost: number): number {
     const reserved = this.#reserved.get(owner) ?? 0;
     this.#reserved.set(owner, reserved + cost);
-    return tickMs * Math.floor(reserved / workPerTick);
+    return tickMs * Math.floor((reserved + (this.#debts.get(owner) ?? 0)) / workPerTick);
+  }
+
+  #addDebt(owner: string, cost: number): void {
+    const debt = Math.min((this.#debts.get(owner) ?? 0) + cost, debtMax);
+    if (debt > 0) this.#debts.set(owner, debt);
+    else this.#debts.delete(owner);
   }
 
   /**
@@ -116,6 +129,8 @@ export class BackgroundWork {
 
   tick(): void {
     this.#reserved.clear();
+    if (this.#debts.size > 0)
+      for (const owner of this.#debts.keys()) this.#addDebt(owner, -workPerTick);
     this.#budget = Math.min(this.#budget, 0) + workPerTick;
     this.#immediateBudget = Math.min(this.#immediateBudget, 0) + workPerTick;
     for (const [owner, queue] of this.#queues) {
