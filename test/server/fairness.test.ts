@@ -9,6 +9,7 @@ import {
   requestElementsMax,
 } from "../../src/base/limits.ts";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
+import { TimeSlices } from "../../src/server/access/time_slices.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
@@ -59,6 +60,15 @@ test("server: a flood of requests is served in order without starving other conn
     ...Array.from({ length: pipelinedRequestsPerSecondMax }, () => 0),
     ...Array.from({ length: requestCount - 1 - pipelinedRequestsPerSecondMax }, () => 1),
   ]);
+});
+
+test("server: an owner rests after a small request that took long", () => {
+  const node = new InProcessNode({});
+  let clock = 0;
+  node.host.slices = new TimeSlices(node.host, () => clock);
+  spyOn(node.host, "request").mockImplementation(() => void (clock += 300));
+  node.receive(node.connect(new MemorySocket()), metadataRequests(1));
+  expect(node.delays).toContain(300);
 });
 
 test("server: a request with too many names closes its connection", () => {

@@ -372,7 +372,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   admit(bytes: Uint8Array, start: number, end: number): boolean {
     if (this.#isClosed || this.#isFinishing || this.throttle.isMuted) return false;
     if (this.#cancelSliceWait !== null) return false;
-    const isProduce = bytes[start] === 0 && bytes[start + 1] === produceKey;
+    const isProduce = isProduceFrame(bytes, start);
     const inFlight = this.#nextRequest - this.#nextResponse;
     if (inFlight > 0 && (this.#isExclusive || !isProduce)) return false;
     if (this.#hasStartedThisTurn && !isProduce) {
@@ -418,7 +418,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   }
 
   onFrame(bytes: Uint8Array, start: number, end: number): void {
-    if (!isExpensive(bytes, start, end)) return this.#onRequest(bytes, start, end);
+    if (isProduceFrame(bytes, start)) return this.#onRequest(bytes, start, end);
+    // A small request can take long too, because it may visit a large group or session.
     this.#host.slices.measure(this.owner, () => this.#onRequest(bytes, start, end));
   }
 
@@ -658,6 +659,9 @@ function encode(
 
 /** Whether this frame is large enough to have many elements. Produce is mostly bytes. */
 function isExpensive(bytes: Uint8Array, start: number, end: number): boolean {
-  const isProduce = bytes[start] === 0 && bytes[start + 1] === produceKey;
-  return !isProduce && end - start > expensiveRequestBytesMin;
+  return !isProduceFrame(bytes, start) && end - start > expensiveRequestBytesMin;
+}
+
+function isProduceFrame(bytes: Uint8Array, start: number): boolean {
+  return bytes[start] === 0 && bytes[start + 1] === produceKey;
 }
