@@ -2,6 +2,7 @@
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, spyOn, test } from "bun:test";
+import { Budget } from "../../src/base/budget.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import {
   namedElementWeight,
@@ -9,6 +10,7 @@ import {
   requestElementsMax,
 } from "../../src/base/limits.ts";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
+import { AbandonedRequests } from "../../src/server/access/abandoned_requests.ts";
 import { TimeSlices } from "../../src/server/access/time_slices.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
@@ -69,6 +71,18 @@ test("server: an owner rests after a small request that took long", () => {
   spyOn(node.host, "request").mockImplementation(() => void (clock += 300));
   node.receive(node.connect(new MemorySocket()), metadataRequests(1));
   expect(node.delays).toContain(300);
+});
+
+test("server: an owner cannot leave any number of small requests waiting by disconnecting", () => {
+  const node = new InProcessNode({});
+  Object.assign(node.host, { abandoned: new AbandonedRequests(new Budget(400_000)) });
+  const started = spyOn(node.host, "request").mockImplementation(() => {});
+  for (let i = 0; i < 200; i += 1) {
+    const connection = node.connect(new MemorySocket());
+    node.receive(connection, metadataRequests(1));
+    node.disconnect(connection);
+  }
+  expect(started.mock.calls.length).toBeWithin(50, 100);
 });
 
 test("server: a request with too many names closes its connection", () => {

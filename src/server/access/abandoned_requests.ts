@@ -1,10 +1,13 @@
 // A request can outlive its connection, for example while it waits for a lookup or a coordinator. It
 // stays charged to its owner until the node responds, so that disconnecting frees nothing early.
 
-import type { Budget } from "../../base/budget.ts";
+import { Budget } from "../../base/budget.ts";
+import { smallRequestBytesMax } from "../../base/limits.ts";
 
 /** Longer than a request waits with its contents. One that a disconnect cancels gets no response. */
 const holdMsMax = 30_000;
+/** The call and its callbacks, which the connection's own charge has covered until it closed. */
+const callBytes = 1024;
 
 interface Held {
   readonly owner: string;
@@ -16,28 +19,35 @@ export class AbandonedRequests {
   readonly #requests: Budget;
   /** By connection, oldest first. */
   readonly #held = new Map<number, Held>();
-  readonly #bytesByOwner = new Map<string, number>();
+  /** The part of `#requests` that large requests hold. */
+  readonly #large = new Budget(Infinity);
+  /** Separate from the pool, which an owner could fill with them: no small request has to wait for room. */
+  readonly #small: Budget;
 
   constructor(requests: Budget) {
     this.#requests = requests;
+    this.#small = new Budget(requests.capacity / 4);
   }
 
-  /** These charges cannot be evicted, so such an owner must not start another large request. */
-  isFull(owner: string): boolean {
-    return (this.#bytesByOwner.get(owner) ?? 0) > this.#requests.capacity / 4;
+  /** These charges cannot be evicted, so such an owner must not start another request of `bytes`. */
+  isFull(owner: string, bytes: number): boolean {
+    if (bytes > smallRequestBytesMax)
+      return this.#large.heldBy(owner) > this.#requests.capacity / 4;
+    const small = this.#small;
+    return small.heldBy(owner) > small.smallHoldingMax && small.roomFor(owner) === 0;
   }
 
   /** `now` is monotonic ms. */
   hold(connection: number, owner: string, bytes: number, now: number): void {
     this.#held.set(connection, { owner, bytes, until: now + holdMsMax });
-    this.#charge(owner, bytes);
+    this.#charge(owner, bytes, 1);
   }
 
   release(connection: number): void {
     const held = this.#held.get(connection);
     if (held === undefined) return;
     this.#held.delete(connection);
-    this.#charge(held.owner, -held.bytes);
+    this.#charge(held.owner, held.bytes, -1);
   }
 
   sweep(now: number): void {
@@ -47,10 +57,8 @@ export class AbandonedRequests {
     }
   }
 
-  #charge(owner: string, bytes: number): void {
-    this.#requests.charge(owner, bytes);
-    const total = (this.#bytesByOwner.get(owner) ?? 0) + bytes;
-    if (total === 0) this.#bytesByOwner.delete(owner);
-    else this.#bytesByOwner.set(owner, total);
+  #charge(owner: string, bytes: number, sign: 1 | -1): void {
+    if (bytes <= smallRequestBytesMax) return this.#small.charge(owner, sign * (bytes + callBytes));
+    for (const budget of [this.#requests, this.#large]) budget.charge(owner, sign * bytes);
   }
 }

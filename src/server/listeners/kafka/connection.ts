@@ -117,7 +117,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #nextResponse = 0;
   /** The last request was not a Produce, so no request may start until it completes. */
   #isExclusive = false;
-  /** The last request is large, and the node does not drop its contents on a disconnect. */
+  /** The node may keep the last request's contents after a disconnect. */
   #mayOutlive = false;
   /** A request other than Produce has started in this event loop turn. */
   #hasStartedThisTurn = false;
@@ -465,12 +465,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const decodedBytes =
       bytesOfElements(elementsMax - elements.left) + (api.key === produceKey ? 0 : to);
     const heldBytes = end - start + decodedBytes;
-    this.#mayOutlive =
-      heldBytes > smallRequestBytesMax &&
-      api.key !== produceKey &&
-      api.key !== fetchKey &&
-      this.#isAdmitted;
-    if (this.#mayOutlive && this.#host.abandoned.isFull(this.owner))
+    this.#mayOutlive = api.key !== produceKey && api.key !== fetchKey && this.#isAdmitted;
+    if (this.#mayOutlive && this.#host.abandoned.isFull(this.owner, heldBytes))
       return this.close("request memory exhausted");
     const order = this.#startRequest(api.key !== produceKey, heldBytes);
     const call = {
