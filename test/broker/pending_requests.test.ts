@@ -4,12 +4,13 @@ import { expect, spyOn, test } from "bun:test";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
+import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { batchOf, createTopic, produceBatch, withTopic } from "./data_requests.ts";
 import { idOf } from "./group_requests.ts";
-import { earliest, startQueue } from "./share_requests.ts";
+import { earliest, enqueue, startQueue, Worker } from "./share_requests.ts";
 import { begin, slotOf } from "./transaction_requests.ts";
 
 const producer = { producerId: 7, producerEpoch: 0, baseSequence: 0 };
@@ -122,3 +123,38 @@ for (const [api, start] of Object.entries(requests))
         expect(poll()).toBeDefined();
       }
   });
+
+test.each(["Fetch", "ShareFetch"])(
+  "pending requests: a read does not keep the request of a closed connection (%s)",
+  (api) => {
+    const cluster = startQueue();
+    const node = cluster.node(1);
+    enqueue(cluster, 1);
+    const read = spyOn(node.disk, "read").mockImplementation(() => {});
+    const send = spyOn(node, "send");
+    requests[api]?.(node, [0]);
+    cluster.tick(100);
+    const call = send.mock.results[0]?.value as Call<{ topics?: unknown[] }>;
+    expect([read.mock.calls.length, call.request.topics?.length]).toEqual([1, 1]);
+    node.disconnect(call.connection);
+    expect(call.request.topics ?? []).toBeEmpty();
+  },
+);
+
+test("pending requests: a share fetch does not start to wait after its connection has closed", () => {
+  const cluster = startQueue();
+  const worker = new Worker(cluster, "a");
+  enqueue(cluster, 1);
+  expect(worker.take()).toBe("0-0");
+  worker.node.autoSync = false;
+  const topics = worker.acknowledging(0, 0, 1);
+  const poll = worker.startFetch({ topics, maxWaitMs: 300_000 });
+  const first = worker.connection;
+  worker.connection = 9999;
+  worker.start("ShareAcknowledge", { topics: [] });
+  worker.node.disconnect(first);
+  expect(poll()).toBeUndefined();
+  worker.node.autoSync = true;
+  cluster.tick(100);
+  expect(poll()?.responses[0]?.partitions[0]?.acknowledgeErrorCode).toBe(ErrorCode.NONE);
+});

@@ -56,17 +56,6 @@ export function defineHandler<Q, R>(
   return { name, handle: (broker, call) => handle(broker, call as Call<Q, R>) }; // proof: the server decodes by this name
 }
 
-/**
- * Replaces the request of a call that may wait for minutes. After a disconnect nothing is charged for
- * it, so it must not keep the client's bytes alive. Only quotas need the client ID.
- */
-export function releaseRequest<Q>(call: Call<Q, unknown>, kept: Partial<Q>): void {
-  const clientId = (call.clientId?.length ?? 0) > keptClientIdCharsMax ? null : call.clientId;
-  Object.assign(call, { request: kept, clientId });
-}
-
-const keptClientIdCharsMax = 255;
-
 /** The code that the audit log gets for a planned result that may or may not commit. */
 export function codeInDoubt(planned: number): number {
   return planned === ErrorCode.NONE ? ErrorCode.REQUEST_TIMED_OUT : planned;

@@ -17,7 +17,8 @@ import {
   type Protocol,
   Waiter,
 } from "../../coordinator/coordinator.ts";
-import { type Broker, defineHandler, releaseRequest } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { releaseRequest } from "../release_request.ts";
 import { truncateReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;

@@ -9,7 +9,8 @@ import type { SyncGroupRequest, SyncGroupResponse } from "../../../../proto/kafk
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
-import { type Broker, defineHandler, releaseRequest } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { releaseRequest } from "../release_request.ts";
 
 const protocolSince = 5;
 const noBytes = new Uint8Array(0);

@@ -19,7 +19,8 @@ import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { ApiError } from "../access/access.ts";
-import { type Broker, defineHandler, releaseRequest } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { releaseRequest } from "../release_request.ts";
 import type { FetchedPartition } from "../share/share_fetches.ts";
 import { partitionKey } from "../share/share_sessions.ts";
 import type { Acknowledged } from "../share/shares.ts";
@@ -63,7 +64,9 @@ function handle(broker: Broker, call: FetchCall): void {
       broker.reply(call, responseOf(broker, call, acknowledged, fetched), hasWaited);
       if (session.isTemporary) shares.sessions.close([session]);
     };
-    if (isClosing || request.isRenewAck) done([], false);
+    // If the session has moved on, this connection may have closed, and nothing would end the fetch.
+    const hasMoved = session.connection !== call.connection;
+    if (isClosing || hasMoved || request.isRenewAck) done([], false);
     else shares.fetches.start(call, session, done);
   });
 }

@@ -17,7 +17,7 @@ export class FetchJob {
   readonly call: FetchCall;
   /** The partitions of the latest evaluation. An incremental fetch takes them from its session. */
   parts: readonly FetchPartition[];
-  readonly session: FetchSession | null;
+  session: FetchSession | null;
   /** The response lists only partitions that changed. */
   readonly incremental: boolean;
   deadline: number;

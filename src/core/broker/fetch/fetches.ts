@@ -33,6 +33,7 @@ import type { Random } from "../../../base/random.ts";
 import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
 import type { DeferredWork } from "../deferred_work.ts";
+import { releaseRequest } from "../release_request.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf } from "../api/leader_hints.ts";
 import type { MetadataChange } from "../../metadata/metadata.ts";
@@ -200,7 +201,9 @@ export class Fetches {
       if (job.session !== null) job.session.poll = null;
       this.#unpark(job);
       this.#releaseAborted(job);
-      job.ranges = null;
+      // A read in flight keeps the job, for which nothing is charged any more.
+      [job.ranges, job.preferred, job.session, job.parts] = [null, null, null, []];
+      releaseRequest(job.call, {});
     }
   }
 

@@ -29,6 +29,7 @@ import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.t
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import { Delivery } from "../../partition/partition.ts";
 import { abortedEntryBytes, freeWakesMax, unchargedAbortedMax } from "../fetch/fetches.ts";
+import { releaseRequest } from "../release_request.ts";
 import { type Acquisition, acquireRead, type PlannedRead } from "./acquisition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
@@ -550,6 +551,9 @@ export class ShareFetches {
       if (!this.#waiters.has(loaded)) removeFrom(this.#awaited, loaded.slot, loaded);
     }
     done?.(job.parts, job.hasWaited);
+    // The read keeps the job, for which nothing is charged any more.
+    if (job.isReading)
+      releaseRequest(job.call, { ...job.call.request, topics: [], forgottenTopicsData: [] });
   }
 }
 
