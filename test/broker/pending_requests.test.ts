@@ -6,10 +6,11 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
+import { allow } from "../access/probes.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { batchOf, createTopic, produceBatch, withTopic } from "./data_requests.ts";
-import { idOf } from "./group_requests.ts";
+import { commit, commitRequest, idOf } from "./group_requests.ts";
 import { earliest, enqueue, startQueue, Worker } from "./share_requests.ts";
 import { begin, slotOf } from "./transaction_requests.ts";
 
@@ -157,4 +158,28 @@ test("pending requests: a share fetch does not start to wait after its connectio
   worker.node.autoSync = true;
   cluster.tick(100);
   expect(poll()?.responses[0]?.partitions[0]?.acknowledgeErrorCode).toBe(ErrorCode.NONE);
+});
+
+test.each([
+  ["Fetch", "Topic", "t", ErrorCode.TOPIC_AUTHORIZATION_FAILED],
+  ["ListOffsets", "Topic", "t", ErrorCode.TOPIC_AUTHORIZATION_FAILED],
+  ["OffsetCommit", "Group", "g", ErrorCode.COORDINATOR_LOAD_IN_PROGRESS],
+] as const)("pending requests: the ACL is lost during a read (%s)", (api, type, name, code) => {
+  const cluster = startQueue(earliest, 1, {
+    authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
+  });
+  enqueue(cluster, 1);
+  commit(cluster.node(1), 9, 0);
+  const node = cluster.restart(1);
+  node.heldReads = [];
+  const topics = [{ topic: "t", partitions: [{ partition: 0, partitionMaxBytes: 1000 }] }];
+  const poll = {
+    Fetch: () => begin(node, "Fetch", 12, { topics }),
+    ListOffsets: () => requests["ListOffsets"]?.(node, [0]),
+    OffsetCommit: () => begin(node, "OffsetCommit", 9, commitRequest(node, 9, 1)),
+  }[api]();
+  expect(node.heldReads).not.toBeEmpty();
+  cluster.commit({ kind: "create-acls", acls: [allow("other", ["Read", type], name)] });
+  node.releaseReads();
+  expect(JSON.stringify(poll?.())).toContain(`"errorCode":${code}`);
 });

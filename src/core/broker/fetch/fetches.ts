@@ -244,8 +244,10 @@ export class Fetches {
   }
 
   /** Nodes do not replicate with Fetch, so a replica id changes only the required permission. */
-  #isDenied(call: FetchCall, topic: string): boolean {
-    const { access } = this.#broker;
+  #isDenied(part: FetchPartition, call: FetchCall): boolean {
+    const { access, image } = this.#broker;
+    const topic = part.id === noTopicId ? part.name : image.topicById(part.id)?.name;
+    if (topic === undefined) return false;
     return (
       (isFromReplica(call) ? access.check(call, "Cluster") : access.check(call, "Topic", topic)) !==
       null
@@ -256,8 +258,7 @@ export class Fetches {
   #resolve(part: FetchPartition, call: FetchCall): void {
     const image = this.#broker.image;
     const topic = part.id === noTopicId ? image.topicByName(part.name) : image.topicById(part.id);
-    const name = part.id === noTopicId ? part.name : topic?.name;
-    if (name !== undefined && this.#isDenied(call, name)) {
+    if (this.#isDenied(part, call)) {
       part.slot = -1;
       part.code = ErrorCode.TOPIC_AUTHORIZATION_FAILED;
       return;
@@ -309,9 +310,17 @@ export class Fetches {
     if (reads.length === 0) return this.#completeOrPark(job, failed);
     // The read may find too little, and batches that commit while it runs count toward min_bytes.
     if (job.bytesMin > 1 && !failed) this.#watch(job);
+    const { authorizer } = broker.image;
+    const aclVersion = authorizer.version;
     const found = (outcomes: readonly ReadOutcome[]): void => {
       // The session's partitions may already belong to another fetch.
       if (job.isDone) return;
+      // A read from a peer or the bucket can take many seconds.
+      if (
+        authorizer.version !== aclVersion &&
+        requested.some((part) => this.#isDenied(part, job.call))
+      )
+        return this.#read(job);
       for (const [i, part] of requested.entries())
         failed = this.#onRead(job, part, outcomes[i]) || failed;
       if (job.ranges !== null && !this.#narrowRanges(job.ranges, requested, outcomes)) {

@@ -84,6 +84,11 @@ interface ShardRequest<S, R, E extends ShardEvent> {
   readonly key: string;
 }
 
+interface ParkedRequest<S, R, E extends ShardEvent> extends ShardRequest<S, R, E> {
+  /** Of the ACLs that have allowed it. */
+  readonly aclVersion: number;
+}
+
 /** How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). */
 const appendTimeoutMs = 5_000;
 /**
@@ -128,7 +133,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   /** Null unless the state is "loaded". */
   #shard: S | null = null;
   /** Requests that arrived during the load. Empty in the other states. */
-  #parked: ShardRequest<S, R, E>[] = [];
+  #parked: ParkedRequest<S, R, E>[] = [];
   /** Every request that has no response yet. */
   readonly #waiting = new Set<Reply>();
   /** In log order. The first `#staged` have been appended to the partition. */
@@ -200,7 +205,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     if (this.#parked.length >= coordinatorRequestsParkedMax)
       return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
     this.#waiting.add(waiter);
-    this.#parked.push(request);
+    this.#parked.push({ ...request, aclVersion: this.#host.image.authorizer.version });
     if (this.#state === "closed") this.#load();
   }
 
@@ -553,13 +558,18 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
    * These requests run in one step, outside the time slices of their owners. So each owner gets a
    * limited amount of work, and retries the rest.
    */
-  #resume(shard: S, parked: readonly ShardRequest<S, R, E>[]): void {
+  #resume(shard: S, parked: readonly ParkedRequest<S, R, E>[]): void {
     const visited = new NameMap<string | null, number>();
     let admitted: Call | undefined;
     for (const request of parked) {
       const { waiter, sender, key } = request;
       // An earlier request may have unloaded the shard, which already failed the rest.
       if (!this.#waiting.has(waiter) || this.#shard !== shard) continue;
+      // The retry is authorized again.
+      if (request.aclVersion !== this.#host.image.authorizer.version) {
+        this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+        continue;
+      }
       // `PendingResults` limits the further keys of one call.
       if (sender !== admitted) {
         const [call, owner] = partsOf(sender);
