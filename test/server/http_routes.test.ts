@@ -1,0 +1,306 @@
+// What the HTTP and RPC routes hold, charge and reject, on a node in this process.
+
+import { expect, spyOn, test } from "bun:test";
+import { Elysia } from "elysia";
+import { connect } from "node:net";
+import { lagFindingCodes } from "../../src/admin/admin.ts";
+import { partitionIndex } from "../../src/base/ids.ts";
+import { lagPartitionBytes } from "../../src/base/limits.ts";
+import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
+import { Users } from "../../src/core/metadata/metadata.ts";
+import { Authenticator } from "../../src/server/access/auth/authenticator.ts";
+import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
+import { newUser } from "../../src/server/access/auth/scram.ts";
+import { busy } from "../../src/server/gateway/problems.ts";
+import { Session } from "../../src/server/gateway/session.ts";
+import { authentication } from "../../src/server/listeners/http/authentication.ts";
+import { toProblem } from "../../src/server/listeners/http/errors.ts";
+import { userRoutes } from "../../src/server/listeners/http/routes/users.ts";
+import { Rpc } from "../../src/server/listeners/rpc/rpc.ts";
+import { recordStats } from "../../src/server/observability/record_stats.ts";
+import { buildBatch } from "../../src/wire/records.ts";
+import { until } from "../harness/until.ts";
+import { recordOf, startGateway } from "./in_process_gateway.ts";
+
+const { node, host, requests, responses, connections, log, gateway, app, handle, post, writer } =
+  await startGateway();
+
+test("http: an NDJSON upload ends with its login", async () => {
+  const body = new ReadableStream({ start: (to) => to.enqueue(Buffer.from('{"value":1}\n')) });
+  const headers = { "content-type": "application/x-ndjson", accept: "application/x-ndjson" };
+  const response = await handle("/v1/topics/narrow/records", { method: "POST", headers, body });
+  const chunks = response.body?.pipeThrough(new TextDecoderStream()).values();
+  expect((await chunks?.next())?.value).toEndWith("}\n");
+  expect(responses.used).toBeGreaterThan(0);
+  using isValid = spyOn(anonymousIdentity, "isValid");
+  isValid.mockReturnValue(false);
+  gateway.sweep(host.now(), Infinity);
+  expect((await Array.fromAsync(chunks ?? [])).join("")).toContain("unauthenticated");
+});
+
+test("http: an NDJSON upload is charged for each group of lines, and for its late failure", async () => {
+  const appended = Promise.withResolvers<never>();
+  using produced = spyOn(Session.prototype, "produce").mockReturnValue(appended.promise);
+  const { readable: body, writable } = new TransformStream();
+  const lines = writable.getWriter();
+  const headers = { "content-type": "application/x-ndjson", accept: "application/x-ndjson" };
+  const before = requests.used;
+  const responding = handle("/v1/topics/narrow/records", { method: "POST", headers, body });
+  const send = async (count: number): Promise<number> => {
+    while (produced.mock.calls.length < count) {
+      await lines.write(Buffer.from('{"value":1}\n'));
+      await new Promise(setImmediate);
+    }
+    return requests.used;
+  };
+  const [few, many] = [await send(10), await send(210)];
+  expect(many - few).toBeGreaterThan(150_000);
+  appended.reject(busy());
+  await until("the failures are charged", () => requests.used - many > 200_000);
+  await lines.close();
+  expect(await (await responding).text()).toContain('"done":true');
+  expect(requests.used).toBe(before);
+});
+
+test("http: unread events are charged as they were rendered", async () => {
+  const headers = { accept: "text/event-stream" };
+  const reader = (await handle("/v1/topics/wide/records?from=0:0", { headers })).body?.getReader();
+  await reader?.read();
+  await reader?.read();
+  expect(responses.used).toBeGreaterThan(500_000);
+  await reader?.cancel();
+  expect(responses.used).toBe(0);
+});
+
+test("http: an event stream ends if its client leaves before the response starts", async () => {
+  const client = new AbortController();
+  const init = { headers: { accept: "text/event-stream" }, signal: client.signal };
+  await handle("/v1/topics/narrow/records", init);
+  expect(gateway.polls.size).toBe(1);
+  client.abort();
+  expect([gateway.polls.size, connections.used]).toEqual([0, 0]);
+});
+
+test("http: a WebSocket that does not read is charged for its page and its request", async () => {
+  const socket = connect(app.server?.port ?? 0, "127.0.0.1");
+  const upgrade = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13";
+  const key = `Sec-WebSocket-Key: ${Buffer.alloc(16).toString("base64")}`;
+  socket.write(`GET /v1/stream HTTP/1.1\r\nHost: localhost\r\n${upgrade}\r\n${key}\r\n\r\n`);
+  await new Promise((resolve) => socket.once("data", resolve));
+  socket.pause();
+  const from = Array(1500).fill("0000000000:0000000000000000").join();
+  const message = Buffer.from(JSON.stringify({ op: "consume", id: 1, topic: "wide", from }));
+  // A text frame with a 16-bit length and a mask of zeros.
+  socket.write(Buffer.from([0x81, 0xfe, message.length >> 8, message.length & 255, 0, 0, 0, 0]));
+  socket.write(message);
+  await until("the page is charged", () => responses.used > 1_500_000);
+  expect(requests.used).toBeGreaterThan(3 * from.length);
+  socket.destroy();
+  await until("it is released", () => responses.used === 0 && requests.used < from.length);
+});
+
+test.each([
+  ["read", () => handle("/v1/topics/wide/records?from=earliest&limit=1&valueFormat=schema")],
+  ["search", () => post("/v1/topics/wide/search", { partition: 0, limit: 1 })],
+])("http: a %s whose ACL is removed while a worker runs returns no records", async (_, send) => {
+  const taskCount = () => recordStats.tasks.render + recordStats.tasks.scan;
+  const before = taskCount();
+  using _acl = spyOn(Session.prototype, "isAllowed").mockImplementation(
+    () => taskCount() === before,
+  );
+  expect((await send()).status).toBe(403);
+});
+
+test("http: a search has at most one range for each partition", async () => {
+  const response = await post("/v1/topics/narrow/search", { ranges: "0:0-1,0:0-1" });
+  expect(await response.text()).toContain("more entries than");
+  const malformed = await post("/v1/topics/narrow/search", { ranges: "0:0-1;" });
+  expect(await malformed.text()).toContain("ranges is malformed");
+});
+
+test("http: the member of a group poll is charged for its partitions", async () => {
+  const response = await post("/v1/groups/g/poll", { topic: "wide", waitMs: 20_000 });
+  expect(await response.text()).toContain('"offset":0');
+  expect(connections.used).toBeGreaterThan(100_000);
+});
+
+test("http: what a request builds from a small body is charged", async () => {
+  const fields = [{ name: "n".repeat(1000), type: "null" }];
+  const schema = JSON.stringify({ type: "array", items: { type: "record", name: "R", fields } });
+  const { id } = (await (await post("/registry/subjects/r/versions", { schema })).json()) as {
+    id: number;
+  };
+  const reservedBy = async (path: string, body: object): Promise<number> => {
+    using reserve = spyOn(Session.prototype, "reserve");
+    expect(await (await post(path, body)).text()).not.toContain("https://pyralog.dev/problems");
+    return reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
+  };
+  const thousand = frameWithSchemaId(id, Uint8Array.of(0xd0, 0x0f, 0)).toBase64();
+  const many = new Array(1000).fill({ value: 1 });
+  for (const [path, body, bytesMin] of [
+    ["/v1/schemas/decode", { values: [thousand] }, 1e6],
+    ["/registry/subjects/r", { schema, padding: many }, 2e5],
+    ["/v1/topics/narrow/records", { records: many }, 1e5],
+    ["/v1/groups/h/reset?dryRun=true", { to: "latest", topics: ["wide"] }, 1e5],
+  ] as const)
+    expect(await reservedBy(path, body)).toBeGreaterThan(bytesMin);
+});
+
+test("http: a lag report reserves its partitions and its text, and is built in slices", async () => {
+  const topic = "n".repeat(249);
+  node.createTopic(topic, 1000);
+  await (await post("/v1/groups/lagging/reset", { to: "latest", topics: [topic] })).text();
+  using reserve = spyOn(Session.prototype, "reserve");
+  using nextSlice = spyOn(gateway, "nextSlice");
+  const text = await (await handle("/v1/groups/lagging/lag")).text();
+  expect(JSON.parse(text).items[999]).toMatchObject({ topic, partition: 999, lag: 0 });
+  expect(JSON.stringify(JSON.parse(text))).toBe(text);
+  const reserved = reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
+  expect((reserved - 1000 * lagPartitionBytes) / text.length).toBeWithin(0.8, 1.1);
+  // One for each rule, for the other passes, and for each part of the text.
+  expect(nextSlice.mock.calls.length).toBeGreaterThanOrEqual(lagFindingCodes.length + 10);
+});
+
+test("http: a request is charged for the headers of a record that it decodes", async () => {
+  const headers = new Array(5000).fill({ key: "k", value: null });
+  const batch = buildBatch([{ ...recordOf(1), headers }]);
+  const { baseOffset } = await writer.produce(writer.topic("narrow"), partitionIndex(0), batch, -1);
+  using reserve = spyOn(Session.prototype, "reserve");
+  const response = await handle(`/v1/topics/narrow/partitions/0/records/${baseOffset}`);
+  expect(await response.json()).toMatchObject({ offset: baseOffset });
+  expect(Math.max(...reserve.mock.calls.flat())).toBeGreaterThan(500_000);
+});
+
+test("rpc: a call that is canceled before its response is read leaves no timer", async () => {
+  using started = spyOn(globalThis, "setTimeout");
+  using cleared = spyOn(globalThis, "clearTimeout");
+  const cancel = new AbortController();
+  const response = await new Rpc(true).call(
+    {
+      httpVersion: "2.0",
+      method: "POST",
+      url: "http://localhost/pyralog.v1.PyralogService/GetMetadata",
+      header: new Headers({ "content-type": "application/grpc", "grpc-timeout": "1H" }),
+      body: new Blob([new Uint8Array(5)]).stream(),
+      signal: cancel.signal,
+    },
+    { session: writer, disableTimeout() {} },
+  );
+  await response?.body?.[Symbol.asyncIterator]().next();
+  const timer = started.mock.results[started.mock.calls.findIndex(([, ms]) => ms === 3_600_000)];
+  const isCleared = () => cleared.mock.calls.some(([each]) => each === timer?.value);
+  expect([timer?.type, isCleared()]).toEqual(["return", false]);
+  cancel.abort();
+  expect(isCleared()).toBe(true);
+});
+
+test("http: an integer header or query name is rejected before routing", async () => {
+  const isRejected = async (path: string, headers = {}) => {
+    const response = await fetch(`http://127.0.0.1:${app.server?.port}${path}`, { headers });
+    return (await response.text()).includes("a number as its name");
+  };
+  for (const path of ["/v1/topics", "/v1/stream", "/registry/subjects", "/topics", "/missing"]) {
+    for (const query of ["999=1", "a=1&999", "999&a", "9%399=1"])
+      expect(await isRejected(`${path}?${query}`)).toBe(true);
+    expect(await isRejected(path, { 999: "1" })).toBe(true);
+  }
+  expect(await isRejected("/missing&1?a=999&a1=1&1a=1", { "x-999": "999" })).toBe(false);
+});
+
+test("http: the cookies of a WebSocket upgrade are not parsed", async () => {
+  using parse = spyOn(JSON, "parse");
+  const headers = { cookie: 'a={"999":0}' };
+  const socket = new WebSocket(`ws://127.0.0.1:${app.server?.port}/v1/stream`, Object({ headers }));
+  await new Promise((resolve) => socket.addEventListener("open", resolve));
+  socket.close();
+  expect(parse.mock.calls.join()).not.toContain('"999"');
+});
+
+test("http: a request is charged for its head, its wait for the registry and an unread body", async () => {
+  const reservedBy = async (path: string, init: RequestInit = {}): Promise<number> => {
+    using reserve = spyOn(Session.prototype, "reserve");
+    await (await handle(path, init)).text();
+    return reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
+  };
+  const headers = { "content-type": "application/json" };
+  const lease = Buffer.from(JSON.stringify(new Array(1000).fill([]))).toString("base64url");
+  const before = requests.used;
+  for (const [path, init, bytesMin, bytesMax] of [
+    ["/v1/whoami", {}, 1, 500],
+    ["/v1/whoami", { headers: { padding: "x".repeat(15_000) } }, 30_000, 31_000],
+    ["/registry/config", {}, 8000, 9000],
+    ["/v1/topics/none", { method: "DELETE" }, 1, 500],
+    ["/v1/topics/none", { method: "DELETE", headers, body: "{}" }, 1e6, 2e6],
+    ["/v1/topics/narrow/records", { method: "POST", headers, body: '{"value":1}' }, 1, 1000],
+    ["/v1/groups/g/ack", { method: "POST", headers, body: JSON.stringify({ lease }) }, 1e5, 2e5],
+  ] as const)
+    expect(await reservedBy(path, init)).toBeWithin(bytesMin, bytesMax);
+  await until("it is released", () => requests.used <= before);
+});
+
+test("http: no route lets Elysia read a body", async () => {
+  for (const { method, path } of app.routes) {
+    if (["GET", "HEAD", "WS", "ALL"].includes(method) || path.startsWith("/pyralog")) continue;
+    const init = { method, headers: { "content-type": "text/plain" }, body: "x" };
+    const request = new Request(`http://localhost${path.replace(/:\w+/g, "99")}?unknown`, init);
+    await (await app.handle(request)).text();
+    expect([method, path, request.bodyUsed]).toEqual([method, path, false]);
+  }
+});
+
+test("http: a JSON response that cannot fit in its pool is not built", async () => {
+  const { capacity } = responses;
+  responses.capacity = 10_000;
+  const response = await handle("/v1/topics/wide/partitions");
+  responses.capacity = capacity;
+  expect([response.status, await response.text()]).toEqual([
+    413,
+    expect.stringContaining("exceeds"),
+  ]);
+});
+
+test("http: only the start of an Accept header is parsed", async () => {
+  const headers = { accept: `${"a/b,".repeat(1000)}application/json` };
+  expect((await handle("/v1/topics/narrow/records", { headers })).status).toBe(406);
+});
+
+test("http: a request that waits during a password change starts no session", async () => {
+  const users = new Users();
+  users.set(await newUser("alice", "old"));
+  const changed = await newUser("alice", "new");
+  const authenticator = new Authenticator({
+    users,
+    oidc: { issuer: "", audience: "", jwksUrl: null, principalClaim: "sub" },
+    clusterSecrets: () => ["t"],
+    decoySecret: () => "s",
+    memory: gateway.budgets.logins,
+    log,
+    onLogin() {},
+  });
+  const sasl = { mechanisms: ["PLAIN"], authenticator } as never;
+  const guarded = new Elysia()
+    .use(authentication(gateway, sasl))
+    .onError(({ error, path }) => toProblem(error, log).response(path))
+    .use(userRoutes(gateway, sasl));
+  const startSession = async (password: string) => {
+    const headers = { authorization: `Basic ${btoa(`alice:${password}`)}` };
+    const request = new Request("http://localhost/v1/sessions", { method: "POST", headers });
+    return (await guarded.handle(request)).status;
+  };
+  using _burst = spyOn(gateway, "joinBurst").mockReturnValue(true);
+  using _slice = spyOn(gateway, "nextSlice").mockImplementationOnce(() =>
+    Promise.resolve().then(() => users.set(changed)),
+  );
+  expect([await startSession("old"), await startSession("new")]).toEqual([403, 200]);
+});
+
+test("http: no route leaves a check to Elysia, whose errors print the value", () => {
+  const unchecked = app.routes.filter(({ hooks }) => {
+    const responses = Object.values<{ noValidate?: boolean }>(hooks.response ?? {});
+    const parameters = [hooks.headers, hooks.params, hooks.query].map((each) => each?.properties);
+    // Elysia checks parameters of these types again after it has converted them.
+    const isConverted = /"type":"(number|array|object)"/.test(JSON.stringify(parameters));
+    return isConverted || responses.some(({ noValidate }) => noValidate !== true);
+  });
+  expect(unchecked.map(({ method, path }) => `${method} ${path}`)).toEqual([]);
+});

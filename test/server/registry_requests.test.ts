@@ -1,0 +1,106 @@
+// What requests to the schema registry hold, and when they are authorized, on a node in this process.
+
+import { expect, spyOn, test } from "bun:test";
+import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
+import { RegistryState } from "../../src/registry/state.ts";
+import { Page } from "../../src/server/gateway/page.ts";
+import { Session } from "../../src/server/gateway/session.ts";
+import { renderPage } from "../../src/server/records/record_workers.ts";
+import { registryOf } from "../../src/server/registry/loader.ts";
+import { buildBatch } from "../../src/wire/records.ts";
+import { rejectionOf } from "../harness/rejection.ts";
+import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
+
+const { requests, responses, gateway, handle, post, writer } = await startGateway();
+
+test("http: a serialized schema is charged in full", async () => {
+  const fields = Array.from({ length: 3000 }, (_, i) => `int32 field_number_${i} = ${i + 1};`);
+  const schema = `syntax = "proto3"; message M { ${fields.join("\n")} }`;
+  await post("/registry/subjects/s/versions", { schema, schemaType: "PROTOBUF" });
+  const reader = (await handle("/registry/schemas/ids/1?format=serialized")).body?.getReader();
+  await reader?.read();
+  expect(responses.used).toBeGreaterThan(100_000);
+  await reader?.cancel();
+});
+
+test("http: a large schema is charged once while any response holds it", async () => {
+  const size = 900_000;
+  const metadata = { properties: { p: "x".repeat(size) } };
+  const registered = await post("/registry/subjects/large/versions", { schema: '"int"', metadata });
+  const { id } = (await registered.json()) as { id: number };
+  const readers = [];
+  for (let i = 0; i < 5; i += 1) {
+    const reader = (await handle(`/registry/schemas/ids/${id}`)).body?.getReader();
+    await reader?.read();
+    readers.push(reader);
+  }
+  expect(await (await handle(`/registry/schemas/ids/${id}`)).json()).toMatchObject({ metadata });
+  for (const query of ["", "?permanent=true"])
+    expect((await handle(`/registry/subjects/large${query}`, { method: "DELETE" })).ok).toBe(true);
+  for (const reader of readers) {
+    expect(responses.used).toBeWithin(size, 1.5 * size);
+    await reader?.cancel();
+  }
+  expect(responses.used).toBe(0);
+});
+
+test("registry: readers that share a sync resume in separate turns", async () => {
+  const registry = await registryOf(writer);
+  let turn = 0;
+  const count = (): void => {
+    turn += 1;
+    counter = setImmediate(count);
+  };
+  let counter = setImmediate(count);
+  const turns = await Promise.all([1, 2, 3].map(() => registry.current().then(() => turn)));
+  clearImmediate(counter);
+  expect(new Set(turns).size).toBe(3);
+});
+
+test("registry: a request whose ACL is removed during a task fails", async () => {
+  const session = new Session(gateway, caller);
+  session.authorize("Describe", "Subject", "s-value");
+  const registry = await registryOf(session);
+  const running = registry.run("digest", { schemaType: "JSON", text: "{}", dependencies: [] });
+  session.isAllowed = () => false;
+  expect(await rejectionOf(running)).toMatchObject({ slug: "forbidden" });
+  session.release();
+});
+
+test("registry: a waiting task is charged for the dependencies of its schema", async () => {
+  // Its own owner, because the requests of earlier tests can still end.
+  const session = new Session(gateway, { ...caller, clientAddress: "192.0.2.1" });
+  session.release();
+  const registry = await registryOf(session);
+  const dependencies = new Array(500).fill({ name: "d", text: "{}" });
+  const running = registry.run("digest", { schemaType: "JSON", text: "{}", dependencies });
+  expect(requests.heldBy(session.owner)).toBeGreaterThan(50_000);
+  await running;
+  expect(requests.heldBy(session.owner)).toBe(0);
+});
+
+test("gateway: the schemas of a page are collected only when its task starts", async () => {
+  const registered = await post("/registry/subjects/lazy/versions", { schema: '"int"' });
+  const { id } = (await registered.json()) as { id: number };
+  const page = new Page();
+  const batch = buildBatch([{ ...recordOf(0), value: frameWithSchemaId(id, Uint8Array.of(2)) }]);
+  page.add(0, { batch, count: 1, headerCount: 0 });
+  using sourceOf = spyOn(RegistryState.prototype, "sourceOf");
+  const renderings = Array.from({ length: 50 }, () =>
+    renderPage(writer, page, { kind: "lines" }, { valueFormat: "schema" }),
+  );
+  await Promise.race(renderings);
+  expect(sourceOf.mock.calls.length).toBeWithin(1, 20);
+  for (const line of await Promise.all(renderings))
+    expect(Buffer.from(line).toString()).toContain('"value":1');
+});
+
+test("registry: a write is rejected while the audit log is behind on its user", async () => {
+  const register = () => post("/registry/subjects/audited/versions", { schema: '"int"' });
+  const backlog = spyOn(gateway.audit, "backlogOf").mockReturnValue(Infinity);
+  const rejected = await register();
+  backlog.mockRestore();
+  expect([rejected.status, await rejected.text()]).toEqual([503, expect.stringContaining("audit")]);
+  expect((await handle("/registry/subjects/audited/versions")).status).toBe(404);
+  expect((await register()).status).toBe(200);
+});
