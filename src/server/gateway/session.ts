@@ -65,6 +65,7 @@ import { type Cluster, type Endpoint } from "../../admin/admin.ts";
 export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
 
 type ResourceType = GuardedType | "Subject";
+type Pool = "requests" | "responses";
 
 /** A request's first checks are those of its route. A loop can add any number. */
 const grantsMax = 16;
@@ -114,7 +115,7 @@ export class Session implements Endpoint, Cluster {
   }
 
   /** Returns an empty claim. Evicting it calls `onEvict` and closes the client's connection. */
-  hold(pool: "requests" | "responses", onEvict: () => void): Claim {
+  hold(pool: Pool, onEvict: () => void): Claim {
     return this.gateway.budgets[pool].claim(this.owner, () => {
       onEvict();
       this.socket?.close(`${pool === "requests" ? "request" : "response"} memory exhausted`);
@@ -164,6 +165,13 @@ export class Session implements Endpoint, Cluster {
     this.#retainedBytes = null;
   }
 
+  /** Like `release`, for a request that responds before its `work` ends. Ignores how that ends. */
+  releaseAfter(work: Promise<unknown>): void {
+    const bytes = this.#retainedBytes ?? 0;
+    this.release();
+    void this.holdUntil(bytes, Promise.allSettled([work]), "requests");
+  }
+
   /**
    * A route holds a result, such as the partitions of a topic, while it sends further requests. The
    * largest one is charged, up to an amount that leaves a single route room for those requests.
@@ -196,11 +204,11 @@ export class Session implements Endpoint, Cluster {
     });
   }
 
-  /** Charges response memory that stays in use until `wait` settles, even after a disconnect. */
-  holdUntil<T>(bytes: number, wait: Promise<T>): Promise<T> {
-    const { responses } = this.gateway.budgets;
-    responses.charge(this.owner, bytes);
-    return wait.finally(() => responses.charge(this.owner, -bytes));
+  /** Charges memory that stays in use until `wait` settles, even after a disconnect. */
+  holdUntil<T>(bytes: number, wait: Promise<T>, pool: Pool = "responses"): Promise<T> {
+    const budget = this.gateway.budgets[pool];
+    budget.charge(this.owner, bytes);
+    return wait.finally(() => budget.charge(this.owner, -bytes));
   }
 
   /** How much one read should fetch or decode. Rendering it takes several times as much. */

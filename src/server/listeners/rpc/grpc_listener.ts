@@ -20,7 +20,12 @@ import {
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
 import { formatAddress } from "../../../base/address.ts";
-import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../base/limits.ts";
+import {
+  receiveTimeoutMs,
+  gatewayRequestBytes,
+  grpcCallsMax,
+  rpcCallBytes,
+} from "../../../base/limits.ts";
 import { abbreviate, stackOf } from "../../../text/abbreviate.ts";
 import type { ClientSocket } from "../../access/socket_table.ts";
 import type { ServerTls } from "../../config/certificates.ts";
@@ -47,8 +52,6 @@ export interface GrpcListenerOptions {
   readonly sasl: SaslOptions | null;
 }
 
-/** Estimated memory of a call in node:http2 and Connect. */
-const callBytes = 48 * 1024;
 const frameBytesMin = 10;
 const contentTypeCharsMax = 64;
 const messageCharsMax = 4096;
@@ -190,7 +193,7 @@ export class GrpcListener {
       const identity =
         this.#sasl === null
           ? anonymousIdentity
-          : await authenticate(this.#sasl, call.header, address, callBytes);
+          : await authenticate(this.#sasl, call.header, address, rpcCallBytes);
       if (identity instanceof Problem) return rejectCall(request, response, socket, identity);
       const session = new Session(
         this.#gateway,
@@ -201,19 +204,22 @@ export class GrpcListener {
       if (response.stream.destroyed) return;
       const isRejected =
         session.socket?.isClosed ||
-        !this.#gateway.budgets.requests.makeRoom(session.owner, callBytes);
+        !this.#gateway.budgets.requests.makeRoom(session.owner, rpcCallBytes);
       if (isRejected) return rejectCall(request, response, socket, busy());
       const overhead = session.hold("requests", () => response.stream.destroy());
       const unsent = session.hold("responses", () => response.stream.destroy());
+      let result: ReturnType<Rpc["call"]> = null;
       response.once("close", () => {
         overhead.resize(0);
         unsent.resize(0);
-        session.release();
+        // A reset does not end the method, which keeps the call and its message while it waits.
+        session.retain(rpcCallBytes);
+        void Promise.allSettled([result]).then(() => session.release());
       });
-      await session.nextSlice(callBytes, () => response.stream.destroy());
+      await session.nextSlice(rpcCallBytes, () => response.stream.destroy());
       if (response.stream.destroyed) return;
-      overhead.resize(callBytes);
-      const result = this.#rpc.call(call, { session, disableTimeout() {} });
+      overhead.resize(rpcCallBytes);
+      result = this.#rpc.call(call, { session, disableTimeout() {} });
       if (result === null) {
         response.writeHead(404);
         response.end();

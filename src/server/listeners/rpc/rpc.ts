@@ -103,7 +103,7 @@ export class Rpc {
         chunks.push(chunk);
         await pending.pace();
       }
-      return Buffer.concat(chunks);
+      return Buffer.concat(chunks.splice(0));
     };
     try {
       if (body instanceof ReadableStream) pending.addReader();

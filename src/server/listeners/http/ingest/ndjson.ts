@@ -106,6 +106,8 @@ class ProduceStream implements Stream {
   readonly #inFlight: LineGroup[] = [];
   #lineNumber = 0;
   #linesInFlight = 0;
+  /** Resolves when the appends of all groups that were sent have ended. */
+  #appended: Promise<void> = Promise.resolve();
   readonly #counts = { lines: 0, failed: 0 };
   /** Why reading stopped. Null while it continues. */
   #outcome: Problem | "complete" | null = null;
@@ -184,8 +186,12 @@ class ProduceStream implements Stream {
   }
 
   #close(): void {
+    if (this.#isClosed) return;
     this.#isClosed = true;
     this.#memory.resize(0);
+    // A batch keeps the results of its group until its append ends.
+    if (this.#linesInFlight > 0)
+      void this.#session.holdUntil(this.#resultBytes, this.#appended, "requests");
     this.#gateway.removeStream(this);
   }
 
@@ -296,6 +302,7 @@ class ProduceStream implements Stream {
     this.#group = this.#newGroup();
     this.#batcher.flush(group.results, group.appends);
     this.#inFlight.push(group);
+    this.#appended = Promise.allSettled([this.#appended, ...group.appends]).then(() => {});
     this.#linesInFlight += group.lines.length;
     group.charge(
       groupBytes + lineBytes * group.lines.length + gatewayElementBytes * group.appends.length,
