@@ -67,8 +67,6 @@ export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions
 type ResourceType = GuardedType | "Subject";
 type Pool = "requests" | "responses";
 
-/** A request's first checks are those of its route. A loop can add any number. */
-const grantsMax = 16;
 const produceTimeoutMs = 30_000;
 /** The feature level from which other nodes understand an API. */
 const apiLevels: Partial<Record<ApiName, number>> = {
@@ -96,8 +94,8 @@ export class Session implements Endpoint, Cluster {
   #resultBytes = 0;
   /** What its large requests in flight hold, such as one request to each node. */
   #inFlightBytes = 0;
-  /** The operations on groups and subjects that `authorize` has allowed for this request. */
-  readonly #grants: (readonly [AclOperation, ResourceType, string])[] = [];
+  /** The operations that this request relies on. `checkAccess` checks them again. */
+  readonly #grants = new NameMap<string, readonly [AclOperation, ResourceType, string]>();
   /** By slot, while it has batches in flight. */
   readonly #queues = new NameMap<number | undefined, ProduceQueue>();
 
@@ -199,7 +197,7 @@ export class Session implements Endpoint, Cluster {
     const slice = changesState(api) ? null : this.gateway.nextSlice(this.owner);
     if (slice === null) return result;
     return slice.then(() => {
-      this.checkLogin();
+      this.checkAccess();
       return result;
     });
   }
@@ -225,12 +223,21 @@ export class Session implements Endpoint, Cluster {
   /** Call after a wait that the client can prolong. Like `checkLogin`, and also throws `forbidden`. */
   checkAccess(): void {
     this.checkLogin();
-    for (const grant of this.#grants) if (!this.isAllowed(...grant)) this.authorize(...grant);
+    for (const grant of this.#grants.values())
+      if (!this.isAllowed(...grant)) this.authorize(...grant);
   }
 
   /** For listings. `name` is omitted for the cluster. */
   isAllowed(operation: AclOperation, type: ResourceType, name = clusterResource): boolean {
     return this.gateway.authorizer.isAllowed(this.caller, ...actionOf(operation, type, name));
+  }
+
+  /** Like `isAllowed`, for a resource that the request goes on to use if it may. */
+  tryAuthorize(operation: AclOperation, type: ResourceType, name: string): boolean {
+    if (!this.isAllowed(operation, type, name)) return false;
+    if (this.#retainedBytes !== null)
+      this.#grants.set(`${operation} ${type} ${name}`, [operation, type, name]);
+    return true;
   }
 
   /**
@@ -244,11 +251,7 @@ export class Session implements Endpoint, Cluster {
     shownName = name,
   ): void {
     this.checkLogin();
-    if (this.isAllowed(operation, type, name)) {
-      const isKept = (type === "Group" || type === "Subject") && this.#retainedBytes !== null;
-      if (isKept && this.#grants.length < grantsMax) this.#grants.push([operation, type, name]);
-      return;
-    }
+    if (this.tryAuthorize(operation, type, name)) return;
     this.gateway.audit.record("authorization-denied", this.caller, {
       api: "HTTP",
       operation,

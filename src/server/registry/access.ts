@@ -19,7 +19,7 @@ export function findReadable(
   id: SchemaId,
 ): SchemaVersion | undefined {
   for (const version of state.versionsWithId(id))
-    if (canRead(session, version.subject)) return version;
+    if (session.tryAuthorize("Describe", "Subject", version.subject)) return version;
   return undefined;
 }
 
@@ -36,6 +36,8 @@ export function writerOf<T>(
       for (const [operation, subject] of requires)
         if (subject === null) session.authorize(operation, "Cluster");
         else session.authorize(operation, "Subject", subject);
+      // Covers the subjects that a schema references.
+      session.checkAccess();
       session.checkAuditBacklog();
     },
     record: (result, isCommitted) =>

@@ -61,6 +61,7 @@ export async function redrive(
   if (!name)
     throw new Problem("rejected", `group "${group}" has no dead-letter topic. Set ${topicConfig}.`);
   const topic = session.topic(name);
+  session.authorize("Read", "Topic", name);
   const cursor = `${group}.redrive`;
   session.authorize("Read", "Group", cursor);
   await awaitCoordinator(session, cursor);

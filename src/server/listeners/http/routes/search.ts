@@ -196,7 +196,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
     ...{ isolation, order, limit },
   });
   await result.run(timeoutMs, signal);
-  session.authorize("Read", "Topic", name);
+  session.checkAccess();
   const ends = new NameMap(ranges.map(({ partition, end }) => [partition, end]));
   const summary: Omit<SearchResponse, "records"> = {
     next: formatRanges(result.ranges) || null,

@@ -2,7 +2,7 @@
 // JSON travels as text, so that no parser in between rounds a 64-bit integer.
 
 import { Type } from "@sinclair/typebox";
-import { jsonRecordsMax } from "../../../../base/limits.ts";
+import { jsonRecordsMax, stringBytesMax } from "../../../../base/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { decodeFramed, encodeFramed } from "../../../registry/serde.ts";
 import { jsonParser } from "../json.ts";
@@ -77,7 +77,7 @@ export function serdeRoutes(gateway: Gateway) {
         parse,
         query: noQuery,
         body: strictObject({
-          subject: Type.String(),
+          subject: Type.String({ maxLength: stringBytesMax }),
           version: Type.Optional(Type.Integer({ minimum: 1, description: "Default: the latest." })),
           message: Type.Optional(
             Type.String({ description: "The Protobuf message. Default: the first." }),

@@ -99,7 +99,7 @@ interface Subscription {
   poll: Poll | null;
 }
 
-class Connection implements Stream {
+export class Connection implements Stream {
   /** No idle timeout: Bun pings the client and closes the socket if it does not respond. */
   readonly lastActive = null;
   readonly #session: Session;

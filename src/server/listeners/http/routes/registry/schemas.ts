@@ -91,6 +91,7 @@ export function lookupRoute(gateway: Gateway) {
       let version = query.format === undefined ? findUnrestricted(request, params.id) : undefined;
       if (version === undefined) {
         const session = sessionOf(gateway, request, server);
+        session.checkLogin();
         checkRoute(session, request.method, registryPrefix + path);
         version = await readSchema(session, Number(params.id), query);
         // Another format is built for each request.

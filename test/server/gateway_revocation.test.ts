@@ -1,0 +1,131 @@
+// Requests that lose a permission while they wait, on a node in this process.
+
+import { afterEach, expect, spyOn, test } from "bun:test";
+import { partitionIndex } from "../../src/base/ids.ts";
+import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
+import { DeadLetterHeader } from "../../src/contracts/log/share.ts";
+import { redrive } from "../../src/server/gateway/groups/redrive.ts";
+import { Session } from "../../src/server/gateway/session.ts";
+import { Connection } from "../../src/server/listeners/http/routes/websocket.ts";
+import { WorkerPool } from "../../src/server/process/worker_pool.ts";
+import { buildBatch } from "../../src/wire/records.ts";
+import { rejectionOf } from "../harness/rejection.ts";
+import { until } from "../harness/until.ts";
+import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
+
+const { node, gateway, handle, post, writer } = await startGateway();
+
+/** The resource on which the client has no permission. */
+let revoked: string | null = null;
+gateway.authorizer.isAllowed = (_caller, _operation, _type, name) => name !== revoked;
+afterEach(() => (revoked = null));
+
+const registered = await post("/registry/subjects/secret-value/versions", {
+  schemaType: "PROTOBUF",
+  schema: 'syntax = "proto3"; message M {}',
+});
+const { id } = (await registered.json()) as { id: number };
+await post("/registry/subjects/public/versions", { schema: '"int"' });
+await post("/registry/subjects/secret-key/versions", { schema: '"int"' });
+const value = frameWithSchemaId(id, Uint8Array.of(0));
+const framed = buildBatch([{ ...recordOf(0), value }]);
+await writer.produce(writer.topic("narrow"), partitionIndex(0), framed, -1);
+const references = [...new Array(20).fill("public"), "secret-key"].map((subject, i) => ({
+  name: `n${i}`,
+  subject,
+  version: 1,
+}));
+
+test.each([
+  ["a serialized schema", 1, () => handle(`/registry/schemas/ids/${id}?format=serialized`)],
+  ["a decoded value", 1, () => post("/v1/schemas/decode", { values: [value.toBase64()] })],
+  ["a page", 2, () => handle("/v1/topics/narrow/records?valueFormat=schema")],
+  ["a search", 2, () => post("/v1/topics/narrow/search", { valueFormat: "schema" })],
+  ["a reference", 1, () => post("/registry/subjects/s/versions", { schema: '"int"', references })],
+])("registry: a subject's ACL is checked again after a task (%s)", async (_, taskCount, send) => {
+  const run = Reflect.get(WorkerPool.prototype, "run");
+  let count = 0;
+  using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
+    this: unknown,
+    ...args
+  ) {
+    return run.apply(this, args).finally(() => {
+      if ((count += 1) === taskCount) revoked = "secret";
+    });
+  });
+  expect((await send()).status).toBe(403);
+});
+
+test("registry: a lookup by ID checks the login after its wait", async () => {
+  using _isValid = spyOn(writer.identity, "isValid").mockReturnValue(false);
+  expect((await handle(`/registry/schemas/ids/${id}?format=plain`)).status).toBe(401);
+});
+
+test("http: a WebSocket sends no further record of a page after its ACL is removed", async () => {
+  const sent: string[] = [];
+  const connection = new Connection(writer);
+  // -1 means backpressure.
+  const sendText = (text: string) => (sent.push(text) === 1 ? -1 : 1);
+  connection.onOpen({ sendText, close() {}, raw: { getBufferedAmount: () => 0 } } as never);
+  connection.onMessage(Buffer.from('{"op":"consume","id":1,"topic":"wide","from":"0:0"}'));
+  await until("the first record", () => sent.length > 0);
+  revoked = "wide";
+  connection.onDrain();
+  await until("the next message", () => sent.length > 1);
+  connection.onClose();
+  expect(sent.map((text) => JSON.parse(text).problem?.status)).toEqual([undefined, 403]);
+});
+
+/** Creates a share group with three dead letters in the topic `dlq.GROUP`. */
+async function createQueue(group: string): Promise<void> {
+  const topic = `dlq.${group}`;
+  node.createTopic(topic, 1);
+  await handle(`/v1/groups/${group}/config`, {
+    method: "PATCH",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ config: { "errors.deadletterqueue.topic.name": topic } }),
+  });
+  await post(`/v1/groups/${group}/receive`, { topic: "narrow" });
+  const headers = [
+    { key: DeadLetterHeader.group, value: Buffer.from(group) },
+    { key: DeadLetterHeader.topic, value: Buffer.from("narrow") },
+    { key: DeadLetterHeader.partition, value: Buffer.from("0") },
+    { key: DeadLetterHeader.offset, value: Buffer.from("0") },
+  ];
+  const letters = buildBatch(new Array(3).fill({ ...recordOf(1), headers }));
+  await writer.produce(writer.topic(topic), partitionIndex(0), letters, -1);
+}
+
+/** Returns how many records a redrive appends if `interrupt` runs after the first. */
+async function redriveUntil(group: string, interrupt: (client: AbortController) => void) {
+  const [session, client] = [new Session(gateway, caller), new AbortController()];
+  using produce = spyOn(session, "produce").mockImplementation(async () => {
+    interrupt(client);
+    return {} as never;
+  });
+  await Promise.allSettled([redrive(session, group, 10, ["narrow"], client.signal)]);
+  session.release();
+  return produce.mock.calls.length;
+}
+
+test("gateway: a redrive stops when its client disconnects, and the next one continues", async () => {
+  await createQueue("left");
+  expect(await redriveUntil("left", (client) => client.abort())).toBe(1);
+  expect(await redriveUntil("left", () => {})).toBe(2);
+});
+
+test("gateway: a redrive stops when it may no longer read the dead letters", async () => {
+  await createQueue("denied");
+  expect(await redriveUntil("denied", () => (revoked = "dlq.denied"))).toBe(1);
+});
+
+test("gateway: a result is withheld if an ACL is removed while the route waits", async () => {
+  const session = new Session(gateway, caller);
+  session.authorize("Describe", "Topic", "wide");
+  using _slice = spyOn(gateway, "nextSlice").mockImplementation(async () => {
+    revoked = "wide";
+  });
+  const error = await rejectionOf(session.request("ListTopics", { from: "" }));
+  session.release();
+  expect(error).toMatchObject({ slug: "forbidden" });
+});
