@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { Elysia } from "elysia";
-import { nodeId } from "../../src/base/ids.ts";
+import { nodeId, noTopicId } from "../../src/base/ids.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { TimeSlices } from "../../src/server/access/time_slices.ts";
 import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
@@ -13,7 +13,7 @@ import { authentication } from "../../src/server/listeners/http/authentication.t
 import { rejectionOf } from "../harness/rejection.ts";
 import { caller, produce, startGateway } from "./in_process_gateway.ts";
 
-const { node, host, requests, gateway, handle, writer } = await startGateway();
+const { node, host, requests, gateway, handle, post, writer } = await startGateway();
 
 test("gateway: in a long turn, each owner skips a time slice at most 16 times", async () => {
   const skips = (owner: string) =>
@@ -170,4 +170,50 @@ test("gateway: concurrent polls take time slices, and reserve their copies", asy
   });
   member.end();
   expect(unsliced).toBeLessThan(10);
+});
+
+test("gateway: after long work, only the same owner's large work waits", async () => {
+  const order: string[] = [];
+  const work = async (name: string, owner: string, bytes: number): Promise<void> => {
+    await gateway.sliceFor(owner, bytes);
+    await Promise.resolve();
+    if (order.push(name) === 1) Bun.sleepSync(110);
+  };
+  const queued = [work("long", "a", 1e6), work("next", "a", 1e6)];
+  await new Promise(setImmediate);
+  await Promise.all([work("small", "a", 1), work("other", "b", 1e6), ...queued]);
+  expect([order[0], order[3]]).toEqual(["long", "next"]);
+});
+
+const topics = Array.from({ length: 1000 }, (_, i) => ({ topicId: noTopicId, name: `${i}` }));
+
+test.each([
+  ["body", () => post("/v1/topics", { padding: "x".repeat(100_000) })],
+  [
+    "request",
+    () =>
+      writer.request("Metadata", {
+        topics,
+        allowAutoTopicCreation: false,
+        includeClusterAuthorizedOperations: false,
+        includeTopicAuthorizedOperations: false,
+      }),
+  ],
+  ["result", () => handle("/topics/wide/partitions")],
+])("gateway: a large %s waits while its owner rests", async (_, send) => {
+  const owners = [writer.owner, ""];
+  await Promise.all(owners.map(async (owner) => gateway.sliceFor(owner, 1e6)));
+  const rests: (() => void)[] = [];
+  {
+    using _now = spyOn(performance, "now").mockReturnValue(performance.now() + 2000);
+    using _timer = spyOn(globalThis, "setTimeout").mockImplementation(((end: () => void) =>
+      rests.push(end)) as never);
+    await new Promise((resolve) => process.nextTick(resolve));
+  }
+  const response = send();
+  for (let turn = 0; turn < 20; turn += 1) await new Promise(setImmediate);
+  const status = Bun.peek.status(response);
+  for (const end of rests) end();
+  await response;
+  expect(status).toBe("pending");
 });

@@ -20,7 +20,7 @@ export interface BodyOwner {
     readonly bodies: Set<PendingBody>;
     now(): number;
     checkMemory(): void;
-    nextSlice(owner: string): Promise<void> | null;
+    sliceFor(owner: string, bytes: number): Promise<void> | null;
   };
   retain(bytes: number): void;
 }
@@ -69,7 +69,7 @@ export class PendingBody {
   pace(): Promise<void> | null {
     this.#chunkCount += 1;
     const { gateway, owner } = this.#session;
-    return this.#chunkCount % chunksPerSlice === 0 ? gateway.nextSlice(owner) : null;
+    return this.#chunkCount % chunksPerSlice === 0 ? gateway.sliceFor(owner, 0) : null;
   }
 
   /**
@@ -84,10 +84,11 @@ export class PendingBody {
       this.fail = reject;
       read().then(resolve, reject);
     });
-    this.#session.retain(Math.max(0, this.#claim.amount - this.#readerBytes));
+    const bytes = Math.max(0, this.#claim.amount - this.#readerBytes);
+    this.#session.retain(bytes);
     this.release();
     // A slice that came with the head does not count, because a client can end many bodies at once.
-    const slice = gateway.nextSlice(owner);
+    const slice = gateway.sliceFor(owner, bytes);
     if (slice !== null) await slice;
     return body;
   }

@@ -20,6 +20,7 @@ import type { Log } from "../observability/log.ts";
 import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
+import { estimateSize } from "../requests/request.ts";
 import { expireBodies, type PendingBody } from "./bodies.ts";
 import { busy, shuttingDown, tooManyStreams } from "./problems.ts";
 import { Router } from "./router.ts";
@@ -42,6 +43,9 @@ const longTurnMs = 100;
 const burstMax = 8;
 /** How many requests of an owner may start without a time slice once a turn is long. */
 const skippedSlicesMax = 16;
+/** Work on more bytes than this can take many time slices. */
+const largeWorkBytes = 64 * 1024;
+const restMsMax = 1000;
 
 export class Gateway {
   readonly log: Log;
@@ -72,6 +76,8 @@ export class Gateway {
   #burstSize = 0;
   /** By owner, the requests that have started without a time slice since this turn became long. */
   readonly #skippedSlices = new NameMap<string, number>();
+  /** By owner: resolves when its last large piece of work, and the rest after it, have ended. */
+  readonly #largeWork = new NameMap<string, Promise<void>>();
   /** When this turn started its first request, in monotonic ms, and the end of the turn. */
   #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
 
@@ -101,8 +107,11 @@ export class Gateway {
     // Every attempt of every HTTP and RPC request passes here, so this is where logins are checked.
     this.#router = new Router(topology, async (node, request) => {
       const { identity } = request.caller;
+      const owner = ownerOf(request.caller);
+      const isDataPath = request.api === "Produce" || request.api === "Fetch";
+      const isLarge = !isDataPath && estimateSize(request.body) > largeWorkBytes;
       // A burst is harmless here, because each request is submitted before the next one is checked.
-      const slice = this.#takeSlice(ownerOf(request.caller), false);
+      const slice = isLarge ? this.#takeLargeSlice(owner) : this.#takeSlice(owner, false);
       if (slice !== null) await slice;
       if (this.#isStopped) return { kind: "canceled" };
       if (identity?.isValid() === false) return { kind: "revoked" };
@@ -131,6 +140,35 @@ export class Gateway {
    */
   nextSlice(owner: string, hold?: (onEvict: () => void) => Claim, bytes = 0): Promise<void> | null {
     return this.#takeSlice(owner, this.joinBurst(), hold, bytes);
+  }
+
+  /** Like `nextSlice`, before work on a body or a result of this size. The caller keeps it charged. */
+  sliceFor(owner: string, bytes: number): Promise<void> | null {
+    return bytes > largeWorkBytes ? this.#takeLargeSlice(owner) : this.nextSlice(owner);
+  }
+
+  /**
+   * Another owner's request needs several turns, and would wait for one long piece of work in each. So
+   * after such a piece, the owner's next large one waits for as long again. `TimeSlices.measure` does
+   * that for Kafka requests, but this work continues in the caller's promises.
+   */
+  async #takeLargeSlice(owner: string): Promise<void> {
+    const previous = this.#largeWork.get(owner);
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#largeWork.set(owner, promise);
+    await previous;
+    await this.nextSlice(owner);
+    const start = performance.now();
+    const end = (): void => {
+      if (this.#largeWork.get(owner) === promise) this.#largeWork.delete(owner);
+      resolve();
+    };
+    // From a promise, this runs once no other promise can continue.
+    process.nextTick(() => {
+      const ms = performance.now() - start;
+      if (ms > longTurnMs) setTimeout(end, Math.min(ms, restMsMax));
+      else end();
+    });
   }
 
   get isTurnLong(): boolean {

@@ -175,13 +175,9 @@ export class Session implements Endpoint, Cluster {
    * largest one is charged, up to an amount that leaves a single route room for those requests.
    * Throws `busy` if the result of a read does not fit. A write that has committed must not fail.
    */
-  #retainResult(api: RequestName, result: unknown): void {
+  #retainResult(api: RequestName, resultBytes: number): void {
     const { requests } = this.gateway.budgets;
-    const bytes = Math.min(
-      // Its reader charges the records of a ShareFetch.
-      estimateSize(result, api !== "ShareFetch"),
-      Math.floor(requests.capacity / 4),
-    );
+    const bytes = Math.min(resultBytes, Math.floor(requests.capacity / 4));
     if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return;
     const growth = bytes - this.#resultBytes;
     const isRead = !changesState(api);
@@ -193,8 +189,10 @@ export class Session implements Endpoint, Cluster {
   /** A delayed node's responses arrive together, so a route needs a time slice to continue. */
   #continueWith<T>(api: RequestName, result: T): T | Promise<T> {
     if (this.#retainedBytes === null) return result;
-    this.#retainResult(api, result);
-    const slice = changesState(api) ? null : this.gateway.nextSlice(this.owner);
+    // Its reader charges the records of a ShareFetch.
+    const bytes = estimateSize(result, api !== "ShareFetch");
+    this.#retainResult(api, bytes);
+    const slice = changesState(api) ? null : this.gateway.sliceFor(this.owner, bytes);
     if (slice === null) return result;
     return slice.then(() => {
       this.checkAccess();

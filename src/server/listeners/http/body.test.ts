@@ -24,7 +24,7 @@ function sessionsOf(capacity: number): (owner: string) => BodyOwner {
     bodies: new Set(),
     now: () => 0,
     checkMemory() {},
-    nextSlice: () => null,
+    sliceFor: () => null,
   };
   return (owner) => ({ owner, gateway, retain() {} });
 }
@@ -38,7 +38,7 @@ function stall(session: BodyOwner, bytes: number): Promise<string> {
 test("http: a large body waits for its owner's time slice before it is parsed", async () => {
   const session = sessionsOf(1e6)("a");
   const events: string[] = [];
-  session.gateway.nextSlice = () => Bun.sleep(1).then(() => void events.push("slice"));
+  session.gateway.sliceFor = () => Bun.sleep(1).then(() => void events.push("slice"));
   await withBody(session, post("x".repeat(100_000)), 1e6, () => events.push("parse"));
   expect(events).toEqual(["slice", "parse"]);
 });
@@ -46,7 +46,7 @@ test("http: a large body waits for its owner's time slice before it is parsed", 
 test("http: a body of many tiny chunks waits for time slices while it is read", async () => {
   const session = sessionsOf(1e6)("a");
   let slices = 0;
-  session.gateway.nextSlice = () => ((slices += 1), null);
+  session.gateway.sliceFor = () => ((slices += 1), null);
   const chunks = Array.from({ length: 640 }, () => new Uint8Array(1));
   const body = new ReadableStream({
     pull: (to) => (chunks.length > 0 ? to.enqueue(chunks.pop()) : to.close()),
@@ -59,7 +59,7 @@ test("http: a small body is charged and sliced too", async () => {
   const session = sessionsOf(1e6)("a");
   const counts = { bytes: 0, slices: 0 };
   session.retain = (bytes) => void (counts.bytes += bytes);
-  session.gateway.nextSlice = () => ((counts.slices += 1), null);
+  session.gateway.sliceFor = () => ((counts.slices += 1), null);
   await withBody(session, post("x".repeat(8000), { "content-length": "8000" }), 1e6, () => {});
   expect([counts.bytes > 12_000, counts.slices]).toEqual([true, 1]);
 });
@@ -67,7 +67,7 @@ test("http: a small body is charged and sliced too", async () => {
 test("http: a tiny body takes a time slice when it ends", async () => {
   const session = sessionsOf(1e6)("a");
   const events: string[] = [];
-  session.gateway.nextSlice = () => Bun.sleep(1).then(() => void events.push("slice"));
+  session.gateway.sliceFor = () => Bun.sleep(1).then(() => void events.push("slice"));
   await withBody(session, post("{}", { "content-length": "2" }), 1e6, () => events.push("parse"));
   expect(events).toEqual(["slice", "parse"]);
 });
