@@ -304,3 +304,14 @@ test("http: no route leaves a check to Elysia, whose errors print the value", ()
   });
   expect(unchecked.map(({ method, path }) => `${method} ${path}`)).toEqual([]);
 });
+
+test.each([
+  ["application/json", "connect-timeout-ms", "9999999999", "{}"],
+  ["application/grpc-web", "grpc-timeout", "99999999H", "\0".repeat(5)],
+])("rpc: a deadline that no timer can hold is ignored (%s)", async (type, name, timeout, body) => {
+  using started = spyOn(globalThis, "setTimeout");
+  const init = { method: "POST", headers: { "content-type": type, [name]: timeout }, body };
+  const response = await handle("/pyralog.v1.PyralogService/GetMetadata", init);
+  expect(await response.text()).toContain("narrow");
+  expect(started.mock.calls.filter(([, ms = 0]) => ms >= 2 ** 31)).toEqual([]);
+});

@@ -12,6 +12,8 @@ import {
   type UniversalServerResponse,
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
+import { parseTimeout as parseConnectTimeout } from "@connectrpc/connect/protocol-connect";
+import { parseTimeout as parseGrpcTimeout } from "@connectrpc/connect/protocol-grpc";
 import { viewOf } from "../../../base/arrays.ts";
 import {
   jsonDepthMax,
@@ -27,6 +29,12 @@ import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
 import { errorOf } from "./errors.ts";
 import { ConsumeRequestSchema, ProduceRequestSchema, PyralogService } from "./pyralog.gen.ts";
 import { clientKey, type RpcClient, service } from "./service.ts";
+
+const timeoutParsers = [
+  ["connect-timeout-ms", parseConnectTimeout],
+  ["grpc-timeout", parseGrpcTimeout],
+] as const;
+const timerMsMax = 2 ** 31 - 1;
 
 export class Rpc {
   readonly #handlers: ReadonlyMap<string, UniversalHandler>;
@@ -53,6 +61,7 @@ export class Rpc {
     if (handler === undefined) return null;
     const { body } = request;
     if (!isStream(body)) throw new Error("an RPC body must be a byte stream");
+    removeLongTimeouts(request.header);
     client.session.continueTrace({ headers: request.header });
     const rendered: Uint8Array[] = [];
     const contextValues = createContextValues().set(clientKey, { ...client, rendered });
@@ -117,6 +126,14 @@ export class Rpc {
       chunks.length = 0;
       pending.release();
     }
+  }
+}
+
+/** A timer of over 24 days would fire at once, and Bun would write a warning between the log's lines. */
+function removeLongTimeouts(header: Headers): void {
+  for (const [name, parse] of timeoutParsers) {
+    const { timeoutMs = 0 } = parse(header.get(name), Infinity);
+    if (timeoutMs > timerMsMax) header.delete(name);
   }
 }
 
