@@ -425,8 +425,6 @@ export const idempotencyKeyMsMin = 300_000;
 /** Estimated memory of an HTTP or RPC request and of a stream, apart from their bodies. */
 export const gatewayRequestBytes = 4 * 1024;
 export const streamBytes = 16 * 1024;
-/** Estimated memory of a call in node:http2 and Connect. */
-export const rpcCallBytes = 48 * 1024;
 /** Characters of the `delimiter` that follows each value in an HTTP response. */
 export const delimiterCharsMax = 64;
 /** One JSON body, and one line of NDJSON. */

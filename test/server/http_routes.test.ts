@@ -315,3 +315,10 @@ test.each([
   expect(await response.text()).toContain("narrow");
   expect(started.mock.calls.filter(([, ms = 0]) => ms >= 2 ** 31)).toEqual([]);
 });
+
+test("http: a very long field name is rejected without building its path", async () => {
+  const body = { subject: "s", values: [], ["~".repeat(100_000)]: 1 };
+  expect(await (await post("/v1/schemas/encode", body)).text()).toContain(
+    "name in the body is too",
+  );
+});

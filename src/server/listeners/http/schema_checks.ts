@@ -11,6 +11,8 @@ import { pointerCharsMax, validationProblem } from "./errors.ts";
 type Part = "headers" | "params" | "query" | "body";
 type Hook = { readonly fn: (values: Context & { readonly responseValue: unknown }) => void };
 
+const nameCharsMax = 32 * 1024;
+
 /** The fields of a route that Elysia reads when it compiles the route, at its first request. */
 interface RouteHooks extends Partial<Record<Part, TSchema>> {
   readonly response?: Readonly<Record<string, TSchema>>;
@@ -67,9 +69,19 @@ function requestCheck(part: Part, schema: TSchema): (value: unknown) => void {
   return (value) => {
     const violations = violationsOf(value);
     if (violations === null) return;
+    if (hasLongName(value))
+      throw new Problem("validation", `a field name in the ${part} is too long. See /docs.`);
     if (part !== "params") throw validationProblem(violations, `the ${part}`);
     throw new Problem("not-found", validationProblem(violations, "the path").message);
   };
+}
+
+/** A violation has its path in several copies, which take 0.6 s and 100 MB for a name of 8 MB. */
+function hasLongName(value: unknown): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  return Object.entries(value).some(
+    ([name, each]) => name.length > nameCharsMax || hasLongName(each),
+  );
 }
 
 /**

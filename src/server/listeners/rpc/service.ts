@@ -10,7 +10,7 @@ import {
 } from "@connectrpc/connect";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { eventPingMs, httpRecordsMax, jsonRecordsMax, rpcCallBytes } from "../../../base/limits.ts";
+import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../../base/limits.ts";
 import type { NewRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";
@@ -118,10 +118,7 @@ async function produce(
   // The records were copied into batches. Release them while waiting for the acknowledgment.
   request.records.length = 0;
   records.length = 0;
-  if (request.acks === Acks.NONE) {
-    session.releaseAfter(results);
-    return create(ProduceResponseSchema);
-  }
+  if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
   return responseOf(await results, conditions.idempotency !== undefined);
 }
 
@@ -172,9 +169,12 @@ async function* consume(
     throw new Problem("validation", "limit is negative. Omit it for no limit.");
   const { from, partition } = request;
   const isolation = request.readCommitted ? "read_committed" : "read_uncommitted";
-  // The lookup keeps the call in memory after a disconnect, when the listener no longer charges it.
-  const positions = await session.gateway.admit(session.owner, rpcCallBytes, () =>
-    positionsFrom(session, topic, partition, from === "" ? "earliest" : from, isolation),
+  const positions = await positionsFrom(
+    session,
+    topic,
+    partition,
+    from === "" ? "earliest" : from,
+    isolation,
   );
   if (context.signal.aborted) return;
   session.gateway.admitStream(session.owner);

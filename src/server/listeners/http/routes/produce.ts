@@ -269,7 +269,7 @@ async function produceBatch(
     throw problemOf(ErrorCode.INVALID_RECORD, reservedProducerIdMessage);
   const append = session.produce(topic, partition, body, acks);
   if (query.acks === "none") {
-    session.releaseAfter(append);
+    append.catch(() => {}); // the client opted out of the result
     return offsetsResponse(session, [], 202);
   }
   const { baseOffset, logAppendTimeMs } = await append;
@@ -293,10 +293,7 @@ async function produceRecords(
     records,
     query.partition,
   );
-  if (query.acks === "none") {
-    session.releaseAfter(pending);
-    return offsetsResponse(session, [], 202);
-  }
+  if (query.acks === "none") return offsetsResponse(session, [], 202);
   const results = await pending;
   const [firstProblem] = results.problems.values();
   if (firstProblem !== undefined && results.problems.size === records.length) throw firstProblem;
