@@ -4,7 +4,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { connect } from "node:http2";
-import { Session } from "../../src/server/gateway/session.ts";
+import { busy } from "../../src/server/gateway/problems.ts";
 import { GrpcListener } from "../../src/server/listeners/rpc/grpc_listener.ts";
 import {
   Acks,
@@ -32,17 +32,16 @@ afterAll(() => {
   grpc.closeAll();
 });
 
-/** Stalls the client's first request to the broker. Returns what stays charged after `leave`. */
+/** Stalls the client's requests to the broker. Returns what stays charged after `leave`. */
 async function chargedAfter(send: () => Promise<unknown>, leave = async () => {}): Promise<number> {
   const stalled = Promise.withResolvers<never>();
-  using produce = spyOn(Session.prototype, "produce").mockReturnValue(stalled.promise);
-  using request = spyOn(Session.prototype, "request").mockReturnValue(stalled.promise);
+  using admit = spyOn(gateway, "admit").mockReturnValue(stalled.promise);
   const before = requests.used;
   await send();
-  await until("it waits", () => produce.mock.calls.length + request.mock.calls.length > 0);
+  await until("it waits", () => admit.mock.calls.length > 0);
   await leave();
   const charged = requests.used - before;
-  stalled.resolve({ baseOffset: 0, logAppendTimeMs: -1, topics: [] } as never);
+  stalled.reject(busy());
   await until("it is released", () => requests.used === before);
   return charged;
 }
@@ -112,4 +111,10 @@ test("http: an NDJSON upload that is canceled stays charged for its lines in fli
     async () => reader?.cancel(),
   );
   expect(charged).toBeGreaterThan(60_000);
+});
+
+test("http: a request that has failed stays charged while its other lookup waits", async () => {
+  const body = { from: `time:2020-01-01T00:00:00.${"0".repeat(500_000)}Z`, to: "invalid" };
+  const search = async () => (await post("/v1/topics/narrow/search", body)).text();
+  expect(await chargedAfter(search)).toBeGreaterThan(500_000);
 });

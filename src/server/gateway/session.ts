@@ -94,6 +94,9 @@ export class Session implements Endpoint, Cluster {
   #resultBytes = 0;
   /** What its large requests in flight hold, such as one request to each node. */
   #inFlightBytes = 0;
+  #inFlightCount = 0;
+  /** What `release` has left charged. */
+  #releasedBytes = 0;
   /** The operations that this request relies on. `checkAccess` checks them again. */
   readonly #grants = new NameMap<string, readonly [AclOperation, ResourceType, string]>();
   /** By slot, while it has batches in flight. */
@@ -157,17 +160,21 @@ export class Session implements Endpoint, Cluster {
     return isExceeded ? exceedsShare(bytesMax) : null;
   }
 
-  /** A session that outlasts a request calls this at its start, and then retains nothing. */
+  /**
+   * A session that outlasts a request calls this at its start, and then retains nothing. What it has
+   * retained stays charged while it has requests in flight, which can keep its input in memory. A
+   * route leaves those behind with acks=none, or if one of several fails.
+   */
   release(): void {
-    this.retain(-(this.#retainedBytes ?? 0));
+    this.#releasedBytes += this.#retainedBytes ?? 0;
     this.#retainedBytes = null;
+    this.#freeIfIdle();
   }
 
-  /** Like `release`, for a request that responds before its `work` ends. Ignores how that ends. */
-  releaseAfter(work: Promise<unknown>): void {
-    const bytes = this.#retainedBytes ?? 0;
-    this.release();
-    void this.holdUntil(bytes, Promise.allSettled([work]), "requests");
+  #freeIfIdle(): void {
+    if (this.#inFlightCount > 0) return;
+    this.gateway.budgets.requests.charge(this.owner, -this.#releasedBytes);
+    this.#releasedBytes = 0;
   }
 
   /**
@@ -317,14 +324,23 @@ export class Session implements Endpoint, Cluster {
   }
 
   #admit<T>(request: ApiRequest, run: (router: Router) => Promise<T>): Promise<T> {
-    const { gateway, owner } = this;
-    const bytes = bodyBytesOf(request, gateway.budgets.requests);
+    const bytes = bodyBytesOf(request, this.gateway.budgets.requests);
     const excess = this.#findExcess(gatewayRequestBytes + bytes);
     if (excess !== null) return Promise.reject(excess);
-    if (bytes <= gatewayRequestBytes) return gateway.admit(owner, bytes, run);
+    if (bytes <= gatewayRequestBytes) return this.#run(bytes, run);
     const charged = gatewayRequestBytes + bytes;
     this.#inFlightBytes += charged;
-    return gateway.admit(owner, bytes, run).finally(() => (this.#inFlightBytes -= charged));
+    return this.#run(bytes, run).finally(() => (this.#inFlightBytes -= charged));
+  }
+
+  async #run<T>(bytes: number, run: (router: Router) => Promise<T>): Promise<T> {
+    this.#inFlightCount += 1;
+    try {
+      return await this.gateway.admit(this.owner, bytes, run);
+    } finally {
+      this.#inFlightCount -= 1;
+      this.#freeIfIdle();
+    }
   }
 
   newestVersion(api: ApiName): number {
@@ -428,7 +444,7 @@ export class Session implements Endpoint, Cluster {
     acks: number,
     expectedEnd: Offset | None = none,
   ): Promise<AppendResult> {
-    const { topics } = await this.gateway.admit(this.owner, batch.byteLength, (router) => {
+    const { topics } = await this.#run(batch.byteLength, (router) => {
       const records = new Uint8Array(batch);
       const isIdempotent =
         records.byteLength >= batchHeaderBytes &&

@@ -20,12 +20,7 @@ import {
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
 import { formatAddress } from "../../../base/address.ts";
-import {
-  receiveTimeoutMs,
-  gatewayRequestBytes,
-  grpcCallsMax,
-  rpcCallBytes,
-} from "../../../base/limits.ts";
+import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../base/limits.ts";
 import { abbreviate, stackOf } from "../../../text/abbreviate.ts";
 import type { ClientSocket } from "../../access/socket_table.ts";
 import type { ServerTls } from "../../config/certificates.ts";
@@ -52,6 +47,8 @@ export interface GrpcListenerOptions {
   readonly sasl: SaslOptions | null;
 }
 
+/** Estimated memory of a call in node:http2 and Connect. */
+const callBytes = 48 * 1024;
 const frameBytesMin = 10;
 const contentTypeCharsMax = 64;
 const messageCharsMax = 4096;
@@ -193,7 +190,7 @@ export class GrpcListener {
       const identity =
         this.#sasl === null
           ? anonymousIdentity
-          : await authenticate(this.#sasl, call.header, address, rpcCallBytes);
+          : await authenticate(this.#sasl, call.header, address, callBytes);
       if (identity instanceof Problem) return rejectCall(request, response, socket, identity);
       const session = new Session(
         this.#gateway,
@@ -204,7 +201,7 @@ export class GrpcListener {
       if (response.stream.destroyed) return;
       const isRejected =
         session.socket?.isClosed ||
-        !this.#gateway.budgets.requests.makeRoom(session.owner, rpcCallBytes);
+        !this.#gateway.budgets.requests.makeRoom(session.owner, callBytes);
       if (isRejected) return rejectCall(request, response, socket, busy());
       const overhead = session.hold("requests", () => response.stream.destroy());
       const unsent = session.hold("responses", () => response.stream.destroy());
@@ -213,12 +210,12 @@ export class GrpcListener {
         overhead.resize(0);
         unsent.resize(0);
         // A reset does not end the method, which keeps the call and its message while it waits.
-        session.retain(rpcCallBytes);
+        session.retain(callBytes);
         void Promise.allSettled([result]).then(() => session.release());
       });
-      await session.nextSlice(rpcCallBytes, () => response.stream.destroy());
+      await session.nextSlice(callBytes, () => response.stream.destroy());
       if (response.stream.destroyed) return;
-      overhead.resize(rpcCallBytes);
+      overhead.resize(callBytes);
       result = this.#rpc.call(call, { session, disableTimeout() {} });
       if (result === null) {
         response.writeHead(404);
