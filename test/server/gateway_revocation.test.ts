@@ -7,6 +7,7 @@ import { DeadLetterHeader } from "../../src/contracts/log/share.ts";
 import { redrive } from "../../src/server/gateway/groups/redrive.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { Connection } from "../../src/server/listeners/http/routes/websocket.ts";
+import { respondInSlices } from "../../src/server/listeners/http/sliced_json.ts";
 import { WorkerPool } from "../../src/server/process/worker_pool.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { rejectionOf } from "../harness/rejection.ts";
@@ -126,6 +127,16 @@ test("gateway: a result is withheld if an ACL is removed while the route waits",
     revoked = "wide";
   });
   const error = await rejectionOf(session.request("ListTopics", { from: "" }));
+  session.release();
+  expect(error).toMatchObject({ slug: "forbidden" });
+});
+
+test("http: a response that is built in slices is withheld if an ACL is removed", async () => {
+  const session = new Session(gateway, caller);
+  session.authorize("Describe", "Group", "g");
+  const response = respondInSlices(session, { items: new Array(100).fill("x".repeat(1000)) });
+  revoked = "g";
+  const error = await rejectionOf(response);
   session.release();
   expect(error).toMatchObject({ slug: "forbidden" });
 });

@@ -18,6 +18,7 @@ export async function respondInSlices(session: Session, value: object): Promise<
     chunks.push(chunk);
     await session.gateway.nextSlice(session.owner);
   }
+  session.checkAccess();
   const body = Buffer.concat([...chunks, Buffer.from(text)]);
   return respond(session, body, { headers: { "content-type": "application/json" } });
 }
