@@ -4,6 +4,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { connect } from "node:http2";
+import { timeOf } from "../../src/server/gateway/positions.ts";
 import { busy } from "../../src/server/gateway/problems.ts";
 import { GrpcListener } from "../../src/server/listeners/rpc/grpc_listener.ts";
 import {
@@ -114,7 +115,18 @@ test("http: an NDJSON upload that is canceled stays charged for its lines in fli
 });
 
 test("http: a request that has failed stays charged while its other lookup waits", async () => {
-  const body = { from: `time:2020-01-01T00:00:00.${"0".repeat(500_000)}Z`, to: "invalid" };
+  const body = { key: "k".repeat(60_000), from: "latest", to: "invalid" };
   const search = async () => (await post("/v1/topics/narrow/search", body)).text();
-  expect(await chargedAfter(search)).toBeGreaterThan(500_000);
+  expect(await chargedAfter(search)).toBeGreaterThan(60_000);
+});
+
+test("rpc: a call over HTTP is charged for its state in Connect", async () => {
+  const call = async () => void post("/pyralog.v1.PyralogService/GetMetadata", {});
+  expect(await chargedAfter(call)).toBeGreaterThan(16_000);
+});
+
+test("http: a time cannot be padded, because its lookup outlasts an evicted WebSocket", () => {
+  const padded = (digits: number) => `1970-01-01T00:00:01.${"0".repeat(digits)}+00:00`;
+  expect(timeOf(padded(12), "from")).toBe(1000);
+  expect(() => timeOf(padded(1000), "from")).toThrow("not a timestamp");
 });

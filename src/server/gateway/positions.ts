@@ -16,6 +16,8 @@ import { type Isolation, IsolationLevel } from "../../wire/markers.ts";
 export const latest = -1;
 export const earliest = -2;
 const listOffsetsTimeoutMs = 30_000;
+/** A lookup keeps its text in memory, and a fraction of a second could have any number of digits. */
+const timeCharsMax = 64;
 
 /** Returns the selected partition, or all partitions if their offsets fit in an HTTP header. */
 export function partitionsOf(
@@ -157,7 +159,7 @@ export async function offsetsAt(
 
 /** Parses an RFC 3339 timestamp into Unix ms. `field` names the value in the error message. */
 export function timeOf(text: string, field: string): number {
-  const ms = isRfc3339(text) ? Date.parse(text) : Number.NaN;
+  const ms = text.length <= timeCharsMax && isRfc3339(text) ? Date.parse(text) : Number.NaN;
   if (ms >= 0) return ms;
   throw new Problem(
     "validation",

@@ -35,6 +35,8 @@ const timeoutParsers = [
   ["grpc-timeout", parseGrpcTimeout],
 ] as const;
 const timerMsMax = 2 ** 31 - 1;
+/** Estimated memory of a call in Connect, besides that of its HTTP request. */
+const fetchCallBytes = 16 * 1024;
 
 export class Rpc {
   readonly #handlers: ReadonlyMap<string, UniversalHandler>;
@@ -82,6 +84,7 @@ export class Rpc {
     session: Session,
     disableTimeout: () => void,
   ): Promise<Response | null> {
+    session.reserve(fetchCallBytes);
     const { method, url, headers: header, signal } = request;
     // Connect's adapter does not cancel a body that is abandoned, and Bun would go on buffering it.
     const body = request.body ?? new Blob().stream();
