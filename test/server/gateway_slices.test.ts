@@ -13,7 +13,7 @@ import { authentication } from "../../src/server/listeners/http/authentication.t
 import { rejectionOf } from "../harness/rejection.ts";
 import { caller, produce, startGateway } from "./in_process_gateway.ts";
 
-const { node, host, requests, gateway, handle, post, writer } = await startGateway();
+const { host, gateway, handle, post, writer } = await startGateway();
 
 test("gateway: in a long turn, each owner skips a time slice at most 16 times", async () => {
   const skips = (owner: string) =>
@@ -210,7 +210,7 @@ test.each([
       rests.push(end)) as never);
     await new Promise((resolve) => process.nextTick(resolve));
   }
-  const response = send();
+  const response: Promise<unknown> = send();
   for (let turn = 0; turn < 20; turn += 1) await new Promise(setImmediate);
   const status = Bun.peek.status(response);
   for (const end of rests) end();
