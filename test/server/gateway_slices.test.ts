@@ -172,12 +172,17 @@ test("gateway: concurrent polls take time slices, and reserve their copies", asy
   expect(unsliced).toBeLessThan(10);
 });
 
+const longWork = { user: 110_000, system: 0 };
+
 test("gateway: after long work, only the same owner's large work waits", async () => {
   const order: string[] = [];
+  using usage = spyOn(process, "threadCpuUsage");
   const work = async (name: string, owner: string, bytes: number): Promise<void> => {
     await gateway.sliceFor(owner, bytes);
     await Promise.resolve();
-    if (order.push(name) === 1) Bun.sleepSync(110);
+    if (order.push(name) > 1) return;
+    usage.mockReturnValueOnce(longWork);
+    Bun.sleepSync(110);
   };
   const queued = [work("long", "a", 1e6), work("next", "a", 1e6)];
   await new Promise(setImmediate);
@@ -205,7 +210,7 @@ test.each([
   await Promise.all(owners.map(async (owner) => gateway.sliceFor(owner, 1e6)));
   const rests: (() => void)[] = [];
   {
-    using _now = spyOn(performance, "now").mockReturnValue(performance.now() + 2000);
+    using _usage = spyOn(process, "threadCpuUsage").mockReturnValue(longWork);
     using _timer = spyOn(globalThis, "setTimeout").mockImplementation(((end: () => void) =>
       rests.push(end)) as never);
     await new Promise((resolve) => process.nextTick(resolve));

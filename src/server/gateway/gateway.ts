@@ -158,16 +158,17 @@ export class Gateway {
     this.#largeWork.set(owner, promise);
     await previous;
     await this.nextSlice(owner);
-    const start = performance.now();
+    const [start, usage] = [performance.now(), process.threadCpuUsage()];
     const end = (): void => {
       if (this.#largeWork.get(owner) === promise) this.#largeWork.delete(owner);
       resolve();
     };
     // From a promise, this runs once no other promise can continue.
     process.nextTick(() => {
-      const ms = performance.now() - start;
-      if (ms > longTurnMs) setTimeout(end, Math.min(ms, restMsMax));
-      else end();
+      // By the clock, an ordinary batch of 10,000 records would count as long on a busy machine.
+      const { user, system } = process.threadCpuUsage(usage);
+      if ((user + system) / 1000 <= longTurnMs) return end();
+      setTimeout(end, Math.min(performance.now() - start, restMsMax));
     });
   }
 
