@@ -482,12 +482,12 @@ test("group isolation: one owner's regexes do not delay another's, and are charg
   expect(shard.pool.holders().filter(({ owner }) => owner.startsWith("id:"))).toEqual([]);
 });
 
-test("group isolation: deleting many topics scans the groups a few times, over several ticks", () => {
+test("group isolation: deleting topics scans the groups over several ticks", () => {
   const shard = new Coordinator();
   shard.checked = false;
   const ids = namesOf(2000);
   for (const groupId of ids) shard.commit(1, { groupId });
-  for (const name of [...namesOf(2000), "t"]) shard.shard.onTopicDeleted(name, noTopicId);
+  shard.shard.deletedTopics.startScan({ names: new Set(["t"]), ids: new Set([noTopicId]) });
   shard.tick();
   const remaining = () => [...shard.shard.groupIds()].length;
   expect(remaining()).toBeWithin(1000, 2000);

@@ -4,11 +4,13 @@ import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { groupRecordsPerStep } from "../../src/base/limits.ts";
 import { stepsMsMax } from "../../src/core/broker/group_steps.ts";
+import { NameSet } from "../../src/base/name_map.ts";
 import { Shard } from "../../src/core/coordinator/coordinator.ts";
 import { recordsPerStepOf } from "../../src/core/coordinator/group/records.ts";
 import { encodeAcl } from "../../src/wire/acls.ts";
 import { allow } from "../access/probes.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
+import { idOf } from "./group_requests.ts";
 import { ask, earliest, startQueue } from "./share_requests.ts";
 import { begin } from "./transaction_requests.ts";
 
@@ -77,6 +79,24 @@ test.each(["group", "offsets", "topic", "topic while unloaded"])(
     expect(storedCount()).toBe(0);
   },
 );
+
+test("group steps: the shards share one set of the deleted topics", () => {
+  const cluster = startQueue(earliest, 1, { kafka: { "offsets.topic.num.partitions": "50" } });
+  const node = cluster.node(1);
+  const { groups } = node.node.broker;
+  cluster.tick(1000, 10);
+  const names = indexes(100).map((i) => `deleted-${i}`);
+  for (const name of names) cluster.createTopic(name, 1);
+  const topics = names.map((name) => ({ name, partitions: [{ partitionIndex: 0 }] }));
+  for (const groupId of ["a", "b"])
+    begin(node, "OffsetCommit", 8, { groupId, generationIdOrMemberEpoch: -1, topics })();
+  expect([groups.loadedShards.length, groups.bytes > 0]).toEqual([50, true]);
+  const adds = spyOn(NameSet.prototype, "add");
+  cluster.commit({ kind: "delete-topics", topics: names.map((name) => idOf(node, name)) });
+  cluster.tick(500, 10);
+  expect(adds.mock.calls.length).toBeLessThan(10 * names.length);
+  expect(groups.bytes).toBe(0);
+});
 
 /** Starts a deletion whose second step waits until `reserve` is restored. */
 function startDeletion() {

@@ -146,8 +146,8 @@ export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {
   readonly shares: ShareGroups;
+  readonly deletedTopics: DeletedTopics;
   readonly #state: ShardState;
-  readonly #deletedTopics: DeletedTopics;
   #isLoaded = false;
   /** The last consumer group record that the load has applied. */
   #lastLoaded: ConsumerRecord | null = null;
@@ -173,7 +173,7 @@ export class Shard {
       bytes: 0,
     };
     this.shares = new ShareGroups(this.#state);
-    this.#deletedTopics = new DeletedTopics(this.#state, this.shares);
+    this.deletedTopics = new DeletedTopics(this.#state, this.shares);
   }
 
   /** Applies one record, in log order. Only the `apply` methods change durable state. */
@@ -399,11 +399,6 @@ export class Shard {
     assert(this.#isLoaded, "shard must be loaded");
     if (this.shares.byId.has(groupId)) return this.shares.delete(operation, groupId, countMax);
     return planDelete(this.#state, operation, groupId, countMax);
-  }
-
-  /** Starts to remove the topic's offsets and share state, in operations of its own. */
-  onTopicDeleted(topic: string, topicId: TopicId): void {
-    this.#deletedTopics.add(topic, topicId);
   }
 
   get hasTimers(): boolean {

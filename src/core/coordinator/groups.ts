@@ -2,8 +2,9 @@
 
 import type { ShareMessage } from "../../../proto/records/share_messages.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { type NodeId, noTopicId, type Slot } from "../../base/ids.ts";
+import { type NodeId, noTopicId, type Slot, type TopicId } from "../../base/ids.ts";
 import { groupMetadataBytesMax } from "../../base/limits.ts";
+import { NameSet } from "../../base/name_map.ts";
 import { Random } from "../../base/random.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import { type GroupRecord, type GroupSettings, Shard } from "./coordinator.ts";
@@ -34,6 +35,8 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   readonly stats = { rebalances: 0, expirations: 0 };
   readonly #host: CoordinatorHost;
   #nextResumeAt = 0;
+  /** The deleted topics that wait until every shard has finished its scan for the earlier ones. */
+  #deleted: { readonly names: Set<string>; readonly ids: Set<TopicId> } | null = null;
 
   constructor(host: CoordinatorHost) {
     const random = new Random(host.settings.seed, randomStream);
@@ -60,6 +63,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
 
   override tick(now: number): void {
     super.tick(now);
+    this.#scanForDeleted();
     if (now < this.#nextResumeAt) return;
     this.#nextResumeAt = now + resumeIntervalMs;
     const shards = [...this.loadedShards].filter(({ shares }) => shares.hasArchiving);
@@ -85,7 +89,19 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
 
   /** Deletes the committed offsets of the topic. */
   onTopicDeleted(topic: Topic): void {
-    for (const shard of this.loadedShards) shard.onTopicDeleted(topic.name, topic.id);
+    const isFirst = this.#deleted === null;
+    this.#deleted ??= { names: new NameSet(), ids: new NameSet() };
+    this.#deleted.names.add(topic.name);
+    this.#deleted.ids.add(topic.id);
+    if (isFirst) this.#scanForDeleted();
+  }
+
+  #scanForDeleted(): void {
+    const topics = this.#deleted;
+    if (topics === null) return;
+    if (this.loadedShards.some(({ deletedTopics }) => deletedTopics.isScanning)) return;
+    this.#deleted = null;
+    for (const { deletedTopics } of this.loadedShards) deletedTopics.startScan(topics);
   }
 
   /** Loads or saves a share group's state for the leader of the partition in `slot`. */

@@ -1,9 +1,8 @@
-// Removes the offsets and the share state of deleted topics. One background scan of the groups serves
-// all topics that were deleted before it began. Until then, the topic ID of an offset keeps a new
-// topic with the same name from using it.
+// Removes the offsets and the share state of deleted topics. One background scan of a shard's groups
+// serves many topics. Until then, the topic ID of an offset keeps a new topic with the same name from
+// using it.
 
 import { noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import type { Job } from "../runtime/background_work.ts";
 import type { ShareGroups } from "../share/share_groups.ts";
@@ -19,16 +18,16 @@ interface OffsetKey {
   readonly partition: PartitionIndex;
 }
 
-interface Deleted {
-  readonly names: Set<string>;
-  readonly ids: Set<TopicId>;
+/** All shards of a node share one, which does not change once they have it. */
+export interface TopicSet {
+  readonly names: ReadonlySet<string>;
+  readonly ids: ReadonlySet<TopicId>;
 }
 
 export class DeletedTopics {
+  isScanning = false;
   readonly #state: ShardState;
   readonly #shares: ShareGroups;
-  /** The topics of the scan that has not begun yet. */
-  #next: Deleted | null = null;
 
   constructor(state: ShardState, shares: ShareGroups) {
     this.#state = state;
@@ -36,16 +35,12 @@ export class DeletedTopics {
   }
 
   /** Not for use in an operation, because the scan may begin at once. */
-  add(name: string, id: TopicId): void {
-    const isQueued = this.#next !== null;
-    const deleted = (this.#next ??= { names: new NameSet(), ids: new NameSet() });
-    deleted.names.add(name);
-    deleted.ids.add(id);
-    if (!isQueued) this.#state.settings.work.run(nodeOwner, this.#scan(deleted));
+  startScan(topics: TopicSet): void {
+    this.isScanning = true;
+    this.#state.settings.work.run(nodeOwner, this.#scan(topics));
   }
 
-  *#scan({ names, ids }: Deleted): Job {
-    this.#next = null;
+  *#scan({ names, ids }: TopicSet): Job {
     const { groups, pendingOffsets } = this.#state;
     yield recordCost;
     // A transaction that commits during the scan moves its offsets to a group, so these come first.
@@ -70,6 +65,7 @@ export class DeletedTopics {
           );
       yield visitCost * (1 + partitions.size);
     }
+    this.isScanning = false;
   }
 
   /** Deletes the offsets that `select` returns, each in the step that has selected it. */

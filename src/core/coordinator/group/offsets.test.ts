@@ -161,7 +161,7 @@ test("coordinator: deleting a topic keeps the offsets of a newer topic with its 
   fixture.commit(0, offsetsOf("t", 1, 2, second));
   fixture.commit(0, offsetsOf("t", 2, 3));
   fixture.commit(0, offsetsOf("u", 0, 4, first));
-  fixture.shard.onTopicDeleted("t", first);
+  fixture.shard.deletedTopics.startScan({ names: new Set(["t"]), ids: new Set([first]) });
   expect([0, 1, 2].map((partition) => fixture.committed("t", partition))).toEqual([null, 2, null]);
   expect(fixture.committed("u")).toBe(4);
 });
