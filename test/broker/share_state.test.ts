@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type Effects, internalCaller } from "../../src/contracts/host/node_contract.ts";
 import { slot } from "../../src/base/ids.ts";
+import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
 import { retriesPerSecondMax } from "../../src/core/broker/share/dead_letters.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
@@ -428,6 +429,21 @@ test("dead letters: a failed creation of the topic is reported with its reason",
   cluster.tick(1500, 250);
   const [failure] = worker.node.node.broker.shares.deadLetters.failures.values();
   expect(failure?.reason).toMatch(/^topic dlq.t cannot be created: .*server.memory_limit/);
+});
+
+test("dead letters: the limits on a client's new partitions apply to the creation of the topic", () => {
+  const cluster = startQueue(copies);
+  configure(cluster, { "errors.deadletterqueue.auto.create.topics.enable": "true" }, 4, "");
+  enqueue(cluster, 1);
+  const worker = new Worker(cluster, "a");
+  worker.take();
+  worker.node.step({ kind: "deleted-streams", count: clientStreamsMax });
+  worker.settle(0, 0, "reject");
+  cluster.tick(1500, 250);
+  expect(cluster.image.topicByName("dlq.t")).toBeUndefined();
+  worker.node.step({ kind: "deleted-streams", count: 0 });
+  cluster.tick(1500, 250);
+  expect(lettersOf(cluster)).toHaveLength(1);
 });
 
 test("dead letters: the creation of the topic is audited even if the partition is dropped meanwhile", () => {

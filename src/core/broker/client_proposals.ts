@@ -27,7 +27,7 @@ import type {
   OutcomeOf,
 } from "../../contracts/host/commands.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
-import type { Call } from "../../contracts/host/node_contract.ts";
+import { type Call, type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import {
   type BulkCommand,
   type ClusterImage,
@@ -153,7 +153,9 @@ export const plannedCommandsMax = 16;
 const growthBytesMax = 32 * 1024;
 
 interface ClientRequest {
-  readonly call: Call;
+  readonly owner: string;
+  /** Whom the audit log names. */
+  readonly caller: Caller;
   /** The memory of the request. */
   readonly bytes: number;
   /** Checks the login and the ACLs again, because a part may have waited. Null if they still allow it. */
@@ -232,7 +234,7 @@ export class ClientProposals {
       return denied === undefined ? null : access.deny(call, denied);
     };
     const uncounted = new Set(changesOf(command).filter((each) => isOfUnknownTopic(image, each)));
-    const request = { call, bytes, authorize, uncounted };
+    const request = { owner: ownerOf(call), caller: call, bytes, authorize, uncounted };
     const parts = isBulk(command) ? splitCommand(image, command) : [];
     if (!isBulk(command) || parts.length <= 1) return this.#propose(request, command, done);
     const outcomes: Outcome[] = [];
@@ -255,20 +257,29 @@ export class ClientProposals {
     proposeNext();
   }
 
+  /** Like `propose`, for a small change that needs no permission, and that `owner` has caused. */
+  proposeFor<C extends Command>(
+    owner: string,
+    command: C,
+    done: (outcome: OutcomeOf<C>) => void,
+  ): void {
+    const request = { owner, caller: internalCaller, bytes: bytesOf(command, new Set()) };
+    this.#propose({ ...request, authorize: () => null, uncounted: new Set() }, command, done);
+  }
+
   #propose<C extends Command>(
     request: ClientRequest,
     command: C,
     done: (outcome: OutcomeOf<C>) => void,
   ): void {
     const { budgets, image } = this.#env;
-    const { call, bytes } = request;
+    const { owner, caller, bytes } = request;
     const slots = this.#slots;
     // The controller has one queue for all nodes. One part of it stays free for their own commands.
     slots.capacity = proposalsMax / ([...image.nodes()].length + 1);
-    const owner = ownerOf(call);
     // The request alone may fill its owner's share, and must still be able to complete.
     const fits = slots.heldBy(owner) === 0 || budgets.requests.canCharge(owner, bytes);
-    const backlog = this.#pending.heldBy(owner) + this.#env.effects.auditBacklogOf(call);
+    const backlog = this.#pending.heldBy(owner) + this.#env.effects.auditBacklogOf(caller);
     if (!fits || backlog > auditBacklogBytesMax || !slots.canCharge(owner, 1))
       return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
     const excess = this.#excessWeights.get(owner) ?? 0;
@@ -304,13 +315,12 @@ export class ClientProposals {
    * owners. So an owner's backlog waits here, where it does not delay the commands of other owners.
    */
   #send(
-    { call, authorize, uncounted }: ClientRequest,
+    { owner, authorize, uncounted }: ClientRequest,
     command: Command,
     done: (outcome: Outcome) => void,
   ): void {
     const env = this.#env;
     if (!isBulk(command)) return env.propose(command, done);
-    const owner = ownerOf(call);
     const storedBytesMax = 2 * storedBytesOf(env.image, command) + growthBytesMax;
     // Such a change grows with every new topic, and needs a permission on the cluster.
     const isOfBrokers = changesOf(command).some(({ resource }) => resource === "broker");

@@ -186,7 +186,7 @@ export class DeadLetters {
   }
 
   /** Returns the topic, or why it cannot be used. No ACL applies, so the topic has to opt in. */
-  *#findTopic(name: string, { group }: LoadedPartition): Steps<Topic | string> {
+  *#findTopic(name: string, { group, owner }: LoadedPartition): Steps<Topic | string> {
     const { image } = this.#host;
     // Kafka accepts any text as the name. The other reasons repeat it, and are logged and kept.
     if (validateTopicName(name) !== null)
@@ -202,7 +202,7 @@ export class DeadLetters {
       const command = { kind: "create-topics", topics, validateOnly: false } as const;
       // The write ends after the wait if its partition was dropped, but the topic is still created.
       const { code, message } = yield* waitFor<CommandResult>((done) =>
-        this.#host.propose(command, (outcome) => {
+        this.#host.clientProposals.proposeFor(owner, command, (outcome) => {
           const result =
             outcome.kind === "rejected" ? outcome.result : elementAt(outcome.topics, 0);
           const fields = { api: "ShareAcknowledge", group, createdTopic: name };

@@ -6,6 +6,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Groups, PendingResults } from "../../coordinator/groups.ts";
 import type { ClientLookups, Environment, Partitions } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
+import type { ClientProposals } from "../client_proposals.ts";
 import type { DeferredWork } from "../deferred_work.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 
@@ -15,6 +16,7 @@ export interface ShareHost extends Environment {
   readonly access: Access;
   readonly topicCounts: TopicCounts;
   readonly clientLookups: ClientLookups;
+  readonly clientProposals: ClientProposals;
   readonly deferred: DeferredWork;
   readonly pendingResults: PendingResults;
 }
