@@ -147,10 +147,8 @@ test("read_committed: a follower sends one request per partition at a time, and 
   const send = spyOn(broker.partitions.peers, "send");
   const requested = () =>
     send.mock.calls.flatMap(([, each]) => (each.kind === "stable-request" ? [+each.from] : []));
-  const find = (from: number, principal: string) => {
-    const client = { connection: 1, principal, clientAddress: "127.0.0.1" };
-    broker.partitions.transactions.stableRange(slotOf(cluster, "t"), from, undefined, client);
-  };
+  const find = (from: number, owner: string) =>
+    broker.partitions.transactions.stableRange(slotOf(cluster, "t"), from, undefined, owner);
   broker.begin(node);
   for (let from = 30; from > 5; from -= 1) find(from, "User:greedy");
   find(0, "User:other");

@@ -388,7 +388,7 @@ export class Fetches {
     const from = part.fetchOffset;
     const range =
       job.call.request.isolationLevel === IsolationLevel.read_committed
-        ? transactions.stableRange(slot, from, undefined, job.call)
+        ? transactions.stableRange(slot, from, undefined, ownerOf(job.call))
         : {
             from,
             to: part.highWatermark,

@@ -442,7 +442,7 @@ export class ShareFetches {
     const highWatermark = partitions.highWatermarkOf(slot);
     if (from >= highWatermark) return null;
     const range = rules.isReadCommitted
-      ? partitions.transactions.stableRange(slot, from)
+      ? partitions.transactions.stableRange(slot, from, undefined, ownerOf(job.call))
       : { to: highWatermark, aborted: [] };
     if (range === null || from >= range.to) return null;
     const estimate = (this.#bytesPerOffset.get(loaded) ?? firstReadBytes / wanted) * wanted;

@@ -8,6 +8,7 @@ import { viewOf } from "../../../base/arrays.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { abortedPerPartitionMax, abortScansMax } from "../../../base/limits.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import { run } from "../../../base/steps.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
@@ -29,6 +30,8 @@ export interface ScannedLogs {
 
 interface Scan {
   readonly slot: Slot;
+  /** Whose read started it. */
+  readonly owner: string;
   readonly from: number;
   readonly index: TransactionIndex;
   /** Where the next read starts. */
@@ -39,6 +42,8 @@ interface Scan {
   target: number;
   isReading: boolean;
 }
+
+type Origin = Pick<Scan, "slot" | "owner">;
 
 /** A full scan takes about 250 KB, which is not charged, so the scans stay below half of the pool. */
 const poolBytesPerScan = 500_000;
@@ -61,10 +66,16 @@ export class AbortScans {
   }
 
   /** Returns what is known from `from` on, or null if nothing is, and scans on toward `target`. */
-  find(slot: Slot, from: number, target: number, lastStable: number): StableRange | null {
+  find(
+    slot: Slot,
+    from: number,
+    target: number,
+    lastStable: number,
+    owner: string,
+  ): StableRange | null {
     const covers = (each: Scan): boolean =>
       each.slot === slot && each.from <= from && from <= each.next && from < each.fullAt;
-    const scan = this.#scans.values().find(covers) ?? this.#create(slot, from);
+    const scan = this.#scans.values().find(covers) ?? this.#create(slot, from, owner);
     if (scan === null) return null;
     this.#scans.delete(scan);
     this.#scans.add(scan);
@@ -79,25 +90,38 @@ export class AbortScans {
     for (const scan of this.#scans) if (scan.slot === slot) this.#scans.delete(scan);
   }
 
-  #create(slot: Slot, from: number): Scan | null {
+  #create(slot: Slot, from: number, owner: string): Scan | null {
     const affordable = Math.floor(this.#env.budgets.producers.capacity / poolBytesPerScan);
     if (this.#scans.size >= Math.min(this.limits.scans, affordable)) {
-      const victim = this.#victimFor(slot);
+      const victim = this.#victimFor({ slot, owner });
       if (victim === undefined) return null;
       this.#scans.delete(victim);
     }
     const index = new TransactionIndex();
-    return { slot, from, index, next: from, fullAt: Infinity, target: from, isReading: false };
+    const progress = { next: from, fullAt: Infinity, target: from, isReading: false };
+    return { slot, owner, from, index, ...progress };
   }
 
-  /** The topic with the most scans gives way. It loses a running one only to a topic with far fewer. */
-  #victimFor(slot: Slot): Scan | undefined {
-    const { image } = this.#env;
-    const byTopic = Map.groupBy(this.#scans, (scan) => image.slotTopic(scan.slot));
-    const own = byTopic.get(image.slotTopic(slot)) ?? [];
-    const most = byTopic.values().reduce((a, b) => (b.length > a.length ? b : a), own);
-    const paused = most.find(({ isReading }) => !isReading);
-    return paused ?? (most.length > own.length + 1 ? most[0] : undefined);
+  /**
+   * An owner with the most scans gives way, or else a topic with the most among the scans of the same
+   * owner. Either loses a running scan only to one that has far fewer.
+   */
+  #victimFor(wanted: Origin): Scan | undefined {
+    const topicOf = ({ slot }: Origin): unknown => this.#env.image.slotTopic(slot);
+    let scans = [...this.#scans];
+    for (const keyOf of [({ owner }: Origin): unknown => owner, topicOf]) {
+      const groups = NameMap.groupBy(scans, keyOf);
+      const own = groups.get(keyOf(wanted)) ?? [];
+      const countMax = groups.values().reduce((max, { length }) => Math.max(max, length), 0);
+      if (countMax > own.length) {
+        const largest = scans.filter((scan) => groups.get(keyOf(scan))?.length === countMax);
+        const victim =
+          largest.find(isPaused) ?? (countMax > own.length + 1 ? largest[0] : undefined);
+        if (victim !== undefined) return victim;
+      }
+      scans = own;
+    }
+    return scans.find(isPaused);
   }
 
   #resume(scan: Scan): void {
@@ -135,6 +159,10 @@ export class AbortScans {
     if (index.open.size + index.aborted.length >= this.limits.aborted)
       scan.fullAt = batchEndOffset(view, 0);
   }
+}
+
+function isPaused({ isReading }: Scan): boolean {
+  return !isReading;
 }
 
 function stableEnd({ index, next, fullAt }: Scan): number {

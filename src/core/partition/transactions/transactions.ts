@@ -17,11 +17,10 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { keyedProducerIdMin, type NodeId, type Offset, type Slot } from "../../../base/ids.ts";
 import { openWaitMsMax } from "../../../base/limits.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import { batchProducerId } from "../../../wire/batch.ts";
 import { type Marker, readMarker } from "../../../wire/markers.ts";
 import type { MessageOf } from "../peer_messages.ts";
-import type { Client } from "../client_lookups.ts";
 import type { Environment } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
@@ -264,26 +263,21 @@ export class PartitionTransactions implements PartitionFeature {
   /**
    * Returns how far a read_committed reader at offset `at` may read and what it must skip. The range
    * may end before the LSO; `target` says how much the caller wants. Returns null while the leader is
-   * loading or scanning, and wakes waiting fetches afterward. On a follower, `client` takes its turn
-   * to request the range from the leader. Source: KIP-98.
+   * loading or scanning, and wakes waiting fetches afterward. Owners share the scans, and on a
+   * follower take turns to request the range from the leader. Source: KIP-98.
    */
-  stableRange(slot: Slot, at: number, target?: number, client?: Client): StableRange | null {
+  stableRange(slot: Slot, at: number, target?: number, owner = nodeOwner): StableRange | null {
     const from = Math.max(at, this.#startOf(slot));
     const lastStable = this.lastStableOf(slot);
     const range = { from, to: lastStable, lastStable, aborted: [] };
     if (!this.#env.image.isTransactional(slot)) return range;
     if (!this.#logs.isOpen(slot))
-      return this.#follower.find(
-        slot,
-        from,
-        this.#logs.highWatermarkOf(slot),
-        client === undefined ? "" : ownerOf(client),
-      );
+      return this.#follower.find(slot, from, this.#logs.highWatermarkOf(slot), owner);
     if (lastStable < 0) return null;
     if (from >= lastStable) return range;
     const { aborted, abortedFrom } = this.#indexOf(slot);
     if (from >= abortedFrom) return { ...range, aborted: overlapping(aborted, from, lastStable) };
-    return this.scans.find(slot, from, target ?? from + readAheadOffsets, lastStable);
+    return this.scans.find(slot, from, target ?? from + readAheadOffsets, lastStable, owner);
   }
 
   /** Offsets below this one are deleted, or in chunks, which are read without aborted records. */
@@ -294,7 +288,7 @@ export class PartitionTransactions implements PartitionFeature {
   #onRequest(sender: NodeId, { slot, from }: MessageOf<"stable-request">): void {
     // A follower with older metadata still has aborted records that this node no longer tracks.
     if (!this.#logs.isOpen(slot) || from < this.#startOf(slot)) return;
-    const range = this.stableRange(slot, from);
+    const range = this.stableRange(slot, from, undefined, `clients of node ${sender}`);
     const highWatermark = this.#logs.highWatermarkOf(slot);
     if (range !== null)
       this.#peers.send(sender, { kind: "stable-response", slot, highWatermark, range });
