@@ -133,6 +133,8 @@ export type RemoteTask =
       readonly range: RemoteRange;
       readonly query: RemoteQuery;
       readonly skipsAborted: boolean;
+      /** Returns no batches if the first few chunks of a manifest have none. */
+      readonly isBrief?: boolean;
     }
   /** Opens the range's manifests until its first entry is a chunk. */
   | { readonly kind: "open"; readonly range: RemoteRange }

@@ -80,7 +80,7 @@ export class Reads implements PartitionFeature {
     highWatermarkOf: (slot: Slot) => Offset,
   ) {
     this.#highWatermarkOf = highWatermarkOf;
-    this.#bucket = new BucketFetches(env, (part) => this.#readCompacted(part), wake);
+    this.#bucket = new BucketFetches(env, (...read) => this.#readCompacted(...read), wake);
     this.#clientReads = new ClientLookups(env);
     this.prefix = prefix;
     this.#env = env;
@@ -354,17 +354,22 @@ export class Reads implements PartitionFeature {
     return from < this.#env.image.logStartOf(slot);
   }
 
-  /** Returns the next surviving batches, or an empty batch if there are none below the limit. */
-  *#readCompacted(part: ReadPart): Steps<ReadOutcome> {
+  /**
+   * Returns the next surviving batches, or an empty batch if there are none below the limit. A brief
+   * read returns no bytes if they are further away.
+   */
+  *#readCompacted(part: ReadPart, isBrief = false): Steps<ReadOutcome> {
     const { image } = this.#env;
     const { slot, limit } = part;
-    const { status, bytes, searchedTo } = yield* this.prefix.readBatches(part);
+    const { status, bytes, searchedTo } = yield* this.prefix.readBatches(part, isBrief);
     if (image.slotTopic(slot) === undefined) return empty("failed", part);
     if (this.#isDeleted(part)) return empty("out-of-range", part);
     if (status === "absent" && !this.prefix.isInBucket(slot, searchedTo)) this.#logMissing(part);
     if (status !== "ok") return empty(status, part);
     if (bytes.byteLength === 0 && searchedTo < limit)
-      return yield* this.readOne({ ...part, offset: offset(searchedTo) });
+      return isBrief
+        ? empty("ok", part)
+        : yield* this.readOne({ ...part, offset: offset(searchedTo) });
     const outcome = batchesBelow(bytes, limit);
     return outcome.records.byteLength > 0 ? outcome : this.#emptyBatchBelow(slot, limit);
   }

@@ -53,8 +53,12 @@ export class PrefixReads {
     return this.#chunkAt(slot, from)?.bytes ?? Infinity;
   }
 
-  /** Reads the first surviving batches at or above the part's offset. They may exceed its limit. */
-  *readBatches({ slot, offset, limit, bytesMax, skipsAborted }: ReadPart): Steps<Search> {
+  /**
+   * Reads the first surviving batches at or above the part's offset. They may exceed its limit. A brief
+   * read makes one query, and may find none although later chunks have some.
+   */
+  *readBatches(part: ReadPart, isBrief = false): Steps<Search> {
+    const { slot, offset, limit, bytesMax, skipsAborted } = part;
     for (let from: number = offset; ; ) {
       const chunk = this.#chunkAt(slot, from);
       if (chunk === undefined && this.overlaps(slot, from))
@@ -66,9 +70,11 @@ export class PrefixReads {
         chunk,
         { kind: "batches", from, bytesMax },
         skipsAborted,
+        isBrief,
       );
       if (read === "replaced") continue;
-      if (read.status !== "ok" || read.bytes.byteLength > 0) return { ...read, searchedTo: from };
+      if (isBrief || read.status !== "ok" || read.bytes.byteLength > 0)
+        return { ...read, searchedTo: from };
       from = chunk.end;
     }
   }
@@ -137,6 +143,7 @@ export class PrefixReads {
     chunk: Chunk,
     query: Extract<RemoteQuery, { from: number }>,
     skipsAborted = false,
+    isBrief = false,
   ): Steps<ChunkRead | "replaced"> {
     const { image } = this.#env;
     if (!this.isInBucket(slot, query.from)) return this.#read(slot, chunk, query);
@@ -147,6 +154,7 @@ export class PrefixReads {
       from,
       { ...query, from },
       isCommittedOnly && image.isTransactional(slot),
+      isBrief,
     );
   }
 

@@ -4,11 +4,15 @@
 // fetch returns nothing for the partitions that do not fit its share. A read that finishes after its
 // fetch has returned is kept for the next one, so a slow bucket does not make the node download twice.
 //
+// An aborted transaction can span thousands of chunks. A read that finds no batch in its first few
+// becomes a *search* for a single batch, and gives up its memory, so that it holds up no other read.
+//
 // Invariant: the reads in flight and the kept results fit `fetchBytes`, as far as their size is known.
 // Results that are larger than expected exceed it by at most `overshootMax` and one result. The worker
 // holds back further large results until this thread has received the earlier ones.
 
 import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
+import { Budget } from "../../../base/budget.ts";
 import { FairQueue } from "../../../base/fair_queue.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../base/limits.ts";
@@ -55,6 +59,8 @@ interface BucketFetch extends BucketRequest {
 
 /** Bounds the number of tiny reads. */
 export const readsMax = 512;
+/** An owner's further searches return nothing, and its fetches start them again. */
+const searchesPerOwnerMax = readsMax / 16;
 const overshootMax = 1.25;
 /** A kept result may make room for another read after the first time, and expires after the second. */
 const keepMs = { min: 3_000, max: 30_000 };
@@ -63,7 +69,7 @@ const eagerMs = 2_000;
 
 export class BucketFetches {
   readonly #env: Environment;
-  readonly #read: (part: ReadPart) => Steps<ReadOutcome>;
+  readonly #read: (part: ReadPart, isBrief: boolean) => Steps<ReadOutcome>;
   readonly #wake: (slot: Slot) => void;
   readonly #fetches = new Set<BucketFetch>();
   /** The number of those by owner. */
@@ -78,13 +84,14 @@ export class BucketFetches {
   readonly #lastBytes = new Map<Slot, number>();
   /** The bytes that each owner's fetches have received in the current event. */
   readonly #deliveredBytes = new Map<string, number>();
+  readonly #searches = new Budget(Infinity);
   #bytes = 0;
   #lastResponse = { connection: 0, at: 0 };
 
   /** `wake` makes the partition's waiting fetches run again. */
   constructor(
     env: Environment,
-    read: (part: ReadPart) => Steps<ReadOutcome>,
+    read: (part: ReadPart, isBrief: boolean) => Steps<ReadOutcome>,
     wake: (slot: Slot) => void,
   ) {
     this.#env = env;
@@ -188,9 +195,22 @@ export class BucketFetches {
     const skipped = unread.slice(started.length).map(([, part]) => part);
     this.#addNext(job, skipped, started);
     for (const read of started)
-      run(this.#read(read.part), (outcome) => this.#finish(read, outcome));
+      run(this.#readOrSearch(read), (outcome) => this.#finish(read, outcome));
     if (this.#fetches.has(job) && pendingCount(job) === 0) this.#respond(job);
     return true;
+  }
+
+  *#readOrSearch(read: BucketRead): Steps<ReadOutcome> {
+    const { part, owner } = read;
+    const near = yield* this.#read(part, true);
+    if (near.status !== "ok" || near.records.byteLength > 0) return near;
+    if (this.#searches.heldBy(owner) >= searchesPerOwnerMax) return near;
+    this.#searches.charge(owner, 1);
+    this.#resize(read, this.#readBytesMin);
+    this.#admitWaiting();
+    const found = yield* this.#read({ ...part, bytesMax: 1 }, false);
+    this.#searches.charge(owner, -1);
+    return found;
   }
 
   /** A lone consumer would leave the link idle between its fetches, so its next reads start early. */
@@ -292,7 +312,7 @@ export class BucketFetches {
     read.outcome = read.isCopy ? { ...outcome, records: new Uint8Array(records) } : outcome;
     read.finishedAt = this.#env.now;
     this.#resize(read, Math.max(this.#readBytesMin, records.byteLength));
-    if (status === "ok") this.#lastBytes.set(slot, records.byteLength);
+    if (records.byteLength > 0) this.#lastBytes.set(slot, records.byteLength);
     if (isKept && (status !== "ok" || !hasRoom)) this.#release(read);
     for (const job of complete) this.#respond(job);
     this.#admitWaiting();

@@ -115,7 +115,13 @@ export class RemoteIo implements PartitionFeature {
   }
 
   /** Queries the entry that covers `offset`. "absent" and "corrupt" mean that data is lost. */
-  *read(slot: Slot, offset: number, query: RemoteQuery, skipsAborted = false): Steps<RemoteRead> {
+  *read(
+    slot: Slot,
+    offset: number,
+    query: RemoteQuery,
+    skipsAborted = false,
+    isBrief = false,
+  ): Steps<RemoteRead> {
     const { image } = this.#env;
     const log = image.remoteLogOf(slot);
     const index = chunkIndexAt(log.chunks, offset);
@@ -127,7 +133,7 @@ export class RemoteIo implements PartitionFeature {
     // A restore in progress has not listed the chunk yet.
     if (chunks.length === 0 || offset < image.logStartOf(slot)) return failedRead;
     const [entry, range] = [elementAt(entries, 0), image.remoteRangeOf(slot, offset, chunks)];
-    const result = yield* this.run({ kind: "read", range, query, skipsAborted });
+    const result = yield* this.run({ kind: "read", range, query, skipsAborted, isBrief });
     if (result.kind !== "error") {
       this.stats.readBytes += result.bytes.byteLength;
       return { status: "ok", bytes: result.bytes };

@@ -33,6 +33,8 @@ type Lookup = Extract<RemoteQuery, { value: number }>;
 const stateBytesMax = 4096;
 /** Lets read-ahead span many small chunks. */
 const followingMax = 8;
+/** The chunks that a brief read searches. */
+const briefChunksMax = 3;
 /** Lookups that time out leave their reads behind. */
 const readsMax = 1024;
 /** A read needs whole blocks, so it may load this much more than it returns. */
@@ -107,9 +109,10 @@ export class ObjectReads {
       this.#load(held, "index", () => decodeManifest(object, this.#copy(held, wholeOf(object)))),
     );
 
-  *#query({ range, query, skipsAborted }: ReadTask): Steps<Uint8Array> {
+  *#query({ range, query, skipsAborted, isBrief }: ReadTask): Steps<Uint8Array> {
     const entry = elementAt(range.chunks, 0);
     if ("value" in query) return yield* this.#lookUp(range, entry, query);
+    let chunksLeft = isBrief === true ? briefChunksMax : Infinity;
     // Compaction and aborted transactions can leave a chunk without a batch to return.
     for (let { from, chunks } = range; from < entry.end; from = elementAt(chunks, 0).end) {
       chunks = yield* openFirst(this.loadManifest, { ...range, from, chunks });
@@ -126,7 +129,8 @@ export class ObjectReads {
       const batches = yield* this.#verified(range.topic, read.bytesMax + slackBytes, (held) =>
         this.#readBatches(held, object, following, read),
       );
-      if (batches.length > 0) return batches;
+      chunksLeft -= 1;
+      if (batches.length > 0 || chunksLeft === 0) return batches;
     }
     return noBytes;
   }
