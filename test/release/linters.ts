@@ -8,7 +8,7 @@ import { cached, needTool, root, run } from "../harness/tools/tools.ts";
 export function needLinters(): string {
   const list = join(import.meta.dir, "linters.txt");
   return cached(`linters-${Bun.hash(readFileSync(list)).toString(16)}`, (scratch) => {
-    const pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+    const pip = ["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check"];
     run([needTool("python3", "python3"), ...pip, "--target", scratch, "-r", list], root);
     return scratch;
   });
