@@ -17,6 +17,15 @@ test("budget: each owner leaves room for the next, and all leave the reserve", (
   expect(budget.used).toBe(1600);
 });
 
+test("budget: an overdraft takes no room from other owners, and gives its owner none", () => {
+  const budget = new Budget(1600, isAdmin, { allowsOverdraft: true });
+  budget.charge("a", 3000);
+  expect(["a", "b", "admin"].map((owner) => budget.roomFor(owner))).toEqual([0, 240, 400]);
+  const evicted: string[] = [];
+  for (const owner of ["a", "b"]) budget.claim(owner, () => evicted.push(owner)).resize(240);
+  expect([evicted, budget.used]).toEqual([["a"], 3240]);
+});
+
 test("budget: owners that release and charge again converge on equal shares", () => {
   const budget = new Budget(1600);
   fill(budget, "a");

@@ -84,16 +84,35 @@ export class Budget {
   readonly #accounts = new Map<string, Account>();
   /** The owners that were not small after their last charge. */
   readonly #largeOwners = new Set<string>();
+  readonly #allowsOverdraft: boolean;
   #used = 0;
 
-  constructor(capacity: number, isPrivileged: (owner: string) => boolean = () => false) {
+  /**
+   * With `allowsOverdraft`, what an owner is charged beyond `shareMaxOf` takes no room from the others,
+   * which could not evict it. The callers of `charge` must bound that excess.
+   */
+  constructor(
+    capacity: number,
+    isPrivileged: (owner: string) => boolean = () => false,
+    { allowsOverdraft = false } = {},
+  ) {
     this.capacity = capacity;
     this.isPrivileged = isPrivileged;
+    this.#allowsOverdraft = allowsOverdraft;
   }
 
   /** Exceeds the capacity only through `charge`. */
   get used(): number {
     return this.#used;
+  }
+
+  /** `used` without the overdrafts. No owner can have one in a pool that is half empty. */
+  get #sharedUse(): number {
+    let use = this.#used;
+    if (!this.#allowsOverdraft || 2 * use <= this.capacity) return use;
+    for (const owner of this.#largeOwners)
+      use -= Math.max(0, this.heldBy(owner) - this.claimedBy(owner) - this.shareMaxOf(owner));
+    return use;
   }
 
   heldBy(owner: string): number {
@@ -119,7 +138,7 @@ export class Budget {
 
   /** The most that the owner may add now, or once it has released `released`. */
   roomFor(owner: string, released = 0): number {
-    const free = this.capacity - this.#used + released;
+    const free = this.capacity - this.#sharedUse + released;
     if (this.isPrivileged(owner)) return Math.max(0, free);
     const shared = free - this.capacity * reserveFraction;
     const room = (freeMultiple * shared - this.heldBy(owner) + released) / (freeMultiple + 1);
@@ -203,7 +222,7 @@ export class Budget {
    * is another owner's charge, and every owner with a claim is within an equal share.
    */
   evictTo(amount: number): void {
-    while (this.#used > amount) {
+    while (this.#used > amount && this.#sharedUse > amount) {
       const largest = this.#largestOwner();
       if (largest === undefined) return;
       const held = this.heldBy(largest);

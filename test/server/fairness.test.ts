@@ -85,6 +85,30 @@ test("server: an owner cannot leave any number of small requests waiting by disc
   expect(started.mock.calls.length).toBeWithin(50, 100);
 });
 
+test("server: the requests that outlive an owner's connections leave room for other owners", () => {
+  const node = new InProcessNode({});
+  const { requests } = node.host.budgets;
+  requests.capacity = 1_000_000;
+  spyOn(node.host, "request").mockImplementation(() => {});
+  const writer = new Writer();
+  const groupsNames = ["g".repeat(30_000)];
+  encodeRequestFrame(apis.DeleteGroups, 2, 0, "", writer, { groupsNames });
+  const peers = Array.from({ length: 12 }, () => new MemorySocket());
+  for (const peer of peers) node.receive(node.connect(peer), writer.written().slice());
+  expect(peers[0]?.closed).toBe(true);
+  expect(requests.used).toBeGreaterThan(requests.capacity);
+  expect(requests.makeRoom("User:other", 100_000)).toBe(true);
+});
+
+test("server: an overdraft of request memory allows no further uncommitted batches", () => {
+  const { budgets, partitions } = new InProcessNode({}).host.node.broker;
+  const { requests, replication } = budgets;
+  requests.charge("User:flood", 2 * requests.capacity);
+  replication.charge("User:flood", requests.capacity + replication.capacity / 2);
+  expect(partitions.canRetain(null, 1, "User:flood")).toBe(false);
+  expect(partitions.canRetain(null, 1, "User:other")).toBe(true);
+});
+
 test("server: a request with too many names closes its connection", () => {
   const node = new InProcessNode({});
   const send = (count: number): MemorySocket => {

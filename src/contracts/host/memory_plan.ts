@@ -143,9 +143,12 @@ export function createBudgets({
   readonly authorization?: { readonly superUsers: readonly string[] };
 }): Budgets {
   const privileged = new Set([nodeOwner, ...(authorization?.superUsers ?? [])]);
-  const create = (capacity: number) => new Budget(capacity, (owner) => privileged.has(owner));
+  const isPrivileged = (owner: string): boolean => privileged.has(owner);
+  const create = (capacity: number) => new Budget(capacity, isPrivileged);
   return {
     ...mapPools((name) => create(memory.pools[name])),
+    // A request's size is known only once it is decoded, and closing its connection may not free it.
+    requests: new Budget(memory.pools.requests, isPrivileged, { allowsOverdraft: true }),
     logins: new AddressBudget(memory.pools.logins),
     descriptors: create(2 ** 20),
   };

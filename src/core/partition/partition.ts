@@ -338,8 +338,9 @@ export class Partitions {
     const { replication, requests } = this.#env.budgets;
     if (replication.canCharge(owner, bytes)) return true;
     if (replication.used > replication.capacity + requests.capacity) return false;
-    const isPending =
-      replication.heldBy(owner) <= requests.heldBy(owner) + unchargedRequestBytesMax;
+    // An overdraft must not let one owner reach the bound above.
+    const pendingBytes = Math.min(requests.heldBy(owner), requests.capacity);
+    const isPending = replication.heldBy(owner) <= pendingBytes + unchargedRequestBytesMax;
     return isPending || (slot !== null && this.endOf(slot) === this.highWatermarkOf(slot));
   }
 
