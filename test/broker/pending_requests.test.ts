@@ -183,3 +183,61 @@ test.each([
   node.releaseReads();
   expect(JSON.stringify(poll?.())).toContain(`"errorCode":${code}`);
 });
+
+test.each([
+  ["DescribeProducers", '"producerId":7'],
+  ["DescribeBacklog", '"end":2'],
+  ["PreviewRetention", '"retained":2'],
+])("pending requests: no data is returned after the topic's ACL is lost (%s)", (api, data) => {
+  for (const isRevoked of [false, true]) {
+    const cluster = startQueue(earliest, 1, {
+      authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
+    });
+    produceBatch(cluster.node(1), batchOf(["a", "b"], producer));
+    const node = cluster.restart(1);
+    node.heldReads = [];
+    const poll = requests[api]?.(node, [0]);
+    node.runUntilIdle();
+    expect(node.heldReads).not.toBeEmpty();
+    if (isRevoked)
+      cluster.commit({ kind: "create-acls", acls: [allow("other", ["Read", "Topic"], "t")] });
+    node.releaseReads();
+    expect(JSON.stringify(poll?.()).includes(data)).toBe(!isRevoked);
+  }
+});
+
+test.each([
+  ["OffsetForLeaderEpoch", "Topic", "t", ErrorCode.TOPIC_AUTHORIZATION_FAILED],
+  ["DescribeShareProgress", "Group", "g", ErrorCode.GROUP_AUTHORIZATION_FAILED],
+] as const)(
+  "pending requests: the ACL is lost before a partition opens (%s)",
+  (api, type, name, code) => {
+    const cluster = startQueue(earliest, 1, {
+      authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
+    });
+    enqueue(cluster, 1);
+    expect(new Worker(cluster, "a").take()).toBe("0-0");
+    const node = cluster.node(1);
+    const { broker } = node.node;
+    const deadline = broker.now + 500;
+    spyOn(broker.partitions, "whenOpen").mockImplementationOnce((_, then) => {
+      const opening = {
+        deadline,
+        expire(): void {
+          broker.expiring.delete(opening);
+          then(ErrorCode.NONE);
+        },
+      };
+      broker.expiring.add(opening);
+    });
+    const topics = [{ topic: "t", partitions: [{ partition: 0, currentLeaderEpoch: -1 }] }];
+    const poll =
+      api === "OffsetForLeaderEpoch"
+        ? begin(node, api, 4, { topics })
+        : begin(node, api, 0, { groupId: "g" });
+    const onCluster = allow("other", ["ClusterAction", "Cluster"], "kafka-cluster");
+    const acls = [allow("other", ["Read", type], name), onCluster];
+    cluster.commit({ kind: "create-acls", acls });
+    expect(JSON.stringify(poll())).toContain(`"errorCode":${code}`);
+  },
+);

@@ -83,7 +83,11 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
         transactionAgeMs: open === undefined ? 0 : ageOf(broker, open.startedAt),
       });
     },
-    () => broker.reply(call, { topics, throttled }),
+    () => {
+      // The ACLs may have changed during the survey.
+      const visible = topics.filter(({ name }) => broker.access.isVisible(call, "Topic", name));
+      broker.reply(call, { topics: visible, throttled });
+    },
   );
 }
 

@@ -25,16 +25,10 @@ interface Limits {
   readonly bytes: number;
 }
 
-function handle(
-  broker: Broker,
-  call: Call<PreviewRetentionRequest, PreviewRetentionResponse>,
-): void {
-  const { resourceType, resourceName } = call.request;
-  const denial =
-    resourceType === ConfigResource.topic
-      ? broker.access.check(call, "Topic", resourceName)
-      : broker.access.check(call, "Cluster");
-  if (denial !== null) return broker.reply(call, { errorCode: denial.code, topics: [] });
+type PreviewCall = Call<PreviewRetentionRequest, PreviewRetentionResponse>;
+
+function handle(broker: Broker, call: PreviewCall): void {
+  if (!admit(broker, call)) return;
   if (!broker.pendingResults.hasRoom(call, false))
     return broker.reply(call, { errorCode: ErrorCode.REQUEST_TIMED_OUT, topics: [] });
   const statuses = broker.availability.statuses();
@@ -67,7 +61,9 @@ function handle(
       counts.expired += Math.max(expired ?? 0, remoteOnly);
       if (expired !== null) counts.unchecked -= 1;
     },
-    () =>
+    () => {
+      // The ACLs may have changed during the survey.
+      if (!admit(broker, call)) return;
       broker.reply(call, {
         errorCode: ErrorCode.NONE,
         topics: affected.map(({ name, startsCompaction, counts: { unchecked, ...counts } }) => ({
@@ -76,8 +72,20 @@ function handle(
           startsCompaction,
           isComplete: unchecked === 0,
         })),
-      }),
+      });
+    },
   );
+}
+
+/** Responds and returns false if the caller may not change the resource's configs. */
+function admit(broker: Broker, call: PreviewCall): boolean {
+  const { resourceType, resourceName } = call.request;
+  const denial =
+    resourceType === ConfigResource.topic
+      ? broker.access.check(call, "Topic", resourceName)
+      : broker.access.check(call, "Cluster");
+  if (denial !== null) broker.reply(call, { errorCode: denial.code, topics: [] });
+  return denial === null;
 }
 
 /** The topics that the change applies to, with the configs that they would have. */
