@@ -5,12 +5,13 @@
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type {
-  ApiRequest,
-  FailureReason,
-  RequestName,
-  RequestResult,
-  ResponseBody,
+import {
+  type ApiRequest,
+  estimateSize,
+  type FailureReason,
+  type RequestName,
+  type RequestResult,
+  type ResponseBody,
 } from "../requests/request.ts";
 import { busy, loginEnded, Problem, problemOf, shuttingDown, unknownOutcome } from "./problems.ts";
 import type { ProduceQueue } from "./produce_queue.ts";
@@ -74,7 +75,7 @@ export class Router {
     const route = routes[request.api];
     let deadline = Number.POSITIVE_INFINITY;
     for (let backoffMs = backoffMsMin; ; backoffMs = Math.min(2 * backoffMs, backoffMsMax)) {
-      const attempts = await Promise.all(this.#scatter(request));
+      const attempts = await gather(request, this.#scatter(request));
       const finished = attempts.filter(({ isRetriable }) => !isRetriable);
       const isSufficient = finished.some((each) => route?.isSufficient?.(unwrap(request, each)));
       if (finished.length === attempts.length || isSufficient) return merge(request, finished);
@@ -144,6 +145,24 @@ export class Router {
     );
     return { node, result, isRetriable };
   }
+}
+
+/** A response waits for the slowest node, which the client can keep busy with its other requests. */
+function gather<N extends RequestName>(
+  { admitParts }: ApiRequest<N>,
+  parts: readonly Promise<Attempt<N>>[],
+): Promise<Attempt<N>[]> {
+  if (admitParts === undefined) return Promise.all(parts);
+  const isSplit = parts.length > 1;
+  let heldBytes = 0;
+  const admit = (attempt: Attempt<N>): Attempt<N> => {
+    if (attempt.result.kind !== "response" || !(isSplit || attempt.isRetriable)) return attempt;
+    const bytes = heldBytes + estimateSize(attempt.result.body);
+    if (!admitParts(bytes)) return { ...attempt, result: { kind: "busy" } };
+    heldBytes = bytes;
+    return attempt;
+  };
+  return Promise.all(parts.map((part) => part.then(admit)));
 }
 
 function merge<N extends RequestName>(

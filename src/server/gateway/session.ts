@@ -180,17 +180,19 @@ export class Session implements Endpoint, Cluster {
   /**
    * A route holds a result, such as the partitions of a topic, while it sends further requests. The
    * largest one is charged, up to an amount that leaves a single route room for those requests.
-   * Throws `busy` if the result of a read does not fit. A write that has committed must not fail.
+   * Returns false if the result of a read does not fit. A write that has committed must not fail.
    */
-  #retainResult(api: RequestName, resultBytes: number): void {
+  #retainResult(api: RequestName, resultBytes: number): boolean {
+    if (this.#retainedBytes === null) return true;
     const { requests } = this.gateway.budgets;
     const bytes = Math.min(resultBytes, Math.floor(requests.capacity / 4));
-    if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return;
+    if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return true;
     const growth = bytes - this.#resultBytes;
     const isRead = !changesState(api);
-    if (isRead && !requests.makeRoom(this.owner, growth)) throw busy();
+    if (isRead && !requests.makeRoom(this.owner, growth)) return false;
     this.retain(growth);
     this.#resultBytes = bytes;
+    return true;
   }
 
   /** A delayed node's responses arrive together, so a route needs a time slice to continue. */
@@ -198,7 +200,7 @@ export class Session implements Endpoint, Cluster {
     if (this.#retainedBytes === null) return result;
     // Its reader charges the records of a ShareFetch.
     const bytes = estimateSize(result, api !== "ShareFetch");
-    this.#retainResult(api, bytes);
+    if (!this.#retainResult(api, bytes)) throw busy();
     const slice = changesState(api) ? null : this.gateway.sliceFor(this.owner, bytes);
     if (slice === null) return result;
     return slice.then(() => {
@@ -317,6 +319,7 @@ export class Session implements Endpoint, Cluster {
       ...versioned,
       caller: this.caller,
       atMostOnce: api === "DeleteGroups",
+      admitParts: (bytes: number) => this.#retainResult(api, bytes),
     };
     return this.#admit(request, (router) => router.request(validate(request))).then((response) =>
       this.#continueWith(api, throwIfDenied(response)),
