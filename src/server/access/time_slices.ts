@@ -79,17 +79,18 @@ export class TimeSlices {
    * Runs a request that `tryStart` has admitted. Another owner's request needs several turns, and
    * would otherwise wait for one long request in each of them.
    */
-  measure(owner: string, run: () => void): void {
+  measure<T>(owner: string, run: () => T): T {
     const start = this.#clock();
-    run();
+    const result = run();
     const ms = this.#clock() - start;
-    if (ms < restMs.min || this.#resting.has(owner)) return;
+    if (ms < restMs.min || this.#resting.has(owner)) return result;
     this.#resting.add(owner);
     const endRest = (): void => {
       this.#resting.delete(owner);
       if (this.#started.size === 0) this.#endTurn();
     };
     this.#host.defer(endRest, Math.min(ms, restMs.max));
+    return result;
   }
 
   #isTickLate(): boolean {

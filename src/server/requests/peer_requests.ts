@@ -29,6 +29,7 @@ import { type AcquiredRecords, ForwardedRecords } from "./acquired_records.ts";
 import {
   admitResult,
   type ApiRequest,
+  estimateSize,
   type FailureReason,
   failureReasons,
   isKafkaApi,
@@ -41,7 +42,7 @@ import {
 
 /** How often a response is offered to a full send buffer. */
 const sendRetryMs = 5;
-/** Copying this many bytes of records takes a large part of a time slice. */
+/** Encoding a response of this size takes a large part of a time slice. */
 const slicedBytesMin = 512 * 1024;
 
 /** How often a ShareFetch checks for room for its records before it fails as `busy`. */
@@ -248,11 +249,14 @@ export class PeerRequests implements PeerSink {
     const isDataPath = api.name === "Produce" || api.name === "Fetch";
     // One read from the socket can carry thousands of small requests with large responses.
     if (!isDataPath && !this.#slices.tryStart(owner, true)) await this.#waitForSlice(owner);
-    const isAdmitted = !readApis.test(api.name) || this.#responses.makeRoom(owner, 1);
-    let result: RequestResult = { kind: "busy" };
-    if (isAdmitted)
-      result = await handler.submit<RequestName>({
-        api: api.name,
+    // It takes arguments, because a closure would keep the result in memory while its frame waits.
+    const measure = <A extends unknown[], T>(run: (...args: A) => T, ...args: A): T =>
+      isDataPath ? run(...args) : this.#slices.measure(owner, () => run(...args));
+    const { name } = api;
+    const isRead = readApis.test(name);
+    const submit = () =>
+      handler.submit<RequestName>({
+        api: name,
         version,
         body: body as RequestBody<RequestName>, // proof: decoded with the table of that API
         caller,
@@ -269,17 +273,29 @@ export class PeerRequests implements PeerSink {
           return true;
         },
       });
-    // One read from the socket can carry enough fetches to fill the whole response pool.
-    if (recordBytes >= slicedBytesMin && !this.#slices.tryStart(owner, true))
+    const isAdmitted = !isRead || this.#responses.makeRoom(owner, 1);
+    let result: RequestResult = isAdmitted ? await measure(submit) : { kind: "busy" };
+    // One read from the socket can carry enough requests to fill the whole response pool.
+    const resultBytes = isRead ? estimateSize(result, true) : recordBytes;
+    if (resultBytes >= slicedBytesMin && !this.#slices.tryStart(owner, true)) {
+      // A listing shares its names with the coordinator, and the largest one must be able to wait.
+      const heldBytes = isRead
+        ? Math.min(resultBytes, Math.floor(this.#responses.capacity / 8))
+        : 0;
+      const canWait = !isRead || this.#responses.makeRoom(owner, heldBytes);
+      if (!canWait) result = { kind: "busy" };
+      else this.#responses.charge(owner, heldBytes);
       await this.#waitForSlice(owner);
+      if (canWait) this.#responses.charge(owner, -heldBytes);
+    }
     let frame = acquired?.declinedBytes
       ? failureFrameOf(id, "busy", acquired.declinedBytes)
-      : responseFrameOf(api, version, id, result, recordBytes);
+      : measure(responseFrameOf, api, version, id, result, recordBytes);
     // Another user's responses may have filled the buffer. A restarted peer reuses IDs, so a result
     // for a closed connection must not be sent.
     while (!controller.signal.aborted && !this.#transport.reply(from, frame)) {
       if (chargedBytes === 0) {
-        if (readApis.test(api.name) && !this.#responses.makeRoom(owner, frame.byteLength))
+        if (isRead && !this.#responses.makeRoom(owner, frame.byteLength))
           [result, frame] = [{ kind: "busy" }, failureFrameOf(id, "busy")];
         this.#responses.charge(owner, (chargedBytes = frame.buffer.byteLength));
       }
