@@ -546,6 +546,8 @@ export const peerHandshakeBytesMax = 4 * 1024 * 1024;
 export const acceptsPerTurnMax = 64;
 /** One frame between two nodes: the largest batch, or many smaller messages. */
 export const peerFrameBytesMax = batchBytesMax + 1024 * 1024;
+/** Encoded size of a node's groups, and of its transactional ids, because a listing has no pages. */
+export const listingBytesMax = 64 * 1024 * 1024;
 /** Bytes queued for one peer. Further frames are dropped. */
 export const peerBacklogBytesMax = 128 * 1024 * 1024;
 /** Initial and maximum backoff for reconnecting to a peer. */
@@ -557,6 +559,7 @@ export const peerRequestsMax = 8192;
 export const peerPingsMissedMax = 4;
 
 assert(repairOffsetsMax * 24 < peerFrameBytesMax, "a digest must fit in a peer frame");
+assert(listingBytesMax < peerFrameBytesMax, "a listing must fit in a peer frame");
 assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a peer queue");
 
 /** A Kafka connection that holds no more than this is never paused for request memory. */

@@ -225,10 +225,13 @@ export class Group {
   consumer: ConsumerGroup | null = null;
 
   readonly #onResize: (bytes: number) => void;
+  /** The charge for a protocol type, which ListGroups returns. */
+  readonly #typeBytes: typeof protocolBytes;
 
   /** The group reports changes in the memory of its soft state. */
-  constructor(id: string, onResize: (bytes: number) => void = () => {}) {
+  constructor(id: string, onResize: (bytes: number) => void = () => {}, typeBytes = protocolBytes) {
     this.id = id;
+    this.#typeBytes = typeBytes;
     this.#onResize = onResize;
   }
 
@@ -237,7 +240,7 @@ export class Group {
   }
 
   set protocolType(name: string | null) {
-    this.#onResize(protocolBytes(name) - protocolBytes(this.#protocolType));
+    this.#onResize(this.#typeBytes(name) - this.#typeBytes(this.#protocolType));
     this.#protocolType = name;
   }
 
@@ -281,7 +284,7 @@ export class Group {
     let bytes = groupBytes(this.id) + metadataBytes(this.stored);
     if (this.consumer !== null) bytes += consumerTablesBytes + this.consumer.bytes;
     bytes += namesBytes(this.#subscribed);
-    bytes += protocolBytes(this.protocolType) + protocolBytes(this.protocol);
+    bytes += this.#typeBytes(this.protocolType) + protocolBytes(this.protocol);
     for (const member of this.members.values()) bytes += memberBytes(member);
     for (const memberId of this.pending.keys()) bytes += pendingBytes(memberId);
     for (const [topic, partitions] of this.offsets)

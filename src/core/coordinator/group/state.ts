@@ -5,7 +5,7 @@ import type { Random } from "../../../base/random.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import { type GroupTimer, Group } from "./group.ts";
 import type { ElementBudget } from "../../../wire/codec.ts";
-import { groupBytes } from "./memory.ts";
+import { groupBytes, protocolBytes } from "./memory.ts";
 import { type GroupMetadata, recordBytes } from "./records.ts";
 import type { PendingOffsets } from "./pending_offsets.ts";
 import type { Operation } from "./operation.ts";
@@ -66,7 +66,11 @@ export function resize(state: ShardState, id: string, bytes: number): void {
 }
 
 export function createGroup(state: ShardState, id: string): Group {
-  const group = new Group(id, (bytes) => resize(state, id, bytes));
+  const group = new Group(
+    id,
+    (bytes) => resize(state, id, bytes),
+    (type) => protocolBytes(type) + state.settings.memory.surchargeOf(type ?? ""),
+  );
   state.groups.set(id, group);
   resize(state, id, groupBytes(id));
   return group;

@@ -18,6 +18,7 @@ import {
   coordinatorBatchBytes,
   coordinatorLoadBytes,
   coordinatorRequestsParkedMax,
+  listingBytesMax,
   parkedBatchesMax,
 } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
@@ -159,7 +160,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#host = host;
     this.slot = slot;
     this.#spec = spec;
-    this.#memory = new ShardMemory(host.budgets[spec.pool]);
+    this.#memory = new ShardMemory(host.budgets[spec.pool], listingBytesMax);
   }
 
   /** Whether this node coordinates the shard, or will once the partition is open. */

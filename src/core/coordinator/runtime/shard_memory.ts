@@ -9,9 +9,13 @@ import { canAddState, nodeOwner } from "../../../contracts/host/memory_plan.ts";
 const growthReserve = 1 / 8;
 /** An owner is sent as a protocol string, which the longest key fills without a prefix. */
 const payerCharsMax = 1024;
+/** Besides its characters: what a name adds to a listing, and the least memory that is charged for it. */
+const nameOverheadBytes = { listed: 16, charged: 128 } as const;
+const encoder = new TextEncoder();
 
 export class ShardMemory {
   readonly #budget: Budget;
+  readonly #listingWeight: number;
   /**
    * The positive charges of each key, one per owner, with the last writer's last. If that one took over
    * the others, a client could pass its memory on to those who share a group with it.
@@ -22,8 +26,22 @@ export class ShardMemory {
   /** Set by the last `admit`. The records of an operation are applied right after it. */
   #writer: { readonly key: string; readonly owner: string } | null = null;
 
-  constructor(budget: Budget) {
+  /** The shards that share `budget` are together listed in about `listingBytesMax`. */
+  constructor(budget: Budget, listingBytesMax = Number.POSITIVE_INFINITY) {
     this.#budget = budget;
+    this.#listingWeight = budget.capacity / listingBytesMax;
+  }
+
+  /**
+   * What a listed name is charged on top of its memory, so that it takes at least the same part of the
+   * pool as of the largest listing. `admit` and `resize` add that for a key.
+   */
+  surchargeOf(name: string): number {
+    const { listed, charged } = nameOverheadBytes;
+    const excessOf = (bytes: number): number =>
+      Math.floor(this.#listingWeight * (listed + bytes)) - charged - 2 * name.length;
+    if (name === "" || excessOf(3 * name.length) <= 0) return 0;
+    return Math.max(0, excessOf(encoder.encode(name).length));
   }
 
   /** Who is charged without a caller: the key's last writer, or an inherited key itself. */
@@ -39,7 +57,7 @@ export class ShardMemory {
   /** Whether `caller` may add `bytes` to the key. */
   admit(caller: string | null, key: string, bytes: number, isNew: boolean): boolean {
     const owner = caller ?? this.payerOf(key);
-    const reserve = isNew ? this.#budget.heldBy(owner) * growthReserve : 0;
+    const reserve = isNew ? this.#budget.heldBy(owner) * growthReserve + this.surchargeOf(key) : 0;
     if (bytes > 0 && !canAddState(this.#budget, owner, bytes + reserve)) return false;
     this.#writer = { key, owner };
     return true;
@@ -65,12 +83,16 @@ export class ShardMemory {
   resize(key: string, bytes: number): void {
     if (bytes === 0) return;
     const charges = this.#charges.get(key) ?? [];
+    let left = bytes;
+    if (bytes < 0) {
+      const surcharge = this.surchargeOf(key);
+      if (surcharge > 0 && this.bytesOf(key) + bytes === surcharge) left -= surcharge;
+    } else if (charges.length === 0 && !this.#inherited.has(key)) left += this.surchargeOf(key);
     const writer = this.#writer?.key === key ? this.#writer.owner : null;
     if (writer !== null && charges.at(-1)?.owner !== writer) {
       const at = charges.findIndex(({ owner }) => owner === writer);
       charges.push(...(at < 0 ? [{ owner: writer, bytes: 0 }] : charges.splice(at, 1)));
     }
-    let left = bytes;
     for (let last = charges.at(-1); last !== undefined && left !== 0; last = charges.at(-1)) {
       const change = Math.max(left, -last.bytes);
       this.#budget.charge(last.owner, change);
