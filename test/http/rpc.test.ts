@@ -183,3 +183,18 @@ test("grpc: an invalid authority, or an integer name in headers or trailers, clo
     await until("the connection is closed", () => session.destroyed);
   }
 });
+
+test("grpc: the headers of a pending call are charged", async () => {
+  const session = connect(`http://${grpcAddress(node)}`).on("error", () => {});
+  const headers = {
+    ":method": "POST",
+    ":path": "/pyralog.v1.PyralogService/GetMetadata",
+    "content-type": "application/grpc",
+    "x-padding": "x".repeat(50_000),
+  };
+  for (let i = 0; i < 10; i += 1) session.request(headers).on("error", () => {});
+  await until("the headers are charged", async () => {
+    const { pools } = (await send(`${node.base()}/v1/cluster/health`, "GET")).body.nodes[0];
+    return pools.find(({ name }: { name: string }) => name === "requests").used > 1_500_000;
+  }).finally(() => session.destroy());
+});

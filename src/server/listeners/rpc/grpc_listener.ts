@@ -47,8 +47,10 @@ export interface GrpcListenerOptions {
   readonly sasl: SaslOptions | null;
 }
 
-/** Estimated memory of a call in node:http2 and Connect. */
-const callBytes = 48 * 1024;
+/** Estimated memory of a call in node:http2 and Connect, without its headers. */
+const callOverheadBytes = 48 * 1024;
+/** node:http2, the request and Connect each keep the headers, which HTTP/2 can repeat in a few bytes. */
+const headerCopies = 3;
 const frameBytesMin = 10;
 const contentTypeCharsMax = 64;
 const messageCharsMax = 4096;
@@ -187,6 +189,8 @@ export class GrpcListener {
       const { localPort = 0, remotePort: port = 0 } = request.socket;
       const socket = this.#gateway.sockets.identify(localPort, { address, port }, null);
       if (socket?.isClosed === true) return void response.stream.destroy();
+      const headerChars = request.rawHeaders.reduce((sum, text) => sum + text.length, 0);
+      const callBytes = callOverheadBytes + headerCopies * headerChars;
       const identity =
         this.#sasl === null
           ? anonymousIdentity
