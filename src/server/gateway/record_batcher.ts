@@ -6,7 +6,7 @@ import { NameMap } from "../../base/name_map.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
-import { type Session, partitionOf } from "./session.ts";
+import { type AppendResult, type Session, partitionOf } from "./session.ts";
 import { Problem } from "./problems.ts";
 
 /** Caps a batch even if the topic allows more, so that it does not delay other requests. */
@@ -177,7 +177,7 @@ export class RecordBatcher {
   }
 
   #send(partition: PartitionIndex, open: OpenBatch, results: ProduceResults): Promise<void> {
-    const { idempotency } = this.#conditions;
+    const { idempotency, expectedEnd } = this.#conditions;
     const batch = open.builder.finish(
       idempotency === undefined
         ? {}
@@ -190,28 +190,20 @@ export class RecordBatcher {
     const indexes = open.indexes;
     open.builder.reset();
     open.indexes = [];
-    return this.#produce(partition, batch, indexes, results);
+    const append = this.#session.produce(this.#topic, partition, batch, this.#acks, expectedEnd);
+    return this.#complete(append, batch.byteLength, indexes, results);
   }
 
   /** `indexes` are the positions of the batch's records in `results`. */
-  async #produce(
-    partition: PartitionIndex,
-    batch: Uint8Array,
+  async #complete(
+    append: Promise<AppendResult>,
+    bytes: number,
     indexes: readonly number[],
     results: ProduceResults,
   ): Promise<void> {
-    const bytes = batch.byteLength;
-    const { expectedEnd } = this.#conditions;
     this.bytesInFlight += bytes;
     try {
-      const produced = await this.#session.produce(
-        this.#topic,
-        partition,
-        batch,
-        this.#acks,
-        expectedEnd,
-      );
-      const { baseOffset, logAppendTimeMs } = produced;
+      const { baseOffset, logAppendTimeMs } = await append;
       for (let i = 0; i < indexes.length; i += 1) {
         const index = indexes[i] ?? 0;
         results.offsets[index] = baseOffset + i;

@@ -440,15 +440,25 @@ export class Session implements Endpoint, Cluster {
    * Appends one record batch, which is copied before the call returns. `acks` is -1 or 1. With
    * `expectedEnd`, the batch is appended only if that is the log end offset.
    */
-  async produce(
+  produce(
     topic: Topic,
     index: PartitionIndex,
     batch: Uint8Array,
     acks: number,
     expectedEnd: Offset | None = none,
   ): Promise<AppendResult> {
-    const { topics } = await this.#run(batch.byteLength, (router) => {
-      const records = new Uint8Array(batch);
+    // Only the copy is charged, and an async function would keep `batch` too.
+    return this.#produce(topic, index, new Uint8Array(batch), acks, expectedEnd);
+  }
+
+  async #produce(
+    topic: Topic,
+    index: PartitionIndex,
+    records: Uint8Array,
+    acks: number,
+    expectedEnd: Offset | None,
+  ): Promise<AppendResult> {
+    const { topics } = await this.#run(records.byteLength, (router) => {
       const isIdempotent =
         records.byteLength >= batchHeaderBytes &&
         batchProducerId(new DataView(records.buffer), 0) >= 0;
@@ -469,7 +479,7 @@ export class Session implements Endpoint, Cluster {
       return pause === null ? send() : pause.then(send);
     });
     // Charged afterward, so that the batches of one request do not wait for each other.
-    this.throttle.charge("producer_byte_rate", batch.byteLength);
+    this.throttle.charge("producer_byte_rate", records.byteLength);
     const result = topics[0]?.partitions[0];
     assert(result !== undefined, "a Produce response covers the requested partition");
     if (result.errorCode === ErrorCode.NONE) return result;

@@ -1,0 +1,38 @@
+import { heapStats } from "bun:jsc";
+import { expect, test } from "bun:test";
+import { partitionIndex } from "../../base/ids.ts";
+import { RecordBatcher } from "./record_batcher.ts";
+import { Session } from "./session.ts";
+
+function liveBytes(): number {
+  Bun.gc(true);
+  return heapStats().extraMemorySize;
+}
+
+test("gateway: a batch that waits for its append holds only what is charged", async () => {
+  const pending: unknown[] = [];
+  const router = {
+    produce: (_: unknown, request: unknown) => new Promise((done) => pending.push(request, done)),
+  };
+  let chargedBytes = 0;
+  const gateway = {
+    quotas: { throttleMs: () => 0 },
+    nextRoundRobin: () => 0,
+    admit(_: string, bytes: number, run: (router: unknown) => unknown) {
+      chargedBytes += bytes;
+      return run(router);
+    },
+  };
+  const session = new Session(gateway as never, { principal: "User:a", clientAddress: "" });
+  const batcher = new RecordBatcher(session, { slots: [0], maxMessageBytes: 1e6 } as never, -1);
+  const record = { key: null, value: new Uint8Array(270_000), timestamp: 0 };
+  const before = liveBytes();
+  for (let i = 0; i < 100; i += 1) {
+    const results = batcher.newResults();
+    batcher.add(record, partitionIndex(0), results, []);
+    batcher.flush(results, []);
+  }
+  await new Promise(setImmediate);
+  expect((liveBytes() - before) / chargedBytes).toBeLessThan(1.3);
+  expect(pending).toHaveLength(200);
+});
