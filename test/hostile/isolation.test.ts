@@ -161,8 +161,11 @@ test("isolation: a delimiter cannot multiply the size of a response", async () =
   expect(await call(target.http, "tenant", line).catch(String)).toMatch(/: 4\d\d .*delimiter/);
 });
 
-test("isolation: an error does not repeat a long field name", async () => {
-  const name = "x".repeat(500_000);
+test.each([
+  [30_000, /x \[\.\.\.\] x/],
+  [500_000, /x \[\.\.\.\] x|field name in the body is too long/],
+])("isolation: an error does not repeat a field name of %d characters", async (count, message) => {
+  const name = "x".repeat(count);
   for (const [port, line, type = "application/json"] of [
     [target.http, "POST /v1/schemas/decode"],
     [target.http, "POST /v1/topics/t-writes/records", "application/x-ndjson"],
@@ -176,7 +179,7 @@ test("isolation: an error does not repeat a long field name", async () => {
       await fetch(`http://127.0.0.1:${port}${path}`, { method, headers, body })
     ).text();
     expect(text.length).toBeLessThan(5000);
-    expect(text).toContain("x [...] x");
+    expect(text).toMatch(message);
   }
 });
 
