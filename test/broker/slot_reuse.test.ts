@@ -1,9 +1,10 @@
 // A new partition gets the slot of a deleted one, and nothing else of it.
 
 import { expect, spyOn, test } from "bun:test";
-import { slotQuarantineMs } from "../../src/base/limits.ts";
+import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
+import { lookupsPerOwnerMax, slotQuarantineMs } from "../../src/base/limits.ts";
 import type { Replicator } from "../../src/core/replication/replication.ts";
-import { batchOf, fetchPartition, produceBatch } from "./data_requests.ts";
+import { batchOf, fetchPartition, produceBatch, produceRequest } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
 const idempotent = { producerId: 7, producerEpoch: 0, baseSequence: 0 };
@@ -94,6 +95,39 @@ test("slots: a slot is not reused while a read that started before the deletion 
   node.releaseReads();
   recreate(cluster, slotQuarantineMs + 3000);
   expect(node.node.broker.image.slotCount).toBe(6);
+});
+
+test("slots: a slow DescribeBacklog does not describe the topic that has got a deleted one's slots", () => {
+  const cluster = start(1);
+  const node = cluster.node(1);
+  const fill = (name: string, count: number) => {
+    const partitions = Array.from({ length: count }, (_, partition) => ({ partition, offset: 0 }));
+    for (const { partition: index } of partitions)
+      node.request("Produce", 9, produceRequest(batchOf(["v"]), { name, index }));
+    return { name, partitions };
+  };
+  cluster.createTopic("slow", 8);
+  const request = { topics: [fill("t", 3), fill("slow", 8)], clients: [] };
+  const call = node.createCall("DescribeBacklog", 0, request, 1);
+  // The client's other lookups fill its window, so the survey waits in "slow".
+  let release = (): void => {};
+  node.node.broker.clientLookups.add(call, {
+    weight: lookupsPerOwnerMax,
+    start: (end) => (release = end),
+    fail() {},
+  });
+  node.step({ kind: "request", call });
+  cluster.commit({ kind: "delete-topics", topics: [cluster.topic.id] });
+  cluster.tick(slotQuarantineMs + 3000, 500);
+  cluster.createTopic("secret", 3);
+  fill("secret", 3);
+  expect(node.node.broker.image.slotCount).toBe(11);
+  node.node.broker.begin(node);
+  release();
+  node.node.broker.end();
+  node.runUntilIdle();
+  const { topics = [] } = node.responseTo<DescribeBacklogResponse>(call) ?? {};
+  expect(topics.map(({ partitions }) => partitions.length)).toEqual([0, 8]);
 });
 
 test("slots: no map or set of a node keeps the slot of a deleted partition", () => {

@@ -22,6 +22,9 @@ export interface LogExtent {
 /**
  * Opens the partitions that this node leads, and runs `visit` for a few of them at a time. It skips
  * those that do not open. `canSearch` is false if a lookup would probably time out.
+ *
+ * A client can delay its survey until a topic that it may not describe has the slot of a deleted one. So
+ * a visit does not start or continue once its topic is deleted.
  */
 export function surveyLogs<T extends { readonly slot: Slot }>(
   broker: Broker,
@@ -30,11 +33,15 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
   visit: (target: T, extent: LogExtent, canSearch: boolean) => Steps,
   done: () => void,
 ): void {
-  const { partitions } = broker;
+  const { image, partitions } = broker;
   const [statuses, faults] = [broker.availability.statuses(), broker.health.faults()];
   const led = targets.flatMap((target) =>
     statuses.leaderOf(target.slot) === broker.settings.nodeId
-      ? { target, canSearch: statuses.of(target.slot, faults).problem === null }
+      ? {
+          target,
+          topic: image.slotTopic(target.slot),
+          canSearch: statuses.of(target.slot, faults).problem === null,
+        }
       : [],
   );
   const ready: typeof led = [];
@@ -48,11 +55,13 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
   broker.expiring.add(watcher);
   function* work(): Steps {
     for (let next = ready.pop(); next !== undefined; next = ready.pop()) {
-      const { target, canSearch } = next;
+      const { target, topic, canSearch } = next;
       const { slot } = target;
-      if (!partitions.isOpen(slot)) continue;
+      const isDeleted = (): boolean => image.slotTopic(slot) !== topic;
+      if (isDeleted() || !partitions.isOpen(slot)) continue;
       const extent = { start: partitions.logStartOf(slot), end: partitions.highWatermarkOf(slot) };
-      yield* visit(target, extent, canSearch);
+      const steps = visit(target, extent, canSearch);
+      yield (resume) => run<unknown>(steps, resume, () => isDeleted() || undefined);
     }
   }
   const onOpened = countdown(led.length, () => {
