@@ -181,13 +181,18 @@ function respond(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
     name,
     partitions: new Array<PartitionResponse>(),
   }));
-  for (const { topic, requested, slot, code } of jobs) {
+  for (const job of jobs) {
+    const { topic, requested, code } = job;
     const { partitionIndex } = requested;
-    const at = slot as Slot; // proof: of the image where there is no error
-    const lowWatermark = code === ErrorCode.NONE ? broker.partitions.logStartOf(at) : none;
+    const lowWatermark = code === ErrorCode.NONE ? lowWatermarkOf(broker, job) : none;
     topics[topic]?.partitions.push({ partitionIndex, lowWatermark, errorCode: code });
   }
   broker.reply(call, { throttleTimeMs: 0, topics });
+}
+
+function lowWatermarkOf({ image, partitions }: Broker, job: Job): Offset {
+  const slot = slotOf(job);
+  return image.slotTopic(slot) === job.topicMetadata ? partitions.logStartOf(slot) : job.to;
 }
 
 export const deleteRecords = defineHandler("DeleteRecords", handle);
