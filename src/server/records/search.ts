@@ -3,6 +3,7 @@
 // requests: the ranges that remain go back to the client (ADR 86).
 
 import { viewOf } from "../../base/arrays.ts";
+import type { Claim } from "../../base/budget.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax } from "../../base/limits.ts";
 import { NameSet } from "../../base/name_map.ts";
@@ -61,6 +62,9 @@ export class Search {
   readonly #session: Session;
   readonly #topic: Topic;
   readonly #options: SearchOptions;
+  readonly #memory: Claim;
+  /** Set by an eviction: the size of the matches until then. */
+  #evictedBytes: number | null = null;
   #schemas: SchemaSelection | null = null;
   #count = 0;
   #size = 0;
@@ -76,6 +80,7 @@ export class Search {
 
   constructor(session: Session, topic: Topic, ranges: OffsetRange[], options: SearchOptions) {
     this.#session = session;
+    this.#memory = session.gateway.budgets.searches.claim(session.owner, () => this.#evict());
     this.#topic = topic;
     this.ranges = ranges.filter(({ start, end }) => start < end);
     this.#options = options;
@@ -83,19 +88,29 @@ export class Search {
     this.#window = options.order === "any" ? Number.POSITIVE_INFINITY : this.#share;
   }
 
-  /** Ends when the response is full, when `signal` fires, or after `timeoutMs` and some progress. */
+  /**
+   * Ends when the response is full, when `signal` fires, when another owner needs its memory, or after
+   * `timeoutMs` and some progress.
+   */
   async run(timeoutMs: number, signal: AbortSignal): Promise<void> {
-    const { searches } = this.#session.gateway.budgets;
+    const { searches, responses } = this.#session.gateway.budgets;
     const { owner } = this.#session;
-    if (!searches.canCharge(owner, turnBytes)) throw busy();
-    searches.charge(owner, turnBytes);
+    if (!searches.makeRoom(owner, turnBytes)) throw busy();
+    this.#memory.resize(turnBytes);
     recordStats.searches += 1;
     try {
       await this.#takeTurns(performance.now() + timeoutMs, signal);
     } finally {
       recordStats.searches -= 1;
-      searches.charge(owner, -turnBytes - this.#size);
+      this.#memory.resize(0);
+      responses.charge(owner, -(this.#evictedBytes ?? 0));
     }
+  }
+
+  /** The matches become the response after the current turn, whose batches are in that pool too. */
+  #evict(): void {
+    this.#evictedBytes = this.#size;
+    this.#session.gateway.budgets.responses.charge(this.#session.owner, this.#size);
   }
 
   async #takeTurns(deadline: number, signal: AbortSignal): Promise<void> {
@@ -104,8 +119,8 @@ export class Search {
     if (this.ranges.length === 0 && this.#options.filter.expression !== undefined)
       await this.#scan({ partition: 0, start: 0, end: 0 }, new Uint8Array(0), null);
     for (let range = this.ranges[0]; range !== undefined; range = this.ranges[0]) {
-      if (signal.aborted || this.#count >= this.#options.limit || this.#size >= decodedBytesMax)
-        return;
+      if (signal.aborted || this.#evictedBytes !== null) return;
+      if (this.#count >= this.#options.limit || this.#size >= decodedBytesMax) return;
       const rest = await this.#takeTurn(range, signal);
       if (rest === null) continue;
       this.#retryStart = null;
@@ -193,7 +208,7 @@ export class Search {
     if (count > 0) this.parts.push(body);
     this.#count += count;
     this.#size += body.length;
-    this.#session.gateway.budgets.searches.charge(this.#session.owner, body.length);
+    this.#memory.resize(turnBytes + this.#size);
     this.scanned += scanned;
     this.failed += failed;
     this.failure = failure || this.failure;
