@@ -1,4 +1,6 @@
 import { expect, spyOn, test } from "bun:test";
+import embedded from "#native" with { type: "file" };
+import { library, libraryPath } from "../../storage/storage.ts";
 import { replacementDelayMs, WorkerPool } from "./worker_pool.ts";
 
 test("worker pool: a terminated worker counts against its owner until its thread ends", async () => {
@@ -77,3 +79,28 @@ test("worker pool: an owner whose task has cost a worker waits, and other owners
   expect(await delayed).toMatchObject({ kind: "ok" });
   pool.stop();
 }, 60_000);
+
+test("worker pool: a worker that retains memory between tasks is replaced, and no task fails", async () => {
+  const memoryLimit = Infinity;
+  const limits = { taskMsMax: 60_000, growthBytesMax: Infinity, memoryLimit, idleMsMax: 60_000 };
+  library(embedded);
+  const setup = { libraryPath: libraryPath(), memoryLimit };
+  const pool = new WorkerPool("record", { limits, setup });
+  using terminate = spyOn(Worker.prototype, "terminate");
+  // The expression library keeps each of these map types.
+  let typeCount = 0;
+  const newMap = (): string => {
+    const bits = (typeCount += 1).toString(2).padStart(24, "0").split("");
+    return bits.reduceRight((inner, bit) => `{${bit === "1" ? "1" : "true"}:${inner}}`, "1");
+  };
+  const scan = async (): Promise<void> => {
+    const expression = `[${Array.from({ length: 18 }, () => `size(${newMap()})`).join()}] != []`;
+    const range = { partition: 0, start: 0, end: 0, batches: new Uint8Array(0), aborted: null };
+    const task = { kind: "scan", ...range, filter: { expression }, formats: {}, schemas: [] };
+    expect(await pool.run(task, "a")).toMatchObject({ count: 0 });
+  };
+  for (let i = 0; i < 2000 && terminate.mock.calls.length === 0; i += 1) await scan();
+  await scan();
+  expect(terminate).toHaveBeenCalledTimes(1);
+  pool.stop();
+}, 120_000);

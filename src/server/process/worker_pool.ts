@@ -2,6 +2,7 @@
 // least worker time goes first. A worker starts on first use, and the next task replaces one that has
 // crashed. `serveTasks` is the worker's side.
 
+import { heapSize } from "bun:jsc";
 import { FairQueue } from "../../base/fair_queue.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { acceptGate } from "./accept_gate.ts";
@@ -25,7 +26,7 @@ export interface PoolOptions<Task> {
    * `idleMsMax`. Bun cannot limit a Worker's heap, so the growth is that of the process, less what
    * other threads are known to have caused. A task gets only a quarter of it if the process would
    * come close to `memoryLimit`. Termination waits for a native call to return, and the owner's
-   * other tasks wait with it.
+   * other tasks wait with it. A worker that retains `retainedBytesMax` between tasks is replaced.
    */
   readonly limits?: Readonly<
     Record<"taskMsMax" | "growthBytesMax" | "memoryLimit" | "idleMsMax", number>
@@ -72,6 +73,9 @@ interface Member<Result> {
   timer?: Timer;
 }
 
+/** Only the response to the setup has `threadPath`. */
+type Message<Result> = [id: number, result: Result, isBloated: boolean, threadPath?: string];
+
 /** The ID of the message that starts a worker, and of its response. */
 const setupId = 0;
 const checkIntervalMs = 10;
@@ -85,6 +89,8 @@ const terminationMsMax = 3000;
 const spareThreadsMax = 4;
 /** How long an owner's tasks wait after one has cost a worker, whose successor pauses the listeners. */
 export const replacementDelayMs = 1000;
+/** A library can cache what it derives from untrusted input. This leaves room for the schema cache. */
+const retainedBytesMax = 40 * 1024 * 1024;
 
 /** The workers of all pools with `limits`, whose tasks count on the same free memory. */
 const limitedMembers = new Set<{
@@ -228,7 +234,7 @@ export class WorkerPool<Task extends object, Result> {
     if (limits !== undefined) limitedMembers.add(member);
     // A worker that hangs while it loads must not keep the listeners paused.
     setTimeout(resumeListeners, startPauseMsMax).unref();
-    worker.onmessage = ({ data: [id, result, path] }: MessageEvent<[number, Result, string?]>) => {
+    worker.onmessage = ({ data: [id, result, isBloated, path] }: MessageEvent<Message<Result>>) => {
       if (!this.#members.has(member)) return;
       member.threadPath ??= path ?? null;
       member.hasStarted = true;
@@ -237,7 +243,8 @@ export class WorkerPool<Task extends object, Result> {
       if (job !== undefined) this.#chargeTime(job);
       job?.resolve(result);
       member.running.delete(id);
-      this.#enforceLimits(member);
+      if (isBloated) this.#remove(member);
+      else this.#enforceLimits(member);
       this.#dispatch();
     };
     worker.onerror = ({ message }) => this.#fail(member, message);
@@ -345,9 +352,24 @@ export function serveTasks<Setup, Task, Result>(
   self.onmessage = ({ data: [path, setup] }: MessageEvent<[string | null, Setup]>) => {
     if (path !== null) library(path);
     const handle = start(setup);
-    self.postMessage([setupId, null, currentThreadPath()]);
-    self.onmessage = ({ data: [id, task] }: MessageEvent<[number, Task]>) =>
-      handle(task, (result, transfer = []) => self.postMessage([id, result], transfer));
+    const checkHeap = path === null ? watchHeap() : null;
+    self.postMessage([setupId, null, false, currentThreadPath()]);
+    self.onmessage = ({ data: [id, task] }: MessageEvent<[number, Task]>) => {
+      const isBloated = checkHeap?.() ?? false;
+      handle(task, (result, transfer = []) => self.postMessage([id, result, isBloated], transfer));
+    };
+  };
+}
+
+/** Returns a function that says whether this worker should be replaced. Call it between tasks. */
+function watchHeap(): () => boolean {
+  const bytesMax = heapSize() + retainedBytesMax;
+  // Each replacement pauses the listeners.
+  const replaceableAt = performance.now() + replacementDelayMs;
+  return () => {
+    if (performance.now() < replaceableAt || heapSize() <= bytesMax) return false;
+    Bun.gc(true);
+    return heapSize() > bytesMax;
   };
 }
 
