@@ -2,6 +2,7 @@
 
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { partitionIndex } from "../../src/base/ids.ts";
+import { inlineBatchBytesMax } from "../../src/base/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { DeadLetterHeader } from "../../src/contracts/log/share.ts";
 import { redrive } from "../../src/server/gateway/groups/redrive.ts";
@@ -56,6 +57,27 @@ test.each([
   });
   expect((await send()).status).toBe(403);
 });
+
+node.createTopic("large", 1);
+const large = writer.topic("large");
+
+test.each(["application/octet-stream", "application/json"])(
+  "http: one record is withheld if its ACL is removed while a worker decodes it (%s)",
+  async (accept) => {
+    // With its framing, this is too large to decode inline, and within max.message.bytes.
+    const batch = buildBatch([recordOf(inlineBatchBytesMax - 64)]);
+    const { baseOffset } = await writer.produce(large, partitionIndex(0), batch, -1);
+    const run = Reflect.get(WorkerPool.prototype, "run");
+    using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
+      this: unknown,
+      ...args
+    ) {
+      return run.apply(this, args).finally(() => (revoked = "large"));
+    });
+    const path = `/v1/topics/large/partitions/0/records/${baseOffset}`;
+    expect((await handle(path, { headers: { accept } })).status).toBe(403);
+  },
+);
 
 test("registry: a lookup by ID checks the login after its wait", async () => {
   using _isValid = spyOn(writer.identity, "isValid").mockReturnValue(false);

@@ -151,6 +151,8 @@ export async function fetchRecord(
     isolation,
   );
   const page = await fetchPage(poll, request, 1, 0);
+  // The batch may have waited for a worker, and a raw value does not pass the check in `renderPage`.
+  session.checkAccess();
   const record = chargedRecordsOf(session, { isRendered: true })(page)[0]?.[1];
   if (record?.offset !== params.offset) throw recordNotFound(params);
   return { page, value: record.value };
