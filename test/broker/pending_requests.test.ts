@@ -12,7 +12,7 @@ import { deleteTopic } from "./coordinator_faults.ts";
 import { batchOf, createTopic, produceBatch, withTopic } from "./data_requests.ts";
 import { commit, commitRequest, idOf } from "./group_requests.ts";
 import { earliest, enqueue, startQueue, Worker } from "./share_requests.ts";
-import { begin, slotOf } from "./transaction_requests.ts";
+import { begin, slotOf, TestProducer } from "./transaction_requests.ts";
 
 const producer = { producerId: 7, producerEpoch: 0, baseSequence: 0 };
 
@@ -241,3 +241,17 @@ test.each([
     expect(JSON.stringify(poll())).toContain(`"errorCode":${code}`);
   },
 );
+
+test("pending requests: ListTransactions omits an ID whose ACL is lost while its pattern is matched", () => {
+  const cluster = startQueue(earliest, 1, {
+    authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
+  });
+  const node = cluster.node(1);
+  begin(node, "FindCoordinator", 3, { keyType: 1 })();
+  const [hidden, visible] = ["a".repeat(1000), "c".repeat(1000)];
+  for (const id of [hidden, visible]) new TestProducer(cluster, 2, id).add(0);
+  const poll = begin(node, "ListTransactions", 2, { transactionalIdPattern: "[ac]{999}.*" });
+  const acls = [allow("other", ["Describe", "TransactionalId"], hidden)];
+  cluster.commit({ kind: "create-acls", acls });
+  expect(poll().transactionStates.map(({ transactionalId }) => transactionalId[0])).toEqual(["c"]);
+});

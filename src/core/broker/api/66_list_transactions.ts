@@ -28,6 +28,8 @@ function handle(
   const { stateFilters, producerIdFilters, durationFilter, transactionalIdPattern } = call.request;
   const states = new NameSet(stateFilters);
   const producerIds = new NameSet(producerIdFilters);
+  const isVisible = (id: string): boolean => broker.access.isVisible(call, "TransactionalId", id);
+  const aclVersion = broker.image.authorizer.version;
   const reply = (errorCode: number, listings: readonly Listing[]): void => {
     const unknownStateFilters =
       errorCode === ErrorCode.NONE ? [...states.difference(knownStates)] : [];
@@ -35,7 +37,11 @@ function handle(
       throttleTimeMs: 0,
       errorCode,
       unknownStateFilters,
-      transactionStates: listings,
+      // The ACLs may have changed meanwhile, because a client can choose a slow pattern.
+      transactionStates:
+        broker.image.authorizer.version === aclVersion
+          ? listings
+          : listings.filter(({ transactionalId }) => isVisible(transactionalId)),
     });
   };
   broker.transactions.executeOnAll(
@@ -47,7 +53,7 @@ function handle(
         if (states.size > 0 && !states.has(state)) continue;
         if (producerIds.size > 0 && !producerIds.has(producerId)) continue;
         if (durationFilter >= 0 && broker.wall - startedAt <= durationFilter) continue;
-        if (!broker.access.isVisible(call, "TransactionalId", transactionalId)) continue;
+        if (!isVisible(transactionalId)) continue;
         listings.push({ transactionalId, producerId, transactionState: state });
       }
       return listings;
