@@ -575,7 +575,9 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     }
     this.#host.markDirty(this);
     // One batch can wake thousands of fetches in a single step.
-    if (this.#output.pendingBytes > deferredOutputBytesMax) this.#write();
+    if (this.#output.pendingBytes <= deferredOutputBytesMax) return;
+    this.#write();
+    this.#host.checkMemory();
   }
 
   /** Writes the encoded responses to the socket. Called once at the end of each event. */

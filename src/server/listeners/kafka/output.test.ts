@@ -100,3 +100,11 @@ test("server: a large buffer is reused, but a slow client holds only what its re
       .every((byte) => byte === 7),
   ).toBe(true);
 });
+
+test("output: the buffer of a closed connection is freed at once", () => {
+  const output = new Output({} as Socket<unknown>, true);
+  output.append(new Uint8Array(1_000_000));
+  const { bytes } = output.writer();
+  output.release();
+  expect(bytes.byteLength).toBe(0);
+});

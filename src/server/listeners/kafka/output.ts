@@ -2,6 +2,7 @@
 // write per event. An idle connection holds no buffer.
 
 import type { Socket } from "bun";
+import { freeBuffer } from "../../../base/arrays.ts";
 import { connectionOutputBytesMax } from "../../../base/limits.ts";
 import { sendTo } from "../../../storage/storage.ts";
 import { Writer } from "../../../wire/writer.ts";
@@ -131,8 +132,9 @@ export class Output {
     this.heldBytes = Math.max(writer.position, Math.min(writer.bytes.length, pooledBytesMax));
   }
 
-  /** Discards unsent output after the connection has closed. */
+  /** Discards unsent output after the connection has closed. One turn can evict many such buffers. */
   release(): void {
+    if (this.#writer !== null) freeBuffer(this.#writer.bytes);
     this.heldBytes = 0;
     this.#writer = null;
   }
