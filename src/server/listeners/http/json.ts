@@ -91,7 +91,7 @@ interface ParseContext {
   readonly request: Request;
   readonly server: Elysia["server"];
   readonly route: string;
-  readonly params: Readonly<Record<string, unknown>> | undefined;
+  readonly params: Record<string, unknown> | undefined;
 }
 
 /**

@@ -6,6 +6,7 @@ import type { AclOperation } from "../../../contracts/access/acls.ts";
 import { assert } from "../../../base/assert.ts";
 import type { QuotaKey } from "../../../contracts/access/quotas.ts";
 import type { Session } from "../../gateway/session.ts";
+import { copyValues } from "./schema_checks.ts";
 
 export interface RouteRule {
   /** The operations needed on the cluster, and on the resources that the path names. */
@@ -201,16 +202,20 @@ export function readsOwnBody(method: string, path: string): boolean {
   return rules.get(path)?.[method] === produce || path.startsWith("/pyralog.v1.");
 }
 
-/** `path` is the route's pattern. Throws `forbidden` or `quota-exceeded`. */
+/**
+ * `path` is the route's pattern. Throws `forbidden` or `quota-exceeded`. Replaces the values of
+ * `params` with copies, because the ACL cache and the handlers keep them.
+ */
 export function checkRoute(
   session: Session,
   method: string,
   path: string,
-  params: Readonly<Record<string, unknown>> = {},
+  params: Record<string, unknown> = {},
 ): void {
   const rule = rules.get(path)?.[method === "HEAD" ? "GET" : method];
   assert(rule !== undefined, "every route has an access rule");
   if (rule === unrestricted) return;
+  copyValues(params);
   for (const [operation, type] of rule.requires)
     session.authorize(
       operation,

@@ -56,9 +56,9 @@ function requestChecks(schemas: RouteHooks): Hook[] {
 }
 
 /** A substring keeps its whole URL alive, and a cache that stores it counts only its own length. */
-function copyValues(query: Record<string, unknown>): void {
-  for (const [name, value] of Object.entries(query))
-    if (typeof value === "string") query[name] = Buffer.from(value).toString();
+export function copyValues(values: Record<string, unknown>): void {
+  for (const [name, value] of Object.entries(values))
+    if (typeof value === "string") values[name] = Buffer.from(value).toString();
 }
 
 function requestCheck(part: Part, schema: TSchema): (value: unknown) => void {
