@@ -5,6 +5,7 @@
 import type { AclOperation } from "../../../contracts/access/acls.ts";
 import { assert } from "../../../base/assert.ts";
 import type { QuotaKey } from "../../../contracts/access/quotas.ts";
+import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { copyValues } from "./schema_checks.ts";
 
@@ -203,8 +204,8 @@ export function readsOwnBody(method: string, path: string): boolean {
 }
 
 /**
- * `path` is the route's pattern. Throws `forbidden` or `quota-exceeded`. Replaces the values of
- * `params` with copies, because the ACL cache and the handlers keep them.
+ * `path` is the route's pattern. Throws `not-found`, `forbidden` or `quota-exceeded`. Replaces the
+ * values of `params` with copies, because the ACL cache and the handlers keep them.
  */
 export function checkRoute(
   session: Session,
@@ -215,6 +216,9 @@ export function checkRoute(
   const rule = rules.get(path)?.[method === "HEAD" ? "GET" : method];
   assert(rule !== undefined, "every route has an access rule");
   if (rule === unrestricted) return;
+  // Elysia routes what Bun does not, such as a trailing slash, and decodes an invalid escape to null.
+  if (Object.values(params).includes(null))
+    throw new Problem("not-found", "the path has an invalid escape. Percent-encode it as UTF-8.");
   copyValues(params);
   for (const [operation, type] of rule.requires)
     session.authorize(
