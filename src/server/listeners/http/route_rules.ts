@@ -215,11 +215,11 @@ export function checkRoute(
 ): void {
   const rule = rules.get(path)?.[method === "HEAD" ? "GET" : method];
   assert(rule !== undefined, "every route has an access rule");
-  if (rule === unrestricted) return;
   // Elysia routes what Bun does not, such as a trailing slash, and decodes an invalid escape to null.
   if (Object.values(params).includes(null))
     throw new Problem("not-found", "the path has an invalid escape. Percent-encode it as UTF-8.");
   copyValues(params);
+  if (rule === unrestricted) return;
   for (const [operation, type] of rule.requires)
     session.authorize(
       operation,
