@@ -206,6 +206,8 @@ test.each(["grpc", "http"] as const)(
         await until(`the receiver accepts the spans of node ${id}`, async () =>
           Boolean((await cluster.metrics(id)).get('pyralog_trace_spans_total{result="exported"}')),
         );
+      // A node can export a trace in two batches, and an open timeline does not show later spans.
+      await stopAll();
       await until("the viewer lists every node", () => {
         // A key forces a redraw. The viewer can miss spans that arrive while it is drawing.
         screen.key("Down");
