@@ -244,21 +244,25 @@ export class Fetches {
   }
 
   /** Nodes do not replicate with Fetch, so a replica id changes only the required permission. */
-  #isDenied(part: FetchPartition, call: FetchCall): boolean {
-    const { access, image } = this.#broker;
-    const topic = part.id === noTopicId ? part.name : image.topicById(part.id)?.name;
-    if (topic === undefined) return false;
+  #isDenied(part: FetchPartition, call: FetchCall, topic = this.#topicOf(part)): boolean {
+    const { access } = this.#broker;
+    const name = part.id === noTopicId ? part.name : topic?.name;
+    if (name === undefined) return false;
     return (
-      (isFromReplica(call) ? access.check(call, "Cluster") : access.check(call, "Topic", topic)) !==
+      (isFromReplica(call) ? access.check(call, "Cluster") : access.check(call, "Topic", name)) !==
       null
     );
   }
 
+  #topicOf({ id, name }: FetchPartition) {
+    const { image } = this.#broker;
+    return id === noTopicId ? image.topicByName(name) : image.topicById(id);
+  }
+
   /** Runs before every read, so a long poll returns nothing that was written after a revocation. */
   #resolve(part: FetchPartition, call: FetchCall): void {
-    const image = this.#broker.image;
-    const topic = part.id === noTopicId ? image.topicByName(part.name) : image.topicById(part.id);
-    if (this.#isDenied(part, call)) {
+    const topic = this.#topicOf(part);
+    if (this.#isDenied(part, call, topic)) {
       part.slot = -1;
       part.code = ErrorCode.TOPIC_AUTHORIZATION_FAILED;
       return;
