@@ -168,7 +168,7 @@ export function validateAddedPartitions(
   if (added > partitionsPerCommandMax) {
     return {
       code: ErrorCode.POLICY_VIOLATION,
-      message: `One request can add at most ${partitionsPerCommandMax} partitions`,
+      message: `One request can add at most ${partitionsPerCommandMax} partitions. Add the rest in further requests`,
     };
   }
   return null;
