@@ -241,9 +241,14 @@ describe("group log", () => {
       ]);
       again.releaseReads();
       expect(again.responses).toHaveLength(calls.length);
-      expect(again.responses[1]?.response).toMatchObject({
-        errorCode: ErrorCode.UNKNOWN_MEMBER_ID,
-      });
+      const codes = again.responses
+        .slice(1)
+        .map(({ response }) => (response as { errorCode: number }).errorCode);
+      // The first ones run, and the rest get the retriable error of a Heartbeat.
+      expect([...new Set(codes)]).toEqual([
+        ErrorCode.UNKNOWN_MEMBER_ID,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+      ]);
     },
     longMs,
   );

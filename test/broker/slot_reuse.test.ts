@@ -2,6 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
+import type { Slot } from "../../src/base/ids.ts";
 import { lookupsPerOwnerMax, slotQuarantineMs } from "../../src/base/limits.ts";
 import type { Replicator } from "../../src/core/replication/replication.ts";
 import { batchOf, fetchPartition, produceBatch, produceRequest } from "./data_requests.ts";
@@ -128,6 +129,26 @@ test("slots: a slow DescribeBacklog does not describe the topic that has got a d
   node.runUntilIdle();
   const { topics = [] } = node.responseTo<DescribeBacklogResponse>(call) ?? {};
   expect(topics.map(({ partitions }) => partitions.length)).toEqual([0, 8]);
+});
+
+test("slots: a slow DeleteRecords does not report the log start of a deleted topic's slot", () => {
+  const cluster = start(1);
+  cluster.fill(1);
+  const node = cluster.node(1);
+  const { broker } = node.node;
+  const end = broker.partitions.highWatermarkOf(broker.image.topicByName("t")?.slots[0] as Slot);
+  const propose = spyOn(broker.clientProposals, "propose").mockImplementation(() => {});
+  const topics = [{ name: "t", partitions: [{ partitionIndex: 0, offset: -1 }] }];
+  const call = node.createCall("DeleteRecords", 2, { topics }, 1);
+  node.step({ kind: "request", call });
+  recreate(cluster, slotQuarantineMs + 3000);
+  broker.begin(node);
+  propose.mock.calls[0]?.[2]({ kind: "trim" } as never);
+  broker.end();
+  expect(end).toBeGreaterThan(0);
+  expect(node.responseTo(call)).toMatchObject({
+    topics: [{ partitions: [{ lowWatermark: end }] }],
+  });
 });
 
 test("slots: no map or set of a node keeps the slot of a deleted partition", () => {
