@@ -58,10 +58,11 @@ test("server: a memory sample and the first fetch survive a lack of descriptors"
     await startFetchThread();
     const bytes = residentBytes();
     await withoutDescriptors(async () => {
-      console.log(bytes > 0 && residentBytes() === bytes);
+      const { length } = (globalThis.held = Buffer.alloc(50e6, 1));
+      console.log(Math.round((residentBytes() - bytes) / length));
       await fetch(other.url).catch(({ code }) => console.log(code));
     });`);
-  expect(output).toBe("true\nEMFILE\n");
+  expect(output).toBe("1\nEMFILE\n");
 });
 
 test("server: a lack of descriptors does not count as a rejection by the peer", () => {

@@ -2,22 +2,27 @@
 // not know the limit, and lets large buffers pile up. Charges are also estimates, so as a last resort
 // the largest clients lose their connections.
 
+import { existsSync, openSync, readSync } from "node:fs";
+
 /** Assumed growth when the next sample is scheduled: 4 GB per second. */
 const growthBytesPerMs = 4_000_000;
 const intervalMs = { min: 2, max: 1000 };
 /** Fractions of the limit. Each remedy needs RSS above its level, and a `step` of growth. */
 const levels = { young: 0.6, full: 0.8, shed: 0.85, step: 0.04 };
 
-let lastResidentBytes = 0;
+/** Stays open, because Bun opens a file for each sample, and a flood can take every descriptor. */
+const status = existsSync("/proc/self/status") ? openSync("/proc/self/status", "r") : null;
+const statusText = Buffer.alloc(16 * 1024);
 
-/** Returns the previous sample while no descriptor is free, because Bun opens a file for it. */
+/** The resident memory of the process. Source: VmRSS in proc_pid_status(5). */
 export function residentBytes(): number {
   try {
-    lastResidentBytes = process.memoryUsage.rss();
-  } catch {
-    // The error has no code. The shortage ends with the next scan (ADR 79).
+    return process.memoryUsage.rss();
+  } catch (error) {
+    if (status === null) throw error;
+    const length = readSync(status, statusText, 0, statusText.length, 0);
+    return 1024 * Number(/^VmRSS:\s+(\d+)/m.exec(statusText.toString("latin1", 0, length))?.[1]);
   }
-  return lastResidentBytes;
 }
 
 export interface Remedies {
