@@ -229,8 +229,10 @@ export function trackRequests(
     }
     // Bun starts every request that it has read, which can be thousands on a connection that has been
     // reset, and so has no peer. Only pending ones count toward its limits, which end the read early.
-    if (peer === null || socket?.isClosed === true)
+    if (peer === null || socket?.isClosed === true) {
+      gateway.checkMemory();
       return gateway.endOfTurn.then(() => new Response(null, { status: 503 }));
+    }
     // No route reads cookies, but Elysia would parse their names and JSON values for a WebSocket.
     request.headers.delete("cookie");
     try {
