@@ -17,8 +17,8 @@ import { until } from "../harness/until.ts";
 import { batchOf, targetOf } from "./target.ts";
 
 const descriptorsMax = 300;
-/** More than the node has descriptors, and fewer than a listener's backlog holds. */
-const burstCount = 400;
+/** More than the node has descriptors, and more than Bun's backlog of 512. */
+const burstCount = 600;
 
 /** The connections that wait for `accept`. Source: `rx_queue` of a listening socket in proc_net(5). */
 function backlogOf(port: number): number {

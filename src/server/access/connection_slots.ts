@@ -15,11 +15,6 @@ const socketReadBytes = 512 * 1024;
 /** The default maximum of net.ipv4.tcp_wmem. */
 const sendBufferBytes = 4 * 1024 * 1024;
 
-/** Bun's backlog, and the default of net.core.somaxconn. */
-const backlogCounts = { min: 512, max: 4096 } as const;
-/** Estimated memory of a new HTTP connection with its first request. */
-const acceptedBytes = 24 * 1024;
-
 export function bytesPerConnection(protocol: "kafka" | "http" | "grpc", isTls: boolean): number {
   return connectionBytes[protocol] + (isTls ? connectionBytes.tls : 0);
 }
@@ -47,12 +42,6 @@ export class ConnectionSlots {
       descriptorsMin,
       Math.min(2 ** 20, limit - forLogins),
     );
-  }
-
-  /** Of an HTTP or gRPC listener. Bun can accept all of it in one turn, before any of it is charged. */
-  get backlogCount(): number {
-    const count = Math.floor(this.#budgets.connections.capacity / acceptedBytes);
-    return Math.min(backlogCounts.max, Math.max(backlogCounts.min, count));
   }
 
   /** Whether one read from each connection of the owner or address could overflow `requests`. */

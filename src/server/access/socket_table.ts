@@ -32,6 +32,8 @@ const unacknowledgedBytesMax = 16 * 1024;
 const crowdedReceiveBytes = 32 * 1024;
 /** The kernel also fills the last packet that it has started, of up to 64 KiB. */
 const unsentBytesMax = 16 * 1024;
+/** The default of net.core.somaxconn. It outlasts a burst of connections during a long turn. */
+const backlogCount = 4096;
 
 interface Port {
   readonly requiresLogin: boolean;
@@ -144,7 +146,7 @@ export class SocketTable {
       const listeners = system.listenersOn([...this.#ports.keys()]);
       for (const { descriptor } of listeners) {
         system.limitUnsent(descriptor, unsentBytesMax);
-        system.setBacklog(descriptor, this.#host.slots.backlogCount);
+        system.setBacklog(descriptor, backlogCount);
       }
       acceptGate.watch(listeners);
     });
