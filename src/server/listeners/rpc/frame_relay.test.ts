@@ -1,5 +1,6 @@
 import { expect, test } from "bun:test";
 import { Socket } from "node:net";
+import { Budget } from "../../../base/budget.ts";
 import { FrameRelay, framesPerReadMax, headerFramesPerReadMax } from "./frame_relay.ts";
 
 const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
@@ -13,8 +14,18 @@ function start(onHeaders?: (relay: FrameRelay) => void) {
   const parts: Buffer[] = [];
   /** The bytes that had been passed on at each `onHeaders`. */
   const positions: number[] = [];
-  const state = { isFlooded: false };
+  const state = { isFlooded: false, freePieces: Infinity, resume: null as (() => void) | null };
+  const budget = new Budget(10_000);
   const relay: FrameRelay = new FrameRelay(socket, {
+    nextSlice(hold, bytes) {
+      if ((state.freePieces -= 1) >= 0) return null;
+      const { promise, resolve } = Promise.withResolvers<void>();
+      const claim = hold(() => (state.resume = null));
+      state.resume = () => [claim.resize(0), resolve()];
+      claim.resize(bytes);
+      return promise;
+    },
+    claim: (onEvict) => budget.claim("client", onEvict),
     onHeaders() {
       positions.push(Buffer.concat(parts).length);
       onHeaders?.(relay);
@@ -23,7 +34,7 @@ function start(onHeaders?: (relay: FrameRelay) => void) {
   });
   relay.on("data", (part: Buffer) => parts.push(part));
   const receive = (bytes: Buffer): void => void socket.emit("data", bytes);
-  return { receive, parts, positions, state, relay };
+  return { receive, parts, positions, state, relay, budget };
 }
 
 test("frame relay: it pauses after each frame with headers, however the bytes arrive", () => {
@@ -50,11 +61,38 @@ test("frame relay: too many calls in one read close the connection", () => {
   expect([state.isFlooded, relay.destroyed]).toEqual([true, true]);
 });
 
-test("frame relay: too many frames of any type in one read close the connection unparsed", () => {
-  const { receive, state, parts } = start();
+test("frame relay: too many frames of any type in one read close the connection", () => {
+  const { receive, state } = start();
   const burst = Buffer.alloc(framesPerReadMax * data.length, data);
   for (const bytes of [preface, burst, burst]) receive(bytes);
-  expect([state.isFlooded, parts.length]).toEqual([false, 3]);
+  expect(state.isFlooded).toBe(false);
   receive(Buffer.concat([burst, data]));
-  expect([state.isFlooded, parts.length]).toEqual([true, 3]);
+  expect(state.isFlooded).toBe(true);
+});
+
+test("frame relay: pieces wait for time slices in order, and are charged meanwhile", async () => {
+  const { receive, state, parts, budget } = start();
+  const reads = [Buffer.concat([preface, headers, headers]), Buffer.alloc(40 * data.length, data)];
+  state.freePieces = 1;
+  for (const read of reads) receive(read);
+  expect(parts).toHaveLength(1);
+  expect(budget.used).toBeGreaterThan(Buffer.concat(reads).length);
+  for (const count of [2, 3, 4]) {
+    state.resume?.();
+    await Promise.resolve();
+    expect(parts).toHaveLength(count);
+  }
+  expect([Buffer.concat(parts), budget.used]).toEqual([Buffer.concat(reads), 0]);
+});
+
+test.each([
+  ["a close", ({ relay }: ReturnType<typeof start>) => relay.destroy()],
+  ["an eviction", ({ receive }: ReturnType<typeof start>) => receive(Buffer.alloc(10_000))],
+])("frame relay: %s ends the wait and its charge", (_, end) => {
+  const started = start();
+  const { receive, state, relay, budget } = started;
+  state.freePieces = 0;
+  receive(preface);
+  end(started);
+  expect([relay.destroyed, state.resume, budget.used]).toEqual([true, null, 0]);
 });

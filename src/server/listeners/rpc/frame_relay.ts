@@ -1,9 +1,11 @@
 // Passes a socket's bytes to node:http2, one request at a time. Given the socket itself, its parser
 // would decode all headers of a read in one native call, even for refused streams and after the session
 // has been destroyed. That can be thousands of header objects of 1 MB each (see integer_names.ts).
+// A call takes 0.1 ms before any handler can limit it, so the pieces also wait for time slices.
 
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
+import type { Claim } from "../../../base/budget.ts";
 import { grpcCallsMax } from "../../../base/limits.ts";
 
 /** Source: RFC 9113, sections 3.4, 4.1, 6.2 and 6.10. */
@@ -14,8 +16,16 @@ const FrameType = { headers: 1, continuation: 9 } as const;
 export const headerFramesPerReadMax = 4 * grpcCallsMax;
 /** No method takes a stream of messages, so a call has few frames. A read has room for 50,000. */
 export const framesPerReadMax = 20 * grpcCallsMax;
+/** A piece ends after a frame with headers, or after this many frames. */
+const framesPerPieceMax = 32;
+/** Memory of a waiting read besides its bytes. */
+const readOverheadBytes = 256;
 
 export interface RelayHost {
+  /** Called before each piece. See `Gateway.nextSlice`. */
+  nextSlice(hold: (endWait: () => void) => Claim, bytes: number): Promise<void> | null;
+  /** Returns an empty claim for the reads that wait. */
+  claim(onEvict: () => void): Claim;
   /** Called after the parser has read a frame with headers. */
   onHeaders(): void;
   /** Called before the connection is closed for sending too many frames at once. */
@@ -30,7 +40,14 @@ export class FrameRelay extends Duplex {
   /** What is left of the preface or of the current frame's payload. */
   #payloadLeft = prefaceBytes;
   #hasHeaders = false;
+  /** What the socket has delivered and the parser has not, from `#readAt` in the first read. */
+  readonly #reads: Buffer[] = [];
+  #readAt = 0;
+  #readBytes = 0;
   #framesInRead = 0;
+  #headersInRead = 0;
+  /** Set while the reads wait for a time slice. */
+  #wait: { readonly claim: Claim; end(): void } | null = null;
 
   constructor(socket: Socket, host: RelayHost) {
     super();
@@ -43,23 +60,54 @@ export class FrameRelay extends Duplex {
   }
 
   #onData(chunk: Buffer): void {
-    let start = 0;
-    let count = 0;
-    this.#framesInRead = 0;
-    for (let at = 0; at < chunk.length && !this.writableEnded && !this.destroyed; ) {
-      at = this.#advance(chunk, at);
-      if (this.#framesInRead > framesPerReadMax) return this.#closeFlooded();
-      const endsHeaders = this.#hasHeaders && this.#payloadLeft === 0;
-      if (!endsHeaders && at < chunk.length) continue;
-      // `push` may queue the bytes, and the session must see them before the loop continues.
-      this.emit("data", chunk.subarray(start, at));
-      start = at;
-      if (!endsHeaders) continue;
-      this.#hasHeaders = false;
-      this.#host.onHeaders();
-      count += 1;
-      if (count > headerFramesPerReadMax) this.#closeFlooded();
+    if (this.writableEnded || this.destroyed) return;
+    const bytes = readOverheadBytes + chunk.length;
+    this.#reads.push(chunk);
+    this.#readBytes += bytes;
+    if (this.#wait === null) this.#relay(false);
+    else this.#wait.claim.resize(this.#wait.claim.amount + bytes);
+  }
+
+  #relay(isResumed: boolean): void {
+    this.#wait = null;
+    for (let hasSlice = isResumed; !this.writableEnded && !this.destroyed; hasSlice = false) {
+      const [read] = this.#reads;
+      if (read === undefined) return;
+      const slice = hasSlice ? null : this.#host.nextSlice(this.#hold, this.#readBytes);
+      if (slice !== null) return void slice.then(() => this.#relay(true));
+      this.#relayPiece(read);
     }
+    this.#reads.length = 0;
+  }
+
+  readonly #hold = (end: () => void): Claim => {
+    this.#wait = { end, claim: this.#host.claim(() => this.destroy()) };
+    return this.#wait.claim;
+  };
+
+  #relayPiece(read: Buffer): void {
+    const start = this.#readAt;
+    if (start === 0) this.#framesInRead = this.#headersInRead = 0;
+    const framesEnd = this.#framesInRead + framesPerPieceMax;
+    let end = start;
+    let endsHeaders = false;
+    while (end < read.length && !endsHeaders && this.#framesInRead < framesEnd) {
+      end = this.#advance(read, end);
+      endsHeaders = this.#hasHeaders && this.#payloadLeft === 0;
+    }
+    if (this.#framesInRead > framesPerReadMax) return this.#closeFlooded();
+    this.#readAt = end < read.length ? end : 0;
+    if (end === read.length) {
+      this.#reads.shift();
+      this.#readBytes -= readOverheadBytes + read.length;
+    }
+    // `push` may queue the bytes, and the session must see them before the loop continues.
+    this.emit("data", read.subarray(start, end));
+    if (!endsHeaders) return;
+    this.#hasHeaders = false;
+    this.#host.onHeaders();
+    this.#headersInRead += 1;
+    if (this.#headersInRead > headerFramesPerReadMax) this.#closeFlooded();
   }
 
   #closeFlooded(): void {
@@ -98,6 +146,8 @@ export class FrameRelay extends Duplex {
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    this.#wait?.claim.resize(0);
+    this.#wait?.end();
     this.#socket.destroy();
     done(error);
   }

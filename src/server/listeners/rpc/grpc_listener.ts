@@ -19,7 +19,7 @@ import {
   universalRequestFromNodeRequest,
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
-import { formatAddress } from "../../../base/address.ts";
+import { formatAddress, unmapAddress } from "../../../base/address.ts";
 import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../base/limits.ts";
 import { abbreviate, stackOf } from "../../../text/abbreviate.ts";
 import type { ClientSocket } from "../../access/socket_table.ts";
@@ -33,7 +33,7 @@ import { anonymousIdentity } from "../../access/auth/identity.ts";
 import { busy, Problem } from "../../gateway/problems.ts";
 import { authenticate } from "../../gateway/login.ts";
 import { errorOf } from "./errors.ts";
-import { FrameRelay } from "./frame_relay.ts";
+import { FrameRelay, type RelayHost } from "./frame_relay.ts";
 
 export interface GrpcListenerOptions {
   readonly hostname: string;
@@ -51,6 +51,8 @@ export interface GrpcListenerOptions {
 const callOverheadBytes = 48 * 1024;
 /** node:http2, the request and Connect each keep the headers, which HTTP/2 can repeat in a few bytes. */
 const headerCopies = 3;
+/** About one time slice of parsing. A light load stays below it, and never waits. */
+const freePiecesPerTurn = 32;
 const frameBytesMin = 10;
 const contentTypeCharsMax = 64;
 const messageCharsMax = 4096;
@@ -66,6 +68,8 @@ export class GrpcListener {
   readonly #expiries = new Map<TLSSocket, number>();
   /** Calls whose response has not ended. */
   #active = 0;
+  /** Of all connections, in this turn of the event loop. */
+  #piecesInTurn = 0;
 
   private constructor({ hostname, gateway, idleMsMax, tls, sasl }: GrpcListenerOptions) {
     this.#sasl = sasl;
@@ -77,12 +81,10 @@ export class GrpcListener {
       if (!hasIntegerName(Object.keys(request.headers))) void this.#handle(request, response);
     };
     const http2 = createHttp2Server({ settings }, handler);
-    const relayHost = {
-      onHeaders: () => gateway.checkMemory(),
-      onFlood: () => gateway.countRejection("too many gRPC frames at once", ""),
+    const accept = (socket: Socket): void => {
+      const relay = new FrameRelay(socket.setNoDelay(true), this.#relayHostOf(socket));
+      http2.emit("connection", relay);
     };
-    const accept = (socket: Socket): void =>
-      void http2.emit("connection", new FrameRelay(socket.setNoDelay(true), relayHost));
     const acceptTls = (socket: TLSSocket): void => {
       if (tls?.requestCert === true) {
         const expiresAt = Date.parse(socket.getPeerCertificate().valid_to);
@@ -90,9 +92,6 @@ export class GrpcListener {
         if (!(Date.now() < expiresAt)) return void socket.destroy();
         this.#expiries.set(socket, expiresAt);
         socket.once("close", () => this.#expiries.delete(socket));
-        // Ends the charge for the handshake.
-        const { localPort = 0, remoteAddress: address = "", remotePort: port = 0 } = socket;
-        gateway.sockets.identify(localPort, { address, port }, null);
       }
       accept(socket);
     };
@@ -122,6 +121,34 @@ export class GrpcListener {
     http2.on("sessionError", (error: Error) =>
       gateway.countRejection(`gRPC connection error: ${error.name}`, ""),
     );
+  }
+
+  #relayHostOf(socket: Socket): RelayHost {
+    const gateway = this.#gateway;
+    const { logins, requests } = gateway.budgets;
+    const { localPort = 0, remoteAddress = "", remotePort: port = 0 } = socket;
+    const address = unmapAddress(remoteAddress);
+    // This also ends the charge for a mutual TLS handshake.
+    const entry = gateway.sockets.identify(localPort, { address, port }, null);
+    return {
+      nextSlice: (hold, bytes) => {
+        if (this.#piecesInTurn === 0) void gateway.endOfTurn.then(() => (this.#piecesInTurn = 0));
+        this.#piecesInTurn += 1;
+        if (this.#piecesInTurn <= freePiecesPerTurn) return null;
+        // A proxy sends the calls of many users, which must not wait behind those of the last one.
+        const queue = `frames of ${entry?.owner ?? logins.ownerOf(address)}`;
+        return gateway.nextSlice(queue, hold, bytes);
+      },
+      claim: (onEvict) => {
+        const owner = entry?.owner ?? null;
+        return (owner === null ? logins : requests).claim(owner ?? address, () => {
+          entry?.close("request memory exhausted");
+          onEvict();
+        });
+      },
+      onHeaders: () => gateway.checkMemory(),
+      onFlood: () => gateway.countRejection("too many gRPC frames at once", ""),
+    };
   }
 
   /** Resolves once listening. Rejects with the system's error, such as EADDRINUSE. */
