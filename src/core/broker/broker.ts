@@ -105,9 +105,17 @@ export class Broker implements Environment, PartitionListener {
   wall = 0;
 
   #effects: Effects | null = null;
+  readonly #execute: (call: Call) => void;
   readonly proposals = new Callbacks<Outcome>();
 
-  constructor(settings: Settings, ranges: readonly ApiRange[], rules: RulesByKey) {
+  /** `execute` authorizes a request and passes it to its handler. */
+  constructor(
+    settings: Settings,
+    ranges: readonly ApiRange[],
+    rules: RulesByKey,
+    execute: (call: Call) => void,
+  ) {
+    this.#execute = execute;
     this.settings = settings;
     this.budgets = createBudgets(settings);
     this.ranges = ranges;
@@ -202,6 +210,7 @@ export class Broker implements Environment, PartitionListener {
   }
 
   reply<Q, R>(call: Call<Q, R>, response: R, waited = false): void {
+    if (this.access.hasLostGrant(call)) return this.#execute(call);
     this.pendingResults.onResponse(call);
     this.effects.reply(call, response, waited);
   }

@@ -11,17 +11,18 @@ export class DataNode {
   readonly broker: Broker;
 
   constructor(settings: Settings) {
-    this.broker = new Broker(settings, ranges, rulesByKey);
+    this.broker = new Broker(settings, ranges, rulesByKey, (call) => this.#execute(call));
   }
 
   step(input: Input, effects: Effects): void {
     this.broker.begin(effects);
     if (input.kind !== "request") this.broker.handle(input);
-    else if (this.broker.access.admit(input.call)) this.#handle(input.call);
+    else this.#execute(input.call);
     this.broker.end();
   }
 
-  #handle(call: Call): void {
+  #execute(call: Call): void {
+    if (!this.broker.access.admit(call)) return;
     if (call.apiKey < 0) return handleGatewayApi(this.broker, call);
     const handler = handlerByKey[call.apiKey];
     assert(handler !== undefined, "listeners admit only supported APIs");

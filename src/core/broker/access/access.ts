@@ -36,6 +36,11 @@ export interface Rule<Q, R> {
   readonly isAudited?: true;
   /** The request changes a group's state without being audited. */
   readonly changesGroup?: true;
+  /**
+   * The request changes nothing, and its response may wait. If the caller loses a permission that it
+   * has used, the broker discards the response and runs the request again.
+   */
+  readonly isRepeatable?: true;
 }
 
 /** By API key. */
@@ -76,6 +81,8 @@ export class Access {
     version: number;
     denial: Denial | null;
   } | null = null;
+  /** What each repeatable call has been allowed, since that version of the ACLs. */
+  readonly #grants = new WeakMap<Call, { readonly version: number; readonly actions: Action[] }>();
 
   constructor(host: Environment, rules: RulesByKey) {
     this.#host = host;
@@ -99,11 +106,21 @@ export class Access {
       return false;
     }
     if (!image.authorizer.isEnabled) return true;
+    if (rule.isRepeatable)
+      this.#grants.set(call, { version: image.authorizer.version, actions: [] });
     const actions = rule.requires?.(call.request, call.version);
     const denied = actions?.find((action) => !this.isAllowed(call, action));
     if (denied === undefined) return true;
     effects.reply(call, this.#deniedResponse(call, this.deny(call, denied)));
     return false;
+  }
+
+  /** Whether a repeatable call has lost a permission that it has used since `admit`. */
+  hasLostGrant(call: Call): boolean {
+    const grants = this.#grants.get(call);
+    if (grants === undefined || grants.version === this.#host.image.authorizer.version)
+      return false;
+    return grants.actions.some((action) => !this.#evaluate(call, action));
   }
 
   /** Returns an error while the audit log is behind on the caller's changes. */
@@ -164,7 +181,13 @@ export class Access {
   }
 
   /** Whether the action, or else the operation `orCluster` on the cluster, is allowed. */
-  isAllowed(
+  isAllowed(call: Call, action: Action, orCluster?: AclOperation): boolean {
+    const isAllowed = this.#evaluate(call, action, orCluster);
+    if (isAllowed) this.#grants.get(call)?.actions.push(action);
+    return isAllowed;
+  }
+
+  #evaluate(
     call: Call,
     [operation, type, name]: Action,
     orCluster = this.ruleOf(call).orCluster,

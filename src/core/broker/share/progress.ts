@@ -3,7 +3,6 @@
 
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { elementAt } from "../../../base/arrays.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countRecords } from "../../../contracts/log/share.ts";
@@ -59,10 +58,7 @@ export function describeProgress(
     },
     (code, stored) => {
       if (stored === null) return done(code, null);
-      survey(host, group, stored, (partitions) => {
-        if (host.access.isGroupAllowed(call, group)) done(code, partitions);
-        else done(ErrorCode.GROUP_AUTHORIZATION_FAILED, null);
-      });
+      survey(host, group, stored, (partitions) => done(code, partitions));
     },
     call,
   );

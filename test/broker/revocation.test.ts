@@ -1,0 +1,162 @@
+// Requests whose ACL or user is removed while they wait.
+
+import { expect, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import type { Acl } from "../../src/contracts/access/acls.ts";
+import { type ApiName, apis } from "../../src/wire/apis.ts";
+import { allow } from "../access/probes.ts";
+import { complete } from "../differential/session.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import {
+  commitRequest,
+  findCoordinator,
+  noRebalanceDelay,
+  roundTrip,
+  startCoordinator,
+} from "./group_requests.ts";
+
+const { NONE, CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED } = ErrorCode;
+const { TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED } = ErrorCode;
+
+const acls = {
+  group: allow("tenant", ["All", "Group"], "g"),
+  topic: allow("tenant", ["All", "Topic"], "t"),
+  transaction: allow("tenant", ["All", "TransactionalId"], "x"),
+  cluster: allow("tenant", ["All", "Cluster"], "kafka-cluster"),
+  unrelated: allow("tenant", ["All", "Group"], "other"),
+};
+const initRequest = {
+  transactionalId: "x",
+  transactionTimeoutMs: 60_000,
+  producerId: -1,
+  producerEpoch: -1,
+};
+
+function start() {
+  const superUsers = ["User:ANONYMOUS"];
+  const authorization = { mode: "on", superUsers, allowsUnprotected: false } as const;
+  const node = startCoordinator(noRebalanceDelay, ["t"], { authorization });
+  node.cluster.commit({ kind: "create-acls", acls: Object.values(acls) });
+  const key = new Uint8Array(32);
+  const credential = { mechanism: 1, iterations: 4096, salt: key, storedKey: key, serverKey: key };
+  node.image.users.set({ name: "tenant", credentials: [credential] });
+  findCoordinator(node, 4, 1, "x");
+  roundTrip(node, "OffsetCommit", 9, commitRequest(node, 9, 7));
+  const producer = roundTrip<object>(node, "InitProducerId", 4, initRequest);
+  return { node, producer };
+}
+
+function send(node: ScriptedNode, api: ApiName, version: number, fields: object) {
+  const request = complete(apis[api].request.root.spec, version, fields);
+  const call = { ...node.createCall(api, version, request, 2), principal: "User:tenant" };
+  node.step({ kind: "request", call });
+  return call;
+}
+
+function remove(node: ScriptedNode, acl: Acl): void {
+  node.image.authorizer.apply([], [acl]);
+}
+
+/** The first error code in a response, at any depth. */
+function errorOf(response: unknown): number {
+  expect(response).toBeDefined();
+  return Number(/"errorCode":([1-9]\d*)/.exec(JSON.stringify(response))?.[1] ?? NONE);
+}
+
+const topics = [{ name: "t", partitionIndexes: [0] }];
+
+test.each([
+  ["DescribeGroups", 5, "group", GROUP_AUTHORIZATION_FAILED, { groups: ["g"] }],
+  ["DescribeGroups", 5, "unrelated", NONE, { groups: ["g"] }],
+  ["ConsumerGroupDescribe", 0, "group", GROUP_AUTHORIZATION_FAILED, { groupIds: ["g"] }],
+  ["ShareGroupDescribe", 1, "group", GROUP_AUTHORIZATION_FAILED, { groupIds: ["g"] }],
+  ["DescribeProgress", 0, "group", GROUP_AUTHORIZATION_FAILED, { groupId: "g" }],
+  ["DescribeShareProgress", 0, "group", GROUP_AUTHORIZATION_FAILED, { groupId: "g" }],
+  [
+    "DescribeShareGroupOffsets",
+    0,
+    "group",
+    GROUP_AUTHORIZATION_FAILED,
+    { groups: [{ groupId: "g" }] },
+  ],
+  ["OffsetFetch", 7, "group", GROUP_AUTHORIZATION_FAILED, { groupId: "g", topics }],
+  ["OffsetFetch", 7, "topic", TOPIC_AUTHORIZATION_FAILED, { groupId: "g", topics }],
+  [
+    "DescribeTransactions",
+    0,
+    "transaction",
+    TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+    { transactionalIds: ["x"] },
+  ],
+] as const)(
+  "revocation: %s v%d waits for a commit and is checked again (%s ACL)",
+  (api, version, acl, code, request) => {
+    const { node } = start();
+    node.autoSync = false;
+    node.request("OffsetCommit", 9, commitRequest(node, 9, 8));
+    node.request("InitProducerId", 4, initRequest, 3);
+    const call = send(node, api, version, request);
+    remove(node, acls[acl]);
+    expect(node.responseTo(call)).toBeUndefined();
+    node.sync();
+    node.runUntilIdle();
+    expect(errorOf(node.responseTo(call))).toBe(code);
+  },
+);
+
+const revocations = {
+  ACL: remove,
+  user: (node: ScriptedNode) => node.image.users.set({ name: "tenant", credentials: [] }),
+};
+
+test.each(["ACL", "user"] as const)(
+  "revocation: TxnOffsetCommit stores nothing if its %s is removed during the verification",
+  (removed) => {
+    const { node, producer } = start();
+    node.autoSync = false;
+    const call = send(node, "TxnOffsetCommit", 5, {
+      ...commitRequest(node, 9, 8),
+      ...producer,
+      transactionalId: "x",
+    });
+    revocations[removed](node, acls.topic);
+    expect(node.responseTo(call)).toBeUndefined();
+    node.autoSync = true;
+    node.sync();
+    node.cluster.tick(200);
+    expect(errorOf(node.responseTo(call))).not.toBe(NONE);
+    const stable = send(node, "OffsetFetch", 7, { groupId: "g", topics, requireStable: true });
+    expect(errorOf(node.responseTo(stable))).not.toBe(ErrorCode.UNSTABLE_OFFSET_COMMIT);
+  },
+);
+
+/** The health of this many partitions takes several ticks to survey. */
+function startLarge(): ScriptedNode {
+  const { node } = start();
+  node.cluster.createTopic("large", 9000);
+  return node;
+}
+
+test.each(["ACL", "user"] as const)(
+  "revocation: ShutdownNode does nothing if its %s is removed during the restart check",
+  (removed) => {
+    const node = startLarge();
+    const shutDown = spyOn(node, "shutDown").mockImplementation(() => {});
+    const request = { clusterId: node.image.clusterId, nodeId: 1, force: true };
+    const call = send(node, "ShutdownNode", 0, request);
+    revocations[removed](node, acls.cluster);
+    expect(node.responseTo(call)).toBeUndefined();
+    node.cluster.tick(100, 10);
+    expect(errorOf(node.responseTo(call))).toBe(CLUSTER_AUTHORIZATION_FAILED);
+    expect(shutDown).not.toHaveBeenCalled();
+  },
+);
+
+test("revocation: DescribeHealth returns nothing if its ACL is removed during the survey", () => {
+  const node = startLarge();
+  const call = send(node, "DescribeHealth", 0, { includeCluster: true });
+  remove(node, acls.cluster);
+  expect(node.responseTo(call)).toBeUndefined();
+  node.cluster.tick(200, 10);
+  expect(errorOf(node.responseTo(call))).toBe(CLUSTER_AUTHORIZATION_FAILED);
+});
