@@ -26,6 +26,17 @@ test("budget: an overdraft takes no room from other owners, and gives its owner 
   expect([evicted, budget.used]).toEqual([["a"], 3240]);
 });
 
+test("budget: small and privileged owners get a bounded part of a pool that overdrafts have filled", () => {
+  const budget = new Budget(1600, isAdmin, { allowsOverdraft: true });
+  for (const owner of ["a", "b"]) budget.charge(owner, 1000);
+  const take = (owner: string): number => {
+    while (budget.makeRoom(owner, 10)) budget.charge(owner, 10);
+    return budget.heldBy(owner);
+  };
+  const owners = ["a", "c", "d", "e", "f", "g", "h", "i", "admin"];
+  expect(owners.map(take)).toEqual([1000, 50, 50, 50, 50, 50, 50, 0, 100]);
+});
+
 test("budget: owners that release and charge again converge on equal shares", () => {
   const budget = new Budget(1600);
   fill(budget, "a");

@@ -89,7 +89,8 @@ export class Budget {
 
   /**
    * With `allowsOverdraft`, what an owner is charged beyond `shareMaxOf` takes no room from the others,
-   * which could not evict it. The callers of `charge` must bound that excess.
+   * which could not evict it. The callers of `charge` must bound that excess. If such charges fill the
+   * pool anyway, `makeRoom` still admits small and privileged owners.
    */
   constructor(
     capacity: number,
@@ -123,12 +124,16 @@ export class Budget {
     return this.capacity * smallFraction;
   }
 
-  /** What all owners but `excluded` hold, counting each with at most `smallHoldingMax`. */
-  cappedUseWithout(excluded: string): number {
-    let use = this.#used - this.heldBy(excluded);
-    for (const owner of this.#largeOwners)
-      if (owner !== excluded) use -= Math.max(0, this.heldBy(owner) - this.smallHoldingMax);
-    return use;
+  /**
+   * For a pool that is full of what cannot be evicted. Small owners then share a quarter of its size,
+   * toward which a large owner counts like a small one, and `excluded` not at all.
+   */
+  fitsSmallShare(owner: string, amount: number, excluded?: string): boolean {
+    if (this.heldBy(owner) + amount > this.smallHoldingMax) return false;
+    let use = this.#used - (excluded === undefined ? 0 : this.heldBy(excluded));
+    for (const large of this.#largeOwners)
+      if (large !== excluded) use -= Math.max(0, this.heldBy(large) - this.smallHoldingMax);
+    return use + amount <= this.capacity / 4;
   }
 
   /** What the owner holds that can be evicted. */
@@ -161,10 +166,17 @@ export class Budget {
     while (!this.canCharge(owner, amount)) {
       const threshold = this.#excessOf(owner) + amount + margin;
       const largest = this.#largestOwner();
-      if (largest === undefined || this.#excessOf(largest) <= threshold) return false;
+      if (largest === undefined || this.#excessOf(largest) <= threshold)
+        return this.#allowsOverdraft && this.#canExceed(owner, amount);
       this.#evictFrom(largest);
     }
     return true;
+  }
+
+  /** Several owners' charges can fill the pool, even without their overdrafts. The reserve remains. */
+  #canExceed(owner: string, amount: number): boolean {
+    if (this.isPrivileged(owner)) return this.#excessOf(owner) + amount <= 0;
+    return this.fitsSmallShare(owner, amount);
   }
 
   /** Records state that cannot be evicted. It always succeeds, and a negative amount releases. */

@@ -9,6 +9,7 @@ import {
   pipelinedRequestsPerSecondMax,
   requestElementsMax,
 } from "../../src/base/limits.ts";
+import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { AbandonedRequests } from "../../src/server/access/abandoned_requests.ts";
 import { TimeSlices } from "../../src/server/access/time_slices.ts";
@@ -98,6 +99,32 @@ test("server: the requests that outlive an owner's connections leave room for ot
   expect(peers[0]?.closed).toBe(true);
   expect(requests.used).toBeGreaterThan(requests.capacity);
   expect(requests.makeRoom("User:other", 100_000)).toBe(true);
+});
+
+test("server: the requests that outlive two owners' connections leave room for a third", () => {
+  const node = new InProcessNode({});
+  const { requests } = node.host.budgets;
+  requests.capacity = 1_000_000;
+  spyOn(node.host, "request").mockImplementation(() => {});
+  const writer = new Writer();
+  const groupsNames = ["g".repeat(30_000)];
+  encodeRequestFrame(apis.DeleteGroups, 2, 0, "", writer, { groupsNames });
+  for (const remoteAddress of ["10.0.0.1", "10.0.0.2"]) {
+    const peers = Array.from({ length: 12 }, () =>
+      Object.assign(new MemorySocket(), { remoteAddress }),
+    );
+    const connections = peers.map((peer) => node.connect(peer));
+    for (const connection of connections) node.receive(connection, writer.written().slice());
+    for (const connection of connections) connection.onClose();
+  }
+  expect(requests.holders()).toHaveLength(2);
+  const owners = ["10.0.0.1", "10.0.0.2", "User:other", nodeOwner];
+  expect(owners.map((owner) => requests.makeRoom(owner, 30_000))).toEqual([
+    false,
+    false,
+    true,
+    true,
+  ]);
 });
 
 test("server: an overdraft of request memory allows no further uncommitted batches", () => {

@@ -122,11 +122,7 @@ export function ownerOf({ principal, clientAddress }: Caller): string {
  * quarter of its size on top, of which a large owner takes no more than a small one (ADR 81).
  */
 export function canAddState(budget: Budget, owner: string, bytes: number): boolean {
-  if (budget.canCharge(owner, bytes)) return true;
-  return (
-    budget.heldBy(owner) + bytes <= budget.smallHoldingMax &&
-    budget.cappedUseWithout(nodeOwner) + bytes <= budget.capacity / 4
-  );
+  return budget.canCharge(owner, bytes) || budget.fitsSmallShare(owner, bytes, nodeOwner);
 }
 
 /** `descriptors` counts client connections. The server sets its capacity. */
