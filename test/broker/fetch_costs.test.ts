@@ -178,7 +178,9 @@ test.each(["responds", "is unreachable", "deletes the topic"])(
     const remote = slots.filter(isLedBy(2));
     const sent: Slot[] = [];
     const peers = { send: (_: NodeId, { slot }: { slot: Slot }) => void sent.push(slot) };
-    const ranges = new FollowerRanges(broker, peers as unknown as PeerChannel, () => {});
+    // The calls below are not part of a step.
+    const env: typeof broker = Object.create(broker, { effects: { value: node } });
+    const ranges = new FollowerRanges(env, peers as unknown as PeerChannel, () => {});
     const find = (slot: Slot, from: number, owner: string) =>
       ranges.find(slot, from, offset(10), owner);
     const [first, last] = [elementAt(remote, 0), elementAt(remote, remote.length - 1)];

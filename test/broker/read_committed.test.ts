@@ -134,40 +134,60 @@ test("read_committed: evicted aborts are read from the log, by any node and afte
   expect(leader.node.broker.partitions.transactions.scans.readBytes).toBeGreaterThan(0);
 });
 
-test("read_committed: an owner cannot keep every scan by using many topics", () => {
-  const cluster = startCluster();
-  const node = cluster.node(1);
-  const { transactions } = node.node.broker.partitions;
-  transactions.scans.limits = { aborted: 1, scans: 4, readBytes: 1 };
-  const flooded = ["a", "b", "c", "d"];
-  for (const name of flooded) cluster.createTopic(name, 1);
-  const producer = new TestProducer(cluster, 2);
-  for (let i = 0; i < 2; i += 1) {
-    const { identity } = producer;
-    const attributes = Attribute.transactional;
-    const batch = batchOf(["v"], { ...identity, baseSequence: 0, attributes });
-    for (const name of [...flooded, "t"])
-      begin(node, "Produce", 12, produceRequest(batch, { ...identity, name }))();
-    producer.end("abort");
-    cluster.tick(100);
-  }
-  const fetchAs = (principal: string, name: string) => {
-    const request = fetchRequest(0, { name, isolationLevel: 1, maxWaitMs: 10_000 });
-    const call = { ...node.createCall("Fetch", 12, request, name.charCodeAt(0)), principal };
-    node.step({ kind: "request", call });
-    return call;
-  };
-  // These scans do not end, like those of long logs.
-  node.heldReads = [];
-  for (const name of flooded) fetchAs("User:flood", name);
-  expect(node.heldReads).toHaveLength(4);
-  node.heldReads = null;
-  const call = fetchAs("User:other", "t");
-  cluster.tick(100);
-  expect(node.responseTo(call)).toMatchObject({
-    responses: [{ partitions: [{ errorCode: 0, abortedTransactions: [{ firstOffset: 0 }] }] }],
-  });
-});
+test.each(["leader", "follower"])(
+  "read_committed: an owner cannot keep every scan by using many topics (on a %s)",
+  (role) => {
+    const cluster = startCluster(role === "leader" ? 1 : 3);
+    const leader = leaderOf(cluster, "t");
+    const node = role === "leader" ? leader : cluster.node((leader.machine.id % 3) + 1);
+    leader.node.broker.partitions.transactions.scans.limits = {
+      aborted: 1,
+      scans: 4,
+      readBytes: 1,
+    };
+    const flooded: string[] = [];
+    for (let i = 0; flooded.length < 4; i += 1) {
+      cluster.createTopic(`f${i}`, 1);
+      if (leaderOf(cluster, `f${i}`) === leader) flooded.push(`f${i}`);
+    }
+    const producer = new TestProducer(cluster, 2);
+    for (let i = 0; i < 2; i += 1) {
+      const { identity } = producer;
+      const attributes = Attribute.transactional;
+      const batch = batchOf(["v"], { ...identity, baseSequence: 0, attributes });
+      for (const name of [...flooded, "t"]) {
+        const response = begin(leader, "Produce", 12, produceRequest(batch, { ...identity, name }));
+        cluster.tick(100);
+        response();
+      }
+      producer.end("abort");
+      cluster.tick(100);
+    }
+    const fetchAs = (principal: string, name: string) => {
+      const request = fetchRequest(0, {
+        name,
+        isolationLevel: 1,
+        maxWaitMs: 10_000,
+        rackId: "remote",
+      });
+      const connection = 10 + flooded.indexOf(name);
+      const call = { ...node.createCall("Fetch", 12, request, connection), principal };
+      node.step({ kind: "request", call });
+      cluster.deliver();
+      return call;
+    };
+    // These scans do not end, like those of long logs.
+    leader.heldReads = [];
+    for (const name of flooded) fetchAs("User:flood", name);
+    expect(leader.heldReads).toHaveLength(4);
+    leader.heldReads = null;
+    const call = fetchAs("User:other", "t");
+    cluster.tick(2000, 100);
+    expect(node.responseTo(call)).toMatchObject({
+      responses: [{ partitions: [{ errorCode: 0, abortedTransactions: [{ firstOffset: 0 }] }] }],
+    });
+  },
+);
 
 test("read_committed: open transactions count toward the size of a scan", () => {
   const cluster = startCluster();

@@ -99,7 +99,7 @@ const examples: readonly AnyMessage[] = [
   })),
   { kind: "chunk-offer", slot, chunk, bytes: 43 },
   { kind: "chunk-stored", slot, chunk, incarnation },
-  { kind: "stable-request", slot, from: base },
+  { kind: "stable-request", slot, from: base, ownerHash: 0 },
   {
     ...{ kind: "stable-response", slot, highWatermark },
     range: { from: base, to: end, lastStable: end + 1, aborted },

@@ -45,7 +45,7 @@ function integer(min: number): Field<number> {
 
 const encoder = new TextEncoder();
 
-/** Names an owner in a lookup-request or chunk-request. */
+/** Names an owner in a lookup-request, chunk-request or stable-request. */
 export function hashOwner(effects: Pick<Effects, "crc32c">, owner: string): number {
   return effects.crc32c(encoder.encode(owner)) >>> 0;
 }
@@ -133,7 +133,8 @@ export const messageTables = {
   "chunk-stored": { type: 29, fields: { chunk, incarnation: numberAt(56) } },
 
   // transactions/follower_ranges.ts
-  "stable-request": { type: 30, fields: { from: offsetAt(32) } },
+  /** `ownerHash` lets the leader share its abort scans among clients. Version 0.2.0 sends 0. */
+  "stable-request": { type: 30, fields: { from: offsetAt(32), ownerHash: countAt(48) } },
   "stable-response": { type: 31, fields: { highWatermark: offsetAt(40), range: stableRange } },
 
   /** To or from the transaction coordinator of `slot`; see proto/records/transaction_messages.ts. */

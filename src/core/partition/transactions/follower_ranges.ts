@@ -15,7 +15,7 @@ import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.t
 import { followerFetchIdleMs, peerRequestMsMax, retryIntervalMs } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import { ClientLookups, lookupWeightMax } from "../client_lookups.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import { hashOwner, type MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { overlapping, type StableRange } from "./transaction_index.ts";
@@ -149,7 +149,13 @@ export class FollowerRanges {
       if (!isStale && rangeAt(followed, next.from) !== undefined) next.end();
       else {
         lane.request = { ...next, leader, sentAt: now };
-        this.#peers.send(leader, { kind: "stable-request", slot, from: offset(next.from) });
+        const ownerHash = hashOwner(this.#env.effects, next.owner);
+        this.#peers.send(leader, {
+          kind: "stable-request",
+          slot,
+          from: offset(next.from),
+          ownerHash,
+        });
       }
     }
   }

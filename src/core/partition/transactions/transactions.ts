@@ -285,10 +285,10 @@ export class PartitionTransactions implements PartitionFeature {
     return Math.max(this.#env.image.logStartOf(slot), this.#env.image.tailStartOf(slot));
   }
 
-  #onRequest(sender: NodeId, { slot, from }: MessageOf<"stable-request">): void {
+  #onRequest(sender: NodeId, { slot, from, ownerHash }: MessageOf<"stable-request">): void {
     // A follower with older metadata still has aborted records that this node no longer tracks.
     if (!this.#logs.isOpen(slot) || from < this.#startOf(slot)) return;
-    const range = this.stableRange(slot, from, undefined, `clients of node ${sender}`);
+    const range = this.stableRange(slot, from, undefined, String(ownerHash));
     const highWatermark = this.#logs.highWatermarkOf(slot);
     if (range !== null)
       this.#peers.send(sender, { kind: "stable-response", slot, highWatermark, range });
