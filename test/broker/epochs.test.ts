@@ -222,7 +222,10 @@ describe("producer ids, epochs and deleted records", () => {
     expect(logStart).toBe(3);
   });
 
-  test("DeleteRecords splits its trims, and a rejected command fails only its own and later ones", () => {
+  test.each([
+    ["a rejected command fails only its own and later ones", false],
+    ["a shutdown fails those that it has not proposed", true],
+  ])("DeleteRecords splits its trims, and %s", (_name, isStopping) => {
     const node = startNode();
     const { clientProposals, partitions } = node.node.broker;
     node.cluster.createTopic("t", partitionsPerCommandMax);
@@ -234,6 +237,7 @@ describe("producer ids, epochs and deleted records", () => {
     const result = { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message: null };
     spyOn(clientProposals, "propose").mockImplementation((_, command, done) => {
       if (command.kind === "trim") counts.push(command.trims.length);
+      clientProposals.isStopping = isStopping;
       done((counts.length === 1 ? { kind: "trim" } : { kind: "rejected", result }) as never);
     });
     const topics = Object.entries({ t: partitionsPerCommandMax, u: 1 }).map(([name, length]) => ({
@@ -242,7 +246,7 @@ describe("producer ids, epochs and deleted records", () => {
     }));
     const response = node.request<DeleteRecordsResponse>("DeleteRecords", 2, { topics });
     const codes = response?.topics.map((each) => each.partitions.at(-1)?.errorCode);
-    expect(counts).toEqual([partitionsPerCommandMax, 1]);
+    expect(counts).toEqual([partitionsPerCommandMax, ...(isStopping ? [] : [1])]);
     expect(codes).toEqual([ErrorCode.NONE, result.code]);
   });
 

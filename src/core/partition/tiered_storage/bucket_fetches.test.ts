@@ -4,7 +4,7 @@ import { offset, slot } from "../../../base/ids.ts";
 import { waitFor } from "../../../base/steps.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import type { Environment } from "../environment.ts";
-import { BucketFetches, readsMax } from "./bucket_fetches.ts";
+import { BucketFetches, readsMax, searchesPerOwnerMax } from "./bucket_fetches.ts";
 
 const partitionCount = 1000;
 
@@ -66,6 +66,29 @@ test("bucket fetches: one result fills at most the response memory for each owne
   }
   pending.pop()?.();
   expect([served, pending, fetches.isUsing(slot(0))]).toEqual([["a", "a", "b"], [], false]);
+});
+
+test("bucket fetches: an owner has a limited number of searches, which other owners do not share", () => {
+  const { fetches, pending } = startConsumer(0);
+  /** Ends the brief read without a batch. Returns whether a search follows. */
+  const isSearched = (index: number, owner: string): boolean => {
+    const part = { slot: slot(index), offset: offset(0), limit: offset(1), bytesMax: 1 };
+    const { length } = pending;
+    fetches.start({
+      parts: [{ ...part, canDefer: true }],
+      bytesMax: 1,
+      connection: 1,
+      owner,
+      done() {},
+    });
+    expect(pending).toHaveLength(length + 1);
+    pending.pop()?.();
+    return pending.length > length;
+  };
+  for (let i = 0; i < searchesPerOwnerMax; i += 1) expect(isSearched(i, "a")).toBe(true);
+  expect([isSearched(100, "a"), isSearched(101, "b")]).toEqual([false, true]);
+  pending.shift()?.();
+  expect([isSearched(100, "a"), isSearched(102, "a")]).toEqual([true, false]);
 });
 
 test.each([false, true])(

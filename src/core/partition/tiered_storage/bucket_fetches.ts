@@ -60,7 +60,7 @@ interface BucketFetch extends BucketRequest {
 /** Bounds the number of tiny reads. */
 export const readsMax = 512;
 /** An owner's further searches return nothing, and its fetches start them again. */
-const searchesPerOwnerMax = readsMax / 16;
+export const searchesPerOwnerMax = readsMax / 16;
 const overshootMax = 1.25;
 /** A kept result may make room for another read after the first time, and expires after the second. */
 const keepMs = { min: 3_000, max: 30_000 };
