@@ -2,9 +2,11 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { offset, type Slot } from "../../src/base/ids.ts";
+import { planMemory } from "../../src/contracts/host/memory_plan.ts";
 import { localEndOf, totalBytes } from "../../src/contracts/log/prefix.ts";
+import { metadataWeightsOf } from "../../src/core/metadata/metadata.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import { fastCleaner, slot, Table } from "./compaction_fixture.ts";
+import { fastCleaner, mediumValue, settle, slot, Table } from "./compaction_fixture.ts";
 import { startNode } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceBatch } from "./data_requests.ts";
 import { Tiered } from "./tiered_fixture.ts";
@@ -144,4 +146,26 @@ test("compaction: passes over a few records leave one producer snapshot on disk"
   }
   expect(table.prefix.end).toBe(210);
   expect(totalBytes(table.prefix.chunks)).toBeLessThan(bytes + 2000);
+});
+
+test("compaction: chunks have a metadata weight, and ignore segment.bytes once they weigh too much", () => {
+  const table = new Table();
+  const { image } = table.leader;
+  Object.assign(image.settings, { memory: planMemory(2 ** 29) });
+  // Below the config's minimum, to keep the test small.
+  Object.defineProperty(image.topicByName("t"), "segmentBytes", { value: 15_000 });
+  const write = (letters: string): number => {
+    for (const key of letters) {
+      table.write(`${key}=${mediumValue}`);
+      settle(table);
+    }
+    return table.prefix.chunks.length;
+  };
+  expect([write("abcdef"), metadataWeightsOf(image).chunks]).toEqual([6, 1000]);
+  Object.defineProperty(image, "chunksWeight", { value: 2 ** 25, configurable: true });
+  expect(write("gh")).toBe(1);
+  Reflect.deleteProperty(image, "chunksWeight");
+  expect([write("ijklm"), metadataWeightsOf(image).chunks]).toEqual([6, 1000]);
+  table.leader.request("DeleteTopics", 3, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
+  expect(metadataWeightsOf(image).chunks).toBe(0);
 });

@@ -57,7 +57,11 @@ export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
 export { tooLarge } from "./plan/plan_result.ts";
 export { metadataWeightMaxOf } from "./metadata_weights.ts";
-export { metadataWeightsOf, totalMetadataWeightOf } from "./plan/metadata_space.ts";
+export {
+  hasTooManyChunks,
+  metadataWeightsOf,
+  totalMetadataWeightOf,
+} from "./plan/metadata_space.ts";
 export {
   type BulkCommand,
   hasOutgrownSplit,

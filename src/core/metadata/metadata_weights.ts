@@ -3,6 +3,7 @@
 // docs/operations/memory.md lists them.
 
 import type { Settings } from "../../contracts/host/settings.ts";
+import type { Prefix } from "../../contracts/log/prefix.ts";
 
 /**
  * The part of `server.memory_limit` that the weights may add up to. The pools need the rest. With a
@@ -18,6 +19,9 @@ export function metadataWeightMaxOf(settings: Pick<Settings, "memory" | "remote"
 
 /** A topic of one partition takes about 6.6 KB of resident memory once it has records. */
 export const partitionWeight = 10_000;
+/** A chunk of a compacted partition. `partitionWeight` covers the first few, and a folded remote log. */
+const chunkWeight = 500;
+const coveredChunksMax = 4;
 /** Assumes both mechanisms and the longest name and salts, so that a password change adds nothing. */
 export const userWeight = 40_000;
 /** An ACL, a quota entity or a resource with configs, apart from its text. */
@@ -30,6 +34,10 @@ const valueWeightMin = 24 * byteWeight;
 /** One character beyond ASCII can double the size of the whole string, and takes up to 3 in UTF-8. */
 export function textWeightOf(text: string): number {
   return byteWeight * text.length * (/[\u0080-\uffff]/.test(text) ? 3 : 1);
+}
+
+export function chunksWeightOf({ chunks }: Prefix): number {
+  return chunkWeight * Math.max(0, chunks.length - coveredChunksMax);
 }
 
 export function configsWeightOf(resourceName: string, values: ReadonlyMap<string, string>): number {

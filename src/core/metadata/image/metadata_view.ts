@@ -196,6 +196,9 @@ export abstract class MetadataView {
   get partitionCount(): number {
     return this.values.partitionCount;
   }
+  get chunksWeight(): number {
+    return this.partitionTable.chunksWeight;
+  }
   /** The sum of `textWeightOf` over the topic names. */
   get topicNamesWeight(): number {
     return this.values.topicNamesWeight;

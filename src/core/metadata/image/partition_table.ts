@@ -40,6 +40,7 @@ import {
   isManifest,
   type RemoteLog,
 } from "../../../contracts/log/remote_log.ts";
+import { chunksWeightOf } from "../metadata_weights.ts";
 
 export interface EpochStart {
   readonly epoch: LeaderEpoch;
@@ -104,6 +105,8 @@ export class PartitionTable {
   /** Partitions that may contain transactional batches. */
   readonly transactional = new Set<Slot>();
   readonly #prefixes = new Map<Slot, Prefix>();
+  /** The `chunksWeightOf` all prefixes. */
+  chunksWeight = 0;
   readonly #remoteLogs = new Map<Slot, RemoteLog>();
   readonly #sizes = new Map<Slot, readonly SizeRange[]>();
   /** The cell of the newest sealed epoch, or -1. */
@@ -167,6 +170,7 @@ export class PartitionTable {
     this.#releaseFrom(i32At(this.#sealed, at));
     this.#sealed[at] = -1;
     this.#intoBatch.delete(at);
+    this.chunksWeight -= chunksWeightOf(this.prefixOf(at));
     this.#prefixes.delete(at);
     this.#remoteLogs.delete(at);
     this.#sizes.delete(at);
@@ -226,7 +230,9 @@ export class PartitionTable {
     assert(prefix.end >= this.prefixOf(at).end, "the end of the prefix never decreases");
     const isRetained = ({ end }: { end: number }): boolean => end > this.logStartOf(at);
     const chunks = prefix.chunks.filter(isRetained);
-    this.#prefixes.set(at, { ...prefix, chunks, tombstones: prefix.tombstones.filter(isRetained) });
+    const retained = { ...prefix, chunks, tombstones: prefix.tombstones.filter(isRetained) };
+    this.chunksWeight += chunksWeightOf(retained) - chunksWeightOf(this.prefixOf(at));
+    this.#prefixes.set(at, retained);
     if (prefix.isRemote) this.#dropTrimmed(at, f64At(this.#targetStart, at));
   }
 

@@ -16,13 +16,16 @@ import {
  * can have in any case. A cluster that is full of topics can still be administered.
  */
 const reservedShare = 1 / 32;
+/** The part of the limit that chunks can take by being small. */
+const smallChunksShare = 1 / 8;
 
-type MetadataKind = "topics" | "configs" | "acls" | "quotas" | "users";
+type MetadataKind = "topics" | "chunks" | "configs" | "acls" | "quotas" | "users";
 
 /** The weight of each kind of metadata, in bytes. `topics` includes their partitions. */
 export function metadataWeightsOf(image: ClusterImage): Record<MetadataKind, number> {
   return {
     topics: image.partitionCount * partitionWeight + image.topicNamesWeight,
+    chunks: image.chunksWeight,
     configs: image.configs.weight,
     acls: image.authorizer.acls.weight,
     quotas: image.quotas.weight,
@@ -32,6 +35,14 @@ export function metadataWeightsOf(image: ClusterImage): Record<MetadataKind, num
 
 export function totalMetadataWeightOf(image: ClusterImage): number {
   return Object.values(metadataWeightsOf(image)).reduce((sum, weight) => sum + weight, 0);
+}
+
+/**
+ * Whether new chunks must be as large as the cleaner allows, whatever `segment.bytes` is. The controller
+ * cannot reject them instead, because compaction is how a partition gets smaller.
+ */
+export function hasTooManyChunks(image: ClusterImage): boolean {
+  return image.chunksWeight > smallChunksShare * metadataWeightMaxOf(image.settings);
 }
 
 /** The room that one command has left for its kind of metadata. */

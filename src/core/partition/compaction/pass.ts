@@ -41,7 +41,7 @@ import {
   withLocalPart,
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
-import { resumablePassLevel, type Topic } from "../../metadata/metadata.ts";
+import { hasTooManyChunks, resumablePassLevel, type Topic } from "../../metadata/metadata.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "../environment.ts";
@@ -208,8 +208,9 @@ export class Pass {
   get #chunkBytes(): number {
     const { env, limits } = this.#host;
     const { chunks } = this.#isOneStep ? env.image.remoteLogOf(this.plan.slot) : this.#draft;
+    const segmentBytes = hasTooManyChunks(env.image) ? Infinity : this.plan.topic.segmentBytes;
     return Math.max(
-      Math.min(limits.chunkBytes, this.plan.topic.segmentBytes, this.#diskShareBytes),
+      Math.min(limits.chunkBytes, segmentBytes, this.#diskShareBytes),
       (totalBytes(chunks) + this.#mappedBytes) / chunksMax,
       // Every step writes a snapshot.
       this.#snapshotBytes,
