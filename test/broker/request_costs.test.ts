@@ -341,6 +341,26 @@ test.each([
   expect(propose).not.toHaveBeenCalled();
 });
 
+test("proposals: an owner's config changes on a large topic are paced, and other owners' are not", () => {
+  const node = startNode();
+  node.cluster.createTopic("t", 10_000);
+  const change = (user: string, value: number) =>
+    sendAs(node, user, "IncrementalAlterConfigs", setConfig("retention.ms", `${value}`));
+  const codeOf = (call: ReturnType<typeof change>) =>
+    node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode;
+  const advance = (tickCount: number): void => {
+    for (let i = 0; i < tickCount; i += 1) node.tick(50);
+  };
+  const calls = [1, 2, 3, 4].map((value) => change("flood", value));
+  advance(4);
+  expect(calls.map(codeOf)).toEqual([ErrorCode.NONE, undefined, undefined, undefined]);
+  const other = change("other", 5);
+  advance(2);
+  expect(codeOf(other)).toBe(ErrorCode.NONE);
+  advance(40);
+  expect(calls.map(codeOf)).toEqual(calls.map(() => ErrorCode.NONE));
+});
+
 test("proposals: a command that has waited too long for its turn is not sent", () => {
   const node = withTopic();
   const held: number[] = [];

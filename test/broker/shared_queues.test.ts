@@ -189,19 +189,11 @@ test("proposals: reconfigured partitions count as growth of the metadata log", (
   const node = startNode();
   const partitions = 4096;
   createTopic(node, "t", partitions);
-  const change = (i: number) => {
-    const configs = [{ name: "retention.ms", configOperation: 0, value: `${1e9 + i}` }];
-    const request = {
-      resources: [{ resourceType: 2, resourceName: "t", configs }],
-      validateOnly: false,
-    };
-    return node.request<IncrementalAlterConfigsResponse>("IncrementalAlterConfigs", 1, request)
-      ?.responses[0]?.errorCode;
-  };
-  let count = 0;
-  while (count < 200 && change(count) === ErrorCode.NONE) count += 1;
-  expect((count * partitions * partitionWeight) / logBurstBytes).toBeWithin(1, 1.1);
-  expect(change(count)).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+  const onMetadata = spyOn(node.node.broker.clientProposals, "onMetadata");
+  const configs = [{ name: "retention.ms", configOperation: 0, value: "1000000" }];
+  const resources = [{ resourceType: 2, resourceName: "t", configs }];
+  node.request("IncrementalAlterConfigs", 1, { resources, validateOnly: false });
+  expect(onMetadata).toHaveBeenCalledWith(partitions * partitionWeight);
 });
 
 test("proposals: starting a rebalance takes the owner's slots, like any other change", () => {

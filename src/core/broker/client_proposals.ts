@@ -103,6 +103,15 @@ export const logBurstBytes = 16 * 1024 * 1024;
 const excessWeightMax = 1024 * 1024;
 
 /**
+ * Every node visits the partitions of a config change in one step, at up to 9 microseconds each. So
+ * the changes of all nodes may take about a fifth of the data thread, after a burst.
+ */
+const reconfiguredPerMs = 20;
+const reconfiguredBurst = 5000;
+/** The owner's next command must not time out because of it. */
+const reconfiguredWaitMsMax = proposalWaitMs / 2;
+
+/**
  * Bounds on the partition limit where it is applied to a store's deleted streams. The store does not
  * try to free its last 32,768. Twice the maximum leaves half of its 2^20 IDs to live streams.
  */
@@ -175,6 +184,10 @@ export class ClientProposals {
   readonly #planning = new Budget(Infinity);
   /** Bulk commands that wait until their owner has less than a tick of work in `#planning`. */
   readonly #waiting = new NameMap<string, (() => void)[]>();
+  /** When the reconfigured partitions are paid off at `reconfiguredPerMs`. */
+  #reconfiguredPaidAt = 0;
+  /** Finished config changes that stay in `#planning` until they are paid off, oldest first. */
+  readonly #unpaid: { readonly until: number; readonly release: () => void }[] = [];
   /** The partitions added since deleted ones came to hold too many slots or streams, or null. */
   #addedPartitions: { readonly budget: Budget; readonly since: number } | null = null;
   /** The partitions that the pending requests would add. */
@@ -338,14 +351,21 @@ export class ClientProposals {
         changesOf(command).some((each) => uncounted.has(each) && !isOfUnknownTopic(image, each))
       )
         return done(outdated);
+      const reconfigured = reconfiguredPartitionsOf(image, command);
       const work = Math.max(
+        Math.floor((planningWorkPerTick * reconfigured) / reconfiguredBurst),
         planningWorkOf(image, command).reduce((sum, each) => sum + each, 0),
         planningWorkPerTick / plannedCommandsMax,
       );
       this.#planning.charge(owner, work);
-      env.propose(command, (outcome) => {
+      const release = (): void => {
         this.#planning.charge(owner, -work);
         this.#sendWaiting(owner);
+      };
+      env.propose(command, (outcome) => {
+        const until = this.#reconfiguredPaidAt - reconfiguredBurst / reconfiguredPerMs;
+        if (reconfigured > 0 && until > env.now) this.#unpaid.push({ until, release });
+        else release();
         done(outcome);
       });
     });
@@ -367,14 +387,18 @@ export class ClientProposals {
     this.#logPaidAt = Math.max(this.#logPaidAt, this.#env.now) + bytes / logBytesPerMs;
   }
 
-  /** Unlike creating and deleting partitions, reconfiguring them has no other rate limit. */
+  /** Call for the config changes of all nodes. They also count as growth of the log. */
   onReconfigured(partitionCount: number): void {
+    const { now } = this.#env;
     this.onMetadata(partitionWeight * partitionCount);
+    const paidAt = Math.max(this.#reconfiguredPaidAt, now) + partitionCount / reconfiguredPerMs;
+    this.#reconfiguredPaidAt = Math.min(paidAt, now + reconfiguredWaitMsMax);
   }
 
   /** What `onMetadata` has counted was a snapshot, which is not part of the log. */
   onSnapshotLoaded(): void {
     this.#logPaidAt = 0;
+    this.#reconfiguredPaidAt = 0;
   }
 
   get #isLogTooFast(): boolean {
@@ -382,6 +406,9 @@ export class ClientProposals {
   }
 
   tick(): void {
+    const now = this.isStopping ? Infinity : this.#env.now;
+    const paidCount = this.#unpaid.findLastIndex(({ until }) => until <= now) + 1;
+    if (paidCount > 0) for (const { release } of this.#unpaid.splice(0, paidCount)) release();
     if (this.#excessWeights.size > 0 && !this.#isLogTooFast) this.#excessWeights.clear();
     if (this.#addedPartitionsMax === Infinity) this.#addedPartitions = null;
   }
@@ -517,6 +544,15 @@ export class ClientProposals {
 
 function changesOf(command: Command): readonly ConfigChange[] {
   return command.kind === "alter-configs" ? command.changes : [];
+}
+
+/** The most partitions that every node visits when it applies the command. */
+function reconfiguredPartitionsOf(image: ClusterImage, command: BulkCommand): number {
+  if (command.kind !== "alter-configs" || command.validateOnly) return 0;
+  return command.changes.reduce((sum, { resource, name }) => {
+    if (resource === "broker") return sum + image.partitionCount;
+    return sum + ((resource === "topic" ? image.topicByName(name)?.slots.length : 0) ?? 0);
+  }, 0);
 }
 
 function isOfUnknownTopic(image: ClusterImage, { resource, name }: ConfigChange): boolean {
