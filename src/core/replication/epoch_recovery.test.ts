@@ -190,3 +190,22 @@ test("recovery: a batch is not kept or requested while no node is online to stor
   node.receive(1, stored);
   expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 1, lossPossible: false }]);
 });
+
+/** The base offsets of as many batches as a leader can have in flight. */
+const longTail = Array.from({ length: replicationLimits.batchesInFlightMax }, (_, base) => base);
+
+test("recovery: each batch of a long tail is requested once, and sent once to each member", () => {
+  const node = new Fixture(recovering);
+  node.receive(0, sealed());
+  node.receive(2, sealed(...longTail));
+  let count = 0;
+  for (let sent = node.takeSent(); sent.length > 0; sent = node.takeSent())
+    for (const message of sent) {
+      if (message.kind === "seal" || !("base" in message)) continue;
+      if (++count > 3 * longTail.length) throw new Error("recovery has repeated a message");
+      const { base } = message;
+      if (message.kind === "recovery-store") node.receive(message.node, { ...stored, base });
+      else node.receive(message.node, { ...batchResponse, base, replica: batchAt(base) });
+    }
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: longTail.length }]);
+});

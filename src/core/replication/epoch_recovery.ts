@@ -53,6 +53,8 @@ interface TailBatch {
   readonly storedOn: Set<NodeId>;
   /** Kept only while the batch needs another replica and a node can take it. */
   replica: ReplicaBatch | null;
+  /** Recovery has requested or sent the batch. Only a retry does so again. */
+  isInFlight: boolean;
   /** Requests for the batch that got no response. */
   attempts: number;
 }
@@ -156,7 +158,8 @@ export class EpochRecovery {
       return true;
     }
     if (this.state === "sealing") this.sendSeals(effects);
-    if (this.state === "repairing" && !this.dropUnreachable(effects)) this.replicateTail(effects);
+    if (this.state === "repairing" && !this.dropUnreachable(effects))
+      this.replicateTail(effects, true);
     if (this.state === "committing") this.propose(effects);
     return true;
   }
@@ -280,7 +283,7 @@ export class EpochRecovery {
       }
       assert(count > 0, "the tail has no hole below its end");
       const replica = previous.get(offset(at))?.replica ?? null;
-      tail.push({ base: offset(at), count, storedOn, replica, attempts: 0 });
+      tail.push({ base: offset(at), count, storedOn, replica, isInFlight: false, attempts: 0 });
       at += count;
     }
     return tail;
@@ -301,7 +304,11 @@ export class EpochRecovery {
     return true;
   }
 
-  private replicateTail(effects: ReplicationEffects): void {
+  /**
+   * Each acknowledgment calls this to start the next batch. If it also repeated the others, their
+   * duplicate acknowledgments would multiply the messages in every round trip.
+   */
+  private replicateTail(effects: ReplicationEffects, isRetry = false): void {
     let isDone = true;
     let requested = 0;
     // The seal of an unclean recovery lowers the epoch's write quorum to 1.
@@ -318,6 +325,8 @@ export class EpochRecovery {
       isDone = false;
       if (requested === this.limits.repairsInFlightMax) break;
       requested += 1;
+      if (batch.isInFlight && !isRetry) continue;
+      batch.isInFlight = true;
       if (batch.replica === null) this.requestBatch(batch, effects);
       else this.replicate(batch, batch.replica, effects);
     }
@@ -476,6 +485,7 @@ export class EpochRecovery {
 
 function releaseReplica(batch: TailBatch): void {
   batch.replica = null;
+  batch.isInFlight = false;
   batch.attempts = 0;
 }
 
