@@ -209,3 +209,48 @@ test("recovery: each batch of a long tail is requested once, and sent once to ea
     }
   expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: longTail.length }]);
 });
+
+test("recovery: finding the end of a long tail does not scan the digests for each batch", () => {
+  let reads = 0;
+  const digest = new Proxy(digestOf(...longTail), {
+    get: (target, key): unknown => {
+      reads += 1;
+      return Reflect.get(target, key);
+    },
+  });
+  const node = new Fixture(recovering);
+  for (const member of [0, 2]) node.receive(member, { ...sealed(), digest });
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: longTail.length }]);
+  expect(reads).toBeLessThan(200 * longTail.length);
+});
+
+test("recovery: it keeps only under-replicated batches, and no digest once it has proposed", () => {
+  const node = new Fixture(recovering);
+  node.receive(0, sealed(...longTail.slice(2)));
+  node.receive(2, sealed(...longTail));
+  const recovery = node.replicator.recoveryOf(slot);
+  expect(recovery?.["tail"]).toHaveLength(2);
+  expect(new Set(recovery?.["tail"].map(({ storedOn }) => storedOn)).size).toBe(1);
+  node.receive(0, stored);
+  expect(node.proposals).toEqual([]);
+  node.receive(0, { ...stored, base: offset(1) });
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: longTail.length }]);
+  expect([recovery?.["tail"].length, recovery?.["responses"].size]).toEqual([0, 0]);
+});
+
+test("recovery: a retry visits only the start of a tail that waits for an offline node", () => {
+  const node = new Fixture(epochsOf({ recoveredBy: 0, placement: placementOf([[0, 1]]) }));
+  node.register(1, 1, "fenced");
+  node.receive(0, sealed(...longTail));
+  for (let retry = 0; retry < 20; retry += 1) {
+    for (const base of longTail.slice(0, replicationLimits.repairsInFlightMax))
+      node.receive(0, { ...batchResponse, base: offset(base), replica: batchAt(base) });
+    node.tick();
+  }
+  // Recovery checks the feature level for each batch that it visits.
+  let checks = 0;
+  Object.defineProperty(node.effects, "hasSparesAndLimboGaps", { get: () => ++checks > 0 });
+  node.tick();
+  expect(checks).toBeWithin(1, 100);
+  expect(heldBatches(node)).toBe(0);
+});

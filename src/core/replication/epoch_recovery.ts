@@ -19,7 +19,7 @@
 // watermark is truncated; the end is proposed only when every batch below it has W durable
 // replicas, where W is the quorum that the seal records.
 
-import { f64At } from "../../base/arrays.ts";
+import { elementAt, f64At } from "../../base/arrays.ts";
 import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import {
@@ -38,19 +38,24 @@ import {
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
-import type { ReplicationEffects } from "./effects.ts";
+import type { Proposal, ReplicationEffects } from "./effects.ts";
 import { digestStride, type MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 type Sealed = MessageOf<"sealed">;
+type Seal = Extract<Proposal, { kind: "commit-seal" }>;
 type Response = MessageOf<"sealed" | "recovery-stored" | "batch-response" | "preempted">;
 
-/** A batch at or above the best known high watermark. */
+/**
+ * A batch at or above the best known high watermark that has had fewer than W replicas. After a
+ * restart, members know only the high watermark that came with their last batch, so every partition can
+ * have `batchesInFlightMax` batches above it.
+ */
 interface TailBatch {
   readonly base: Offset;
   readonly count: number;
-  /** Members and spares that store the batch durably. */
-  readonly storedOn: Set<NodeId>;
+  /** Members and spares that store the batch durably. Consecutive batches share an equal set. */
+  storedOn: ReadonlySet<NodeId>;
   /** Kept only while the batch needs another replica and a node can take it. */
   replica: ReplicaBatch | null;
   /** Recovery has requested or sent the batch. Only a retry does so again. */
@@ -84,6 +89,8 @@ export class EpochRecovery {
   private retries = 0;
   private readonly responses = new Map<NodeId, Sealed>();
   private tail: TailBatch[] = [];
+  /** Replaces `responses` and `tail` in the state `committing`. */
+  private seal: Seal | null = null;
   private end = -1;
   private lossPossible = false;
   private isResigning = false;
@@ -203,7 +210,7 @@ export class EpochRecovery {
   discardResponses(node: NodeId, effects: ReplicationEffects): void {
     if (this.state === "committing") return;
     const hadResponded = this.responses.delete(node);
-    for (const batch of this.tail) batch.storedOn.delete(node);
+    for (const index of this.tail.keys()) this.setStored(index, node, false);
     if (hadResponded && this.state === "repairing") this.reseal(effects);
   }
 
@@ -282,11 +289,26 @@ export class EpochRecovery {
         count = records;
       }
       assert(count > 0, "the tail has no hole below its end");
-      const replica = previous.get(offset(at))?.replica ?? null;
-      tail.push({ base: offset(at), count, storedOn, replica, isInFlight: false, attempts: 0 });
+      const base = offset(at);
       at += count;
+      if (storedOn.size >= placement.writeQuorum && !previous.has(base)) continue;
+      tail.push({
+        base,
+        count,
+        storedOn: shareNodes(storedOn, tail.at(-1)),
+        replica: previous.get(base)?.replica ?? null,
+        isInFlight: false,
+        attempts: 0,
+      });
     }
     return tail;
+  }
+
+  private setStored(index: number, node: NodeId, isStored: boolean): void {
+    const batch = elementAt(this.tail, index);
+    if (batch.storedOn.has(node) === isStored) return;
+    const storedOn = batch.storedOn.symmetricDifference(new Set([node]));
+    batch.storedOn = shareNodes(storedOn, this.tail[index - 1]);
   }
 
   /**
@@ -299,7 +321,7 @@ export class EpochRecovery {
     );
     if (lost === undefined) return false;
     for (const node of lost.storedOn) this.responses.delete(node);
-    lost.storedOn.clear();
+    lost.storedOn = new Set();
     this.reseal(effects);
     return true;
   }
@@ -317,21 +339,24 @@ export class EpochRecovery {
       if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
       const isEnough = effects.hasSparesAndLimboGaps && batch.storedOn.size >= this.loweredQuorum;
       // An online node may never store the batch either, for example with a full disk.
-      if (this.isBlocked(batch, effects) || (isEnough && this.retries >= 2 * attemptsMax)) {
-        releaseReplica(batch);
-        isDone &&= isEnough;
-        continue;
-      }
+      const isBlocked =
+        this.isBlocked(batch, effects) || (isEnough && this.retries >= 2 * attemptsMax);
+      if (isBlocked) releaseReplica(batch);
+      if (isBlocked && isEnough) continue;
       isDone = false;
+      // A blocked batch keeps its place in the window, or each retry would visit the whole tail.
       if (requested === this.limits.repairsInFlightMax) break;
       requested += 1;
-      if (batch.isInFlight && !isRetry) continue;
+      if (isBlocked || (batch.isInFlight && !isRetry)) continue;
       batch.isInFlight = true;
       if (batch.replica === null) this.requestBatch(batch, effects);
       else this.replicate(batch, batch.replica, effects);
     }
     if (!isDone) return;
     this.state = "committing";
+    this.seal = this.buildSeal();
+    this.responses.clear();
+    this.tail = [];
     this.propose(effects);
   }
 
@@ -419,7 +444,8 @@ export class EpochRecovery {
     replica: ReplicaBatch | null,
     effects: ReplicationEffects,
   ): void {
-    const batch = this.tail.find((each) => each.base === base);
+    const index = this.tail.findIndex((each) => each.base === base);
+    const batch = this.tail[index];
     if (batch === undefined || batch.replica !== null) return;
     if (replica !== null && batch.storedOn.size >= this.target.placement.writeQuorum) return;
     // Keep a late batch: one that takes longer than `attemptsMax` retries to transfer always arrives
@@ -428,19 +454,20 @@ export class EpochRecovery {
     if (this.state !== "repairing") return;
     if (batch.replica !== null) return this.replicate(batch, batch.replica, effects);
     // The member has lost a batch that it listed, so its digest is no longer valid.
-    batch.storedOn.delete(from);
+    this.setStored(index, from, false);
     this.responses.delete(from);
     this.reseal(effects);
   }
 
   private onStored(from: NodeId, base: Offset, effects: ReplicationEffects): void {
-    const batch =
-      this.state === "repairing" ? this.tail.find((each) => each.base === base) : undefined;
+    if (this.state !== "repairing") return;
+    const index = this.tail.findIndex((each) => each.base === base);
+    const batch = this.tail[index];
     if (batch === undefined) return;
     const copyset = copysetIndex(this.target.placement, base);
     const isMember = positionOf(this.target.placement.table, copyset, from) >= 0;
     if (!isMember && !this.spareCandidates.includes(from)) return;
-    batch.storedOn.add(from);
+    this.setStored(index, from, true);
     if (batch.storedOn.size < this.target.placement.writeQuorum) return;
     releaseReplica(batch);
     this.replicateTail(effects);
@@ -450,7 +477,7 @@ export class EpochRecovery {
     if (this.state === "sealing") return;
     assert(this.end >= this.target.start, "an epoch does not end before its start");
     const last = this.tail.at(-1);
-    assert(last === undefined || last.base + last.count === this.end, "the tail reaches the end");
+    assert(last === undefined || last.base + last.count <= this.end, "the tail is below the end");
     assert(
       this.canAcceptLoss || !this.lossPossible,
       "only an unclean election gives up on synced batches",
@@ -458,6 +485,11 @@ export class EpochRecovery {
   }
 
   private propose(effects: ReplicationEffects): void {
+    assert(this.seal !== null, "a committing recovery has its seal");
+    effects.propose(this.seal);
+  }
+
+  private buildSeal(): Seal {
     const { placement } = this.target;
     const spares = new Set<NodeId>();
     let sparesFrom = 0;
@@ -469,7 +501,7 @@ export class EpochRecovery {
       if (spares.size === 0) sparesFrom = base;
       for (const node of outsiders) spares.add(node);
     }
-    effects.propose({
+    return {
       kind: "commit-seal",
       slot: this.slot,
       target: this.target.epoch,
@@ -479,8 +511,14 @@ export class EpochRecovery {
       spares: [...spares],
       sparesFrom,
       writeQuorum: replicasMin < placement.writeQuorum ? replicasMin : 0,
-    });
+    };
   }
+}
+
+/** A set takes several times the memory of the rest of a `TailBatch`. */
+function shareNodes(nodes: ReadonlySet<NodeId>, neighbor?: TailBatch): ReadonlySet<NodeId> {
+  const isEqual = neighbor?.storedOn.size === nodes.size && nodes.isSubsetOf(neighbor.storedOn);
+  return isEqual ? neighbor.storedOn : nodes;
 }
 
 function releaseReplica(batch: TailBatch): void {
@@ -489,9 +527,13 @@ function releaseReplica(batch: TailBatch): void {
   batch.attempts = 0;
 }
 
-/** Returns the record count of the digest's batch at this base offset, or 0 if there is none. */
+/** Returns the record count of the batch at this base offset, or 0. A digest is in offset order. */
 function countAt(digest: Float64Array, base: number): number {
-  for (let at = 0; at < digest.length; at += digestStride)
-    if (digest[at] === base) return f64At(digest, at + 1);
-  return 0;
+  let [low, high] = [0, digest.length / digestStride];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (f64At(digest, middle * digestStride) < base) low = middle + 1;
+    else high = middle;
+  }
+  return digest[low * digestStride] === base ? f64At(digest, low * digestStride + 1) : 0;
 }
