@@ -403,6 +403,8 @@ export const earlyMessagesMax = 1024;
 export const earlyBytesMax = 16 * 1024 * 1024;
 /** Batches that an epoch recovery requests concurrently. */
 export const repairsInFlightMax = 16;
+/** Batches that all epoch recoveries of a node keep in order to resend them. One more may exceed it. */
+export const recoveryBytesMax = 16 * 1024 * 1024;
 /**
  * Offsets that a repair compares in one round. Each may be a batch, taking 24 bytes in a digest.
  */

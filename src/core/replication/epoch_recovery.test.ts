@@ -1,7 +1,7 @@
 // Node 0 recovers epoch 1 while members are slow, lose data or follow a later recovery.
 
 import { expect, test } from "bun:test";
-import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
+import { nodeId, offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import { replicationLimits } from "./settings.ts";
@@ -253,4 +253,34 @@ test("recovery: a retry visits only the start of a tail that waits for an offlin
   node.tick();
   expect(checks).toBeWithin(1, 100);
   expect(heldBatches(node)).toBe(0);
+});
+
+test("recovery: partitions share the memory for batches, and continue without it", () => {
+  const node = new Fixture(null, { recoveryBytesMax: 20 });
+  const memory = node.replicator["recoveryMemory"];
+  const start = (each: Slot) => {
+    node.apply(recovering, each);
+    node.receive(0, { ...sealed(), slot: each });
+    node.receive(2, { ...sealed(0, 1, 2), slot: each });
+    return node.takeSent("batch-request");
+  };
+  const respond = (each: Slot, base: number) =>
+    node.receive(2, { ...batchResponse, slot: each, base: offset(base), replica: batchAt(base) });
+  expect(start(slot)).toHaveLength(3);
+  for (const base of [0, 1, 2]) respond(slot, base);
+  expect([heldBatches(node), memory.bytes]).toEqual([2, 20]);
+
+  const other = slotOf(1);
+  expect(start(other)).toMatchObject([{ base: 0 }]);
+  for (const base of [0, 1, 2]) {
+    respond(other, base);
+    expect(node.takeSent("recovery-store")).toMatchObject([{ base }, { base }]);
+    node.receive(0, { ...stored, slot: other, base: offset(base) });
+  }
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", slot: other, end: 3 }]);
+
+  node.tick();
+  expect(memory.bytes).toBe(10);
+  node.replicator.remove(slot);
+  expect(memory.bytes).toBe(0);
 });

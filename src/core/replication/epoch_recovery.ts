@@ -56,12 +56,20 @@ interface TailBatch {
   readonly count: number;
   /** Members and spares that store the batch durably. Consecutive batches share an equal set. */
   storedOn: ReadonlySet<NodeId>;
-  /** Kept only while the batch needs another replica and a node can take it. */
+  /** Kept only while the batch needs another replica, a node can take it, and there is memory. */
   replica: ReplicaBatch | null;
   /** Recovery has requested or sent the batch. Only a retry does so again. */
   isInFlight: boolean;
   /** Requests for the batch that got no response. */
   attempts: number;
+}
+
+/**
+ * The batches that all recoveries of a node keep. Once they reach `recoveryBytesMax`, each recovery
+ * copies one batch at a time without keeping it, so none waits for the memory of another.
+ */
+export interface RecoveryMemory {
+  bytes: number;
 }
 
 /** After this many requests without a response, recovery stops relying on a node. */
@@ -82,6 +90,7 @@ export class EpochRecovery {
   private readonly durability: Durability;
   private readonly limits: ReplicationLimits;
   private readonly offline: ReadonlySet<NodeId>;
+  private readonly memory: RecoveryMemory;
   /** The nodes of the recovering epoch. None of them drops the partition while that is current. */
   private readonly spareCandidates: readonly NodeId[];
   private epochs: PartitionEpochs;
@@ -106,6 +115,7 @@ export class EpochRecovery {
     epochs: PartitionEpochs,
     limits: ReplicationLimits,
     offline: ReadonlySet<NodeId>,
+    memory: RecoveryMemory,
   ) {
     const own = epochRecord(epochs, by);
     assert(own !== undefined, "the recovering epoch is in the chain");
@@ -117,6 +127,7 @@ export class EpochRecovery {
     this.durability = epochs.durability;
     this.limits = limits;
     this.offline = offline;
+    this.memory = memory;
     this.spareCandidates = nodesetOf(own.placement.table);
     this.epochs = epochs;
   }
@@ -126,6 +137,27 @@ export class EpochRecovery {
   }
   get targetEpoch(): number {
     return this.target.epoch;
+  }
+
+  /** Call before dropping the recovery. */
+  close(): void {
+    this.setTail([]);
+  }
+
+  private setTail(tail: TailBatch[]): void {
+    for (const { replica } of this.tail) this.memory.bytes -= sizeOf(replica);
+    for (const { replica } of tail) this.memory.bytes += sizeOf(replica);
+    this.tail = tail;
+  }
+
+  private setReplica(batch: TailBatch, replica: ReplicaBatch | null): void {
+    this.memory.bytes += sizeOf(replica) - sizeOf(batch.replica);
+    batch.replica = replica;
+    batch.attempts = 0;
+  }
+
+  private get hasMemory(): boolean {
+    return this.memory.bytes < this.limits.recoveryBytesMax;
   }
 
   /** Call when the metadata changes while this epoch is still recovering. */
@@ -227,7 +259,7 @@ export class EpochRecovery {
     if (decision.kind === "undecided") return;
     this.end = decision.end;
     this.lossPossible = decision.lossPossible;
-    this.tail = this.tailFrom(from, decision.end);
+    this.setTail(this.tailFrom(from, decision.end));
     this.state = "repairing";
     this.replicateTail(effects);
   }
@@ -341,22 +373,27 @@ export class EpochRecovery {
       // An online node may never store the batch either, for example with a full disk.
       const isBlocked =
         this.isBlocked(batch, effects) || (isEnough && this.retries >= 2 * attemptsMax);
-      if (isBlocked) releaseReplica(batch);
+      if (isBlocked) this.setReplica(batch, null);
       if (isBlocked && isEnough) continue;
       isDone = false;
       // A blocked batch keeps its place in the window, or each retry would visit the whole tail.
       if (requested === this.limits.repairsInFlightMax) break;
       requested += 1;
       if (isBlocked || (batch.isInFlight && !isRetry)) continue;
-      batch.isInFlight = true;
+      batch.isInFlight = batch.replica !== null || requested === 1 || this.hasMemory;
+      if (!batch.isInFlight) continue;
       if (batch.replica === null) this.requestBatch(batch, effects);
-      else this.replicate(batch, batch.replica, effects);
+      else {
+        this.replicate(batch, batch.replica, effects);
+        // Its members may never store it, and a late batch of another recovery needs the memory.
+        if (isRetry && !this.hasMemory) this.setReplica(batch, null);
+      }
     }
     if (!isDone) return;
     this.state = "committing";
     this.seal = this.buildSeal();
     this.responses.clear();
-    this.tail = [];
+    this.setTail([]);
     this.propose(effects);
   }
 
@@ -450,9 +487,10 @@ export class EpochRecovery {
     if (replica !== null && batch.storedOn.size >= this.target.placement.writeQuorum) return;
     // Keep a late batch: one that takes longer than `attemptsMax` retries to transfer always arrives
     // while sealing. The message's bytes are valid only during this step.
-    if (replica !== null) batch.replica = { ...replica, batch: new Uint8Array(replica.batch) };
+    const copy = replica && { ...replica, batch: new Uint8Array(replica.batch) };
+    if (copy !== null) this.setReplica(batch, this.hasMemory ? copy : null);
     if (this.state !== "repairing") return;
-    if (batch.replica !== null) return this.replicate(batch, batch.replica, effects);
+    if (copy !== null) return this.replicate(batch, copy, effects);
     // The member has lost a batch that it listed, so its digest is no longer valid.
     this.setStored(index, from, false);
     this.responses.delete(from);
@@ -469,7 +507,7 @@ export class EpochRecovery {
     if (!isMember && !this.spareCandidates.includes(from)) return;
     this.setStored(index, from, true);
     if (batch.storedOn.size < this.target.placement.writeQuorum) return;
-    releaseReplica(batch);
+    this.setReplica(batch, null);
     this.replicateTail(effects);
   }
 
@@ -521,10 +559,8 @@ function shareNodes(nodes: ReadonlySet<NodeId>, neighbor?: TailBatch): ReadonlyS
   return isEqual ? neighbor.storedOn : nodes;
 }
 
-function releaseReplica(batch: TailBatch): void {
-  batch.replica = null;
-  batch.isInFlight = false;
-  batch.attempts = 0;
+function sizeOf(replica: ReplicaBatch | null): number {
+  return replica === null ? 0 : replica.batch.byteLength;
 }
 
 /** Returns the record count of the batch at this base offset, or 0. A digest is in offset order. */

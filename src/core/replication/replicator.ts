@@ -28,7 +28,7 @@ import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
 import { MemberReads } from "./member_reads.ts";
 import type { PeerMessage } from "./messages.ts";
-import { EpochRecovery } from "./epoch_recovery.ts";
+import { EpochRecovery, type RecoveryMemory } from "./epoch_recovery.ts";
 import { Repair } from "./repair.ts";
 import { RepairSource } from "./repair_source.ts";
 import { SendWindows } from "./send_windows.ts";
@@ -89,6 +89,7 @@ export class Replicator {
   private readonly unreleased = new Set<Slot>();
   private releaseAt = 0;
   private readonly recoveries = new Map<Slot, EpochRecovery>();
+  private readonly recoveryMemory: RecoveryMemory = { bytes: 0 };
   private readonly parked = new Map<Slot, Parked>();
   /** The highest epoch that this process has led, and recovered. Neither is repeated. */
   private readonly leaderEpochs = new Map<Slot, number>();
@@ -238,7 +239,7 @@ export class Replicator {
       recovery !== undefined &&
       (recovery.epoch !== current.epoch || current.state !== "recovering")
     )
-      this.recoveries.delete(slot);
+      this.dropRecovery(slot);
     else recovery?.applyEpochs(epochs, effects);
     if (recovery?.epoch === current.epoch && current.state === "open")
       this.reportOfflineMembers(slot, epochs, recovery.targetEpoch, effects);
@@ -305,6 +306,7 @@ export class Replicator {
         epochs,
         this.limits,
         this.offline,
+        this.recoveryMemory,
       );
       this.recoveries.set(slot, recovery);
       recovery.tick(this.now, effects);
@@ -318,7 +320,7 @@ export class Replicator {
   remove(slot: Slot): void {
     this.leaders.get(slot)?.close();
     this.leaders.delete(slot);
-    this.recoveries.delete(slot);
+    this.dropRecovery(slot);
     this.dropParked(slot);
     this.busy.delete(slot);
     this.leaderEpochs.delete(slot);
@@ -641,6 +643,11 @@ export class Replicator {
     }
     queue.batches.splice(0, sent);
     if (queue.batches.length === 0) this.parked.delete(slot);
+  }
+
+  private dropRecovery(slot: Slot): void {
+    this.recoveries.get(slot)?.close();
+    this.recoveries.delete(slot);
   }
 
   private dropParked(slot: Slot): void {

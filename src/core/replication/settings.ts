@@ -25,6 +25,7 @@ export interface ReplicationLimits {
   readonly earlyMessagesMax: number;
   readonly earlyBytesMax: number;
   readonly repairsInFlightMax: number;
+  readonly recoveryBytesMax: number;
   readonly repairOffsetsMax: number;
   readonly repairWaitingBytesMax: number;
   readonly repairBytesPerMs: number;
@@ -55,6 +56,7 @@ export const replicationLimits: ReplicationLimits = {
   earlyMessagesMax: limits.earlyMessagesMax,
   earlyBytesMax: limits.earlyBytesMax,
   repairsInFlightMax: limits.repairsInFlightMax,
+  recoveryBytesMax: limits.recoveryBytesMax,
   repairOffsetsMax: limits.repairOffsetsMax,
   repairWaitingBytesMax: limits.repairWaitingBytesMax,
   repairBytesPerMs: limits.repairBytesPerMs,

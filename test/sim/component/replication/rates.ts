@@ -20,6 +20,7 @@ export const limits: ReplicationLimits = {
   earlyMessagesMax: 8,
   earlyBytesMax: 48,
   repairsInFlightMax: 2,
+  recoveryBytesMax: 16,
   repairOffsetsMax: 16,
   repairWaitingBytesMax: 256,
   repairBytesPerMs: 8,
