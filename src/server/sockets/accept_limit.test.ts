@@ -72,9 +72,9 @@ test("accept limit: an HTTP server keeps its port while it is suspended", () => 
   const sockets = TcpSockets.open();
   const [listener] = sockets?.listenersOn([port]) ?? [];
   const resume = sockets?.suspendListener(listener?.descriptor ?? -1);
-  const during = { address: server.address, port: server.port };
+  const during = [server.url.port, server.port];
   resume?.();
-  expect(during).toEqual({ address: null, port });
+  expect(during).toEqual(["0", port]);
 });
 
 test.each([
