@@ -453,6 +453,7 @@ class Node {
     this.#gateway?.stop();
     this.#ticker.stop();
     await this.#control.stop();
+    this.#host.input({ kind: "stop" });
     // Close the peers first, because replication writes need the store.
     this.#host.peers?.close();
     this.#chunks.close();

@@ -35,6 +35,24 @@ test.each([
   expect(codesOf(audited)).toEqual([...expected]);
 });
 
+test.each([
+  ["OffsetCommit", 9, (node: ScriptedNode) => commitRequest(node, 9, 7)],
+  ["DeleteGroups", 2, () => ({ groupsNames: ["g"] })],
+  ["DeleteTopics", 5, () => ({ topicNames: ["t"], topics: [], timeoutMs: 1000 })],
+] as const)("audit: %s is pending when the node stops", (api, version, requestOf) => {
+  const node = startCoordinator({ "offsets.topic.num.partitions": "1" });
+  commit(node, 9, 1);
+  const effects: Effects = node;
+  const reply = spyOn(effects, "reply");
+  spyOn(effects, "propose").mockImplementation(() => {});
+  node.autoSync = false;
+  const call = send(node, api, version, requestOf(node));
+  expect(reply).not.toHaveBeenCalled();
+  node.step({ kind: "stop" });
+  const [, response, , audited = response] = reply.mock.calls[0] ?? [];
+  expect(changesOf(api, call.request, audited).map(([, code]) => code)).toEqual([timedOut]);
+});
+
 test("audit: a repeated topic name does not repeat the work on its partitions", () => {
   let reads = 0;
   const topic = {

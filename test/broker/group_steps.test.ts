@@ -131,6 +131,12 @@ test.each(["ACL", "login"])("group steps: a request ends once it has lost its %s
   expect(inDoubt).toHaveBeenCalledTimes(1);
 });
 
+test("group steps: a request that waits for its next step is audited when the node stops", () => {
+  const { node, inDoubt } = startDeletion();
+  node.step({ kind: "stop" });
+  expect(inDoubt).toHaveBeenCalledTimes(1);
+});
+
 test("group steps: a deletion continues after a reload, and a new group inherits nothing", () => {
   const { node, groups, reserve, codeOf, storedCount } = startDeletion();
   groups.logOf("g")?.resign();

@@ -226,6 +226,8 @@ export type Input =
   | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
   /** The node is about to stop, and transfers its partitions to other leaders. */
   | { readonly kind: "hand-over" }
+  /** The node exits next. It fails the pending admin requests, so that the audit log has them. */
+  | { readonly kind: "stop" }
   /** Reloaded broker configs, by Kafka name. Null restores the default. */
   | { readonly kind: "configured"; readonly configs: ReadonlyMap<string, string | null> }
   /** The node has loaded its TLS certificates, and the first of them expires at this Unix time. */

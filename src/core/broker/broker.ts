@@ -184,6 +184,10 @@ export class Broker implements Environment, PartitionListener {
         return this.clusterHealth.onQuorumChange(input.quorum);
       case "hand-over":
         return this.handover.start();
+      case "stop":
+        this.clientProposals.stop();
+        this.groups.resignAll();
+        return this.expiring.expireAll();
       case "configured":
         return this.image.configs.updateStatic(input.configs);
       case "certificates":

@@ -67,6 +67,14 @@ const unfinished: CommandResult = {
 /** A request is audited when it ends, so its owner must not be able to keep it pending. */
 const splitMsMax = 60_000;
 
+const stopped: Outcome = {
+  kind: "rejected",
+  result: {
+    code: ErrorCode.REQUEST_TIMED_OUT,
+    message: "the node has stopped; the change may have been applied",
+  },
+};
+
 const churning: Outcome = {
   kind: "rejected",
   result: {
@@ -182,6 +190,8 @@ export class ClientProposals {
   readonly #pending = new Budget(Infinity);
   /** The `planningWorkOf` of the bulk commands that have been sent to the controller. */
   readonly #planning = new Budget(Infinity);
+  /** The callbacks of the commands that have been sent to the controller. */
+  readonly #submitted = new Set<(outcome: Outcome) => void>();
   /** Bulk commands that wait until their owner has less than a tick of work in `#planning`. */
   readonly #waiting = new NameMap<string, (() => void)[]>();
   /** When the reconfigured partitions are paid off at `reconfiguredPerMs`. */
@@ -333,7 +343,7 @@ export class ClientProposals {
     done: (outcome: Outcome) => void,
   ): void {
     const env = this.#env;
-    if (!isBulk(command)) return env.propose(command, done);
+    if (!isBulk(command)) return this.#submit(command, done);
     const storedBytesMax = 2 * storedBytesOf(env.image, command) + growthBytesMax;
     // Such a change grows with every new topic, and needs a permission on the cluster.
     const isOfBrokers = changesOf(command).some(({ resource }) => resource === "broker");
@@ -362,14 +372,30 @@ export class ClientProposals {
         this.#planning.charge(owner, -work);
         this.#sendWaiting(owner);
       };
-      env.propose(command, (outcome) => {
+      this.#submit(command, (outcome) => {
         const until = this.#reconfiguredPaidAt - reconfiguredBurst / reconfiguredPerMs;
-        if (reconfigured > 0 && until > env.now) this.#unpaid.push({ until, release });
+        if (reconfigured > 0 && until > env.now && !this.isStopping)
+          this.#unpaid.push({ until, release });
         else release();
         done(outcome);
       });
     });
     this.#sendWaiting(owner);
+  }
+
+  #submit(command: Command, done: (outcome: Outcome) => void): void {
+    const finish = (outcome: Outcome): void => {
+      if (this.#submitted.delete(finish)) done(outcome);
+    };
+    this.#submitted.add(finish);
+    this.#env.propose(command, finish);
+  }
+
+  /** Ends every pending request. The controller may still commit its command after the node has exited. */
+  stop(): void {
+    this.isStopping = true;
+    this.tick();
+    for (const finish of this.#submitted) finish(stopped);
   }
 
   #sendWaiting(owner: string): void {

@@ -60,6 +60,11 @@ export class ExpiringRequests {
     for (const request of this.#byConnection.get(connection) ?? []) request.onConnectionClosed?.();
   }
 
+  expireAll(): void {
+    for (const request of [...this.#indexed, ...this.#recent])
+      if (this.#indexed.has(request) || this.#recent.has(request)) request.expire();
+  }
+
   tick(now: number): void {
     for (const request of this.#recent) this.#index(request);
     if (this.#recent.size > 0) this.#recent.clear();

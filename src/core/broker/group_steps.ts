@@ -78,7 +78,7 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
   const nextStep: Expiring = {
     deadline: 0,
     expire(): void {
-      const isLate = broker.now >= deadline;
+      const isLate = broker.now >= deadline || broker.clientProposals.isStopping;
       const cost = recordCost * groupRecordsPerStep;
       // Under the owner's own key, these would postpone the timers of its groups.
       if (!isLate && broker.groups.background.reserve(`steps:${owner}`, cost) > 0) return;

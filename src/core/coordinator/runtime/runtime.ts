@@ -159,6 +159,10 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     this.logAt(slot)?.resign();
   }
 
+  resignAll(): void {
+    for (const log of this.#logs) log.resign();
+  }
+
   tick(now: number): void {
     let loading = false;
     let hasSwept = false;
