@@ -131,6 +131,23 @@ test.each(["ACL", "login"])("group steps: a request ends once it has lost its %s
   expect(inDoubt).toHaveBeenCalledTimes(1);
 });
 
+test.each(["AlterShareGroupOffsets", "DeleteShareGroupOffsets", "OffsetDelete"] as const)(
+  "group steps: %s ends once it has lost its ACL on a topic",
+  (api) => {
+    const { node, groups, counts } = start(shareCount);
+    const partitions = indexes(shareCount).map((partitionIndex) => ({ partitionIndex }));
+    const request = { groupId: "g", topics: [{ name: "wide", topicName: "wide", partitions }] };
+    if (api !== "OffsetDelete") ask(node, "AlterShareGroupOffsets", request);
+    else begin(node, "OffsetCommit", 8, { ...request, generationIdOrMemberEpoch: -1 })();
+    const reserve = spyOn(groups.background, "reserve").mockReturnValue(10);
+    const poll = begin(node, api, 0, request);
+    ask(node, "CreateAcls", { creations: [encodeAcl(allow("other", ["Read", "Topic"], "wide"))] });
+    counts.length = 0;
+    reserve.mockRestore();
+    expect([poll().errorCode, counts]).toEqual([ErrorCode.TOPIC_AUTHORIZATION_FAILED, []]);
+  },
+);
+
 test("group steps: a request that waits for its next step is audited when the node stops", () => {
   const { node, inDoubt } = startDeletion();
   node.step({ kind: "stop" });

@@ -20,6 +20,8 @@ import type { Expiring } from "./expiring_requests.ts";
 
 export interface GroupChange {
   readonly groupId: string;
+  /** The topics that the request was allowed to change. */
+  readonly topics?: readonly string[];
   /** Writes about `countMax` records at most. Returns an error code, or null if there are more. */
   step(shard: Shard, operation: Operation, countMax: number): number | null;
   /** `isInDoubt` means that it has failed, but some of its records may have committed. */
@@ -35,6 +37,10 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
   /** The next change is last. */
   const waiting = changes.toReversed();
   const isLoggedIn = broker.access.watchLogin(call);
+  const aclVersion = broker.image.authorizer.version;
+  const hasLostTopic = ({ topics = [] }: GroupChange): boolean =>
+    broker.image.authorizer.version !== aclVersion &&
+    topics.some((name) => broker.access.check(call, "Topic", name) !== null);
   const begun = new Set<GroupChange>();
 
   const runStep = (): void => {
@@ -51,6 +57,8 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
         if (room <= 0) return { code: null, hasRecords: false };
         if (!isLoggedIn() || !broker.access.isGroupAllowed(call, change.groupId))
           return { code: ErrorCode.GROUP_AUTHORIZATION_FAILED, hasRecords: false };
+        if (hasLostTopic(change))
+          return { code: ErrorCode.TOPIC_AUTHORIZATION_FAILED, hasRecords: false };
         const code = change.step(shard, operation, Math.ceil(room / weight));
         room -= weight * operation.records.length;
         return { code, hasRecords: operation.records.length > 0 };
