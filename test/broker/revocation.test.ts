@@ -3,10 +3,12 @@
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { Acl } from "../../src/contracts/access/acls.ts";
+import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { allow } from "../access/probes.ts";
 import { complete } from "../differential/session.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
+import { batchOf, produceRequest } from "./data_requests.ts";
 import {
   commitRequest,
   findCoordinator,
@@ -17,6 +19,8 @@ import {
 
 const { NONE, CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED } = ErrorCode;
 const { TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED } = ErrorCode;
+
+const { transactional } = Attribute;
 
 const acls = {
   group: allow("tenant", ["All", "Group"], "g"),
@@ -129,6 +133,38 @@ test.each(["ACL", "user"] as const)(
     expect(errorOf(node.responseTo(stable))).not.toBe(ErrorCode.UNSTABLE_OFFSET_COMMIT);
   },
 );
+
+test.each([
+  ["ACL", "topic", TOPIC_AUTHORIZATION_FAILED],
+  ["ACL", "transaction", TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
+  ["ACL", "unrelated", NONE],
+  ["user", "topic", ErrorCode.NOT_LEADER_OR_FOLLOWER],
+] as const)(
+  "revocation: Produce is checked again after the verification (%s, %s)",
+  (removed, acl, code) => {
+    const { node, producer } = start();
+    node.autoSync = false;
+    const batch = batchOf(["a"], { ...producer, baseSequence: 0, attributes: transactional });
+    const call = send(node, "Produce", 12, { ...produceRequest(batch), transactionalId: "x" });
+    revocations[removed](node, acls[acl]);
+    expect(node.responseTo(call)).toBeUndefined();
+    node.autoSync = true;
+    node.sync();
+    node.cluster.tick(200);
+    expect(errorOf(node.responseTo(call))).toBe(code);
+  },
+);
+
+test("revocation: OffsetCommit stores nothing if its user is deleted while the shard loads", () => {
+  const { node } = start();
+  node.node.broker.groups.logOf("g")?.resign();
+  node.heldReads = [];
+  const call = send(node, "OffsetCommit", 9, commitRequest(node, 9, 8));
+  revocations.user(node);
+  node.releaseReads();
+  node.runUntilIdle();
+  expect(errorOf(node.responseTo(call))).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+});
 
 /** The health of this many partitions takes several ticks to survey. */
 function startLarge(): ScriptedNode {

@@ -173,11 +173,23 @@ function planPartition(
   const summary = summaries.slice(at, at + summaryStride);
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
+  const isLoggedIn = broker.access.watchLogin(pending.call);
+  const aclVersion = broker.image.authorizer.version;
   const resume = (code: number): void => {
     broker.budgets.replication.charge(owner, -copyBytes);
     if (pending.isComplete) return reserveSequenceOf(broker, pending, slot, summary, 0);
     result.errorCode = ErrorCode.NONE;
-    if (code === ErrorCode.NONE) {
+    const denial =
+      broker.image.authorizer.version === aclVersion
+        ? null
+        : checkAccess(broker, pending.call, topic, transactionalId);
+    if (denial !== null) {
+      reject(result, denial.code, null);
+    } else if (!isLoggedIn()) {
+      // Every client retries this, and then finds that it must log in again.
+      reject(result, ErrorCode.NOT_LEADER_OR_FOLLOWER, loggedOutMessage);
+      reserveSequenceOf(broker, pending, slot, summary, 0);
+    } else if (code === ErrorCode.NONE) {
       appendBatch(broker, pending, topic, slot, result, batch, summary, 0);
     } else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER) {
       rejectNotLeader(broker, pending, slot, result);
@@ -200,10 +212,17 @@ function planPartition(
   );
 }
 
+function checkAccess({ access }: Broker, call: Call, topic: Topic, transactionalId: string | null) {
+  const denial =
+    transactionalId === null ? null : access.check(call, "TransactionalId", transactionalId);
+  return denial ?? access.check(call, "Topic", topic.name);
+}
+
 /** An estimate of what a waiting batch keeps of its request after a disconnect. */
 const waitingRequestBytes = 1024;
 
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
+const loggedOutMessage = "the client's login ended while the batch was waiting; log in again";
 const loadingMessage =
   "the client adds too many producers while the leader is loading the existing ones; retry";
 const backlogMessage =

@@ -86,8 +86,8 @@ interface ShardRequest<S, R, E extends ShardEvent> {
 }
 
 interface ParkedRequest<S, R, E extends ShardEvent> extends ShardRequest<S, R, E> {
-  /** Of the ACLs that have allowed it. */
-  readonly aclVersion: number;
+  /** Of the users and ACLs that have allowed it. */
+  readonly accessVersion: number;
 }
 
 /** How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). */
@@ -206,8 +206,13 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     if (this.#parked.length >= coordinatorRequestsParkedMax)
       return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
     this.#waiting.add(waiter);
-    this.#parked.push({ ...request, aclVersion: this.#host.image.authorizer.version });
+    this.#parked.push({ ...request, accessVersion: this.#accessVersion });
     if (this.#state === "closed") this.#load();
+  }
+
+  get #accessVersion(): number {
+    const { authorizer, users } = this.#host.image;
+    return authorizer.version + users.deletionCount;
   }
 
   #admit(shard: S, { waiter, plan, sender, key }: ShardRequest<S, R, E>, wasParked = false): void {
@@ -567,7 +572,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       // An earlier request may have unloaded the shard, which already failed the rest.
       if (!this.#waiting.has(waiter) || this.#shard !== shard) continue;
       // The retry is authorized again.
-      if (request.aclVersion !== this.#host.image.authorizer.version) {
+      if (request.accessVersion !== this.#accessVersion) {
         this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
         continue;
       }

@@ -4,6 +4,8 @@ import { NameMap } from "../../../base/name_map.ts";
 import type { ScramCredential, ScramUser } from "../../../contracts/access/sasl.ts";
 
 export class Users {
+  /** Increases when a user is deleted, or may have been. Local to this image. */
+  deletionCount = 0;
   readonly #byName = new NameMap<string, ScramUser>();
   /** Users that the loading snapshot has not mentioned yet. They can log in until it ends. */
   #unconfirmed = new NameMap<string, ScramUser>();
@@ -36,11 +38,13 @@ export class Users {
     if (credentials.length === 0) {
       this.#byName.delete(name);
       this.#incarnations.delete(name);
+      this.deletionCount += 1;
       return;
     }
     const isKept = (old: ScramCredential): boolean => credentials.some((each) => isSame(each, old));
-    if (!this.#byName.has(name) || !beforeSnapshot.every(isKept))
-      this.#incarnations.set(name, Symbol(name));
+    const isReplaced = !beforeSnapshot.every(isKept);
+    if (isReplaced) this.deletionCount += 1;
+    if (isReplaced || !this.#byName.has(name)) this.#incarnations.set(name, Symbol(name));
     this.#byName.set(name, { name, credentials: credentials.map(copy) });
   }
 
