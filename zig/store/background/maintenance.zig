@@ -1,7 +1,7 @@
 //! A store's maintenance thread. Each step does one bounded unit of work, in priority order:
 //! metadata snapshots, sealing, preparing the next segment, checkpoints, recycling, retention,
 //! erasure, merging, prezeroing and scrubbing. An error here is retried later and does not fail the
-//! store.
+//! store. Recycling takes at most half of the steps while later tasks have work.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -90,6 +90,7 @@ pub fn MaintenanceType(comptime Store: type) type {
                 maintenance.retry_ns = 0;
             }
             return work(store) catch |failure| {
+                store.recycle.yield_count = 0;
                 if (failure == error.NoSpace) {
                     if (reclaim_space(store)) return true;
                 } else {
@@ -134,6 +135,7 @@ pub fn MaintenanceType(comptime Store: type) type {
                 try Store.Checkpoint.write(store, store.maintenance.buffer);
                 return true;
             }
+            if (is_out_of_space) store.recycle.yield_count = 0;
             if (try Store.Recycle.step(store)) return true;
             if (Store.Retention.step(store)) return true;
             // Report this only now, because the steps above can free space.
@@ -147,7 +149,9 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (try Store.Prezero.step(store)) return true;
             memory.shrink(store.maintenance.scan_buffer, limits.buffer_resident_bytes);
             Store.Reader.shrink_big(store);
-            return Store.Scrub.step(store);
+            if (try Store.Scrub.step(store)) return true;
+            store.recycle.yield_count = 0;
+            return Store.Recycle.step(store);
         }
 
         /// Writes the index file of the oldest closed segment, once the segment is fully durable.

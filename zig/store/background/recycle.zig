@@ -29,6 +29,9 @@ pub fn RecycleType(comptime Store: type) type {
         /// The generation at which the pass continues.
         generation: u32 = 0,
         is_scanning: bool = false,
+        /// Steps left to lower priorities before the next pass, one for each step of the last pass.
+        /// A client that trims once per pass would otherwise keep them from running.
+        yield_count: u32 = 0,
 
         /// Examines or recycles one segment. Returns false if there is nothing to do.
         pub fn step(store: *Store) io_layer.Error!bool {
@@ -36,6 +39,10 @@ pub fn RecycleType(comptime Store: type) type {
             // A retention scan in progress is counting the trimmed bytes in these segments.
             if (store.retention.generation != 0) return false;
             if (!recycle.is_scanning) {
+                if (recycle.yield_count > 0) {
+                    recycle.yield_count -= 1;
+                    return false;
+                }
                 const changes = store.changes.load(.acquire);
                 const checkpoints = store.checkpoint.count;
                 if (recycle.changes_seen == changes and recycle.checkpoints_seen == checkpoints) {
@@ -50,6 +57,7 @@ pub fn RecycleType(comptime Store: type) type {
                 recycle.is_scanning = true;
                 recycle.generation = 0;
             }
+            recycle.yield_count += 1;
             const file_id = next_sealed(store) orelse {
                 recycle.is_scanning = false;
                 release_obsolete(store);

@@ -137,3 +137,27 @@ test "retention: size-based retention keeps at least the limit, and trims update
     try testing.expectEqual(left, entry.bytes);
     try testing.expectEqual(-1, try node.trim_due(id));
 }
+
+test "retention: continuous trims of another stream stop neither retention nor merges" {
+    const node = try Node.start(.{ .merge_bytes_per_s = 64 << 20, .retention_check_ms = 1000 });
+    defer node.destroy();
+
+    try node.open_streams(3);
+    for (0..20) |_| {
+        try node.append_all(1, 3, 1500, 1);
+        try node.append_all(2, 10, 1500, 1);
+    }
+    node.idle();
+    const merges = node.log().counters.merges.load(.monotonic);
+    try testing.expectEqual(.ok, node.log().stream_configure(1, 1000, -1));
+    try node.delete_stream(2);
+    for (1..300) |offset| {
+        try node.trim(3, @intCast(offset));
+        while (Store.Writer.step(node.log()) == .worked) {}
+        _ = Store.Maintenance.step(node.log());
+        node.disk.clock_ns += 10 * std.time.ns_per_ms;
+    }
+    var completions: [limits.events_max]abi.Completion = undefined;
+    try testing.expect((try node.poll(&completions)).completions > 0);
+    try testing.expect(node.log().counters.merges.load(.monotonic) > merges);
+}
