@@ -149,6 +149,9 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (try Store.Prezero.step(store)) return true;
             memory.shrink(store.maintenance.scan_buffer, limits.buffer_resident_bytes);
             Store.Reader.shrink_big(store);
+            store.lock.lock();
+            store.ring.shrink();
+            store.lock.unlock();
             if (try Store.Scrub.step(store)) return true;
             store.recycle.yield_count = 0;
             return Store.Recycle.step(store);

@@ -17,7 +17,7 @@ const Node = struct {
     stream: u32 = 0,
     end: i64 = 0,
 
-    fn init(node: *Node) !void {
+    fn init(node: *Node, ring_bytes: u32) !void {
         node.* = .{
             .disk = .init(testing.allocator, .{ .seed = 1 }),
             .dir = &(try memory.reserve(DataDir, 1))[0],
@@ -27,7 +27,7 @@ const Node = struct {
         node.dir.wall_ms = null;
         var options = @import("store_test.zig").options;
         options.log_segment_bytes = 32 << 20;
-        options.log_ring_bytes = 32 << 20;
+        options.log_ring_bytes = ring_bytes;
         var opened: abi.OpenResult = .{};
         try testing.expectEqual(.ok, node.dir.open("/data", &options, &opened));
         var entry: abi.StreamEntry = undefined;
@@ -46,19 +46,21 @@ const Node = struct {
     fn append(node: *Node, count: u32) !void {
         var buffer: [64 << 10]u8 = undefined;
         const bytes = batches.batch(&buffer, .{ .body = buffer.len - 61 });
-        for (0..count) |_| {
-            var appended: abi.AppendResult = undefined;
-            try testing.expectEqual(.ok, Store.Append.append(&node.dir.log, .{
-                .stream = node.stream,
-                .epoch = 1,
-                .needs_sync = true,
-                .count = 1,
-                .base = node.end,
-                .high_watermark = 0,
-                .bytes = bytes,
-            }, &appended));
-            node.end += 1;
-        }
+        for (0..count) |_| try node.append_batch(bytes);
+    }
+
+    fn append_batch(node: *Node, bytes: []const u8) !void {
+        var appended: abi.AppendResult = undefined;
+        try testing.expectEqual(.ok, Store.Append.append(&node.dir.log, .{
+            .stream = node.stream,
+            .epoch = 1,
+            .needs_sync = true,
+            .count = 1,
+            .base = node.end,
+            .high_watermark = 0,
+            .bytes = bytes,
+        }, &appended));
+        node.end += 1;
     }
 
     /// Advances the clock, runs the writer until it is idle, and returns how often it synced.
@@ -73,7 +75,7 @@ const Node = struct {
 
 test "writer: one sync covers a backlog of up to 16 MiB" {
     var node: Node = undefined;
-    try node.init();
+    try node.init(32 << 20);
     defer node.deinit();
 
     try node.append(8 * 16);
@@ -85,7 +87,7 @@ test "writer: one sync covers a backlog of up to 16 MiB" {
 
 test "writer: a light load syncs once per batch, and once more for the mark after 100 idle ms" {
     var node: Node = undefined;
-    try node.init();
+    try node.init(32 << 20);
     defer node.deinit();
 
     for (0..3) |_| {
@@ -96,4 +98,27 @@ test "writer: a light load syncs once per batch, and once more for the mark afte
     try testing.expectEqual(1, node.syncs_after(10));
     try testing.expectEqual(node.dir.log.durable.load(.seq_cst), node.dir.log.writer.marked);
     try testing.expectEqual(0, node.syncs_after(1000));
+}
+
+test "writer: the ring frees its overhang once a large batch has left it, and no sooner" {
+    // Elsewhere, freed pages can keep their content.
+    if (@import("builtin").os.tag != .linux) return;
+    var node: Node = undefined;
+    try node.init(1 << 20);
+    defer node.deinit();
+
+    const store = &node.dir.log;
+    const buffer = try testing.allocator.alloc(u8, 6 << 20);
+    defer testing.allocator.free(buffer);
+
+    try node.append_batch(batches.batch(buffer, .{ .body = @intCast(buffer.len - 61) }));
+    _ = node.syncs_after(0);
+    const page = store.ring.memory[5 << 20 ..][0..4096];
+    @memset(page, 1);
+    for (0..3) |lap| {
+        while (Store.Maintenance.step(store)) {}
+        try testing.expectEqual(@intFromBool(lap == 0), page[0]);
+        try node.append(8);
+        _ = node.syncs_after(0);
+    }
 }

@@ -22,6 +22,8 @@ pub const Ring = struct {
     filled: u64 = 0,
     /// The cursor of the first frame ever staged in this ring.
     start: u64 = 0,
+    /// The cursor of the last frame that made more of the overhang resident than `shrink` keeps.
+    overhanging: ?u64 = null,
     /// Frames below have been written and may be overwritten.
     written: std.atomic.Value(u64) = .init(0),
 
@@ -48,8 +50,17 @@ pub const Ring = struct {
     }
 
     pub fn advance(ring: *Ring, bytes: u64) void {
+        if (ring.head % ring.size + bytes > ring.size + limits.buffer_resident_bytes) ring.overhanging = ring.head;
         ring.filled = ring.head + ring.footprint(bytes);
         ring.head += bytes;
+    }
+
+    /// Frees the pages of the overhang once the frame in them has left the ring. Requires the
+    /// store's lock.
+    pub fn shrink(ring: *Ring) void {
+        if (ring.contains(ring.overhanging orelse return)) return;
+        ring.overhanging = null;
+        memory.shrink(ring.memory[@intCast(ring.size)..], limits.buffer_resident_bytes);
     }
 
     /// Sets the initial cursor. Call it before the first append.
