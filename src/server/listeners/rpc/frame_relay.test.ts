@@ -25,7 +25,7 @@ function start(onHeaders?: (relay: FrameRelay) => void) {
       claim.resize(bytes);
       return promise;
     },
-    claim: (onEvict) => budget.claim("client", onEvict),
+    claim: (_pool, onEvict) => budget.claim("client", onEvict),
     onHeaders() {
       positions.push(Buffer.concat(parts).length);
       onHeaders?.(relay);

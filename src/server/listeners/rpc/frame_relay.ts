@@ -2,11 +2,13 @@
 // would decode all headers of a read in one native call, even for refused streams and after the session
 // has been destroyed. That can be thousands of header objects of 1 MB each (see integer_names.ts).
 // A call takes 0.1 ms before any handler can limit it, so the pieces also wait for time slices.
+// node:http2 writes acknowledgments and small messages whether or not the client reads, so the relay
+// also charges the connection's unsent output.
 
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
 import type { Claim } from "../../../base/budget.ts";
-import { grpcCallsMax } from "../../../base/limits.ts";
+import { grpcCallsMax, smallRequestBytesMax } from "../../../base/limits.ts";
 
 /** Source: RFC 9113, sections 3.4, 4.1, 6.2 and 6.10. */
 const prefaceBytes = 24;
@@ -18,14 +20,14 @@ export const headerFramesPerReadMax = 4 * grpcCallsMax;
 export const framesPerReadMax = 20 * grpcCallsMax;
 /** A piece ends after a frame with headers, or after this many frames. */
 const framesPerPieceMax = 32;
-/** Memory of a waiting read besides its bytes. */
-const readOverheadBytes = 256;
+/** Memory of a waiting read or write besides its bytes. */
+const chunkOverheadBytes = 256;
 
 export interface RelayHost {
   /** Called before each piece. See `Gateway.nextSlice`. */
   nextSlice(hold: (endWait: () => void) => Claim, bytes: number): Promise<void> | null;
-  /** Returns an empty claim for the reads that wait. */
-  claim(onEvict: () => void): Claim;
+  /** Returns an empty claim for the reads or the writes that wait. */
+  claim(pool: "requests" | "responses", onEvict: () => void): Claim;
   /** Called after the parser has read a frame with headers. */
   onHeaders(): void;
   /** Called before the connection is closed for sending too many frames at once. */
@@ -48,6 +50,9 @@ export class FrameRelay extends Duplex {
   #headersInRead = 0;
   /** Set while the reads wait for a time slice. */
   #wait: { readonly claim: Claim; end(): void } | null = null;
+  /** The memory of the writes that the kernel has not accepted, less what calls have charged. */
+  #outputBytes = 0;
+  #output: Claim | null = null;
 
   constructor(socket: Socket, host: RelayHost) {
     super();
@@ -61,7 +66,7 @@ export class FrameRelay extends Duplex {
 
   #onData(chunk: Buffer): void {
     if (this.writableEnded || this.destroyed) return;
-    const bytes = readOverheadBytes + chunk.length;
+    const bytes = chunkOverheadBytes + chunk.length;
     this.#reads.push(chunk);
     this.#readBytes += bytes;
     if (this.#wait === null) this.#relay(false);
@@ -81,7 +86,7 @@ export class FrameRelay extends Duplex {
   }
 
   readonly #hold = (end: () => void): Claim => {
-    this.#wait = { end, claim: this.#host.claim(() => this.destroy()) };
+    this.#wait = { end, claim: this.#host.claim("requests", () => this.destroy()) };
     return this.#wait.claim;
   };
 
@@ -99,7 +104,7 @@ export class FrameRelay extends Duplex {
     this.#readAt = end < read.length ? end : 0;
     if (end === read.length) {
       this.#reads.shift();
-      this.#readBytes -= readOverheadBytes + read.length;
+      this.#readBytes -= chunkOverheadBytes + read.length;
     }
     // `push` may queue the bytes, and the session must see them before the loop continues.
     this.emit("data", read.subarray(start, end));
@@ -135,8 +140,28 @@ export class FrameRelay extends Duplex {
 
   override _read(): void {}
 
+  /** A call passes a negative amount for as long as it charges a message itself. */
+  readonly addOutput = (bytes: number): void => {
+    this.#outputBytes += bytes;
+    if (this.#outputBytes > smallRequestBytesMax && !this.destroyed) {
+      this.#output ??= this.#host.claim("responses", () => this.destroy());
+      return this.#output.resize(this.#outputBytes);
+    }
+    // The connection may have another owner by the next time.
+    this.#output?.resize(0);
+    this.#output = null;
+  };
+
+  /** `_write` sees a chunk only after the earlier ones have been sent. */
+  override write(chunk: Buffer, ...rest: unknown[]): boolean {
+    const hasRoom = super.write(chunk, ...(rest as [])); // proof: the optional arguments of `write`
+    this.addOutput(chunkOverheadBytes + chunk.length);
+    return hasRoom;
+  }
+
   override _write(chunk: Buffer, _encoding: string, done: () => void): void {
-    if (this.#socket.write(chunk)) done();
+    const bytes = chunkOverheadBytes + chunk.length;
+    if (this.#socket.write(chunk, () => this.addOutput(-bytes))) done();
     else this.#socket.once("drain", done);
   }
 
@@ -148,6 +173,7 @@ export class FrameRelay extends Duplex {
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     this.#wait?.claim.resize(0);
     this.#wait?.end();
+    this.#output?.resize(0);
     this.#socket.destroy();
     done(error);
   }

@@ -125,7 +125,7 @@ export class GrpcListener {
 
   #relayHostOf(socket: Socket): RelayHost {
     const gateway = this.#gateway;
-    const { logins, requests } = gateway.budgets;
+    const { logins } = gateway.budgets;
     const { localPort = 0, remoteAddress = "", remotePort: port = 0 } = socket;
     const address = unmapAddress(remoteAddress);
     // This also ends the charge for a mutual TLS handshake.
@@ -139,10 +139,10 @@ export class GrpcListener {
         const queue = `frames of ${entry?.owner ?? logins.ownerOf(address)}`;
         return gateway.nextSlice(queue, hold, bytes);
       },
-      claim: (onEvict) => {
+      claim: (pool, onEvict) => {
         const owner = entry?.owner ?? null;
-        return (owner === null ? logins : requests).claim(owner ?? address, () => {
-          entry?.close("request memory exhausted");
+        return (owner === null ? logins : gateway.budgets[pool]).claim(owner ?? address, () => {
+          entry?.close(`${pool === "requests" ? "request" : "response"} memory exhausted`);
           onEvict();
         });
       },
@@ -214,6 +214,7 @@ export class GrpcListener {
       }
       const address = request.socket.remoteAddress ?? "";
       const { localPort = 0, remotePort: port = 0 } = request.socket;
+      const { addOutput } = request.socket as Partial<Pick<FrameRelay, "addOutput">>; // proof: a proxy of the relay while the session is open
       const socket = this.#gateway.sockets.identify(localPort, { address, port }, null);
       if (socket?.isClosed === true) return void response.stream.destroy();
       const headerChars = request.rawHeaders.reduce((sum, text) => sum + text.length, 0);
@@ -236,10 +237,19 @@ export class GrpcListener {
       if (isRejected) return rejectCall(request, response, socket, busy());
       const overhead = session.hold("requests", () => response.stream.destroy());
       const unsent = session.hold("responses", () => response.stream.destroy());
+      let messageBytes = 0;
+      // The call's charge includes one copy of its message, which may be in the relay.
+      const chargeMessage = (bytes: number): void => {
+        const previousBytes = messageBytes;
+        messageBytes = bytes;
+        if (bytes === 0) unsent.resize(0);
+        addOutput?.(previousBytes - bytes);
+        if (messageBytes > 0) unsent.resize(gatewayRequestBytes + 2 * messageBytes);
+      };
       let result: ReturnType<Rpc["call"]> = null;
       response.once("close", () => {
         overhead.resize(0);
-        unsent.resize(0);
+        chargeMessage(0);
         // A reset does not end the method, which keeps the call and its message while it waits.
         session.retain(callBytes);
         void Promise.allSettled([result]).then(() => session.release());
@@ -256,9 +266,9 @@ export class GrpcListener {
       const { body = [], ...head } = await result;
       async function* charged(): AsyncGenerator<Uint8Array> {
         for await (const chunk of body) {
-          if (!response.stream.destroyed) unsent.resize(gatewayRequestBytes + 2 * chunk.length);
+          if (!response.stream.destroyed) chargeMessage(chunk.length);
           yield chunk;
-          unsent.resize(0);
+          chargeMessage(0);
         }
         // Connect repeats the name of an unknown JSON field.
         const message = head.trailer?.get("grpc-message") ?? "";
