@@ -32,12 +32,16 @@ const unacknowledgedBytesMax = 16 * 1024;
 const crowdedReceiveBytes = 32 * 1024;
 /** The kernel also fills the last packet that it has started, of up to 64 KiB. */
 const unsentBytesMax = 16 * 1024;
+/** Bun closes an HTTP/2 connection once it has buffered this much of its own frames. */
+const controlFrameBytesMax = 1024 * 1024;
 /** The default of net.core.somaxconn. It outlasts a burst of connections during a long turn. */
 const backlogCount = 4096;
 
 interface Port {
   readonly requiresLogin: boolean;
   readonly requiresCertificate: boolean;
+  /** Whether Bun's HTTP server accepts HTTP/2 on it. */
+  readonly hasHttp2: boolean;
   readonly connectionBytes: number;
 }
 
@@ -60,8 +64,8 @@ export interface ClientSocket {
   credentialsHash: number;
   /** Requests that Bun had already read still arrive after `close`. */
   readonly isClosed: boolean;
-  /** Called in each scan with the bytes that have arrived since the connection opened. */
-  onScan: ((receivedBytes: number) => void) | null;
+  /** Called in each scan with the bytes that Bun has read since the connection opened. */
+  onScan: ((readBytes: number) => void) | null;
   /** Called when the connection has been closed, or a scan has found that it has ended. */
   onEnd: (() => void) | null;
   /**
@@ -98,6 +102,9 @@ interface Entry extends ClientSocket {
   outputStart: number;
   outputEnd: number;
   output: Claim | null;
+  /** What Bun had read at the last scan that found no backlog, and the charge for the input since. */
+  answeredBytes: number;
+  controlFrames: Claim | null;
   isClosed: boolean;
   release: (() => void) | null;
 }
@@ -282,8 +289,26 @@ export class SocketTable {
     if (entry.isClosed) system.reset(descriptor);
     else if (entry.owner === null && now - entry.lastActive > receiveTimeoutMs)
       entry.close("login timed out");
-    else entry.onScan?.(system.byteCountOf(descriptor, "received"));
+    else entry.onScan?.(system.readByteCountOf(descriptor));
+    // A WebSocket, which has `onScan`, charges its own output.
+    if (port.hasHttp2 && !entry.isClosed && entry.onScan === null)
+      this.#chargeControlFrames(system, entry);
+    else releaseControlFrames(entry);
     if (entry.output !== null) this.#addOutput(entry, 0);
+  }
+
+  /** Bun acknowledges each PING and SETTINGS frame without a callback, whether or not the client reads. */
+  #chargeControlFrames(system: TcpSockets, entry: Entry): void {
+    const { descriptor, owner, address, close } = entry;
+    const readBytes = system.readByteCountOf(descriptor);
+    // Fewer bytes mean that a new connection has taken over the entry.
+    if (readBytes < entry.answeredBytes) entry.answeredBytes = 0;
+    const bytes = Math.min(readBytes - entry.answeredBytes, controlFrameBytesMax);
+    if (bytes > 0 && !system.isBacklogged(descriptor)) entry.answeredBytes = readBytes;
+    if (readBytes - entry.answeredBytes <= unacknowledgedBytesMax)
+      return releaseControlFrames(entry);
+    entry.controlFrames ??= this.#host.slots.claimOutput(owner, address, close);
+    entry.controlFrames.resize(bytes);
   }
 
   #entryOf(key: string, address: string, port: Port): Entry {
@@ -306,6 +331,8 @@ export class SocketTable {
       outputStart: 0,
       outputEnd: 0,
       output: null,
+      answeredBytes: 0,
+      controlFrames: null,
       addOutput: (bytes) => this.#addOutput(entry, bytes),
       isClosed: false,
       release: null,
@@ -348,6 +375,7 @@ export class SocketTable {
     const { slots } = this.#host;
     // The next response charges the new owner.
     releaseOutput(entry);
+    releaseControlFrames(entry);
     entry.release?.();
     entry.release =
       owner === null
@@ -383,6 +411,7 @@ export class SocketTable {
     entry.isClosed = true;
     entry.release?.();
     releaseOutput(entry);
+    releaseControlFrames(entry);
     entry.onEnd?.();
     this.#host.countRejection(reason, entry.address);
     if (entry.descriptor < 0) this.scanSoon();
@@ -393,6 +422,7 @@ export class SocketTable {
     entry.isClosed = true;
     entry.release?.();
     releaseOutput(entry);
+    releaseControlFrames(entry);
     this.#byDescriptor.delete(entry.descriptor);
     this.#forget(entry);
   }
@@ -406,4 +436,9 @@ export class SocketTable {
 function releaseOutput(entry: Entry): void {
   entry.output?.resize(0);
   entry.output = null;
+}
+
+function releaseControlFrames(entry: Entry): void {
+  entry.controlFrames?.resize(0);
+  entry.controlFrames = null;
 }

@@ -68,6 +68,12 @@ export class Listeners {
     return { authenticator: this.#authenticator, mechanisms, sessionMsMax };
   }
 
+  /** Bun decodes about 1,000 HTTP/2 requests of a connection before any limit can apply. */
+  #hasHttp2(listener: ListenerConfig): boolean {
+    const { server, security } = this.#config;
+    return server.http2 ?? !isExposed(listener, security.insecure_listeners);
+  }
+
   async #bindAll(
     protocol: ListenerConfig["protocol"],
     bind: (listener: ListenerConfig) => Promise<BoundEndpoint>,
@@ -81,6 +87,7 @@ export class Listeners {
         this.#host.sockets.watch(parseAddress(bound.address).port, {
           requiresLogin: listener.mechanisms.length > 0,
           requiresCertificate: listener.tls === "mutual",
+          hasHttp2: protocol === "http" && this.#hasHttp2(listener),
           connectionBytes: bytesPerConnection(
             protocol === "grpc" ? "grpc" : "http",
             listener.tls !== "off",
@@ -117,7 +124,7 @@ export class Listeners {
 
   /** Starts the HTTP and gRPC listeners. */
   async startGateway(gateway: Gateway, monitoring: Monitoring): Promise<void> {
-    const { server, kafka, security, certificates, clientListeners } = this.#config;
+    const { kafka, certificates, clientListeners } = this.#config;
     const optionsOf = (listener: ListenerConfig) => ({
       hostname: parseAddress(listener.address).host,
       port: parseAddress(listener.address).port,
@@ -136,8 +143,7 @@ export class Listeners {
       const http = new HttpListener({
         ...options,
         allowedHosts,
-        // Bun decodes about 1,000 HTTP/2 requests of a connection before any limit can apply.
-        http2: server.http2 ?? !isExposed(listener, security.insecure_listeners),
+        http2: this.#hasHttp2(listener),
         monitoring,
         isRegistry: listener.name === "registry",
       });

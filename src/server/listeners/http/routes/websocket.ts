@@ -74,6 +74,8 @@ const messageBytesMax = 2 * jsonBytesMax;
 /** Messages that may wait for a time slice. Bun cannot pause a WebSocket, so one more closes it. */
 const waitingMax = socketProducesMax + 2 * socketSubscriptionsMax;
 const waitingMessageBytes = 512;
+/** Of a client's frame, with its mask. Source: RFC 6455, 5.2. */
+const frameHeaderBytesMin = 6;
 /** Per second. Bun handles every ping of a read at once, with a system call for each pong. */
 export const controlFramesMax = 100;
 
@@ -117,8 +119,13 @@ export class Connection implements Stream {
   /** Messages that wait for a time slice. A close frees them at once, because the wait can be long. */
   readonly #waiting: Claim;
   readonly #waitingMessages: Uint8Array[] = [];
-  /** Bytes of the connection that complete messages account for, with their framing. */
+  /**
+   * Where in the connection's bytes the last complete message ends, at the earliest. Any allowance for
+   * framing or TLS would let many small messages hide an unfinished one.
+   */
   #consumedBytes = 0;
+  /** What Bun had read at the last scan. Later messages end after it, so framing does not add up. */
+  #scannedBytes = 0;
   /** Bun keeps the buffer in which it assembled the largest message until the connection ends. */
   #largestBytes = 0;
   /** False if the socket table will not report the end of the connection. */
@@ -139,7 +146,7 @@ export class Connection implements Stream {
     const { gateway, owner, socket: connection } = this.#session;
     if (connection?.isClosed === false) {
       this.#isWatched = true;
-      connection.onScan = (receivedBytes) => this.#onScan(receivedBytes);
+      connection.onScan = (readBytes) => this.#onScan(readBytes);
       connection.onEnd = () => {
         this.#isWatched = false;
         if (this.#socket === null) this.#release();
@@ -148,10 +155,11 @@ export class Connection implements Stream {
     gateway.addStream(owner, this);
   }
 
-  #onScan(receivedBytes: number): void {
+  #onScan(readBytes: number): void {
     if (this.#socket === null) return;
-    this.#consumedBytes = Math.min(this.#consumedBytes, receivedBytes);
-    const partialBytes = Math.min(receivedBytes - this.#consumedBytes, messageBytesMax);
+    this.#consumedBytes = Math.min(this.#consumedBytes, readBytes);
+    this.#scannedBytes = readBytes;
+    const partialBytes = Math.min(readBytes - this.#consumedBytes, messageBytesMax);
     this.#chargeInput(Math.max(partialBytes, this.#largestBytes));
   }
 
@@ -181,7 +189,8 @@ export class Connection implements Stream {
   }
 
   onMessage(bytes: Uint8Array): void {
-    this.#consumedBytes += bytes.byteLength + (bytes.byteLength >> 6) + 64;
+    const end = this.#consumedBytes + frameHeaderBytesMin + bytes.byteLength;
+    this.#consumedBytes = Math.max(end, this.#scannedBytes);
     if (this.#socket === null) return this.#session.gateway.checkMemory();
     if (this.#waitingMessages.length >= waitingMax) return this.expire();
     const isFirst = this.#waitingMessages.length === 0;

@@ -1,0 +1,67 @@
+// Bun fills these buffers without calling a handler, and a client must still be charged for them.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { once } from "node:events";
+import { connect, type Socket } from "node:net";
+import { Server } from "../harness/servers/server.ts";
+import { until } from "../harness/until.ts";
+import { http2Frame, http2Requests, messageHeader, openWebSocket } from "./attacks.ts";
+import { call, poolsOf, settingsFor, type Target, targetOf, userOf } from "./target.ts";
+
+let server: Server;
+let target: Target;
+
+beforeAll(async () => {
+  server = await Server.start({ node: settingsFor("512MB") });
+  target = targetOf(server);
+});
+
+afterAll(() => server.dispose());
+
+function open(port: number, localAddress: string): Socket {
+  return connect({ port, host: "127.0.0.1", localAddress }).on("error", () => {});
+}
+
+async function heldBy(pool: string, owner: string): Promise<number> {
+  const { holders = [] } = (await poolsOf(target)).find(({ name }) => name === pool) ?? {};
+  return holders.find((each) => each.owner === owner)?.held ?? 0;
+}
+
+test.each([
+  ["grpc", "127.0.0.2"],
+  ["http", "127.0.0.3"],
+] as const)("memory: unread acknowledgments of pings are charged (%s)", async (name, address) => {
+  const ping = http2Frame(6, 0, 0, Buffer.alloc(8));
+  const socket = open(target[name], address).pause();
+  socket.write(http2Requests(0, {}));
+  try {
+    // Few enough at once for the gRPC listener, and in all for the HTTP listener.
+    for (let i = 0; i < 80; i += 1) {
+      socket.write(Buffer.alloc(500 * ping.length, ping));
+      await poolsOf(target);
+    }
+    await until("they are charged", async () => (await heldBy("logins", address)) > 200_000);
+  } finally {
+    socket.destroy();
+  }
+  await until("they are released", async () => (await heldBy("logins", address)) === 0);
+});
+
+test("memory: small WebSocket messages do not hide an unfinished one", async () => {
+  const stop = Buffer.from('{"op":"stop","id":1}');
+  const message = Buffer.concat([messageHeader(stop.length), stop]);
+  const socket = open(target.http, "127.0.0.1");
+  try {
+    await call(target.http, "admin", "PUT /v1/users/guest", { password: userOf("guest").password });
+    await openWebSocket(socket, "guest");
+    socket.write(Buffer.alloc(1000 * message.length, message));
+    // Its error shows that the other messages no longer wait, which is charged too.
+    socket.write(messageHeader(0));
+    await once(socket, "data");
+    socket.write(Buffer.concat([messageHeader(100_001), Buffer.alloc(100_000)]));
+    await until("it is charged", async () => (await heldBy("requests", "User:guest")) > 100_000);
+    expect(socket.destroyed).toBe(false);
+  } finally {
+    socket.destroy();
+  }
+});
