@@ -1,6 +1,7 @@
 // One client's groups can neither take uncharged memory, nor make one step large, nor delay the groups
 // of other clients.
 
+import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
 import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
 import {
@@ -480,6 +481,38 @@ test("group isolation: one owner's regexes do not delay another's, and are charg
   const isResolved = (id: string) => shard.shard.membershipOf(id).isSubscribedTo("n1");
   expect([isResolved("small"), ids.filter(isResolved).length < 4]).toEqual([true, true]);
   expect(shard.pool.holders().filter(({ owner }) => owner.startsWith("id:"))).toEqual([]);
+});
+
+test("group isolation: regexes that are replaced while another one is being matched are freed", () => {
+  const shard = new Coordinator(Object.fromEntries(namesOf(20_000).map((name) => [name, 1])));
+  const byRegex = (groupId: string, subscribedTopicRegex: string) =>
+    shard.beat("a", { groupId, subscribedTopicNames: [], subscribedTopicRegex });
+  const heapSize = () => (Bun.gc(true), heapStats().heapSize);
+  byRegex("slow", "n.*x");
+  shard.tick();
+  const before = heapSize();
+  for (let i = 0; i < 1000; i += 1) byRegex(`g${i % 4}`, Buffer.alloc(30_000, `${i}|`).toString());
+  shard.log = [];
+  expect(heapSize() - before).toBeLessThan(4_000_000);
+  expect(shard.settings.work.hasJobs("User:mallory")).toBe(true);
+});
+
+test("group isolation: a downgrade needs the memory for its members' protocols", () => {
+  const shard = new Coordinator();
+  const others = namesOf(joinProtocolsMax - 1).map((name) => ({
+    name,
+    metadata: new Uint8Array(),
+  }));
+  const protocols = [...subscriptionTo([]), ...others];
+  for (const id of ["a", "b"]) shard.beat(id);
+  for (let i = 0; i < 50; i += 1) shard.join({ protocols, requiresMemberId: false });
+  shard.beat("a", { memberEpoch: -1 });
+  shard.pool.capacity = Math.floor(1.6 * shard.pool.used);
+  shard.beat("b", { memberEpoch: -1 });
+  expect(shard.pool.used).toBeLessThan(shard.pool.capacity);
+  shard.pool.capacity = 2 ** 30;
+  shard.join({ protocols, requiresMemberId: false });
+  expect(shard.shard.describe("g")?.members).toHaveLength(51);
 });
 
 test("group isolation: deleting topics scans the groups over several ticks", () => {

@@ -11,7 +11,7 @@ import { embeddedElementsMax, groupPartitionsMax, groupTopicsMax } from "../../.
 import { NameSet } from "../../../base/name_map.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { consumerProtocolType, type Group, Member } from "../group/group.ts";
-import { metadataBytes, nameBytes } from "../group/memory.ts";
+import { memberBytes, metadataBytes, nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
 import {
   failPendingRequests,
@@ -123,12 +123,16 @@ export function canDowngrade({ group, cluster, state, operation }: GroupWriter):
   if (members.values().some(({ metadata }) => metadata.classic === null)) return false;
   if (!isMigrationEnabled(cluster, "downgrade")) return false;
   let bytes = sizeOf(group.id);
+  let membersBytes = 0;
   for (const member of members.values()) {
-    bytes += sizeOf([member.id, member.metadata, encodeClassicAssignment(cluster, member)]);
+    const { id, metadata } = member;
+    bytes += sizeOf([id, metadata, encodeClassicAssignment(cluster, member)]);
     if (bytes > state.settings.recordBytesMax) return false;
+    const protocols = metadata.classic?.protocols ?? [];
+    membersBytes += memberBytes({ ...metadata, id, protocolType: consumerProtocolType, protocols });
   }
   // A classic group has each subscription in its member and in its record.
-  return canGrow(state, operation, group.id, 2 * bytes - group.bytes);
+  return canGrow(state, operation, group.id, bytes + membersBytes - group.bytes);
 }
 
 export function downgrade(writer: GroupWriter, needsRebalance: boolean): void {

@@ -2,6 +2,7 @@
 // a large cluster nor an expensive pattern holds up the data thread.
 
 import { assert } from "../../../base/assert.ts";
+import { FairQueue } from "../../../base/fair_queue.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import { filterByRegex } from "../../../text/regex.ts";
@@ -20,8 +21,20 @@ export interface Resolution {
   readonly group: ConsumerGroup;
 }
 
-/** The groups that wait for each regex, in arrival order. */
-type Queue = Map<string, Set<ConsumerGroup>>;
+interface Waiting {
+  readonly regex: string;
+  readonly groups: Set<ConsumerGroup>;
+}
+
+/**
+ * The regexes of one owner. An iterator of `byRegex` cannot replace `order`: while it is paused, it keeps
+ * the entries that are deleted meanwhile in memory, and a match can take minutes.
+ */
+interface Queue {
+  readonly byRegex: Map<string, Waiting>;
+  readonly order: FairQueue<string, Waiting>;
+}
+
 type Store = (resolution: Resolution, owner: string) => void;
 
 export class RegexResolver {
@@ -40,16 +53,22 @@ export class RegexResolver {
   enqueue(group: ConsumerGroup, regex: string): void {
     assert(group.regexCaller !== null, "a regex is resolved for a caller");
     const owner = ownerOf(group.regexCaller);
-    const queue: Queue = this.#queues.get(owner) ?? new NameMap();
-    queue.set(regex, (queue.get(regex) ?? new Set<ConsumerGroup>()).add(group));
+    const queue: Queue = this.#queues.get(owner) ?? {
+      byRegex: new NameMap(),
+      order: new FairQueue(),
+    };
+    const waiting = queue.byRegex.get(regex) ?? { regex, groups: new Set<ConsumerGroup>() };
+    if (waiting.groups.size === 0) queue.order.add(owner, waiting);
+    waiting.groups.add(group);
+    queue.byRegex.set(regex, waiting);
     if (!this.#queues.has(owner)) this.#work.start(owner, this.#resolveNext(owner, queue));
     this.#queues.set(owner, queue);
   }
 
   cancel(group: ConsumerGroup, regex: string): void {
     for (const queue of this.#queues.values()) {
-      const groups = queue.get(regex);
-      if (groups?.delete(group) && groups.size === 0) queue.delete(regex);
+      const waiting = queue.byRegex.get(regex);
+      if (waiting?.groups.delete(group) && waiting.groups.size === 0) remove(queue, waiting);
     }
   }
 
@@ -65,24 +84,20 @@ export class RegexResolver {
     for (const regex of group.regexes.keys()) this.enqueue(group, regex);
   }
 
-  /**
-   * Each regex is a job of its own, so that the owner's other jobs run in between. They share an
-   * iterator, because finding the first entry of a Map takes linear time after deletions.
-   */
-  *#resolveNext(owner: string, queue: Queue, entries = queue.entries()): Job {
-    // An iterator that has reached the end would miss later entries.
-    const next = queue.size > 0 ? entries.next().value : undefined;
+  /** Each regex is a job of its own, so that the owner's other jobs run in between. */
+  *#resolveNext(owner: string, queue: Queue): Job {
+    const next = queue.order.first;
     if (next !== undefined) {
-      const [regex, groups] = next;
-      queue.delete(regex);
+      const { regex, groups } = next;
+      remove(queue, next);
       const topics = yield* this.#match(regex);
       for (const group of groups) {
         this.#store({ regex, topics, group }, owner);
         yield storeCost * (topics.length + 1) + hashCost * group.topicNames.size;
       }
     }
-    if (queue.size === 0) this.#queues.delete(owner);
-    else this.#work.start(owner, this.#resolveNext(owner, queue, entries));
+    if (queue.order.size === 0) this.#queues.delete(owner);
+    else this.#work.start(owner, this.#resolveNext(owner, queue));
   }
 
   *#match(regex: string): Job<string[]> {
@@ -91,4 +106,9 @@ export class RegexResolver {
     // A version with other limits may have accepted the regex.
     return typeof matches === "string" ? [] : names.filter((name) => matches.has(name));
   }
+}
+
+function remove({ byRegex, order }: Queue, waiting: Waiting): void {
+  byRegex.delete(waiting.regex);
+  order.cancel(waiting);
 }
