@@ -39,6 +39,8 @@ function entryOf(change: Change): { readonly key: string; readonly bytes: number
 }
 
 export class Holdings {
+  /** The total size of the entries that have been replaced or deleted. */
+  releasedBytes = 0;
   readonly #budget: Budget;
   readonly #entries = new NameMap<string, { readonly owner: string; readonly bytes: number }>();
   /** The entries of this node's last append. */
@@ -93,6 +95,7 @@ export class Holdings {
     const writer = this.#appended.keys.delete(key) ? this.#appended.owner : nodeOwner;
     const owner = previous?.owner ?? writer;
     this.#budget.charge(owner, bytes - (previous?.bytes ?? 0));
+    this.releasedBytes += previous?.bytes ?? 0;
     if (bytes === 0 && writer !== nodeOwner)
       this.#tombstones.charge(writer, tombstoneBytes + Buffer.byteLength(key));
     if (bytes === 0) this.#entries.delete(key);
@@ -100,7 +103,10 @@ export class Holdings {
   }
 
   clear(): void {
-    for (const { owner, bytes } of this.#entries.values()) this.#budget.charge(owner, -bytes);
+    for (const { owner, bytes } of this.#entries.values()) {
+      this.#budget.charge(owner, -bytes);
+      this.releasedBytes += bytes;
+    }
     this.#entries.clear();
   }
 }

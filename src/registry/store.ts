@@ -83,6 +83,11 @@ export class RegistryStore {
     this.#holdings = new Holdings(memory);
   }
 
+  /** The total size of the versions and settings that have been replaced or deleted. */
+  get releasedBytes(): number {
+    return this.#holdings.releasedBytes;
+  }
+
   /** Callers share the next read. The one in progress may have started before their request. */
   sync(): Promise<LogSnapshot> {
     if (this.#nextSync !== null) return this.#nextSync;

@@ -6,7 +6,7 @@ import { RegistryState } from "../../src/registry/state.ts";
 import { Page } from "../../src/server/gateway/page.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
-import { registryOf } from "../../src/server/registry/loader.ts";
+import { loadedRegistry, registryOf } from "../../src/server/registry/loader.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
@@ -77,6 +77,35 @@ test("registry: a waiting task is charged for the dependencies of its schema", a
   expect(requests.heldBy(session.owner)).toBeGreaterThan(50_000);
   await running;
   expect(requests.heldBy(session.owner)).toBe(0);
+});
+
+test("registry: a waiting task fails once many schemas have been deleted", async () => {
+  const { schemas } = gateway.budgets;
+  const { capacity } = schemas;
+  const old = await registryOf(writer);
+  const digest = ({ run } = old) =>
+    run("digest", { schemaType: "JSON", text: "{}", dependencies: [] });
+  const replaceSetting = async () => {
+    for (const compatibilityLevel of ["NONE", "FULL"] as const)
+      await old.setConfig("replaced", { compatibilityLevel });
+  };
+  const startGeneration = () => {
+    schemas.capacity = 1;
+    const registry = loadedRegistry(gateway)?.usedBy(writer);
+    schemas.capacity = capacity;
+    return registry;
+  };
+  await replaceSetting();
+  const recent = startGeneration();
+  await replaceSetting();
+  const waiting = [digest(recent), digest(), digest(recent)];
+  startGeneration();
+  expect(await Promise.allSettled([...waiting, digest()])).toMatchObject([
+    { status: "fulfilled" },
+    { reason: { status: 503 } },
+    { status: "fulfilled" },
+    { reason: { status: 503 } },
+  ]);
 });
 
 test("gateway: the schemas of a page are collected only when its task starts", async () => {

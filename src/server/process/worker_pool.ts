@@ -46,7 +46,7 @@ export class WorkerError extends Error {
   }
 }
 
-/** The task did not run, because terminated workers have not ended. It may be retried. */
+/** The task did not run, for example because terminated workers have not ended. It may be retried. */
 export class WorkerBusyError extends Error {}
 
 /** A worker that was terminated for a limit, until its thread has ended. */
@@ -129,12 +129,27 @@ export class WorkerPool<Task extends object, Result> {
     return this.#members.values().reduce((sum, { running }) => sum + running.size, queued);
   }
 
-  /** Rejects with a `WorkerError` or a `WorkerBusyError`. */
-  run(task: Task, owner = ""): Promise<Result> {
+  /**
+   * Rejects with a `WorkerError`, a `WorkerBusyError` or the reason of `signal`. That removes the task from
+   * the queue, but does not stop a worker.
+   */
+  run(task: Task, owner = "", signal?: AbortSignal): Promise<Result> {
+    if (signal?.aborted) return Promise.reject(signal.reason);
     const job = { ...Promise.withResolvers<Result>(), owner, startedAt: 0 };
-    this.#queue.add(owner, [task, job]);
+    const queued = [task, job] as const;
+    this.#queue.add(owner, queued);
     this.#dispatch();
-    return job.promise;
+    return signal === undefined ? job.promise : this.#cancelOnAbort(queued, signal);
+  }
+
+  #cancelOnAbort(queued: Queued<Task, Result>, signal: AbortSignal): Promise<Result> {
+    const [, job] = queued;
+    const cancel = (): void => {
+      this.#queue.cancel(queued);
+      job.reject(signal.reason);
+    };
+    signal.addEventListener("abort", cancel);
+    return job.promise.finally(() => signal.removeEventListener("abort", cancel));
   }
 
   /** Terminates the workers. Their tasks and the queued ones never settle. */
