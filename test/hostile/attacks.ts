@@ -274,6 +274,19 @@ export const attacks = {
         for (let i = 0; i < 100; i += 1) socket.write(http2Frame(1, 5, (stream += 2), block));
     },
   },
+  "unread acknowledgments of pings": stall(
+    "http",
+    "logins",
+    100,
+    http2Requests(0, {}),
+    Buffer.alloc(17 * 50_000, http2Frame(6, 0, 0, zeros.subarray(0, 8))),
+  ),
+  "bursts of gRPC calls": send(
+    "grpc",
+    null,
+    100,
+    http2Requests(100, { ":method": "POST", ":path": "/" }, envelope("")),
+  ),
 
   "wrong passwords with unread bodies": {
     address: "127.0.0.3",
