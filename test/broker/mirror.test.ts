@@ -1,13 +1,13 @@
 // Mirrored topics on in-memory nodes: what they accept, and how batches that span gaps are served.
 
 import { expect, spyOn, test } from "bun:test";
-import { viewOf } from "../../src/base/arrays.ts";
+import { elementAt, viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { batchRecordsMax, mirroredEndMax } from "../../src/base/limits.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
-import { stampCrc } from "../../src/wire/batch.ts";
+import { batchHeaderBytes, stampCrc } from "../../src/wire/batch.ts";
 import { buildGap, convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { type BatchOptions, readBatch } from "../../src/wire/records.ts";
 import { ScriptedCluster, type ScriptedOptions } from "../sim/scripted.ts";
@@ -207,6 +207,56 @@ test("mirror: a fetch of one byte gets past any number of empty batches", () => 
   expect(fetchAt(1001)).toEqual([1001]);
   // No two empty batches are adjacent in a response.
   expect(baseOffsets(fetchPartition(cluster.node(1), 0)?.records)).toEqual([999, 1000, 1001]);
+});
+
+/** A fetch in which the batch of topic "u" leaves room for one empty batch of "t" per read. */
+function slowFetch(emptyCount: number) {
+  const cluster = start();
+  const node = cluster.node(1);
+  append(cluster, Array.from({ length: emptyCount }, (_, at) => buildGap(at, at + 1)).flat());
+  append(cluster, mirrored(emptyCount, emptyCount));
+  createTopic(node, "u", 1);
+  const records = batchOf(["a"]);
+  const topics = [{ name: "u", partitions: [{ index: 0, records }] }];
+  begin(node, "Produce", 9, { acks: -1, timeoutMs: 5000, topics })();
+  const request = fetchRequest(0, { maxBytes: records.byteLength + batchHeaderBytes });
+  const both = [...fetchRequest(0, { name: "u" }).topics, ...request.topics];
+  return { cluster, node, request: { ...request, topics: both } };
+}
+
+test("mirror: the stack does not grow with the reads that a fetch needs for its empty batches", () => {
+  const { node, request } = slowFetch(200);
+  const { reads } = node.node.broker.partitions;
+  const readRecords = reads.readRecords.bind(reads);
+  const { stackTraceLimit } = Error;
+  let depth = Infinity;
+  reads.readRecords = (parts, bytesMax, done, client) => {
+    const measure: typeof done = (outcomes) => {
+      Error.stackTraceLimit = 1000;
+      depth = new Error().stack?.split("\n").length ?? Infinity;
+      Error.stackTraceLimit = stackTraceLimit;
+      done(outcomes);
+    };
+    readRecords(parts, bytesMax, measure, client);
+  };
+  const read = spyOn(reads, "read");
+  begin(node, "Fetch", 12, request)();
+  expect(read.mock.calls.length).toBeGreaterThan(200);
+  expect(depth).toBeLessThan(100);
+});
+
+test("mirror: a fetch stops reading past empty batches once one of its topics is deleted", () => {
+  const { cluster, node, request } = slowFetch(200);
+  const { reads } = node.node.broker.partitions;
+  const readRecords = spyOn(reads, "readRecords");
+  begin(node, "Fetch", 12, request)();
+  const [parts, , , client] = elementAt(readRecords.mock.calls, 0);
+  const topics = [...cluster.image.topics()].filter(({ name }) => name === "u").map(({ id }) => id);
+  cluster.commit({ kind: "delete-topics", topics });
+  const read = spyOn(reads, "read");
+  spyOn(reads, "tick").mockImplementationOnce(() => reads.readRecords(parts, 99, () => {}, client));
+  cluster.tick(100);
+  expect(read).toHaveBeenCalledTimes(1);
 });
 
 test("mirror: a fetch after the last record of a batch also returns the next batch", () => {

@@ -122,34 +122,39 @@ export class Reads implements PartitionFeature {
    * the range or the client has no memory left. kafkajs and kafka-go advance only by records.
    */
   readRecords(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client: Client): void {
-    this.#readRecords(parts, bytesMax, done, client, 0);
+    this.#readRecords(parts, bytesMax, done, client, null);
   }
 
-  /** `heldBytes` is the size of the batches that the earlier reads have kept. */
+  /**
+   * `kept` has, per part, a first batch with records from an earlier read. Only decompressing it would
+   * show their offsets. A read may get past just one empty batch, so nothing may grow with each read.
+   */
   #readRecords(
     parts: readonly ReadPart[],
     bytesMax: number,
     done: OnParts,
     client: Client,
-    heldBytes: number,
+    kept: Uint8Array[] | null,
   ): void {
     const onRead: OnParts = (outcomes) => {
       const isStuck = (part: ReadPart, i: number): boolean => {
         const { records, nextOffset } = elementAt(outcomes, i);
         return nextOffset < part.limit && mayLackRecords(records, part.offset);
       };
-      if (!parts.some(isStuck)) return done(outcomes.map(withoutEmptyRuns));
+      // Another topic gets the slot of a deleted one once the reads in flight have ended.
+      if (!parts.some(isStuck) || parts.some(this.#isTopicDeleted))
+        return done(this.#prependHeads(kept, outcomes, client));
       const { responses } = this.#env.budgets;
       const owner = clientOwnerOf(client);
-      /** Per part, a first batch that has records. Only decompressing it would show their offsets. */
-      const heads = parts.map((): Uint8Array => noBytes);
-      let held = heldBytes;
+      const heads = kept ?? parts.map((): Uint8Array => noBytes);
+      let held = heads.reduce((sum, { byteLength }) => sum + byteLength, 0);
       let widest = bytesMax;
       const next = parts.map((part, i) => {
         if (!isStuck(part, i)) return part;
         const { records, nextOffset } = elementAt(outcomes, i);
         const size = batchBytes(viewOf(records), 0);
         if (size > batchHeaderBytes) {
+          if (elementAt(heads, i).byteLength > 0) return part;
           // The first one may exceed both limits, so that no batch is too large to get past.
           const room = responses.roomFor(owner);
           if (held === 0 ? room === 0 : size > Math.min(room, bytesMax - held)) return part;
@@ -162,19 +167,28 @@ export class Reads implements PartitionFeature {
         widest = Math.max(widest, doubled);
         return { ...part, offset: nextOffset, bytesMax: Math.max(part.bytesMax, doubled) };
       });
-      if (next.every((part, i) => part === parts[i])) return done(outcomes.map(withoutEmptyRuns));
-      this.#readRecords(next, widest, this.#prepending(heads, owner, done), client, held);
+      if (next.every((part, i) => part === parts[i]))
+        return done(this.#prependHeads(heads, outcomes, client));
+      this.#readRecords(next, widest, done, client, heads);
     };
     this.read(parts, bytesMax, onRead, client);
   }
 
-  /** Also releases the charge for `heads`. A closure in the caller would keep its outcomes alive. */
-  #prepending(heads: readonly Uint8Array[], owner: string, done: OnParts): OnParts {
-    return (rest) => {
-      for (const { byteLength } of heads) this.#env.budgets.responses.charge(owner, -byteLength);
-      done(rest.map((outcome, i) => withHead(elementAt(heads, i), outcome)));
-    };
+  /** Also releases the charge for `heads`. */
+  #prependHeads(
+    heads: readonly Uint8Array[] | null,
+    outcomes: readonly ReadOutcome[],
+    client: Client,
+  ): readonly ReadOutcome[] {
+    const rest = outcomes.map(withoutEmptyRuns);
+    if (heads === null) return rest;
+    const owner = clientOwnerOf(client);
+    for (const { byteLength } of heads) this.#env.budgets.responses.charge(owner, -byteLength);
+    return rest.map((outcome, i) => withHead(elementAt(heads, i), outcome));
   }
+
+  readonly #isTopicDeleted = ({ slot }: ReadPart): boolean =>
+    this.#env.image.slotTopic(slot) === undefined;
 
   /** Like `read`, for one part. The records are valid until the caller's next wait. */
   readOne(part: ReadPart, client?: Client): Steps<ReadOutcome> {
