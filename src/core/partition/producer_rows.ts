@@ -145,6 +145,11 @@ export class ProducerRows {
     this.#free = cell;
   }
 
+  /** Whether the buffer is much larger than the `usedCount` cells that are not free. */
+  isSparse(usedCount: number): boolean {
+    return this.#cellCount > grownCapacity(usedCount);
+  }
+
   /** Returns a copy with the given producers, which must be in id order, and no free cells. */
   copy(rows: readonly number[]): ProducerRows {
     const copy = new ProducerRows();

@@ -7,7 +7,7 @@ import {
   batchesPerProducerMax,
 } from "../../base/limits.ts";
 import { run, Signal } from "../../base/steps.ts";
-import { cellBytes, rowBytes } from "./producer_rows.ts";
+import { cellBytes, ProducerRows, rowBytes } from "./producer_rows.ts";
 import { isNextSequence, openTransactionBytes, ProducerTable } from "./producers.ts";
 
 const manyProducers = 20_000;
@@ -97,6 +97,24 @@ describe("partition: idempotent producers", () => {
     table.recordBatch(3, 0, 0, 1, 2, 0, 300);
     expect(table.validate(2, 0, 1, 1).kind).toBe("append");
     expect(table.validate(3, 0, 0, 1).kind).toBe("duplicate");
+  });
+
+  test.each([
+    ["evicted keys", (table: ProducerTable) => table.evictKey(Infinity)],
+    ["older epochs", (table: ProducerTable, id: number) => table.recordBatch(id, 1, 0, 1, 0, 0, 0)],
+  ])("the expiry frees unused cells although no producer expires (%s)", (_, shrink) => {
+    const table = new ProducerTable();
+    const ids = Array.from({ length: 100 }, (_id, i) => keyedProducerIdMin + i);
+    for (const id of ids) for (let i = 0; i < 5; i += 1) table.recordBatch(id, 0, i, 1, i, 0, 0);
+    using copy = spyOn(ProducerRows.prototype, "copy");
+    table.expire(0);
+    expect(copy).not.toHaveBeenCalled();
+    for (const id of ids.slice(50)) shrink(table, id);
+    const state = table.snapshot();
+    table.expire(0);
+    table.expire(0);
+    expect(copy).toHaveBeenCalledTimes(1);
+    expect(table.snapshot()).toEqual(state);
   });
 
   test("a random table survives a snapshot and restore", () => {

@@ -403,7 +403,9 @@ export class ProducerTable {
       if (isActive || this.isInTransaction(rows.wide(row, Wide.id))) kept.push(row);
       else this.#release(row);
     }
-    if (kept.length < rows.count) this.#rows = rows.copy(kept);
+    // Evicted keys and the batches of older epochs leave free cells, which no owner is charged for.
+    if (kept.length < rows.count || rows.isSparse(rows.count + this.#batchCount))
+      this.#rows = rows.copy(kept);
   }
 
   get snapshotBytesMax(): number {
