@@ -512,6 +512,10 @@ export class Reads implements PartitionFeature {
     this.#bucket.tick();
   }
 
+  isUsing(slot: Slot): boolean {
+    return this.#bucket.isUsing(slot);
+  }
+
   onLeadershipLost(slot: Slot): void {
     this.onRemoved(slot);
   }
