@@ -24,6 +24,7 @@ import {
   parkedBatchesMax,
   protocolNameMax,
 } from "../../src/base/limits.ts";
+import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { planShareHeartbeat } from "../../src/core/coordinator/coordinator.ts";
 import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
 import { subscribedTopics } from "../../src/core/coordinator/group_records.ts";
@@ -526,6 +527,32 @@ test("group isolation: deleting topics scans the groups over several ticks", () 
   expect(remaining()).toBeWithin(1000, 2000);
   shard.advance(3000);
   expect(remaining()).toBe(0);
+});
+
+test("group isolation: groups that are deleted during a scan for deleted topics are freed", () => {
+  const shard = new Coordinator();
+  shard.checked = false;
+  const heapSize = () => (Bun.gc(true), heapStats().heapSize);
+  // The scan begins, and then waits for an earlier job.
+  shard.settings.work.start(
+    nodeOwner,
+    (function* () {
+      for (;;) yield 100_000;
+    })(),
+  );
+  const ids = namesOf(2000, "m");
+  for (const groupId of ids) shard.commit(1, { groupId });
+  shard.shard.deletedTopics.startScan({ names: new Set(["t"]), ids: new Set([noTopicId]) });
+  for (const id of ids) shard.run((operation) => shard.shard.delete(operation, id));
+  const before = heapSize();
+  for (let i = 0; i < 100; i += 1) {
+    const batch = namesOf(10).map((name) => Buffer.alloc(30_000, `${i}${name}|`).toString());
+    for (const groupId of batch) shard.commit(1, { groupId });
+    for (const id of batch) shard.run((operation) => shard.shard.delete(operation, id));
+  }
+  shard.log = [];
+  expect(heapSize() - before).toBeLessThan(4_000_000);
+  expect(shard.shard.deletedTopics.isScanning).toBe(true);
 });
 
 test("group isolation: an assignment that is too large to describe counts as empty", () => {

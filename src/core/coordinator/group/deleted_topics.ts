@@ -1,6 +1,9 @@
 // Removes the offsets and the share state of deleted topics. One background scan of a shard's groups
 // serves many topics. Until then, the topic ID of an offset keeps a new topic with the same name from
 // using it.
+//
+// The scan iterates over copies of the keys, because a paused Map iterator keeps the entries that are
+// deleted meanwhile in memory.
 
 import { noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
 import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
@@ -44,43 +47,47 @@ export class DeletedTopics {
     const { groups, pendingOffsets } = this.#state;
     yield recordCost;
     // A transaction that commits during the scan moves its offsets to a group, so these come first.
-    for (const group of pendingOffsets.groupIds())
-      yield* this.#remove(group, pendingOffsets.ofGroup(group), (record) =>
-        ids.has(record.value.topicId) ? record : null,
+    for (const group of [...pendingOffsets.groupIds()])
+      yield* this.#remove(group, pendingOffsets.keysOf(group), (key) =>
+        pendingOffsets.hasTopicIn(key, ids) ? key : null,
       );
-    for (const { id, offsets } of groups.values()) {
-      for (const [topic, partitions] of offsets)
-        if (names.has(topic))
-          yield* this.#remove(id, partitions, ([partition, { topicId }]) =>
-            topicId === noTopicId || ids.has(topicId) ? { topic, partition } : null,
-          );
-      yield visitCost * (1 + offsets.size);
+    for (const id of [...groups.keys()]) {
+      const topics = [...(groups.get(id)?.offsets.keys() ?? [])];
+      for (const topic of topics) {
+        if (!names.has(topic)) continue;
+        const partitions = () => groups.get(id)?.offsets.get(topic);
+        yield* this.#remove(id, [...(partitions()?.keys() ?? [])], (partition) => {
+          const topicId = partitions()?.get(partition)?.topicId;
+          if (topicId === undefined) return null;
+          return topicId === noTopicId || ids.has(topicId) ? { topic, partition } : null;
+        });
+      }
+      yield visitCost * (1 + topics.length);
     }
     const shares = this.#shares;
-    for (const { id, partitions } of shares.byId.values()) {
-      for (const topicId of partitions.keys())
+    for (const id of [...shares.byId.keys()]) {
+      const topicIds = [...(shares.byId.get(id)?.partitions.keys() ?? [])];
+      for (const topicId of topicIds)
         while (ids.has(topicId) && shares.hasTopic(id, topicId))
           yield this.#execute(id, (operation) =>
             shares.deleteTopic(operation, id, topicId, recordsPerStepOf(id)),
           );
-      yield visitCost * (1 + partitions.size);
+      yield visitCost * (1 + topicIds.length);
     }
     this.isScanning = false;
   }
 
   /** Deletes the offsets that `select` returns, each in the step that has selected it. */
-  *#remove<T>(group: string, entries: Iterable<T>, select: (entry: T) => OffsetKey | null): Job {
+  *#remove<T>(group: string, entries: readonly T[], select: (entry: T) => OffsetKey | null): Job {
     const records: GroupRecord[] = [];
     const countMax = recordsPerStepOf(group);
-    let visited = 0;
     for (const entry of entries) {
-      visited += 1;
       const key = select(entry);
       if (key === null) continue;
       records.push({ kind: "offset-tombstone", group, topic: key.topic, partition: key.partition });
       if (records.length === countMax) yield this.#write(group, records.splice(0));
     }
-    yield visitCost * visited + this.#write(group, records);
+    yield visitCost * entries.length + this.#write(group, records);
   }
 
   #write(group: string, records: readonly GroupRecord[]): number {

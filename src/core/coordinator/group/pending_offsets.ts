@@ -4,6 +4,7 @@
 
 import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
+import type { TopicId } from "../../../base/ids.ts";
 import { topicNameMax } from "../../../base/limits.ts";
 import { entryBytes, groupBytes, offsetBytes } from "./memory.ts";
 import type { GroupRecord } from "./records.ts";
@@ -58,6 +59,22 @@ export class PendingOffsets {
   *ofGroup(group: string): Generator<OffsetRecord> {
     for (const { byProducer } of this.#byGroup.get(group)?.values() ?? [])
       for (const { record } of byProducer.values()) yield record;
+  }
+
+  /** One key for each partition. They do not keep the records alive. */
+  keysOf(group: string): OffsetKey[] {
+    return [...(this.#byGroup.get(group)?.values() ?? [])].flatMap(({ byProducer }) => {
+      const [first] = byProducer.values();
+      return first === undefined
+        ? []
+        : { group, topic: first.record.topic, partition: first.record.partition };
+    });
+  }
+
+  /** Whether a pending offset of the partition has one of these topic IDs. */
+  hasTopicIn(key: OffsetKey, ids: ReadonlySet<TopicId>): boolean {
+    const entries = this.#pendingOf(key)?.byProducer.values();
+    return entries?.some(({ record }) => ids.has(record.value.topicId)) === true;
   }
 
   groupIds(): Iterable<string> {
