@@ -3,16 +3,16 @@
 import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { NameMap, NameSet } from "../../base/name_map.ts";
-import { ConsumerGroup } from "./consumer/consumer_group.ts";
+import { blankMetadata, ConsumerGroup } from "./consumer/consumer_group.ts";
 import { Group } from "./group/group.ts";
 import { consumerTablesBytes, groupBytes } from "./group/memory.ts";
 import { partitionBytes, topicBytes } from "./transaction/records.ts";
 
 /** Returns the mean heap bytes of an entry of a table. */
-function heapBytesOf(create: (name: string) => unknown): number {
+function heapBytesOf(create: (name: string) => unknown, length = 10_000): number {
   const heapSize = () => (Bun.gc(true), heapStats().heapSize);
   const before = heapSize();
-  const table = new NameMap(Array.from({ length: 10_000 }, (_, i) => [`${i}`, create(`${i}`)]));
+  const table = new NameMap(Array.from({ length }, (_, i) => [`${i}`, create(`${i}`)]));
   return (heapSize() - before) / table.size;
 }
 
@@ -25,3 +25,31 @@ test("coordinator memory: a topic of a transaction takes about what it is charge
   const bytes = heapBytesOf(() => new NameSet([0]));
   expect(bytes).toBeLessThan(1.25 * (topicBytes("0000") + partitionBytes));
 });
+
+// A table has just grown at this size, so most of it is unused.
+const shortNames = () => Array.from({ length: 1030 }, (_, i) => i.toString(36));
+
+test.each(["names", "regexes"])(
+  "coordinator memory: topics with short names take about what they are charged (%s)",
+  (kind) => {
+    let charged = 0;
+    const bytes = heapBytesOf((id) => {
+      const group = new ConsumerGroup(id);
+      const subscribedTopicNames = kind === "names" ? shortNames() : [];
+      group.apply({
+        type: "member",
+        subject: "m",
+        value: { ...blankMetadata, subscribedTopicNames },
+      });
+      for (const subject of kind === "regexes" ? "abcdefgh" : "")
+        group.apply({
+          type: "regex",
+          subject,
+          value: { topics: shortNames(), version: 0, timestamp: 0 },
+        });
+      charged = group.bytes;
+      return group;
+    }, 20);
+    expect(bytes).toBeLessThan(1.25 * charged);
+  },
+);

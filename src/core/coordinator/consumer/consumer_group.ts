@@ -142,6 +142,8 @@ export class ConsumerGroup {
   /** Estimated memory of the members without their partitions, and of `resolved`. */
   subscriptionsBytes = 0;
   #partitionsBytes = 0;
+  /** The entries of the sets in `resolved`. */
+  #matchCount = 0;
 
   /** Soft state: the metadata index at which `metadataHash` was last checked. */
   checkedIndex = -1;
@@ -158,8 +160,8 @@ export class ConsumerGroup {
 
   /** Estimated memory. */
   get bytes(): number {
-    const bytes =
-      this.subscriptionsBytes + this.#partitionsBytes + nameBytes * this.topicNames.size;
+    const nameCount = this.topicNames.size + this.#matchCount;
+    const bytes = this.subscriptionsBytes + this.#partitionsBytes + nameBytes * nameCount;
     const run = this.assignorRun;
     return run === null ? bytes : Math.max(bytes, run.groupBytes) + run.workingBytes;
   }
@@ -250,6 +252,7 @@ export class ConsumerGroup {
     for (const name of this.resolved.get(regex) ?? []) {
       this.topicNames.add(name, delta);
       this.subscriptionsBytes += delta * sizeOf(name);
+      this.#matchCount += delta;
     }
   }
 

@@ -100,7 +100,8 @@ export function storeRegex(
   const fits =
     bytes <= state.settings.recordBytesMax &&
     (growth <= 0 || group.subscriptionsBytes + growth <= consumerGroupBytesMax);
-  if (!canStore(writer, fits, growth + nameBytes * added)) {
+  const entryCount = added + topics.length - (previous?.size ?? 0);
+  if (!canStore(writer, fits, growth + nameBytes * entryCount)) {
     group.regexVersion = -1;
     return;
   }

@@ -5,8 +5,8 @@ import { type CommittedOffset, type GroupMetadata, recordBytes } from "./records
 /** A small object and its map entry. */
 export const entryBytes = 256;
 
-/** A topic name in a set or an index, without its characters. */
-export const nameBytes = 64;
+/** A topic name in a set or an index, without its characters. A table grows to four times its size. */
+export const nameBytes = 192;
 
 export function namesBytes(names: Iterable<string> | null): number {
   let bytes = 0;
