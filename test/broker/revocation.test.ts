@@ -19,6 +19,7 @@ import {
 
 const { NONE, CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED } = ErrorCode;
 const { TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED } = ErrorCode;
+const { COORDINATOR_LOAD_IN_PROGRESS } = ErrorCode;
 
 const { transactional } = Attribute;
 
@@ -50,9 +51,13 @@ function start() {
   return { node, producer };
 }
 
+/** The nodes on which the tenant's token has expired. */
+const expired = new WeakSet<ScriptedNode>();
+
 function send(node: ScriptedNode, api: ApiName, version: number, fields: object) {
   const request = complete(apis[api].request.root.spec, version, fields);
-  const call = { ...node.createCall(api, version, request, 2), principal: "User:tenant" };
+  const identity = { isValid: () => !expired.has(node) };
+  const call = { ...node.createCall(api, version, request, 2), principal: "User:tenant", identity };
   node.step({ kind: "request", call });
   return call;
 }
@@ -111,6 +116,7 @@ test.each([
 const revocations = {
   ACL: remove,
   user: (node: ScriptedNode) => node.image.users.set({ name: "tenant", credentials: [] }),
+  token: (node: ScriptedNode) => expired.add(node),
 };
 
 test.each(["ACL", "user"] as const)(
@@ -163,8 +169,86 @@ test("revocation: OffsetCommit stores nothing if its user is deleted while the s
   revocations.user(node);
   node.releaseReads();
   node.runUntilIdle();
-  expect(errorOf(node.responseTo(call))).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+  expect(errorOf(node.responseTo(call))).toBe(COORDINATOR_LOAD_IN_PROGRESS);
 });
+
+test.each([
+  ["OffsetCommit", 9],
+  ["LeaveGroup", 5],
+  ["Heartbeat", 4],
+  ["ConsumerGroupHeartbeat", 1],
+] as const)(
+  "revocation: %s does not run if its token expires while the shard loads",
+  (api, version) => {
+    const { node } = start();
+    node.node.broker.groups.logOf("g")?.resign();
+    node.heldReads = [];
+    const member = { memberId: "m", memberEpoch: 1, members: [{ memberId: "m" }] };
+    const fields = api === "OffsetCommit" ? commitRequest(node, 9, 8) : { groupId: "g", ...member };
+    const call = send(node, api, version, fields);
+    revocations.token(node);
+    node.releaseReads();
+    node.runUntilIdle();
+    expect(errorOf(node.responseTo(call))).toBeOneOf([
+      COORDINATOR_LOAD_IN_PROGRESS,
+      ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ]);
+  },
+);
+
+test.each([
+  ["InitProducerId", 4, "ACL", "transaction"],
+  ["InitProducerId", 4, "user", "transaction"],
+  ["EndTxn", 4, "token", "transaction"],
+  ["AddOffsetsToTxn", 3, "ACL", "group"],
+  ["AddPartitionsToTxn", 3, "ACL", "topic"],
+  ["AddPartitionsToTxn", 3, "ACL", "unrelated"],
+] as const)(
+  "revocation: %s v%d waits for markers and is checked again (%s, %s)",
+  (api, version, removed, acl) => {
+    const { node, producer } = start();
+    const { producerId, producerEpoch } = producer as typeof initRequest;
+    const fields = {
+      ...initRequest,
+      ...producer,
+      groupId: "g",
+      committed: true,
+      v3AndBelowTransactionalId: "x",
+      v3AndBelowProducerId: producerId,
+      v3AndBelowProducerEpoch: producerEpoch,
+      v3AndBelowTopics: [{ name: "t", partitions: [0] }],
+    };
+    send(node, "AddPartitionsToTxn", 3, fields);
+    node.runUntilIdle();
+    node.autoSync = false;
+    send(node, "EndTxn", 4, fields);
+    const call = send(node, api, version, fields);
+    revocations[removed](node, acls[acl]);
+    expect(node.responseTo(call)).toBeUndefined();
+    node.autoSync = true;
+    node.sync();
+    node.cluster.tick(200);
+    const response = JSON.stringify(node.responseTo(call)).replace(
+      "partitionErrorCode",
+      "errorCode",
+    );
+    expect(errorOf(JSON.parse(response))).toBe(
+      acl === "unrelated" ? NONE : COORDINATOR_LOAD_IN_PROGRESS,
+    );
+  },
+);
+
+test.each(["ACL", "user", "token"] as const)(
+  "revocation: WriteTxnMarkers appends nothing if it loses its %s while it waits for the partition",
+  (removed) => {
+    const { node, producer } = start();
+    const call = send(node, "WriteTxnMarkers", 1, { markers: [{ ...producer, topics }] });
+    revocations[removed](node, acls.cluster);
+    expect(node.responseTo(call)).toBeUndefined();
+    node.cluster.tick(200);
+    expect(errorOf(node.responseTo(call))).toBe(CLUSTER_AUTHORIZATION_FAILED);
+  },
+);
 
 /** The health of this many partitions takes several ticks to survey. */
 function startLarge(): ScriptedNode {

@@ -153,6 +153,29 @@ export class Access {
     return () => call.identity?.isValid() !== false && (user === undefined || userOf() === user);
   }
 
+  /**
+   * Like `watchLogin`. The predicate is also false once the caller has lost what the request's rule
+   * requires, or its permission on one of `topics`.
+   */
+  watch(call: Call, topics: readonly { readonly name: string }[] = []): () => boolean {
+    const isLoggedIn = this.watchLogin(call);
+    const { image } = this.#host;
+    let allowedVersion = image.authorizer.version;
+    return () => {
+      if (!isLoggedIn()) return false;
+      const { isEnabled, version } = image.authorizer;
+      if (!isEnabled || version === allowedVersion) return true;
+      const required = this.ruleOf(call).requires?.(call.request, call.version) ?? [];
+      const actions = [
+        ...required,
+        ...topics.map(({ name }) => this.#actionOf(call, "Topic", name)),
+      ];
+      if (!actions.every((action) => this.isAllowed(call, action))) return false;
+      allowedVersion = version;
+      return true;
+    };
+  }
+
   /** Repeats the checks of the request's rule on a group, whose ACLs may have changed. */
   isGroupAllowed(call: Call, groupId: string): boolean {
     if (!this.#host.image.authorizer.isEnabled) return true;

@@ -53,6 +53,7 @@ function handle(broker: Broker, call: CommitCall): void {
       (shard, operation) => shard.commit(operation, fields),
       done,
       ownerOf(call),
+      call.identity,
     );
   };
   commitExisting(broker, call, call.version >= topicIdsSince, commit);

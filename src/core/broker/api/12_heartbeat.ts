@@ -20,6 +20,8 @@ function handle(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>)
       const code = isLoading ? ErrorCode.COORDINATOR_NOT_AVAILABLE : error;
       broker.reply(call, { throttleTimeMs: 0, errorCode: result ?? code });
     },
+    null,
+    call.identity,
   );
 }
 

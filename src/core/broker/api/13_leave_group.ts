@@ -47,6 +47,7 @@ function handle(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse
       broker.reply(call, { throttleTimeMs: 0, errorCode: groupCode, members: responses });
     },
     ownerOf(call),
+    call.identity,
   );
 }
 

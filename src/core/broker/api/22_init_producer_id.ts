@@ -46,6 +46,7 @@ function handle(broker: Broker, call: Call<InitProducerIdRequest, InitProducerId
           transaction?.producerEpoch ?? noEpoch,
         ),
       ownerOf(call),
+      broker.access.watch(call),
     );
   }
   broker.producerIds.allocate((id) => {

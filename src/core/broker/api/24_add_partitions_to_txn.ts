@@ -94,7 +94,8 @@ function add(broker: Broker, call: Call, entry: Entry, done: (result: Result) =>
   if (errors.some((code) => code !== ErrorCode.OPERATION_NOT_ATTEMPTED)) respond(errors);
   else {
     const producer = { ...entry, owner: ownerOf(call) };
-    broker.transactions.addPartitions(producer, partitions, entry.verifyOnly, respond);
+    const isAllowed = broker.access.watch(call, version < batchedSince ? entry.topics : []);
+    broker.transactions.addPartitions(producer, partitions, entry.verifyOnly, isAllowed, respond);
   }
 }
 

@@ -30,6 +30,7 @@ function handle(broker: Broker, call: Call<EndTxnRequest, EndTxnResponse>): void
         producerEpoch: transaction?.producerEpoch ?? none,
       }),
     ownerOf(call),
+    broker.access.watch(call),
   );
 }
 

@@ -71,6 +71,7 @@ function handle(broker: Broker, call: Call<TxnOffsetCommitRequest, TxnOffsetComm
         (shard, operation) => shard.commit(operation, commit).map((codes) => codes.map(downgrade)),
         (code, codes, inDoubt) => done(downgrade(code), codes, inDoubt),
         ownerOf(call),
+        call.identity,
       );
     });
   });

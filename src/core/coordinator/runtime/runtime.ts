@@ -107,22 +107,36 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   /**
    * Runs `plan` on the key's shard. The waiter always completes exactly once. A request that can add
-   * state, rewrite it or return much of it passes its `sender`, which is charged for that.
+   * state, rewrite it or return much of it passes its `sender`, which is charged for that. A client's
+   * request whose `sender` is not its call passes its `identity`, which may end during a load.
    */
-  run(key: string, waiter: Reply, plan: Plan<S, R, E>, sender: Sender = null): void {
+  run(
+    key: string,
+    waiter: Reply,
+    plan: Plan<S, R, E>,
+    sender: Sender = null,
+    identity?: Call["identity"],
+  ): void {
     const log = this.logOf(key);
     if (log === undefined || !log.isLeader) return waiter.deliver(ErrorCode.NOT_COORDINATOR);
-    log.run({ waiter, plan, sender, key });
+    log.run({ waiter, plan, sender, key, identity });
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
-  execute<T>(key: string, plan: Plan<S, R, E, T>, done: Done<T>, sender: Sender = null): void {
+  execute<T>(
+    key: string,
+    plan: Plan<S, R, E, T>,
+    done: Done<T>,
+    sender: Sender = null,
+    identity?: Call["identity"],
+  ): void {
     const waiter = new Waiter<T>(done);
     this.run(
       key,
       waiter,
       (shard, operation) => operation.reply(waiter, plan(shard, operation)),
       sender,
+      identity,
     );
   }
 

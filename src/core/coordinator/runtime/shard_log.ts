@@ -83,6 +83,8 @@ interface ShardRequest<S, R, E extends ShardEvent> {
   readonly plan: Plan<S, R, E>;
   readonly sender: Sender;
   readonly key: string;
+  /** The client's login, if `sender` is not its call. */
+  readonly identity?: Call["identity"];
 }
 
 interface ParkedRequest<S, R, E extends ShardEvent> extends ShardRequest<S, R, E> {
@@ -571,14 +573,15 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       const { waiter, sender, key } = request;
       // An earlier request may have unloaded the shard, which already failed the rest.
       if (!this.#waiting.has(waiter) || this.#shard !== shard) continue;
+      const [call, owner] = partsOf(sender);
+      const isLoggedOut = (call ?? request).identity?.isValid() === false;
       // The retry is authorized again.
-      if (request.accessVersion !== this.#accessVersion) {
+      if (isLoggedOut || request.accessVersion !== this.#accessVersion) {
         this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
         continue;
       }
       // `PendingResults` limits the further keys of one call.
       if (sender !== admitted) {
-        const [call, owner] = partsOf(sender);
         const bytes = visited.get(owner) ?? 0;
         if (bytes >= resumedBytesMax) {
           this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
