@@ -35,3 +35,26 @@ test("mirror: an ACL that the destination rejects does not delay a revocation", 
   await copy();
   expect(destination.size).toBe(0);
 });
+
+test("mirror: an Allow is never in the destination without the Deny that limits it", async () => {
+  const allows = Array.from({ length: 1000 }, (_, i) => aclOf(`User:${i}`));
+  const deny = aclOf("User:0", "Deny");
+  const destination = new Set<Acl>();
+  const source = [...allows, deny];
+  const change =
+    (apply: (entry: Acl) => unknown) => async (_: unknown, entries: readonly Acl[]) => {
+      entries.forEach(apply);
+      expect(destination.size === 0 || destination.has(deny)).toBe(true);
+    };
+  const kind: typeof acls = {
+    ...acls,
+    list: async (cluster) => [...(cluster as unknown as Acl[])],
+    add: change((entry) => destination.add(entry)),
+    remove: change((entry) => destination.delete(entry)),
+  };
+  const copy = entryCopier(kind, { source, destination } as unknown as Clusters, () => {});
+  await copy();
+  source.length = 0;
+  await copy();
+  expect(destination.size).toBe(0);
+});
