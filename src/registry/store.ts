@@ -47,8 +47,10 @@ export interface Writer<T> {
   readonly owner: string;
   /** Throws if the client may no longer make the change. Called before each plan and append. */
   authorize(): void;
-  /** Called once if the change has committed, or if it has failed and may still commit. */
+  /** Called if the change has committed, or if it has failed or is pending and may still commit. */
   record(result: T, isCommitted: boolean): void;
+  /** The node calls these when it stops, because it does not wait for the writes to end. */
+  readonly pendingAudits?: Set<() => void>;
 }
 
 const nodeWriter: Writer<unknown> = { owner: nodeOwner, authorize() {}, record() {} };
@@ -171,6 +173,12 @@ export class RegistryStore {
     let leaveQueue = await this.#enqueue();
     /** The plan of an append that may have committed, or may still commit. */
     let uncertain: Plan<T> | null = null;
+    let appending: Plan<T> | null = null;
+    const recordInDoubt = (): void => {
+      const pending = appending ?? uncertain;
+      if (pending !== null) writer.record(pending.result, false);
+    };
+    writer.pendingAudits?.add(recordInDoubt);
     try {
       for (let attempt = 1; performance.now() < deadline; attempt += 1) {
         writer.authorize();
@@ -195,11 +203,14 @@ export class RegistryStore {
           writer.authorize();
           const records = recordsOf(changes, state, log.lineage);
           cost.replacedBytes = this.#holdings.admit(writer.owner, changes);
+          appending = planned;
           outcome = await log.append(records, end).catch((error: unknown) => {
+            appending = null;
             // The leader may have lost its role or its quorum after the append.
             if (!(error instanceof RegistryError)) uncertain = planned;
             throw error;
           });
+          appending = null;
         }
         if (outcome === "committed") {
           uncertain = null;
@@ -217,7 +228,8 @@ export class RegistryStore {
       }
     } finally {
       leaveQueue();
-      if (uncertain !== null) writer.record(uncertain.result, false);
+      writer.pendingAudits?.delete(recordInDoubt);
+      recordInDoubt();
     }
     throw new RegistryError(
       RegistryCode.timedOut,

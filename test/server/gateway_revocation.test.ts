@@ -1,6 +1,7 @@
 // Requests that lose a permission while they wait, on a node in this process.
 
 import { afterEach, expect, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { inlineBatchBytesMax } from "../../src/base/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
@@ -10,6 +11,7 @@ import { Session } from "../../src/server/gateway/session.ts";
 import { Connection } from "../../src/server/listeners/http/routes/websocket.ts";
 import { respondInSlices } from "../../src/server/listeners/http/sliced_json.ts";
 import { WorkerPool } from "../../src/server/process/worker_pool.ts";
+import { Dispatcher } from "../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { until } from "../harness/until.ts";
@@ -162,3 +164,46 @@ test("http: a response that is built in slices is withheld if an ACL is removed"
   session.release();
   expect(error).toMatchObject({ slug: "forbidden" });
 });
+
+test.each(["its retry is denied", "the node stops"])(
+  "http: the abort of a transaction is audited if %s",
+  async (ending) => {
+    const transactionalId = ending === "the node stops" ? "y" : "x";
+    const init = {
+      transactionalId,
+      transactionTimeoutMs: 60_000,
+      producerId: -1,
+      producerEpoch: -1,
+    };
+    await writer.request("FindCoordinator", { key: "", keyType: 1, coordinatorKeys: ["x"] });
+    const producer = await writer.request("InitProducerId", init as never);
+    await writer.request("AddOffsetsToTxn", {
+      ...producer,
+      transactionalId,
+      groupId: "g",
+    } as never);
+    using audit = spyOn(gateway.audit, "recordChange");
+    const submit = Reflect.get(Dispatcher.prototype, "submit");
+    let count = 0;
+    using _submit = spyOn(Dispatcher.prototype, "submit").mockImplementation(async function (
+      this: unknown,
+      request,
+    ) {
+      if (request.api !== "InitProducerId") return submit.call(this, request) as never;
+      const failure = (errorCode: number) => ({ kind: "response", body: { errorCode } }) as never;
+      if (count > 0) return failure(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+      await submit.call(this, request);
+      count += 1;
+      if (transactionalId === "y") await new Promise(() => {});
+      return failure(ErrorCode.CONCURRENT_TRANSACTIONS);
+    });
+    const response = post(`/v1/transactions/${transactionalId}/abort`, {});
+    await until("the abort", () => count > 0);
+    // This ends the gateway, so it must be the last test.
+    if (transactionalId === "y") gateway.stop();
+    else expect((await response).status).toBe(403);
+    expect(audit.mock.calls.map((args) => args.slice(1))).toEqual([
+      ["AbortTransaction", { transactionalId }, { errorCode: ErrorCode.REQUEST_TIMED_OUT }],
+    ]);
+  },
+);

@@ -1,14 +1,17 @@
 // What requests to the schema registry hold, and when they are authorized, on a node in this process.
 
 import { expect, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { RegistryState } from "../../src/registry/state.ts";
 import { Page } from "../../src/server/gateway/page.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
 import { loadedRegistry, registryOf } from "../../src/server/registry/loader.ts";
+import { Dispatcher } from "../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { rejectionOf } from "../harness/rejection.ts";
+import { until } from "../harness/until.ts";
 import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
 
 const { requests, responses, gateway, handle, post, writer } = await startGateway();
@@ -132,4 +135,22 @@ test("registry: a write is rejected while the audit log is behind on its user", 
   expect([rejected.status, await rejected.text()]).toEqual([503, expect.stringContaining("audit")]);
   expect((await handle("/registry/subjects/audited/versions")).status).toBe(404);
   expect((await register()).status).toBe(200);
+});
+
+// This stops the gateway, so it must be the last test.
+test("registry: a write whose append is pending when the node stops is audited", async () => {
+  using audit = spyOn(gateway.audit, "recordChange");
+  const realSubmit = Reflect.get(Dispatcher.prototype, "submit");
+  using submit = spyOn(Dispatcher.prototype, "submit");
+  let isPending = false;
+  submit.mockImplementation(function (this: unknown, request) {
+    isPending ||= request.api === "Produce";
+    return (isPending ? new Promise(() => {}) : realSubmit.call(this, request)) as never;
+  });
+  void post("/registry/subjects/pending/versions", { schema: '"int"' });
+  await until("the append", () => isPending);
+  gateway.stop();
+  expect(
+    audit.mock.calls.filter(([, api]) => api !== "CreateTopics").map((args) => args[3]),
+  ).toEqual([{ errorCode: ErrorCode.REQUEST_TIMED_OUT }]);
 });

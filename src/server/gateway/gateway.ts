@@ -65,6 +65,8 @@ export class Gateway {
   readonly #streams = new Map<Stream, Claim>();
   /** Open polls, which are aborted at shutdown. */
   readonly polls = new Set<AbortController>();
+  /** Each audits a change whose result is not known yet. `stop` calls and removes them. */
+  readonly pendingAudits = new Set<() => void>(); // plain: functions
   /** The request bodies that are being read, oldest first. */
   readonly bodies = new Set<PendingBody>();
   readonly #host: Host;
@@ -320,6 +322,8 @@ export class Gateway {
   /** Rejects all further requests. */
   stop(): void {
     this.#isStopped = true;
+    for (const audit of this.pendingAudits) audit();
+    this.pendingAudits.clear();
     this.endStreams();
   }
 }

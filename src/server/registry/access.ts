@@ -32,6 +32,7 @@ export function writerOf<T>(
 ): Writer<T> {
   return {
     owner: session.owner,
+    pendingAudits: session.gateway.pendingAudits,
     authorize() {
       for (const [operation, subject] of requires)
         if (subject === null) session.authorize(operation, "Cluster");

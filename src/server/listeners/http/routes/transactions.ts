@@ -72,15 +72,20 @@ async function abort(session: Session, transactionalId: string): Promise<void> {
       "transaction-not-ongoing",
       `transaction "${transactionalId}" is ${state}. If consumers are stuck, run "pyralog txn list --hanging".`,
     );
+  session.checkAccess();
   session.checkAuditBacklog();
+  const { pendingAudits } = session.gateway;
+  const auditInDoubt = () =>
+    session.audit("AbortTransaction", { transactionalId }, ErrorCode.REQUEST_TIMED_OUT);
+  pendingAudits.add(auditInDoubt);
   try {
     await fenceProducer(session, { transactionalId, timeoutMs });
   } catch (error) {
-    // The coordinator may have begun the abort before the request failed.
-    if (error instanceof Problem && error.slug !== "forbidden")
-      session.audit("AbortTransaction", { transactionalId }, ErrorCode.REQUEST_TIMED_OUT);
+    // Even a denial may be that of a retry, after the first attempt has begun the abort.
+    if (pendingAudits.delete(auditInDoubt)) auditInDoubt();
     throw error;
   }
+  pendingAudits.delete(auditInDoubt);
   session.audit("AbortTransaction", { transactionalId });
 }
 
