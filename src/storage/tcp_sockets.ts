@@ -27,7 +27,7 @@ type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
 /** Source: sys/socket.h, fcntl.h, sys/epoll.h and linux/tcp.h. */
 const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
-const [socketLevel, receiveBuffer, linger, acceptsConnections] = [1, 8, 13, 30];
+const [socketLevel, receiveBuffer, linger, acceptsConnections, cookie] = [1, 8, 13, 30, 57];
 const [unixFamily, datagram, closeOnExec, duplicateCloseOnExec] = [1, 2, 0x80000, 1030];
 const [deferAccept, unsentLowWatermark] = [9, 25];
 /** Source: FIONREAD in tcp(7). */
@@ -181,6 +181,14 @@ export class TcpSockets {
     const text = result.subarray(64);
     this.#libc.inet_ntop(ipv6, result.subarray(8), text, text.length);
     return { address: text.toString("latin1", 0, text.indexOf(0)), port };
+  }
+
+  /** A number that the kernel gives to no other socket, or 0 if there is none. Source: SO_COOKIE. */
+  cookieOf(descriptor: number): number {
+    const result = this.#result;
+    this.#length[0] = 8;
+    const status = this.#libc.getsockopt(descriptor, socketLevel, cookie, result, this.#length);
+    return status === 0 ? result.readUIntLE(0, 6) : 0;
   }
 
   /** Bytes since the connection opened, or 0 if it has closed. */

@@ -3,6 +3,9 @@
 // learns their owners from their requests. They then get the same slots and login deadline as Kafka
 // connections. If a burst has taken the last descriptors, the listeners pause until a scan has closed
 // the excess. On platforms other than Linux the table stays empty.
+//
+// A request shows only the local port and the client's address and port, which form an entry's key. A
+// client can repeat a key, and even get the same descriptor, so the kernel's cookie identifies a socket.
 
 import { unmapAddress } from "../../base/address.ts";
 import type { Claim } from "../../base/budget.ts";
@@ -91,6 +94,8 @@ interface Entry extends ClientSocket {
   isUntrusted: boolean;
   /** -1 until a scan has found the connection. */
   descriptor: number;
+  /** Of the socket that the scan found. */
+  cookie: number;
   /** When it was found or last sent a request, in monotonic ms. */
   lastActive: number;
   /** The number of the scan that was running or had last run when the entry was created. */
@@ -168,7 +173,11 @@ export class SocketTable {
     const port = this.#ports.get(localPort);
     if (peer === null || port === undefined || this.#system === null) return null;
     const address = unmapAddress(peer.address);
-    const entry = this.#entryOf(`${localPort} ${address} ${peer.port}`, address, port);
+    const key = `${localPort} ${address} ${peer.port}`;
+    const known = this.#byKey.get(key);
+    // A closed entry remains until a scan, to reject the requests that Bun had already read.
+    if (known?.isClosed === false && this.#hasLostSocket(known)) this.#remove(known);
+    const entry = this.#entryOf(key, address, port);
     entry.lastActive = this.#host.now();
     if (entry.isUntrusted) releaseHandshake(entry);
     entry.isUntrusted = false;
@@ -271,13 +280,23 @@ export class SocketTable {
     const address = unmapAddress(peer?.address ?? "");
     const key = peer === null ? "" : `${localPort} ${address} ${peer.port}`;
     const previous = this.#byDescriptor.get(descriptor);
-    if (previous !== undefined && previous.key !== key) this.#remove(previous);
+    if (previous !== undefined && (previous.key !== key || this.#hasLostSocket(previous)))
+      this.#remove(previous);
     if (port === undefined || peer === null) return;
+    const known = this.#byKey.get(key);
+    if (known !== undefined && known.descriptor >= 0 && known.descriptor !== descriptor) {
+      if (this.#hasDescriptor(known)) {
+        // The two have different local addresses, and their requests cannot be told apart.
+        known.close("two connections from one port");
+        return system.reset(descriptor);
+      }
+      this.#remove(known);
+    }
     const entry = this.#entryOf(key, address, port);
-    if (entry.descriptor !== descriptor) {
-      this.#byDescriptor.delete(entry.descriptor);
+    if (entry.descriptor < 0) {
       this.#byDescriptor.set(descriptor, entry);
       entry.descriptor = descriptor;
+      entry.cookie = system.cookieOf(descriptor);
       if (!entry.isClosed) this.#admit(entry);
       if (!entry.isClosed && entry.isUntrusted) this.#chargeHandshake(entry);
     }
@@ -301,8 +320,6 @@ export class SocketTable {
   #chargeControlFrames(system: TcpSockets, entry: Entry): void {
     const { descriptor, owner, address, close } = entry;
     const readBytes = system.readByteCountOf(descriptor);
-    // Fewer bytes mean that a new connection has taken over the entry.
-    if (readBytes < entry.answeredBytes) entry.answeredBytes = 0;
     const bytes = Math.min(readBytes - entry.answeredBytes, controlFrameBytesMax);
     if (bytes > 0 && !system.isBacklogged(descriptor)) entry.answeredBytes = readBytes;
     if (readBytes - entry.answeredBytes <= unacknowledgedBytesMax)
@@ -323,6 +340,7 @@ export class SocketTable {
       credentialsHash: 0,
       isUntrusted: port.requiresCertificate,
       descriptor: -1,
+      cookie: 0,
       lastActive: this.#host.now(),
       scan: this.#scan,
       expectedBytes: 0,
@@ -394,13 +412,19 @@ export class SocketTable {
       // The client's next connections reuse these descriptors, so they do not look like a burst.
       this.scanSoon();
     });
-    releaseHandshake(entry);
     const descriptor = (): number => (this.#hasDescriptor(entry) ? entry.descriptor : -1);
     chargeHandshake(entry, { claim, descriptor });
   }
 
-  /** The connection may have ended since the last scan, and its descriptor may have been reused. */
-  #hasDescriptor({ descriptor, key }: Entry): boolean {
+  /** Whether Bun has closed the socket that a scan found. Its descriptor may have been reused. */
+  #hasLostSocket({ descriptor, cookie }: Entry): boolean {
+    return descriptor >= 0 && this.#system?.cookieOf(descriptor) !== cookie;
+  }
+
+  /** Whether the connection is still open. It may have ended since the last scan. */
+  #hasDescriptor(entry: Entry): boolean {
+    if (this.#hasLostSocket(entry)) return false;
+    const { descriptor, key } = entry;
     const localPort = this.#system?.localPortOf(descriptor) ?? 0;
     const peer = localPort === 0 ? null : (this.#system?.peerOf(descriptor) ?? null);
     return peer !== null && key === `${localPort} ${unmapAddress(peer.address)} ${peer.port}`;
