@@ -31,7 +31,7 @@ afterEach(() => {
   setSystemTime();
 });
 
-test("certificates: a Kafka connection ends when its certificate expires", async () => {
+function listenWithMutualTls() {
   const node = new InProcessNode({});
   node.host.defer = (run) => void setImmediate(run);
   const listener = new KafkaListener(node.host, {
@@ -51,13 +51,34 @@ test("certificates: a Kafka connection ends when its certificate expires", async
     },
     serverTls,
   );
-  const open = () =>
+  const open = (cert = pair.cert) =>
     Connection.open(address, {
       clientId: "app",
       connectTimeoutMs: 30_000,
       requestTimeoutMs: 30_000,
-      tls: { ...pair, serverName: "localhost" },
+      tls: { ...pair, cert, serverName: "localhost" },
     });
+  return { host: node.host, listener, open };
+}
+
+test("certificates: a node that is short of memory closes Kafka connections with padded chains", async () => {
+  const { host, listener, open } = listenWithMutualTls();
+  const names = Array.from({ length: 12 }, () => "x".repeat(1000));
+  const padding = await issueCertificate(await createAuthority(), "CN=padding", names);
+  try {
+    const [plain, padded] = [await open(), await open(pair.cert + padding.cert)];
+    host.budgets.connections.capacity = 150_000;
+    host.shedClients();
+    await rejectionOf(padded.call("DescribeHealth", { includeCluster: false }));
+    await plain.call("DescribeHealth", { includeCluster: false });
+  } finally {
+    listener.stopAccepting();
+    listener.closeAll();
+  }
+});
+
+test("certificates: a Kafka connection ends when its certificate expires", async () => {
+  const { listener, open } = listenWithMutualTls();
   try {
     const [active] = [await open(), await open()];
     const call = () => active.call("DescribeHealth", { includeCluster: false });

@@ -2,9 +2,10 @@
 // not logged in use small pools of their own, shared by address, so they cannot displace a user.
 
 import { AddressBudget } from "../../base/address_budget.ts";
-import type { Claim } from "../../base/budget.ts";
+import { Budget, type Claim } from "../../base/budget.ts";
 import { unauthenticatedConnectionsMax } from "../../base/limits.ts";
 import type { Budgets } from "../../contracts/host/memory_plan.ts";
+import { memoryOfChain } from "../sockets/handshake_memory.ts";
 
 /** Estimated memory of an idle connection, and what TLS adds. */
 const connectionBytes = { kafka: 4096, http: 4096, grpc: 32_768, tls: 20_480 } as const;
@@ -24,6 +25,11 @@ type SharedPool = "descriptors" | "connections";
 export class ConnectionSlots {
   readonly #budgets: Budgets;
   readonly #loginDescriptors = new AddressBudget(unauthenticatedConnectionsMax);
+  /**
+   * A client can pad a trusted chain with other certificates, which BoringSSL keeps until the connection
+   * ends. They look like a large first request, so they count only when the node is short of memory.
+   */
+  readonly #chains: Budget;
   /** The connections closed for exceeding a share since `takeRejections`, and the last one's cause. */
   #rejections: { count: number; owner: string; pool: SharedPool } | null = null;
 
@@ -32,6 +38,7 @@ export class ConnectionSlots {
 
   constructor(budgets: Budgets) {
     this.#budgets = budgets;
+    this.#chains = new Budget(Infinity, budgets.connections.isPrivileged);
   }
 
   /** `limit` is the number of descriptors that clients may use in all. */
@@ -109,6 +116,18 @@ export class ConnectionSlots {
   /** For the certificates of a client that is not yet trusted. */
   claimHandshake(address: string, close: (reason: string) => void): Claim {
     return this.#budgets.logins.claim(address, () => close("TLS handshake memory exhausted"));
+  }
+
+  /** For a mutual TLS connection, of which Bun had read `bytes` when its handshake was known to be over. */
+  claimChain(owner: string, bytes: number, close: (reason: string) => void): Claim {
+    const claim = this.#chains.claim(owner, () => close("TLS handshake memory exhausted"));
+    claim.resize(memoryOfChain(bytes));
+    return claim;
+  }
+
+  /** Closes the connections with half of what chains may take, starting with the largest owner. */
+  shedChains(): void {
+    this.#chains.evictTo(Math.max(this.#chains.used / 2, this.#budgets.connections.capacity));
   }
 
   /** For a connection's unsent bytes. `owner` is null before a login. */

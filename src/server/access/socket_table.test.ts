@@ -12,8 +12,12 @@ function run(body: string): string {
     import { until } from "../../../test/harness/until.ts";
     import { SocketTable } from "./socket_table.ts";
     const [port, localPort] = freePorts(2);
-    let openCount = 0;
-    const socket = { open: () => void (openCount += 1), close: () => void (openCount -= 1), data() {} };
+    let [openCount, readBytes] = [0, 0];
+    const socket = {
+      open: () => void (openCount += 1),
+      close: () => void (openCount -= 1),
+      data: (_, chunk) => void (readBytes += chunk.length),
+    };
     for (const hostname of ["127.0.0.1", "127.0.0.2"]) Bun.listen({ hostname, port, socket });
     const held = { now: 0, total: 0 };
     const admit = () => ((held.now += 1), (held.total += 1), () => (held.now -= 1));
@@ -60,4 +64,25 @@ test("server: connections from one port to several local addresses do not share 
     table.scanNow(0);
     await until("both are closed", () => openCount === 0);`);
   expect(output).toBe("");
+});
+
+test("server: the start of a mutual TLS connection stays charged as a chain until it ends", () => {
+  const output = run(`
+    table.watch(port, { requiresLogin: true, requiresCertificate: true, connectionBytes: 0 });
+    slots.claimChain = (owner, bytes) => {
+      console.log(owner, bytes);
+      return { resize: () => console.log("released") };
+    };
+    const client = await open("127.0.0.1");
+    const send = async (total) => {
+      client.write(Buffer.alloc(total - readBytes));
+      await until("it is read", () => readBytes === total);
+    };
+    await send(50_000);
+    identify(null);
+    table.scanNow(0);
+    await send(60_000);
+    identify({ owner: "User:a", identity: null });
+    identify(null).close("");`);
+  expect(output).toBe("127.0.0.1 50000\nreleased\nUser:a 50000\nreleased\n");
 });

@@ -92,6 +92,9 @@ interface Entry extends ClientSocket {
   identity: Identity | null;
   /** Until the first request of a mutual TLS connection, because Bun reports no HTTP handshake. */
   isUntrusted: boolean;
+  /** What Bun had read when the connection was first both trusted and found, and the charge for it. */
+  handshakeBytes: number;
+  chain: Claim | null;
   /** -1 until a scan has found the connection. */
   descriptor: number;
   /** Of the socket that the scan found. */
@@ -179,8 +182,11 @@ export class SocketTable {
     if (known?.isClosed === false && this.#hasLostSocket(known)) this.#remove(known);
     const entry = this.#entryOf(key, address, port);
     entry.lastActive = this.#host.now();
-    if (entry.isUntrusted) releaseHandshake(entry);
-    entry.isUntrusted = false;
+    if (entry.isUntrusted) {
+      releaseHandshake(entry);
+      entry.isUntrusted = false;
+      this.#chargeChain(entry);
+    }
     if (login === null) return entry;
     entry.identity = login.identity;
     if (login.owner === entry.owner) return entry;
@@ -339,6 +345,8 @@ export class SocketTable {
       identity: null,
       credentialsHash: 0,
       isUntrusted: port.requiresCertificate,
+      handshakeBytes: 0,
+      chain: null,
       descriptor: -1,
       cookie: 0,
       lastActive: this.#host.now(),
@@ -400,10 +408,19 @@ export class SocketTable {
         ? slots.admitBeforeLogin(address, port.connectionBytes, close)
         : slots.admit(owner, port.connectionBytes, close);
     if (entry.release === null) return close("too many connections");
+    this.#chargeChain(entry);
     // The connection may be older than the limit of its listener.
     this.#system?.limitUnsent(entry.descriptor, unsentBytesMax);
     if (slots.isCrowded(owner, address))
       this.#system?.setReceiveBuffer(entry.descriptor, crowdedReceiveBytes);
+  }
+
+  #chargeChain(entry: Entry): void {
+    const { descriptor, port, owner, address, close } = entry;
+    if (!port.requiresCertificate || entry.isUntrusted || entry.isClosed || descriptor < 0) return;
+    entry.handshakeBytes ||= this.#system?.readByteCountOf(descriptor) ?? 0;
+    entry.chain?.resize(0);
+    entry.chain = this.#host.slots.claimChain(owner ?? address, entry.handshakeBytes, close);
   }
 
   #chargeHandshake(entry: Entry): void {
@@ -434,6 +451,7 @@ export class SocketTable {
     if (entry.isClosed) return;
     entry.isClosed = true;
     entry.release?.();
+    entry.chain?.resize(0);
     releaseOutput(entry);
     releaseControlFrames(entry);
     entry.onEnd?.();
@@ -445,6 +463,7 @@ export class SocketTable {
   #remove(entry: Entry): void {
     entry.isClosed = true;
     entry.release?.();
+    entry.chain?.resize(0);
     releaseOutput(entry);
     releaseControlFrames(entry);
     this.#byDescriptor.delete(entry.descriptor);

@@ -405,6 +405,7 @@ export class Host implements Effects {
   shedClients(): void {
     const { connections, logins, requests, responses } = this.budgets;
     for (const pool of [connections, logins, requests, responses]) pool.evictTo(pool.capacity / 2);
+    this.slots.shedChains();
     this.flush();
   }
 

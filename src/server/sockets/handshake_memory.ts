@@ -9,6 +9,8 @@ import { TcpSockets } from "../../storage/storage.ts";
 const memoryPerByte = 40;
 /** Covers a ClientHello and an ordinary chain, so that a burst of such clients is charged nothing. */
 const unchargedBytes = 8192;
+/** BoringSSL's limit for a chain. */
+const chainBytesMax = 100 * 1024;
 /**
  * Parsing allocates about 15 MiB in this time. Bun continues only five handshakes in one turn of the
  * event loop, so certificates that arrive together cannot delay a check for long.
@@ -38,6 +40,11 @@ export function chargeHandshake(connection: object, handshake: Handshake): void 
 /** The memory of an unfinished handshake for which Bun has read this many bytes. */
 export function memoryOfHandshake(bytes: number): number {
   return memoryPerByte * Math.max(0, bytes - unchargedBytes);
+}
+
+/** The most that a trusted client's certificates can take, if Bun had read this much after the handshake. */
+export function memoryOfChain(bytes: number): number {
+  return memoryOfHandshake(Math.min(bytes, chainBytesMax));
 }
 
 /** Call once the client's certificate is known to be trusted. */

@@ -30,6 +30,8 @@ interface HandshakeLimits<Data> {
   readonly largeReads: LargeReads | null;
   /** Called before the connection is reset. */
   onExceeded(socket: Socket<Data>, reason: string): void;
+  /** Called before the `handshake` handler. `bytes` can include the start of a request. */
+  onTrusted?(socket: Socket<Data>, bytes: number): void;
 }
 
 interface Handshake<Data> {
@@ -99,6 +101,7 @@ function listenWithMutualTls<Data>(
       // Bun reports success even for an untrusted certificate, together with an error.
       if (success && error === null && secure.authorized && raw.data) {
         if (raw.data.bytes > tlsHandshakeBytesMax) largeReads?.onTrusted(address);
+        handshakes.onTrusted?.(secure, raw.data.bytes);
         raw.data.claim.resize(0);
         raw.data = null;
       }

@@ -110,6 +110,9 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #releaseSlot: (() => void) | null = null;
   #requestMemory = noClaim;
   #responseMemory = noClaim;
+  #chainMemory = noClaim;
+  /** Received until the client's certificate was trusted. */
+  handshakeBytes = 0;
   /** The login with the client's certificate. */
   certificate: Identity | null = null;
   /** Sequence numbers of the next request and the next response. */
@@ -226,12 +229,16 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const { peer, isEstablished } = this;
     const principal = this.#principal;
     const owner = isEstablished ? ownerOf({ principal, clientAddress: peer }) : peer;
-    if (this.#isClosed || (owner === this.owner && isEstablished === this.#isAdmitted)) return;
+    if (this.#isClosed) return;
+    const { slots, budgets } = this.#host;
+    const close = (reason: string): void => this.close(reason);
+    this.#chainMemory.resize(0);
+    if (this.handshakeBytes > 0)
+      this.#chainMemory = slots.claimChain(owner, this.handshakeBytes, close);
+    if (owner === this.owner && isEstablished === this.#isAdmitted) return;
     this.#releaseBudgets();
     this.owner = owner;
     this.#isAdmitted = isEstablished;
-    const { slots, budgets } = this.#host;
-    const close = (reason: string): void => this.close(reason);
     this.#releaseSlot = isEstablished
       ? slots.admit(owner, this.#connectionBytes, close)
       : slots.admitBeforeLogin(peer, this.#connectionBytes, close);
@@ -341,6 +348,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     this.throttle.cancel();
     this.#cancelSliceWait?.();
     this.#decoder.release();
+    this.#chainMemory.resize(0);
     this.#releaseBudgets();
     if (this.#mayOutlive && this.#bytesInFlight > 0)
       this.#host.abandoned.hold(this.id, this.owner, this.#bytesInFlight, this.#host.now());

@@ -110,6 +110,9 @@ export class KafkaListener {
         memory: host.budgets.logins,
         largeReads: this.#largeReads,
         onExceeded: (socket, reason) => socket.data?.close(reason),
+        onTrusted: ({ data: connection }, bytes) => {
+          if (connection !== undefined) connection.handshakeBytes = bytes;
+        },
       },
       socket: {
         open: (socket) => this.#accept(socket, endpoint, tls),
