@@ -6,6 +6,7 @@ import { connect as connectHttp2 } from "node:http2";
 import { requestBytesMax } from "../../src/base/limits.ts";
 import { Connection } from "../../src/client/connection.ts";
 import { quotaChangeOf } from "../../src/contracts/access/quotas.ts";
+import { createBudgets } from "../../src/contracts/host/memory_plan.ts";
 import { anonymous } from "../../src/contracts/host/node_contract.ts";
 import type { Gateway } from "../../src/server/gateway/gateway.ts";
 import { KafkaListener } from "../../src/server/listeners/kafka/listener.ts";
@@ -102,6 +103,7 @@ test("certificates: a gRPC connection ends when its certificate expires", async 
   const sockets: Partial<Gateway["sockets"]> = { identify: () => null };
   const gateway: Partial<Gateway> = {
     sockets: sockets as Gateway["sockets"],
+    budgets: createBudgets({}),
     sweep() {},
     endStreams() {},
     countRejection: (reason) => void rejections.push(reason),
