@@ -104,6 +104,7 @@ test("certificates: a gRPC connection ends when its certificate expires", async 
   const gateway: Partial<Gateway> = {
     sockets: sockets as Gateway["sockets"],
     budgets: createBudgets({}),
+    endOfTurn: Promise.resolve(),
     sweep() {},
     endStreams() {},
     countRejection: (reason) => void rejections.push(reason),
