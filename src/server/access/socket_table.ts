@@ -292,7 +292,7 @@ export class SocketTable {
     const known = this.#byKey.get(key);
     if (known !== undefined && known.descriptor >= 0 && known.descriptor !== descriptor) {
       if (this.#hasDescriptor(known)) {
-        // The two have different local addresses, and their requests cannot be told apart.
+        // The two have different local addresses, which a request does not show.
         known.close("two connections from one port");
         return system.reset(descriptor);
       }

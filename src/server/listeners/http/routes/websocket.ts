@@ -144,15 +144,22 @@ export class Connection implements Stream {
   onOpen(socket: Socket): void {
     this.#socket = socket;
     const { gateway, owner, socket: connection } = this.#session;
-    if (connection?.isClosed === false) {
+    // Until a scan, the connections from one client port have one entry, which watches one socket.
+    connection?.onEnd?.();
+    if (connection?.isClosed === true) this.#onEnd();
+    else if (connection !== null) {
       this.#isWatched = true;
       connection.onScan = (readBytes) => this.#onScan(readBytes);
-      connection.onEnd = () => {
-        this.#isWatched = false;
-        if (this.#socket === null) this.#release();
-      };
+      connection.onEnd = () => this.#onEnd();
     }
     gateway.addStream(owner, this);
+  }
+
+  /** Nothing would charge the input of a socket that stayed open. The table may be about to reset it. */
+  #onEnd(): void {
+    this.#isWatched = false;
+    if (this.#socket === null) this.#release();
+    else setImmediate(() => this.expire());
   }
 
   #onScan(readBytes: number): void {
