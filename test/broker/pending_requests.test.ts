@@ -207,6 +207,61 @@ test.each([
   }
 });
 
+/** Each starts a request for partition 0 of the topics. Only "t" has to wait for a read. */
+const requestsByTopics = {
+  Fetch(node: ScriptedNode, names: string[]) {
+    const topics = names.map((topic) => ({
+      topic,
+      partitions: [{ partition: 0, fetchOffset: topic === "t" ? 0 : 3, partitionMaxBytes: 1000 }],
+    }));
+    return begin(node, "Fetch", 12, { topics });
+  },
+  ListOffsets(node: ScriptedNode, names: string[]) {
+    const topics = names.map((name) => ({
+      name,
+      partitions: [{ partitionIndex: 0, timestamp: name === "t" ? -3 : -1 }],
+    }));
+    return begin(node, "ListOffsets", 7, { replicaId: -1, topics });
+  },
+  DescribeProducers(node: ScriptedNode, names: string[]) {
+    const topics = names.map((name) => ({ name, partitionIndexes: [0] }));
+    return begin(node, "DescribeProducers", 0, { topics });
+  },
+};
+
+test.each([
+  ["Fetch", '"highWatermark":3'],
+  ["ListOffsets", '"offset":3'],
+  ["DescribeProducers", '"producerId":8'],
+] as const)(
+  "pending requests: a topic's result is withheld if its ACL is lost while another topic waits (%s)",
+  (api, data) => {
+    for (const isRevoked of [false, true]) {
+      const cluster = startQueue(earliest, 1, {
+        authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
+      });
+      createTopic(cluster.node(1), "u", 1);
+      produceBatch(cluster.node(1), batchOf(["a", "b"], producer));
+      const node = cluster.restart(1);
+      const records = batchOf(["a", "b", "c"], { ...producer, producerId: 8 });
+      const topics = [{ name: "u", partitions: [{ index: 0, records }] }];
+      begin(node, "Produce", 9, { acks: -1, timeoutMs: 5000, topics })();
+      node.heldReads = [];
+      const poll = requestsByTopics[api](node, ["u", "t"]);
+      node.runUntilIdle();
+      expect(node.heldReads).not.toBeEmpty();
+      if (isRevoked)
+        cluster.commit({ kind: "create-acls", acls: [allow("other", ["Read", "Topic"], "u")] });
+      node.releaseReads();
+      const response = JSON.stringify(poll());
+      expect(response.includes(data)).toBe(!isRevoked);
+      expect(response.match(/"errorCode":[1-9]\d*/g)).toEqual(
+        isRevoked ? [`"errorCode":${ErrorCode.TOPIC_AUTHORIZATION_FAILED}`] : null,
+      );
+    }
+  },
+);
+
 test.each([
   ["OffsetForLeaderEpoch", "Topic", "t", ErrorCode.TOPIC_AUTHORIZATION_FAILED],
   ["DescribeShareProgress", "Group", "g", ErrorCode.GROUP_AUTHORIZATION_FAILED],

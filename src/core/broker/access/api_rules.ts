@@ -59,7 +59,7 @@ export const apiRules: Rules = {
   Produce: { each: { TransactionalId: "Write", Topic: "Write" } },
   // The cluster is checked in place of the topics if the request has a replica id.
   Fetch: { each: { Topic: "Read", Cluster: "ClusterAction" } },
-  ListOffsets: describeTopics,
+  ListOffsets: { ...describeTopics, isRepeatable: true },
   // Creating a topic automatically also requires what CreateTopics does.
   Metadata: describeTopics,
   OffsetCommit: {
@@ -92,7 +92,7 @@ export const apiRules: Rules = {
     each: { Cluster: "IdempotentWrite" },
     denied: () => ({ producerId: none, producerEpoch: none }),
   },
-  OffsetForLeaderEpoch: { ...describeTopics, orCluster: "ClusterAction" },
+  OffsetForLeaderEpoch: { ...describeTopics, orCluster: "ClusterAction", isRepeatable: true },
   AddPartitionsToTxn: {
     requires: ({ v3AndBelowTransactionalId: transactionalId }, version) =>
       version >= 4 ? onCluster("ClusterAction").requires() : writeTransaction({ transactionalId }),
@@ -155,7 +155,7 @@ export const apiRules: Rules = {
   },
   DescribeQuorum: { ...onCluster("Describe"), isRepeatable: true },
   DescribeCluster: unrestricted,
-  DescribeProducers: { each: { Topic: "Read" } },
+  DescribeProducers: { each: { Topic: "Read" }, isRepeatable: true },
   UnregisterBroker: alterCluster,
   UpdateFeatures: alterCluster,
   DescribeTransactions: {
@@ -180,7 +180,7 @@ export const apiRules: Rules = {
   DescribeTraffic: onCluster("Describe"),
   DescribeProgress: { ...onGroup("Describe"), ...describeTopics, isRepeatable: true },
   DescribeShareProgress: { ...onGroup("Describe"), ...describeTopics, isRepeatable: true },
-  DescribeBacklog: describeTopics,
+  DescribeBacklog: { ...describeTopics, isRepeatable: true },
   PreviewRetention: { each: { Topic: "AlterConfigs", Cluster: "AlterConfigs" } },
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
 

@@ -87,9 +87,7 @@ function handle(broker: Broker, call: ListCall): void {
       pending += 1;
       listPartition(broker, call, topic.name, query, (found) => {
         const responses = topics[t]?.partitions;
-        // The ACL may have been removed while the lookup waited.
-        const revoked = broker.access.check(call, "Topic", topic.name);
-        if (responses !== undefined) responses[p] = revoked ? noOffset(query, revoked.code) : found;
+        if (responses !== undefined) responses[p] = found;
         finishOne();
       });
     }

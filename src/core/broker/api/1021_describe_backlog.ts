@@ -83,11 +83,7 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
         transactionAgeMs: open === undefined ? 0 : ageOf(broker, open.startedAt),
       });
     },
-    () => {
-      // The ACLs may have changed during the survey.
-      const visible = topics.filter(({ name }) => broker.access.isVisible(call, "Topic", name));
-      broker.reply(call, { topics: visible, throttled });
-    },
+    () => broker.reply(call, { topics, throttled }),
   );
 }
 

@@ -64,9 +64,6 @@ function findEpochEnd(
   if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   broker.partitions.whenOpen(slot, (code) => {
     if (code !== ErrorCode.NONE) return reject(code);
-    // The ACL may have been removed while the partition opened.
-    const revoked = broker.access.check(call, "Topic", topic);
-    if (revoked !== null) return reject(revoked.code);
     const { image, partitions } = broker;
     const clientEpoch = query.currentLeaderEpoch;
     if (clientEpoch > partitions.epochOf(slot)) return reject(ErrorCode.UNKNOWN_LEADER_EPOCH);

@@ -41,9 +41,7 @@ function handle(
     const distinct = partitionIndexes.filter((index) => seen.add(name, index));
     for (const [i, partitionIndex] of distinct.entries()) {
       const slot = broker.image.topicByName(name)?.slotOf(partitionIndex);
-      const describe = (loadCode: number): void => {
-        // The ACL may have been removed while the state loaded.
-        const code = loadCode || (broker.access.check(call, "Topic", name)?.code ?? ErrorCode.NONE);
+      const describe = (code: number): void => {
         const isOver = code === ErrorCode.NONE && !pendingResults.hasRoom(call, hasWaited);
         const errorCode = isOver ? ErrorCode.REQUEST_TIMED_OUT : code;
         const isOk = slot !== undefined && errorCode === ErrorCode.NONE;

@@ -319,10 +319,11 @@ export class Fetches {
     const found = (outcomes: readonly ReadOutcome[]): void => {
       // The session's partitions may already belong to another fetch.
       if (job.isDone) return;
-      // A read from a peer or the bucket can take many seconds.
+      // A read from a peer or the bucket can take many seconds. The partitions that were not read
+      // return their offsets, so they are checked too.
       if (
         authorizer.version !== aclVersion &&
-        requested.some((part) => this.#isDenied(part, job.call))
+        job.parts.some((part) => part.slot >= 0 && this.#isDenied(part, job.call))
       )
         return this.#read(job);
       for (const [i, part] of requested.entries())
