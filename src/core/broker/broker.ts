@@ -214,8 +214,8 @@ export class Broker implements Environment, PartitionListener {
   }
 
   reply<Q, R>(call: Call<Q, R>, response: R, waited = false): void {
-    if (this.access.hasLostGrant(call)) return this.#execute(call);
     this.pendingResults.onResponse(call);
+    if (this.access.hasLostGrant(call)) return this.#execute(call);
     this.effects.reply(call, response, waited);
   }
 
