@@ -90,6 +90,12 @@ export class FrameRelay extends Duplex {
     return this.#wait.claim;
   };
 
+  /** If further pieces must wait, they do so under the connection's current owner. */
+  readonly endWait = (): void => {
+    this.#wait?.claim.resize(0);
+    this.#wait?.end();
+  };
+
   #relayPiece(read: Buffer): void {
     const start = this.#readAt;
     if (start === 0) this.#framesInRead = this.#headersInRead = 0;
@@ -171,8 +177,7 @@ export class FrameRelay extends Duplex {
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
-    this.#wait?.claim.resize(0);
-    this.#wait?.end();
+    this.endWait();
     this.#output?.resize(0);
     this.#socket.destroy();
     done(error);

@@ -53,6 +53,11 @@ const callOverheadBytes = 48 * 1024;
 const headerCopies = 3;
 /** About one time slice of parsing. A light load stays below it, and never waits. */
 const freePiecesPerTurn = 32;
+/**
+ * A connection's settings and the headers of its first call never wait, within this many pieces. They
+ * have its login, without which the messages of a burst of new connections would overflow `logins`.
+ */
+const openingPiecesMax = 4;
 const frameBytesMin = 10;
 const contentTypeCharsMax = 64;
 const messageCharsMax = 4096;
@@ -130,11 +135,13 @@ export class GrpcListener {
     const address = unmapAddress(remoteAddress);
     // This also ends the charge for a mutual TLS handshake.
     const entry = gateway.sockets.identify(localPort, { address, port }, null);
+    let openingPieces = openingPiecesMax;
     return {
       nextSlice: (hold, bytes) => {
         if (this.#piecesInTurn === 0) void gateway.endOfTurn.then(() => (this.#piecesInTurn = 0));
         this.#piecesInTurn += 1;
-        if (this.#piecesInTurn <= freePiecesPerTurn) return null;
+        openingPieces -= 1;
+        if (this.#piecesInTurn <= freePiecesPerTurn || openingPieces >= 0) return null;
         // A proxy sends the calls of many users, which must not wait behind those of the last one.
         const queue = `frames of ${entry?.owner ?? logins.ownerOf(address)}`;
         return gateway.nextSlice(queue, hold, bytes);
@@ -146,7 +153,10 @@ export class GrpcListener {
           onEvict();
         });
       },
-      onHeaders: () => gateway.checkMemory(),
+      onHeaders() {
+        openingPieces = 0;
+        gateway.checkMemory();
+      },
       onFlood: () => gateway.countRejection("too many gRPC frames at once", ""),
     };
   }
@@ -214,7 +224,7 @@ export class GrpcListener {
       }
       const address = request.socket.remoteAddress ?? "";
       const { localPort = 0, remotePort: port = 0 } = request.socket;
-      const { addOutput } = request.socket as Partial<Pick<FrameRelay, "addOutput">>; // proof: a proxy of the relay while the session is open
+      const { addOutput, endWait } = request.socket as Partial<RelayMethods>; // proof: a proxy of the relay while the session is open
       const socket = this.#gateway.sockets.identify(localPort, { address, port }, null);
       if (socket?.isClosed === true) return void response.stream.destroy();
       const headerChars = request.rawHeaders.reduce((sum, text) => sum + text.length, 0);
@@ -229,7 +239,9 @@ export class GrpcListener {
         { principal: identity.principal, clientAddress: address },
         identity,
       );
+      const isFirstLogin = socket?.owner === null;
       session.socket = this.#gateway.sockets.identify(localPort, { address, port }, session);
+      if (isFirstLogin) endWait?.();
       if (response.stream.destroyed) return;
       const isRejected =
         session.socket?.isClosed ||
@@ -288,6 +300,8 @@ export class GrpcListener {
     }
   }
 }
+
+type RelayMethods = Pick<FrameRelay, "addOutput" | "endWait">;
 
 /** Null if the authority, the path or a header is invalid. */
 function callOf(request: Http2ServerRequest, response: Http2ServerResponse) {
