@@ -4,6 +4,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { allow } from "../access/probes.ts";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../harness/process/child.ts";
 import { needTool, root } from "../harness/tools/tools.ts";
 import { ExitCode } from "../../src/server/process/exit.ts";
@@ -293,6 +294,31 @@ test.each([
     child.kill("SIGUSR2");
     expect(await child.exited).toBe(ExitCode.bug);
     expect(child.log()).toContain("bug in the data thread: Error: planted");
+  },
+  testMsMax,
+);
+
+test(
+  "server: a proposal that follows the stop of the control thread does not fail the shutdown",
+  async () => {
+    const preload = join(folder, "late_proposal.ts");
+    const command = { kind: "create-acls", acls: [allow("late", ["Read", "Topic"], "t")] };
+    // The exit waits, so that the control thread receives the proposal after the store is closed.
+    const script = `
+      import { ControlThread } from "${join(root, "src/server/host/control/control_thread.ts")}";
+      const { stop } = ControlThread.prototype;
+      const { exit } = process;
+      process.exit = (code) => (code === 0 ? setTimeout(exit, 500, 0) : exit(code));
+      ControlThread.prototype.stop = async function () {
+        await stop.call(this);
+        setImmediate(() => this.propose(1e6, ${JSON.stringify(command)}));
+      };`;
+    writeFileSync(preload, script);
+    const child = spawn(join(folder, "late-proposal"), {
+      command: [process.execPath, "--preload", preload, join(root, "src/main.ts")],
+    });
+    await ready(child);
+    expect(await child.stop()).toBe(ExitCode.ok);
   },
   testMsMax,
 );

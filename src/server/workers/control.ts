@@ -234,6 +234,8 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   propose(message: Extract<ToControl, { kind: "propose" }>): void {
+    // The data thread closes the store once this thread has stopped, and may still end requests.
+    if (this.#isStopped) return;
     this.#ticker.touch();
     this.#step({ kind: "propose", request: message.request, command: message.command });
   }
