@@ -142,7 +142,7 @@ async function flipAndRead(fixture: StoreFixture, flip: Flip, folder: string): P
   flip.subject.image.write(folder);
   const hit = (): void => flipBit(join(folder, flip.span.file), flip.at, flip.bit);
   if (!flip.whileOpen) hit();
-  return fixture.read(folder, flip.whileOpen ? hit : () => {});
+  return fixture.read(folder, flip.whileOpen ? hit : () => {}, flip.span.frame !== null);
 }
 
 /** Runs `count` flips, or just the flip with index `only`. */

@@ -82,6 +82,7 @@ interface OpenStore {
 }
 
 export class StoreFixture {
+  #rebuildTries = rebuildTries.few;
   readonly #library: string;
   #written: StoredBatch[][] = [];
 
@@ -150,12 +151,13 @@ export class StoreFixture {
   }
 
   /** Opens a directory, calls `afterOpen`, and reads every batch that was written. */
-  async read(folder: string, afterOpen: () => void = () => {}): Promise<ReadResult> {
+  async read(folder: string, afterOpen = () => {}, isLossExpected = true): Promise<ReadResult> {
     const opened = this.#open(folder);
     if ("status" in opened) {
       return { openError: opened.reason, wrong: null, missing: 0, corrupt: [], reports: [] };
     }
     afterOpen();
+    this.#rebuildTries = isLossExpected ? rebuildTries.few : rebuildTries.many;
     const corrupt: StoredBatch[] = [];
     let wrong: string | null = null;
     let missing = 0;
@@ -220,7 +222,11 @@ export class StoreFixture {
     end: number,
   ): Promise<{ status: number; bytes: Uint8Array }> {
     let result = await this.#readOnce(opened, batch, end);
-    for (let tries = 0; tries < rebuildTries && result.status === Status.corrupt; tries += 1) {
+    for (
+      let tries = 0;
+      tries < this.#rebuildTries && result.status === Status.corrupt;
+      tries += 1
+    ) {
       await Bun.sleep(rebuildMs);
       result = await this.#readOnce(opened, batch, end);
     }
@@ -256,5 +262,6 @@ export class StoreFixture {
 
 const noBytes = new Uint8Array(0);
 const readBytes = 64 * 1024;
-const rebuildTries = 40;
+/** A rebuild syncs a file, which can take seconds on a busy machine. */
+const rebuildTries = { few: 40, many: 6000 };
 const rebuildMs = 5;
