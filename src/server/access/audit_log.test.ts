@@ -203,17 +203,30 @@ test("audit: a DeleteRecords request that timed out has the offset that may take
   expect(JSON.parse(String(lines[0]?.["request"]))).toMatchObject([{ name: "t", offset: 9 }]);
 });
 
-test("audit: an owner's changes are its backlog until the log has drained, or for ten seconds", () => {
-  let [now, drain] = [0, () => {}];
-  const log = createLog("info", { write() {}, once: (_, drained) => void (drain = drained) });
+/** A log that writes nothing until the test advances `writtenBytes`. */
+function stalledLog() {
+  const progress = { queuedBytes: 0, writtenBytes: 0 };
+  const write = (line: string) => void (progress.queuedBytes += Buffer.byteLength(line));
+  return { progress, log: createLog("info", { write, progress, once() {} }) };
+}
+
+test("audit: an owner's backlog is the size of its changes that the log has not written", () => {
+  let now = 0;
+  const { progress, log } = stalledLog();
   const audit = new AuditLog(log, () => now);
-  for (const end of [() => drain(), () => (now += 10_001)]) {
-    audit.recordChange(alice, "DeleteSubject", { subject: "s".repeat(1000) });
-    expect(audit.backlogOf(alice)).toBeGreaterThan(1000);
-    expect(audit.backlogOf({ ...alice, principal: "User:bob" })).toBe(0);
-    end();
-    expect(audit.backlogOf(alice)).toBe(0);
+  const bob = { ...alice, principal: "User:bob" };
+  const change = { subject: '"'.repeat(100) };
+  audit.recordChange(alice, "DeleteSubject", change);
+  const lineBytes = progress.queuedBytes;
+  audit.recordChange(alice, "DeleteSubject", change);
+  now += 3_600_000;
+  expect([audit.backlogOf(alice), audit.backlogOf(bob)]).toEqual([2 * lineBytes, 0]);
+  audit.recordChange(bob, "DeleteSubject", change);
+  for (const left of [lineBytes, 0]) {
+    progress.writtenBytes += lineBytes;
+    expect(audit.backlogOf(alice)).toBe(left);
   }
+  expect(audit.backlogOf(bob)).toBeGreaterThan(0);
 });
 
 test.each(["a", '"', "\u0001", "\u3000", "\u{1f600}"])(
@@ -234,7 +247,7 @@ test.each(["a", '"', "\u0001", "\u3000", "\u{1f600}"])(
 );
 
 test("audit: an offset reset counts toward its owner's backlog", () => {
-  const audit = new AuditLog(createLog("info", { write() {}, once() {} }), () => 0);
+  const audit = new AuditLog(stalledLog().log, () => 0);
   const topics = [{ name: "t", partitions: [{ errorCode: 0 }] }];
   const request = { groupId: "g", generationIdOrMemberEpoch: -1, topics };
   audit.recordCommit({ ...alice, connection: 1, request }, { topics });

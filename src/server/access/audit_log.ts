@@ -7,6 +7,7 @@ import type {
   OffsetCommitResponse,
 } from "../../../proto/kafka/08_offset_commit.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
+import { countLeading, elementAt } from "../../base/arrays.ts";
 import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
 import { aclNameCharsMax } from "../../base/limits.ts";
 import { NameMap, NameSet } from "../../base/name_map.ts";
@@ -35,10 +36,6 @@ const principalBytesMax = 1200;
 const stringCharsMax = aclNameCharsMax;
 /** A change to offsets repeats the group ID for every topic. */
 const groupIdCharsMax = 255;
-/** The time, principal and other fields of a line. */
-const lineOverheadBytes = 200;
-/** If nothing reads the log, a backlog delays its owner's changes for at most this long. */
-const backlogMsMax = 10_000;
 const denials: ReadonlySet<number> = new Set(Object.values(denialCodes));
 /** Commits that follow each other within this time come from a running consumer. */
 const commitIntervalMsMax = 60_000;
@@ -57,10 +54,10 @@ export class AuditLog {
   /** When a connection, or a principal, last committed for a group without being a member. */
   readonly #committedAt = new NameMap<string, number>();
   #expiry: Timer | undefined;
-  /** By owner, the estimated size of the changes since the log last had nothing to write. */
+  /** The lines of changes that the log has not written yet, oldest first, and their size by owner. */
+  readonly #unwritten: { readonly owner: string; readonly bytes: number; readonly end: number }[] =
+    [];
   readonly #backlog = new Map<string, number>();
-  #backlogSince = 0;
-  #isAwaitingDrain = false;
 
   constructor(log: Log, now = () => performance.now()) {
     this.#log = log;
@@ -75,21 +72,22 @@ export class AuditLog {
 
   /** The core rejects further changes while this is large, so that a flood cannot overflow the log. */
   backlogOf(caller: Caller): number {
-    if (this.#now() - this.#backlogSince > backlogMsMax) this.#backlog.clear();
+    this.#releaseWritten();
     return this.#backlog.get(ownerOf(caller)) ?? 0;
   }
 
-  #addBacklog(caller: Caller, bytes: number): void {
-    if (this.#log.onceDrained === undefined) return;
-    const total = this.backlogOf(caller) + bytes;
-    if (this.#backlog.size === 0) this.#backlogSince = this.#now();
-    this.#backlog.set(ownerOf(caller), total);
-    if (this.#isAwaitingDrain) return;
-    this.#isAwaitingDrain = true;
-    this.#log.onceDrained(() => {
-      this.#isAwaitingDrain = false;
-      this.#backlog.clear();
-    });
+  #releaseWritten(): void {
+    const writtenBytes = this.#log.progress?.writtenBytes ?? 0;
+    const lines = this.#unwritten;
+    const count = countLeading(lines.length, (i) => elementAt(lines, i).end <= writtenBytes);
+    if (count === 0) return;
+    for (const { owner, bytes } of lines.splice(0, count)) this.#addBacklog(owner, -bytes);
+  }
+
+  #addBacklog(owner: string, bytes: number): void {
+    const total = (this.#backlog.get(owner) ?? 0) + bytes;
+    if (total === 0) this.#backlog.delete(owner);
+    else this.#backlog.set(owner, total);
   }
 
   #admit(event: AuditEvent, caller: Caller): boolean {
@@ -103,12 +101,15 @@ export class AuditLog {
 
   #write(event: AuditEvent, { principal, clientAddress }: Caller, fields: Fields): void {
     this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
-    if (event === "admin-change" || event === "offsets-reset") {
-      const bytes = lineOverheadBytes + Buffer.byteLength(String(fields["request"] ?? ""));
-      this.#addBacklog({ principal, clientAddress }, bytes);
-    }
+    const start = this.#log.progress?.queuedBytes ?? 0;
     const caller = { principal: prefixWithin(principal, principalBytesMax), clientAddress };
     this.#log.info(event, fitLine({ logger: "audit", ...caller, ...fields }));
+    const end = this.#log.progress?.queuedBytes ?? 0;
+    if (end === start || (event !== "admin-change" && event !== "offsets-reset")) return;
+    this.#releaseWritten();
+    const owner = ownerOf({ principal, clientAddress });
+    this.#unwritten.push({ owner, bytes: end - start, end });
+    this.#addBacklog(owner, end - start);
   }
 
   /**

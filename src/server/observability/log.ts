@@ -4,6 +4,7 @@
 // pino's transports are not used, because they start a Worker from a file that a compiled
 // executable lacks.
 
+import { errorMonitor } from "node:events";
 import pino from "pino";
 import { Loggers } from "../../contracts/operations/loggers.ts";
 import { atomicWriteBytes, fitLine } from "./log_size.ts";
@@ -16,8 +17,14 @@ export interface Log {
   info(event: string, fields: Fields): void;
   warn(event: string, fields: Fields): void;
   error(event: string, fields: Fields): void;
-  /** Calls `drained` when the lines that are queued have been written. Absent if none ever is. */
-  readonly onceDrained?: (drained: () => void) => void;
+  /** Absent if lines are written synchronously. */
+  readonly progress?: Progress;
+}
+
+/** Totals since the start. A line is written once `writtenBytes` reaches its `queuedBytes`. */
+interface Progress {
+  readonly queuedBytes: number;
+  readonly writtenBytes: number;
 }
 
 export interface NodeLog extends Log {
@@ -45,6 +52,7 @@ export interface Sink {
   write(line: string): void;
   /** Present on asynchronous sinks. Calls `drained` when all lines are written. */
   once?(event: "drain", drained: () => void): void;
+  readonly progress?: Progress;
 }
 
 const colors: Readonly<Record<string, number>> = { debug: 90, info: 32, warn: 33, error: 31 };
@@ -79,8 +87,18 @@ function standardError(isShared: boolean): Sink {
       sync: false,
       ...(isShared && { maxWrite: atomicWriteBytes }),
     });
+    const progress = { queuedBytes: 0, writtenBytes: 0 };
+    const events: NodeJS.EventEmitter = stream;
+    events.on("write", (bytes: number) => (progress.writtenBytes += bytes));
+    events.on("drop", (line: string) => (progress.queuedBytes -= Buffer.byteLength(line)));
+    // pino discards all lines once the reader has closed the pipe, so nothing may wait for them.
+    events.on(errorMonitor, ({ code }: NodeJS.ErrnoException) => {
+      if (code === "EPIPE") progress.writtenBytes = Infinity;
+    });
     return {
+      progress,
       write(line) {
+        progress.queuedBytes += Buffer.byteLength(line);
         Object.assign(stream, { maxLength: unwrittenBytesMaxOf(line) });
         stream.write(line);
       },
@@ -124,9 +142,7 @@ export function createLog(
   };
   return {
     loggers,
-    ...(sink.once !== undefined && {
-      onceDrained: (drained: () => void) => sink.once?.("drain", drained),
-    }),
+    ...(sink.progress && { progress: sink.progress }),
     level: (minimum) => loggers.setLevel("root", minimum.toUpperCase()),
     last: (event) => {
       const flushed = new Promise<void>((resolve) => {
