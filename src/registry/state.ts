@@ -25,6 +25,8 @@ const idsSkippedPerRestore = 1_000_000;
 
 /** What following a reference adds to the size of a closure, besides its name. */
 const referenceBytes = 256;
+/** Up to this many versions with one ID are searched in the order of their registration. */
+const scannedVersionsMax = 32;
 const none: ReadonlySet<SchemaVersion> = new NameSet();
 
 class Index<K> extends NameMap<K, Set<SchemaVersion>> {
@@ -50,6 +52,8 @@ export class RegistryState {
   readonly #byReference = new Index<string>();
   readonly #bySubject = new Index<string>();
   readonly #byId = new Index<number>();
+  /** Of the versions that share an ID with many others, those that `findWithId` has returned. */
+  readonly #foundById = new Index<number>();
   readonly #byGuid = new Index<string>();
   readonly #byText = new Index<string>();
   /** By subject: how many of its live versions have each ID or GUID. */
@@ -89,6 +93,7 @@ export class RegistryState {
   #updateIndexes(version: SchemaVersion, isPresent: boolean): void {
     this.#bySubject.update(version.subject, version, isPresent);
     this.#byId.update(version.id, version, isPresent);
+    if (!isPresent) this.#foundById.update(version.id, version, false);
     // Records may carry the derived GUID from before a repeated import added the source's.
     this.#byGuid.update(deriveGuid(version), version, isPresent);
     if (version.guid !== undefined) this.#byGuid.update(version.guid, version, isPresent);
@@ -186,6 +191,26 @@ export class RegistryState {
   /** Includes soft-deleted versions, because records may still carry their ID. */
   versionsWithId(id: SchemaId): ReadonlySet<SchemaVersion> {
     return typeof id === "number" ? this.#byId.at(id) : this.#byGuid.at(id);
+  }
+
+  /**
+   * Returns any version with the ID that `isMatch` accepts. Earlier results are tried first, because
+   * one user can register a common schema under thousands of subjects that no other user may read.
+   */
+  findWithId(
+    id: SchemaId,
+    isMatch: (version: SchemaVersion) => boolean,
+  ): SchemaVersion | undefined {
+    const versions = this.versionsWithId(id);
+    const [first] = versions;
+    if (first === undefined || versions.size <= scannedVersionsMax)
+      return versions.values().find(isMatch);
+    const earlier = this.#foundById.at(first.id).values();
+    const found =
+      earlier.find((each) => versions.has(each) && isMatch(each)) ??
+      versions.values().find(isMatch);
+    if (found !== undefined) this.#foundById.update(found.id, found, true);
+    return found;
   }
 
   isRegistered(subject: string, id: SchemaId): boolean {

@@ -7,6 +7,7 @@ import { RegistryState } from "../../src/registry/state.ts";
 import { Page } from "../../src/server/gateway/page.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
+import { findReadable } from "../../src/server/registry/access.ts";
 import { loadedRegistry, registryOf } from "../../src/server/registry/loader.ts";
 import { Dispatcher } from "../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../src/wire/records.ts";
@@ -45,6 +46,36 @@ test("http: a large schema is charged once while any response holds it", async (
     await reader?.cancel();
   }
   expect(responses.used).toBe(0);
+});
+
+test("registry: a repeated lookup by ID does not visit another user's subjects", () => {
+  const state = new RegistryState();
+  const register = (subject: string, isPresent = true) => {
+    const key = { subject, version: 1 };
+    const fields = { id: 1, schemaType: "AVRO", schema: '"int"', references: [], deleted: false };
+    state.apply({
+      kind: "schema",
+      ...key,
+      value: isPresent ? { ...key, ...fields } : null,
+    } as never);
+  };
+  for (let i = 0; i < 1000; i += 1) register(`other-${i}`);
+  for (const subject of ["own-1", "own-2", "own-3"]) register(subject);
+  const session = new Session(gateway, caller);
+  const allowed = new Set<unknown>(["own-1", "own-2", "own-3"]);
+  const checks = spyOn(session, "isAllowed").mockImplementation((_operation, _type, name) =>
+    allowed.has(name),
+  );
+  const find = () => findReadable(session, state, 1)?.subject;
+  expect(find()).toBe("own-1");
+  checks.mockClear();
+  expect(find()).toBe("own-1");
+  expect(checks).toHaveBeenCalledTimes(1);
+  allowed.delete("own-1");
+  expect(find()).toBe("own-2");
+  register("own-2", false);
+  expect(find()).toBe("own-3");
+  session.release();
 });
 
 test("registry: readers that share a sync resume in separate turns", async () => {

@@ -18,9 +18,9 @@ export function findReadable(
   state: RegistryState,
   id: SchemaId,
 ): SchemaVersion | undefined {
-  for (const version of state.versionsWithId(id))
-    if (session.tryAuthorize("Describe", "Subject", version.subject)) return version;
-  return undefined;
+  return state.findWithId(id, ({ subject }) =>
+    session.tryAuthorize("Describe", "Subject", subject),
+  );
 }
 
 /** `requires` has operations on subjects, or on the cluster for null. `api` names the audit line. */
