@@ -138,6 +138,11 @@ export class NameMap<K, V> extends Map<K, V> {
     return groups;
   }
 
+  /** Returns an equal key. A long one is the map's own string, which takes no memory to keep. */
+  intern(key: K): K {
+    return nameOf(this.#storedKey(key));
+  }
+
   override get(key: K): V | undefined {
     return super.get(this.#storedKey(key));
   }

@@ -124,7 +124,10 @@ function hasMissedNewId(current: Transaction, { producerId, producerEpoch }: Pro
 
 export class TransactionShard {
   readonly #host: ShardHost;
-  /** Changed only by `apply`, so an operation writes at most one record per id. */
+  /**
+   * Changed only by `apply`, so an operation writes at most one record per id. Each request has its own
+   * copy of an id, and only one is charged, so whatever outlasts a request gets the interned one.
+   */
   readonly #transactions = new NameMap<string, Transaction>();
   readonly #timeouts = new Deadlines<string>();
   /** When the next scan for expired ids starts, in monotonic ms. */
@@ -144,7 +147,7 @@ export class TransactionShard {
 
   apply({ id, value }: TransactionRecord): void {
     const before = transactionBytes(id, this.#transactions.get(id));
-    this.#host.memory.resize(id, transactionBytes(id, value) - before);
+    this.#host.memory.resize(this.#transactions.intern(id), transactionBytes(id, value) - before);
     if (value === null) this.#transactions.delete(id);
     else this.#transactions.set(id, value);
   }
@@ -267,7 +270,8 @@ export class TransactionShard {
     const partitions = new NameMap(current.partitions);
     for (const { topic, ids } of missing)
       partitions.set(topic, new NameSet([...(partitions.get(topic) ?? []), ...ids]));
-    if (!isOngoing) this.#timeouts.set(id, operation.now + current.timeoutMs);
+    if (!isOngoing)
+      this.#timeouts.set(this.#transactions.intern(id), operation.now + current.timeoutMs);
     const startedAt = isOngoing ? current.startedAt : operation.wall;
     return this.#store(operation, id, { ...current, state: "Ongoing", partitions, startedAt });
   }
@@ -384,7 +388,7 @@ export class TransactionShard {
         ? { version: 2, producerEpoch: producerEpoch + 1, lastProducerEpoch: producerEpoch }
         : { version: 0 }),
     });
-    this.#writeMarkers(operation, id, next);
+    this.#writeMarkers(operation, this.#transactions.intern(id), next);
     return next;
   }
 
