@@ -182,6 +182,23 @@ describe("caches of a node with a small pool", () => {
     node.node.broker.budgets.producers.capacity = 1024;
     expect(node.node.broker.partitions.producers.abortedMax).toBe(1);
   });
+
+  test("idle partitions give up aborted transactions as other partitions get producers", () => {
+    const node = withTopic({}, 64);
+    const { producers } = node.node.broker.partitions;
+    node.node.broker.budgets.producers.capacity = mebibyte;
+    const counts = [];
+    const indexes = [];
+    for (let index = 0; index < 64; index += 1) {
+      produce(node, batchOf(7, 0), index);
+      const { transactions } = producers.tableOf(slot(index));
+      for (let i = 0; i < producers.abortedMax; i += 1)
+        transactions.aborted.push({ producerId: 7, firstOffset: 2 * i, lastOffset: 2 * i + 1 });
+      indexes.push(transactions);
+      counts.push(indexes.reduce((sum, { aborted }) => sum + aborted.length, 0));
+    }
+    expect(Math.max(...counts)).toBeLessThanOrEqual((1.25 * mebibyte) / 256);
+  });
 });
 
 describe("batches waiting for producer state", () => {

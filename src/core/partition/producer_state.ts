@@ -90,6 +90,8 @@ const topicReserve = 1 / 16;
 const poolBytesPerAborted = 256;
 /** A smaller table is not worth pruning. */
 const replayedProducersMin = 1000;
+/** Once the number of tables has grown by this factor, all are cut to their new `abortedMax`. */
+const tableGrowthMax = 1.25;
 const backgroundOwner = "background loads";
 /** The other concurrent loads remain for clients and failovers. */
 const backgroundLoadsMax = producerLoadsMax / 4;
@@ -111,6 +113,8 @@ export class ProducerStates implements PartitionFeature {
   #isLoaded = new Uint8Array(0);
   /** Only loaded partitions have a table. */
   readonly #tables = new Map<Slot, ProducerTable>();
+  /** No table has more aborted transactions than its share among this many tables. */
+  #prunedTableCount = 0;
   /** Running and queued loads. */
   readonly #loads = new Map<Slot, Load>();
   readonly #queue = new FairQueue<string, Turn>();
@@ -232,12 +236,18 @@ export class ProducerStates implements PartitionFeature {
       else this.#topicBytes.set(topic, total);
     });
     this.#tables.set(slot, table);
+    if (this.#tables.size > tableGrowthMax * this.#prunedTableCount) {
+      this.#prunedTableCount = this.#tables.size;
+      const { abortedMax } = this;
+      for (const each of this.#tables.values()) each.pruneAborted(0, abortedMax);
+    }
     return table;
   }
 
   #removeTable(slot: Slot): void {
     this.#tables.get(slot)?.chargeTo(null);
     this.#tables.delete(slot);
+    this.#prunedTableCount = Math.min(this.#prunedTableCount, this.#tables.size);
   }
 
   /**

@@ -46,7 +46,7 @@ export class TransactionIndex {
   /** The first entries of a large `open`, oldest last. Some may have ended. */
   #oldest: [number, OpenTransaction][] | null = null;
   /** Ordered by marker offset. Complete for retained markers at or above `abortedFrom`. */
-  readonly aborted: AbortedRange[] = [];
+  aborted: AbortedRange[] = [];
   abortedFrom = 0;
   /** Transactions whose marker may not be committed yet, by marker offset. */
   readonly #ending: { readonly firstOffset: number; readonly markerOffset: number }[] = [];
@@ -121,7 +121,10 @@ export class TransactionIndex {
 
   /** Drops the aborted transactions that end below `tailStart`, and all but the last `countMax`. */
   prune(tailStart: number, countMax: number): void {
-    const evicted = this.aborted.splice(0, this.aborted.length - countMax).at(-1);
+    const excess = this.aborted.length - countMax;
+    const evicted = this.aborted.splice(0, excess).at(-1);
+    // `splice` keeps the array's capacity. An append evicts only one.
+    if (excess > 1) this.aborted = this.aborted.slice();
     if (evicted !== undefined) this.abortedFrom = evicted.lastOffset + 1;
     while ((this.aborted[0]?.lastOffset ?? Infinity) < tailStart) this.aborted.shift();
     if (this.abortedFrom <= tailStart) this.abortedFrom = 0;
