@@ -613,6 +613,20 @@ test.each(["ACL", "login"])(
   },
 );
 
+test("share fetch: a forwarded fetch acquires nothing once its user is deleted", () => {
+  const cluster = startQueue(earliest, 1);
+  const worker = new Worker(cluster, "a");
+  const createCall = worker.node.createCall.bind(worker.node);
+  worker.node.createCall = (...args) => ({ ...createCall(...args), principal: "User:tenant" });
+  const key = new Uint8Array(32);
+  const credential = { mechanism: 1, iterations: 4096, salt: key, storedKey: key, serverKey: key };
+  worker.node.image.users.set({ name: "tenant", credentials: [credential] });
+  const poll = worker.startFetch(longPoll);
+  worker.node.image.users.set({ name: "tenant", credentials: [] });
+  enqueue(cluster, 1);
+  expect(acquiredIn(poll())).toBe("");
+});
+
 test("share fetch: a read acquires nothing if the ACL on its topic is lost meanwhile", () => {
   const cluster = startQueue(earliest, 1, {
     authorization: { mode: "on", superUsers: [], allowsUnprotected: true },

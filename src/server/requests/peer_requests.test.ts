@@ -11,6 +11,7 @@ import { apis } from "../../wire/apis.ts";
 import { defaultOf } from "../../wire/layout.ts";
 import { PeerTransport } from "../peers/peers.ts";
 import { TimeSlices } from "../access/time_slices.ts";
+import { anonymousIdentity } from "../access/auth/identity.ts";
 import { AcquiredRecords } from "./acquired_records.ts";
 import { PeerRequests } from "./peer_requests.ts";
 import type { ApiRequest, RequestBody, RequestName, RequestResult } from "./request.ts";
@@ -328,4 +329,12 @@ test("server: a forwarded ShareFetch acquires a large batch only after both node
   const acquired = new AcquiredRecords(client.responses, "a");
   const result = await client.requests.send(target, { api: "ShareFetch", caller, body, acquired });
   expect([result.kind, acquiredCount]).toEqual(["busy", 3]);
+
+  // A login can end while the fetch waits for room.
+  const identity = { ...anonymousIdentity };
+  const last = { api: "ShareFetch", caller: { ...caller, identity }, body, acquired } as const;
+  const waiting = client.requests.send(target, last);
+  identity.isValid = () => false;
+  holder.resize(0);
+  expect([(await waiting).kind, acquiredCount]).toEqual(["revoked", 3]);
 });

@@ -106,6 +106,7 @@ export class PeerRequests implements PeerSink {
     let neededBytes = 0;
     for (let i = 0; i < roomChecksMax; i += 1) {
       if (request.signal?.aborted) return { kind: "canceled" };
+      if (request.caller.identity?.isValid() === false) return { kind: "revoked" };
       if (!acquired.reserve(neededBytes)) {
         await Bun.sleep(retryIntervalMs);
         continue;

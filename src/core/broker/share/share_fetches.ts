@@ -49,6 +49,7 @@ export interface FetchedPartition {
 
 interface Job {
   readonly call: Call<ShareFetchRequest>;
+  readonly isLoggedIn: () => boolean;
   readonly session: ShareSession;
   readonly parts: readonly FetchedPartition[];
   deadline: number;
@@ -141,6 +142,7 @@ export class ShareFetches {
     session.turn += 1;
     const job: Job = {
       call,
+      isLoggedIn: this.#host.access.watchLogin(call),
       session,
       parts,
       deadline: this.#host.now + Math.min(Math.max(0, maxWaitMs), fetchWaitMsMax),
@@ -367,9 +369,9 @@ export class ShareFetches {
   }
 
   /** A fetch can outlast its login and its ACL on the group. `#resolve` checks those on the topics. */
-  #isAuthorized({ call, session }: Job): boolean {
+  #isAuthorized({ call, isLoggedIn, session }: Job): boolean {
     const { authorizer } = this.#host.image;
-    if (call.identity?.isValid() === false) return false;
+    if (!isLoggedIn()) return false;
     return !authorizer.isEnabled || authorizer.isAllowed(call, "Read", "Group", session.group);
   }
 
