@@ -1,6 +1,7 @@
 import { expect, spyOn, test } from "bun:test";
 import embedded from "#native" with { type: "file" };
 import { library, libraryPath } from "../../storage/storage.ts";
+import { buildBatch } from "../../wire/records.ts";
 import { replacementDelayMs, WorkerPool } from "./worker_pool.ts";
 
 test("worker pool: a terminated worker counts against its owner until its thread ends", async () => {
@@ -78,6 +79,29 @@ test("worker pool: an owner whose task has cost a worker waits, and other owners
   expect(postMessage).toHaveBeenCalledTimes(1);
   expect(await delayed).toMatchObject({ kind: "ok" });
   pool.stop();
+}, 60_000);
+
+test("worker pool: consecutive tasks of an owner do not each wait for one that has used more time", async () => {
+  library(embedded);
+  const pool = new WorkerPool("batch", { setup: 1024 });
+  const task = { kind: "page", from: 0, countMax: 1, bytesMax: 1 };
+  const order: string[] = [];
+  const run = async (owner: string): Promise<void> => {
+    const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
+    await pool.run({ ...task, batch }, owner);
+    order.push(owner);
+  };
+  using clock = spyOn(performance, "now").mockReturnValue(0);
+  await run("heavy");
+  const slow = run("heavy");
+  clock.mockReturnValue(1000);
+  await slow;
+  order.length = 0;
+  const queued = [1, 2, 3].map(() => run("heavy"));
+  for (let i = 0; i < 3; i += 1) await run("light");
+  await Promise.all(queued);
+  pool.stop();
+  expect(order).toEqual(["heavy", "light", "light", "light", "heavy", "heavy"]);
 }, 60_000);
 
 test("worker pool: a worker that retains memory between tasks is replaced, and no task fails", async () => {

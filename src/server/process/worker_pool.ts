@@ -208,13 +208,17 @@ export class WorkerPool<Task extends object, Result> {
     let next: Queued<Task, Result> | undefined;
     let leastMs = Infinity;
     for (const [owner, queued] of this.#queue.heads()) {
-      const usedMs = this.#usedMs.get(owner) ?? 0;
+      const usedMs = this.#usedMsOf(owner);
       if (usedMs >= leastMs || this.#delayed.has(owner)) continue;
       if (this.#terminated.values().some((each) => each.owner === owner)) continue;
       if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
         [next, leastMs] = [queued, usedMs];
     }
     return next;
+  }
+
+  #usedMsOf(owner: string): number {
+    return this.#usedMs.get(owner) ?? 0;
   }
 
   #workersOf(owner: string): number {
@@ -232,7 +236,7 @@ export class WorkerPool<Task extends object, Result> {
         if (ms * factor < 1) this.#usedMs.delete(each);
         else this.#usedMs.set(each, ms * factor);
     }
-    this.#usedMs.set(owner, (this.#usedMs.get(owner) ?? 0) + now - startedAt);
+    this.#usedMs.set(owner, this.#usedMsOf(owner) + now - startedAt);
   }
 
   #start(resumeListeners: () => void): void {
@@ -260,7 +264,12 @@ export class WorkerPool<Task extends object, Result> {
       member.running.delete(id);
       if (isBloated) this.#remove(member);
       else this.#enforceLimits(member);
-      this.#dispatch();
+      // A request submits its next task only after this result. If the worker were taken by then, each
+      // of its tasks would wait for one of an owner that has used more time.
+      const waiting = this.#next()?.[1];
+      if (job && waiting && this.#usedMsOf(waiting.owner) > this.#usedMsOf(job.owner))
+        setImmediate(() => this.#dispatch());
+      else this.#dispatch();
     };
     worker.onerror = ({ message }) => this.#fail(member, message);
     // Untrusted input never reaches native code.
