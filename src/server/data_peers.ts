@@ -40,7 +40,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
       budget: host.budgets.peers,
       log,
     });
-    this.requests = new PeerRequests(this.#peers, host.budgets.responses, host.slices);
+    this.requests = new PeerRequests(this.#peers, host.budgets, host.slices);
     host.peers = this;
   }
 

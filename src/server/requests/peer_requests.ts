@@ -9,10 +9,11 @@
 import { PeerRequest, PeerRequestKind as Kind } from "../../../proto/records/peer_request.ts";
 import type { MessageOf } from "../../../proto/schema.ts";
 import { Budget } from "../../base/budget.ts";
-import { ownerOf } from "../../contracts/host/memory_plan.ts";
+import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
 import { assert } from "../../base/assert.ts";
 import { type NodeId, none } from "../../base/ids.ts";
 import {
+  gatewayRequestBytes,
   peerFrameBytesMax,
   peerPingsMissedMax,
   peerRequestsMax,
@@ -29,6 +30,7 @@ import { type AcquiredRecords, ForwardedRecords } from "./acquired_records.ts";
 import {
   admitResult,
   type ApiRequest,
+  bodyBytesOf,
   estimateSize,
   type FailureReason,
   failureReasons,
@@ -77,13 +79,19 @@ export class PeerRequests implements PeerSink {
   /** Executes incoming requests. While it is null, they fail as `unreachable`. */
   handler: RequestHandler | null = null;
   readonly #transport: PeerTransport;
+  readonly #requests: Budget;
   readonly #responses: Budget;
   readonly #slices: TimeSlices;
   readonly #peers = new Map<NodeId, PeerState>();
   #nextId = 1;
 
-  /** Adds the `request` channel to `listener`. Unsent responses are charged to `responses`. */
-  constructor(listener: PeerTransport, responses: Budget, slices: TimeSlices) {
+  /** Adds the `request` channel to `listener`. Waiting requests and unsent responses are charged. */
+  constructor(
+    listener: PeerTransport,
+    { requests, responses }: Pick<Budgets, "requests" | "responses">,
+    slices: TimeSlices,
+  ) {
+    this.#requests = requests;
     this.#slices = slices;
     this.#responses = responses;
     this.#transport = listener.addChannel("request", this);
@@ -248,19 +256,20 @@ export class PeerRequests implements PeerSink {
         ? new ForwardedRecords(this.#responses, owner, envelope.recordBytes, controller.signal)
         : null;
     const isDataPath = api.name === "Produce" || api.name === "Fetch";
+    const request = { api: api.name, body: body as RequestBody<RequestName>, caller }; // proof: decoded with the table of that API
     // One read from the socket can carry thousands of small requests with large responses.
-    if (!isDataPath && !this.#slices.tryStart(owner, true)) await this.#waitForSlice(owner);
+    const canStart =
+      isDataPath ||
+      this.#slices.tryStart(owner, true) ||
+      (await this.#waitToStart(request, controller.signal));
     // It takes arguments, because a closure would keep the result in memory while its frame waits.
     const measure = <A extends unknown[], T>(run: (...args: A) => T, ...args: A): T =>
       isDataPath ? run(...args) : this.#slices.measure(owner, () => run(...args));
-    const { name } = api;
-    const isRead = readApis.test(name);
+    const isRead = readApis.test(api.name);
     const submit = () =>
       handler.submit<RequestName>({
-        api: name,
+        ...request,
         version,
-        body: body as RequestBody<RequestName>, // proof: decoded with the table of that API
-        caller,
         signal: acquired?.signal ?? controller.signal,
         expectedEnd: envelope.expectedEnd,
         atMostOnce: envelope.atMostOnce,
@@ -274,7 +283,7 @@ export class PeerRequests implements PeerSink {
           return true;
         },
       });
-    const isAdmitted = !isRead || this.#responses.makeRoom(owner, 1);
+    const isAdmitted = canStart && (!isRead || this.#responses.makeRoom(owner, 1));
     let result: RequestResult = isAdmitted ? await measure(submit) : { kind: "busy" };
     // One read from the socket can carry enough requests to fill the whole response pool.
     const resultBytes = isRead ? estimateSize(result, true) : recordBytes;
@@ -305,6 +314,28 @@ export class PeerRequests implements PeerSink {
     if (serving.get(id) === controller) serving.delete(id);
     this.#responses.charge(owner, -chargedBytes);
     if (acquired) acquired.resize(0);
+  }
+
+  /**
+   * Waits for a time slice. Returns false if the owner has no room for the request, or if the peer
+   * cancels it. The peer then sends further ones, however long the owner's queue is.
+   */
+  async #waitToStart(request: ApiRequest, signal: AbortSignal): Promise<boolean> {
+    const owner = ownerOf(request.caller);
+    const bytes = gatewayRequestBytes + bodyBytesOf(request, this.#requests);
+    if (!this.#requests.makeRoom(owner, bytes)) return false;
+    this.#requests.charge(owner, bytes);
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const cancelWait = this.#slices.wait(owner, resolve);
+    const cancel = (): void => {
+      cancelWait();
+      resolve();
+    };
+    signal.addEventListener("abort", cancel);
+    await promise;
+    signal.removeEventListener("abort", cancel);
+    this.#requests.charge(owner, -bytes);
+    return !signal.aborted;
   }
 
   #waitForSlice(owner: string): Promise<void> {
