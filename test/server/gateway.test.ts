@@ -216,6 +216,18 @@ test("gateway: a receive reserves its lists of partitions", async () => {
   expect(reserve.mock.calls).toEqual([[8000]]);
 });
 
+test("gateway: a receive whose client has already disconnected acquires nothing", async () => {
+  using requestAt = spyOn(Session.prototype, "requestAt");
+  using next = spyOn(Receive.prototype, "next");
+  await handle("/v1/groups/queue/receive", {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ topic: "narrow" }),
+    signal: AbortSignal.abort(),
+  });
+  expect([next.mock.calls.length, requestAt.mock.calls.length]).toEqual([1, 0]);
+});
+
 test("admin: one limit covers the assignments of all members of a group", async () => {
   const memberAssignment = Buffer.alloc(13 + 4 * 60_000);
   memberAssignment.write("000000000001000174", "hex");

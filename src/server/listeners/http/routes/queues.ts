@@ -107,7 +107,8 @@ export function queueRoutes(gateway: Gateway) {
       async ({ session, request, params, query, body, disableTimeout }) => {
         disableTimeout();
         const receive = new Receive(session, params.group, body.topic);
-        request.signal.addEventListener("abort", () => receive.stop());
+        if (request.signal.aborted) receive.stop();
+        else request.signal.addEventListener("abort", () => receive.stop());
         try {
           const result = await receive.next(body.maxRecords ?? 1, body.waitMs ?? 0);
           if (result === null) return Response.json({ records: [], expiresAt: null });
