@@ -17,7 +17,7 @@ export function traceparentOf({ topics }: ProduceRequest): string | null {
   if (!batch || batch.byteLength <= batchHeaderBytes || batchCodec(batch) !== Codec.none)
     return null;
   const records = batch.subarray(batchHeaderBytes);
-  const cursor = new RecordCursor(batch, records);
+  const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
   if (!cursor.next() || cursor.headerCount === 0) return null;
   const fields = new Varints();
   fields.reset(records);
