@@ -20,6 +20,8 @@ export interface Quota {
   readonly limit: number;
   /** Clients with the same group share the limit. */
   readonly group: string;
+  /** What the group is named after. A pair of a user and a client id counts as `client-id`. */
+  readonly scope: "user" | "client-id" | "ip";
 }
 
 export class QuotaTable {
@@ -61,7 +63,7 @@ export class QuotaTable {
         const group =
           (userPart === absent ? absent : partOf(user)) +
           (clientPart === absent ? absent : partOf(clientId));
-        return { limit, group };
+        return { limit, group, scope: clientPart === absent ? "user" : "client-id" };
       }
     return null;
   }
@@ -69,7 +71,7 @@ export class QuotaTable {
   ofAddress(ip: string): Quota | null {
     const entry = this.entries.get(entityKey({ ip })) ?? this.entries.get(entityKey({ ip: null }));
     const limit = entry?.values.get("connection_creation_rate");
-    return limit === undefined ? null : { limit, group: ip };
+    return limit === undefined ? null : { limit, group: ip, scope: "ip" };
   }
 }
 

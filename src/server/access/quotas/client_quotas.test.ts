@@ -90,6 +90,20 @@ test("quotas: a flood of keys evicts idle buckets and keeps active ones", () => 
   expect([limiter.delayMs("idle"), limiter.delayMs("active")]).toEqual([0, bucketsMax]);
 });
 
+test("quotas: a flood of client ids does not clear the debt of a user or an address", () => {
+  const { set, quotas } = setUp();
+  set({ user: "alice" }, { [key]: 1000 });
+  set({ ip: null }, { connection_creation_rate: 1 });
+  set({ clientId: null }, { request_percentage: 50 });
+  quotas.chargeBytes(alice, key, 1_010_000);
+  for (let i = 0; i < 12; i += 1) quotas.admitConnection(alice.clientAddress);
+  for (let i = 0; i < bucketsMax; i += 1) quotas.chargeTime({ ...alice, clientId: `${i}` }, 0.01);
+  expect([quotas.throttleMs(alice, key), quotas.admitConnection(alice.clientAddress)]).toEqual([
+    1_000_000,
+    null,
+  ]);
+});
+
 test("quotas: a throttled consumer is remembered by its client id and address, for a while", () => {
   const { clock, set, quotas } = setUp();
   set({ user: "alice" }, { consumer_byte_rate: 1000, producer_byte_rate: 1000 });

@@ -25,7 +25,8 @@ export class ClientQuotas {
   readonly violations = new Map<QuotaKey, number>(quotaKeys.map((key) => [key, 0]));
   readonly #image: ClusterImage;
   readonly #burstSeconds: number;
-  readonly #limiter: RateLimiter;
+  /** Separate, so that a flood of client ids or addresses cannot evict the debt of a user. */
+  readonly #limiters: Readonly<Record<Quota["scope"], RateLimiter>>;
   readonly #now: () => number;
   /** By `clientKey`, least recently throttled first. */
   readonly #throttled = new NameMap<
@@ -38,7 +39,8 @@ export class ClientQuotas {
     this.#image = image;
     this.#now = now;
     this.#burstSeconds = windows * image.configs.brokerNumber("quota.window.size.seconds");
-    this.#limiter = new RateLimiter(1000 * this.#burstSeconds, now);
+    const newLimiter = () => new RateLimiter(1000 * this.#burstSeconds, now);
+    this.#limiters = { user: newLimiter(), "client-id": newLimiter(), ip: newLimiter() };
   }
 
   /** False if the cluster has no quotas, so that nothing needs to be measured. */
@@ -92,7 +94,8 @@ export class ClientQuotas {
   admitConnection(address: string): number | null {
     const key = "connection_creation_rate";
     const ofAddress = this.isActive ? this.#image.quotas.ofAddress(address) : null;
-    const ofNode = {
+    const ofNode: Quota = {
+      scope: "ip",
       group: "node",
       limit: Math.max(1, this.#image.configs.brokerNumber("max.connection.creation.rate")),
     };
@@ -116,16 +119,16 @@ export class ClientQuotas {
   /** Returns the resulting delay. */
   #charge(key: QuotaKey, quota: Quota | null, amount: number): number {
     if (quota === null) return 0;
-    this.#limiter.charge(bucketOf(key, quota), amount, quota.limit);
+    this.#limiters[quota.scope].charge(bucketOf(key, quota), amount, quota.limit);
     const delayMs = this.#delayMs(key, quota);
     if (delayMs > 0) this.violations.set(key, (this.violations.get(key) ?? 0) + 1);
     return delayMs;
   }
 
   #delayMs(key: QuotaKey, quota: Quota | null): number {
-    return quota === null
-      ? 0
-      : Math.min(throttleMsMax, Math.floor(this.#limiter.delayMs(bucketOf(key, quota))));
+    if (quota === null) return 0;
+    const delayMs = this.#limiters[quota.scope].delayMs(bucketOf(key, quota));
+    return Math.min(throttleMsMax, Math.floor(delayMs));
   }
 }
 
