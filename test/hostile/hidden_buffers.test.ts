@@ -2,10 +2,11 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
-import { http2Frame, http2Requests, messageHeader, openWebSocket } from "./attacks.ts";
+import { http2Frame, http2Requests, messageHeader, openWebSocket, rpc } from "./attacks.ts";
 import { call, poolsOf, settingsFor, type Target, targetOf, userOf } from "./target.ts";
 
 let server: Server;
@@ -45,6 +46,30 @@ test.each([
     socket.destroy();
   }
   await until("they are released", async () => (await heldBy("logins", address)) === 0);
+});
+
+test.each([
+  [1, true],
+  [256, false],
+])("memory: a gRPC call with unread frames of %d bytes is reset: %p", async (size, isReset) => {
+  const settings = { initialWindowSize: 0 };
+  const session = connectHttp2(`http://127.0.0.1:${target.grpc}`, { settings });
+  // The call fails without reading its message, and the error cannot be sent.
+  const headers = { "content-type": "application/json", "content-encoding": "unknown" };
+  const stream = session.request({ ...rpc("admin", "GetMetadata"), ...headers });
+  try {
+    await once(
+      stream.on("error", () => {}),
+      "response",
+    );
+    for (let i = 0; i < 200 && !stream.closed; i += 1) {
+      stream.write(Buffer.alloc(size));
+      await new Promise((resolve) => session.ping(resolve));
+    }
+    expect(stream.closed).toBe(isReset);
+  } finally {
+    session.destroy();
+  }
 });
 
 test("memory: small WebSocket messages do not hide an unfinished one", async () => {

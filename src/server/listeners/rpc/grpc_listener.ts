@@ -7,6 +7,7 @@ import {
   type Http2ServerResponse,
   type IncomingHttpHeaders,
   type ServerHttp2Session,
+  type ServerHttp2Stream,
 } from "node:http2";
 import { createServer, type Server, type Socket } from "node:net";
 import {
@@ -58,6 +59,9 @@ const freePiecesPerTurn = 32;
  * have its login, without which the messages of a burst of new connections would overflow `logins`.
  */
 const openingPiecesMax = 4;
+/** A call may send this many DATA frames, and one more for each `bytesPerDataFrame` of its message. */
+const freeDataFrames = 128;
+const bytesPerDataFrame = 256;
 const frameBytesMin = 10;
 const contentTypeCharsMax = 64;
 const messageCharsMax = 4096;
@@ -120,6 +124,7 @@ export class GrpcListener {
       session.on("stream", (stream, headers) => {
         // The default listener would keep a copy of the trailers, which no call reads.
         stream.removeAllListeners("trailers").on("trailers", checkNames);
+        limitDataFrames(stream, () => gateway.countRejection("gRPC message in tiny frames", ""));
         checkNames(headers);
       });
     });
@@ -302,6 +307,24 @@ export class GrpcListener {
 }
 
 type RelayMethods = Pick<FrameRelay, "addOutput" | "endWait">;
+
+/**
+ * Resets a call that sends its message in tiny frames. A stream keeps a buffer for each frame until the
+ * method reads it, which it may never do, and flow control limits only their bytes.
+ */
+function limitDataFrames(stream: ServerHttp2Stream, onExceeded: () => void): void {
+  const push = stream.push.bind(stream);
+  let framesLeft = freeDataFrames;
+  stream.push = (chunk: Buffer | null): boolean => {
+    if (chunk === null) return push(chunk);
+    if (stream.destroyed) return false;
+    framesLeft += chunk.length / bytesPerDataFrame - 1;
+    if (framesLeft >= 0) return push(chunk);
+    onExceeded();
+    stream.destroy();
+    return false;
+  };
+}
 
 /** Null if the authority, the path or a header is invalid. */
 function callOf(request: Http2ServerRequest, response: Http2ServerResponse) {
