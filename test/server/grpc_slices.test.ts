@@ -30,6 +30,7 @@ test("rpc: a new connection logs in during a busy turn, and its frames leave the
   // The turn never ends, and has no slices left.
   Object.defineProperty(gateway, "endOfTurn", { value: new Promise(() => {}) });
   using _ = spyOn(host.slices, "tryStart").mockReturnValue(false);
+  using wait = spyOn(host.slices, "wait");
   const { logins, requests } = gateway.budgets;
   try {
     // The first user takes the turn's free pieces.
@@ -38,6 +39,7 @@ test("rpc: a new connection logs in during a busy turn, and its frames leave the
       socket.resume().write(http2Requests(40, rpc(user, "Produce"), new Uint8Array(1000)));
       await until(`${user} has logged in`, () => requests.heldBy(`User:${user}`) > 0);
       expect(logins.used).toBe(0);
+      expect(wait.mock.calls.map(([owner]) => owner)).toContain(`frames of User:${user}`);
     }
   } finally {
     grpc.stopAccepting();

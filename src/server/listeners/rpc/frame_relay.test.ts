@@ -62,12 +62,14 @@ test("frame relay: too many calls in one read close the connection", () => {
 });
 
 test("frame relay: too many frames of any type in one read close the connection", () => {
-  const { receive, state } = start();
+  const { receive, state, parts } = start();
   const burst = Buffer.alloc(framesPerReadMax * data.length, data);
   for (const bytes of [preface, burst, burst]) receive(bytes);
-  expect(state.isFlooded).toBe(false);
+  const parsedBytes = preface.length + 2 * burst.length;
+  expect([state.isFlooded, Buffer.concat(parts).length]).toEqual([false, parsedBytes]);
   receive(Buffer.concat([burst, data]));
   expect(state.isFlooded).toBe(true);
+  expect(Buffer.concat(parts).length).toBeLessThanOrEqual(parsedBytes + burst.length);
 });
 
 test("frame relay: pieces wait for time slices in order, and are charged meanwhile", async () => {
