@@ -5,7 +5,6 @@ import { TcpSockets } from "../../storage/storage.ts";
 import {
   AcceptWatchdog,
   countAccept,
-  pinPort,
   SharedListeners,
   unchangedChecksMax,
 } from "./accept_limit.ts";
@@ -63,18 +62,6 @@ test("accept limit: a suspended listener can be stopped, and its descriptor reus
   expect(files.every((file) => fstatSync(file).isFile())).toBe(true);
   for (const file of files) closeSync(file);
   Bun.listen({ hostname: "127.0.0.1", port, socket: { data() {} } }).stop();
-});
-
-test("accept limit: an HTTP server keeps its port while it is suspended", () => {
-  using server = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => new Response() });
-  const port = server.port ?? 0;
-  pinPort(server);
-  const sockets = TcpSockets.open();
-  const [listener] = sockets?.listenersOn([port]) ?? [];
-  const resume = sockets?.suspendListener(listener?.descriptor ?? -1);
-  const during = [server.url.port, server.port];
-  resume?.();
-  expect(during).toEqual(["0", port]);
 });
 
 test.each([

@@ -30,14 +30,6 @@ function endTurn(): void {
   suspended.clear();
 }
 
-/**
- * Call for each HTTP server that has started. Bun reads `port` from the descriptor every time, and so
- * reports 0 during a suspension. Requests would then match no connection, and escape every share.
- */
-export function pinPort(server: { readonly port: number | undefined }): void {
-  Object.defineProperty(server, "port", { value: server.port });
-}
-
 /** `SharedListeners.memory` has a lock, whether the data thread waits for it, and the listeners. */
 const [lockAt, isWantedAt, countAt, descriptorsAt] = [0, 1, 2, 3];
 const sharedListenersMax = 1024;

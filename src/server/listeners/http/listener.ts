@@ -6,7 +6,6 @@ import { formatAddress } from "../../../base/address.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { shuttingDown } from "../../gateway/problems.ts";
-import { pinPort } from "../../sockets/accept_limit.ts";
 import { createApi, createRegistryApi } from "./api.ts";
 import { OriginCheck } from "./origin_check.ts";
 import type { Monitoring } from "./routes/monitoring.ts";
@@ -75,7 +74,6 @@ export class HttpListener {
       ...(tls !== null && { tls }),
     });
     if (server === null) throw new Error("the HTTP server did not start");
-    pinPort(server);
     this.#servers.add(server);
     return server;
   }

@@ -6,7 +6,6 @@ import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
-import { pinPort } from "../../sockets/accept_limit.ts";
 import { authentication } from "./authentication.ts";
 import { trackRequests } from "./responses.ts";
 import { metricsGuard } from "./route_group.ts";
@@ -44,7 +43,6 @@ export function startMetricsListener(
       ...(tls !== null && { tls }),
     });
     if (server === null) throw new Error("the metrics server did not start");
-    pinPort(server);
     return server;
   };
   let current = listen(address.port, initialTls);

@@ -160,10 +160,17 @@ type Handler = (request: Request) => Response | undefined | Promise<Response | u
 
 /** Makes every request of `app` wait for its time slice, and release its memory at the end. */
 export function trackRequests(
-  app: { readonly server: Elysia["server"]; wrap(wrapper: never): unknown },
+  app: {
+    readonly server: Elysia["server"];
+    onStart(handler: () => void): unknown;
+    wrap(wrapper: never): unknown;
+  },
   gateway: Gateway,
 ): void {
   const { budgets, sockets } = gateway;
+  // Bun reads `port` from the descriptor every time, and so reports 0 while the listener is suspended
+  // (see accept_limit.ts). Requests would then match no connection, and escape every share.
+  app.onStart(() => Object.defineProperty(app.server, "port", { value: app.server?.port }));
   /** By owner, the characters of long URLs since this turn of the event loop became long. */
   const urlChars = new NameMap<string, number>();
   const finish = (
