@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { Elysia } from "elysia";
 import { nodeId, noTopicId } from "../../src/base/ids.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
-import { TimeSlices } from "../../src/server/access/time_slices.ts";
+import { type SliceHost, TimeSlices } from "../../src/server/access/time_slices.ts";
 import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
 import { awaitCoordinator } from "../../src/server/gateway/groups/requests.ts";
 import { busy } from "../../src/server/gateway/problems.ts";
@@ -31,10 +31,11 @@ test("gateway: in a long turn, each owner skips a time slice at most 16 times", 
 });
 
 /** The node's own slices have a clock that stands still. */
-function useRealSlices(): Disposable {
-  const { slices } = host;
-  host.slices = new TimeSlices({ now: () => host.now(), defer: (run) => void setImmediate(run) });
-  return { [Symbol.dispose]: () => void (host.slices = slices) };
+function useRealSlices(defer: SliceHost["defer"] = (run) => void setImmediate(run)): Disposable {
+  const { slices, largeSlices } = host;
+  host.slices = new TimeSlices({ now: () => host.now(), defer });
+  host.largeSlices = new TimeSlices({ now: () => host.now(), defer });
+  return { [Symbol.dispose]: () => void Object.assign(host, { slices, largeSlices }) };
 }
 
 test("gateway: the only owner's loop of local requests lets the event loop run", async () => {
@@ -175,6 +176,9 @@ test("gateway: concurrent polls take time slices, and reserve their copies", asy
 const longWork = { user: 110_000, system: 0 };
 
 test("gateway: after long work, only the same owner's large work waits", async () => {
+  using _slices = useRealSlices(
+    (run, delayMs) => void (delayMs === 0 ? setImmediate(run) : setTimeout(run, delayMs)),
+  );
   const order: string[] = [];
   using usage = spyOn(process, "threadCpuUsage");
   const work = async (name: string, owner: string, bytes: number): Promise<void> => {
@@ -185,6 +189,7 @@ test("gateway: after long work, only the same owner's large work waits", async (
     Bun.sleepSync(110);
   };
   const queued = [work("long", "a", 1e6), work("next", "a", 1e6)];
+  await queued[0];
   await new Promise(setImmediate);
   await Promise.all([work("small", "a", 1), work("other", "b", 1e6), ...queued]);
   expect([order[0], order[3]]).toEqual(["long", "next"]);
@@ -206,13 +211,13 @@ test.each([
   ],
   ["result", () => handle("/topics/wide/partitions")],
 ])("gateway: a large %s waits while its owner rests", async (_, send) => {
-  const owners = [writer.owner, ""];
-  await Promise.all(owners.map(async (owner) => gateway.sliceFor(owner, 1e6)));
   const rests: (() => void)[] = [];
-  {
+  using _slices = useRealSlices(
+    (run, delayMs) => void (delayMs === 0 ? setImmediate(run) : rests.push(run)),
+  );
+  for (const owner of [writer.owner, ""]) {
+    await gateway.sliceFor(owner, 1e6);
     using _usage = spyOn(process, "threadCpuUsage").mockReturnValue(longWork);
-    using _timer = spyOn(globalThis, "setTimeout").mockImplementation(((end: () => void) =>
-      rests.push(end)) as never);
     await new Promise((resolve) => process.nextTick(resolve));
   }
   const response: Promise<unknown> = send();

@@ -13,6 +13,8 @@ const activeMs = 1000;
 const lateTickMs = 100;
 /** After a request that takes at least `min`, its owner waits for as long again, up to `max`. */
 const restMs = { min: 50, max: 1000 } as const;
+/** Replaces `restMs.min` for `takeMeasured`, in CPU time. */
+const restCpuMsMin = 100;
 /** Waiting requests that one turn can start. */
 const startsPerTurn = 64;
 
@@ -83,14 +85,35 @@ export class TimeSlices {
     const start = this.#clock();
     const result = run();
     const ms = this.#clock() - start;
-    if (ms < restMs.min || this.#resting.has(owner)) return result;
+    if (ms >= restMs.min) this.#rest(owner, ms);
+    return result;
+  }
+
+  /**
+   * Like `measure`, for work that continues in the caller's promises. It always waits, so that the work
+   * runs in a callback of its own.
+   */
+  async takeMeasured(owner: string): Promise<void> {
+    // This schedules the turn that ends the wait.
+    this.tryStart(owner, true);
+    await new Promise<void>((resolve) => void this.wait(owner, resolve));
+    const [start, usage] = [this.#clock(), process.threadCpuUsage()];
+    // From a promise, this runs once no other promise can continue.
+    process.nextTick(() => {
+      // By the clock, an ordinary batch of 10,000 records would count as long on a busy machine.
+      const { user, system } = process.threadCpuUsage(usage);
+      if ((user + system) / 1000 > restCpuMsMin) this.#rest(owner, this.#clock() - start);
+    });
+  }
+
+  #rest(owner: string, ms: number): void {
+    if (this.#resting.has(owner)) return;
     this.#resting.add(owner);
     const endRest = (): void => {
       this.#resting.delete(owner);
       if (this.#started.size === 0) this.#endTurn();
     };
     this.#host.defer(endRest, Math.min(ms, restMs.max));
-    return result;
   }
 
   #isTickLate(): boolean {

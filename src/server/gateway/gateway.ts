@@ -45,7 +45,6 @@ const burstMax = 8;
 const skippedSlicesMax = 16;
 /** Work on more bytes than this can take many time slices. */
 const largeWorkBytes = 64 * 1024;
-const restMsMax = 1000;
 
 export class Gateway {
   readonly log: Log;
@@ -78,8 +77,6 @@ export class Gateway {
   #burstSize = 0;
   /** By owner, the requests that have started without a time slice since this turn became long. */
   readonly #skippedSlices = new NameMap<string, number>();
-  /** By owner: resolves when its last large piece of work, and the rest after it, have ended. */
-  readonly #largeWork = new NameMap<string, Promise<void>>();
   /** When this turn started its first request, in monotonic ms, and the end of the turn. */
   #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
 
@@ -149,29 +146,9 @@ export class Gateway {
     return bytes > largeWorkBytes ? this.#takeLargeSlice(owner) : this.nextSlice(owner);
   }
 
-  /**
-   * Another owner's request needs several turns, and would wait for one long piece of work in each. So
-   * after such a piece, the owner's next large one waits for as long again. `TimeSlices.measure` does
-   * that for Kafka requests, but this work continues in the caller's promises.
-   */
   async #takeLargeSlice(owner: string): Promise<void> {
-    const previous = this.#largeWork.get(owner);
-    const { promise, resolve } = Promise.withResolvers<void>();
-    this.#largeWork.set(owner, promise);
-    await previous;
     await this.nextSlice(owner);
-    const [start, usage] = [performance.now(), process.threadCpuUsage()];
-    const end = (): void => {
-      if (this.#largeWork.get(owner) === promise) this.#largeWork.delete(owner);
-      resolve();
-    };
-    // From a promise, this runs once no other promise can continue.
-    process.nextTick(() => {
-      // By the clock, an ordinary batch of 10,000 records would count as long on a busy machine.
-      const { user, system } = process.threadCpuUsage(usage);
-      if ((user + system) / 1000 <= longTurnMs) return end();
-      setTimeout(end, Math.min(performance.now() - start, restMsMax));
-    });
+    await this.#host.largeSlices.takeMeasured(owner);
   }
 
   get isTurnLong(): boolean {

@@ -144,6 +144,8 @@ export class Host implements Effects {
   readSlices = new TimeSlices(this);
   /** Likewise, or a partition would get one deferred Produce per round of its owner's connections. */
   readonly deferredSlices = new TimeSlices(this);
+  /** For large HTTP and RPC bodies and results, so that the rest after one does not delay small ones. */
+  largeSlices = new TimeSlices(this);
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
