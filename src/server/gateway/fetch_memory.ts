@@ -95,8 +95,8 @@ export class FetchMemory {
     if (this.#isClosed && !this.#budget.canCharge(this.#owner, bytes)) throw busy();
   }
 
-  /** Adds to the charge of the current page. */
-  holdMore(bytes: number): void {
-    if (!this.#isClosed) this.#claim.resize(this.#claim.amount + bytes);
+  /** Replaces the charge of the current page and its fetch. */
+  holdOnly(bytes: number): void {
+    if (!this.#isClosed) this.#claim.resize(bytes);
   }
 }

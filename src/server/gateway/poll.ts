@@ -180,9 +180,12 @@ export class Poll {
     return page;
   }
 
-  /** Charges what the caller has made of the last page, until it reads the next one or stops. */
+  /**
+   * Charges what the caller has made of the last page in place of that page, until it reads the next
+   * one or stops. The caller must not use the page again, or it would stay in memory.
+   */
   holdRendered(bytes: number): void {
-    this.#memory.holdMore(bytes);
+    this.#memory.holdOnly((this.#unread.length > 0 ? this.#fetchedBytes : 0) + bytes);
   }
 
   async #refill(waitMs: number): Promise<void> {

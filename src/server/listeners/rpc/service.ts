@@ -205,7 +205,10 @@ async function* consume(
       next = formatPositions(positions);
       if (request.untilEnd && next === previous) return;
       remaining -= page.count;
-      yield await renderPage(session, page, { kind: "rpc", next, isJson });
+      const message = await renderPage(session, page, { kind: "rpc", next, isJson });
+      // The listener charges only its own copies.
+      poll.holdRendered(message.length);
+      yield message;
     }
   } finally {
     context.signal.removeEventListener("abort", close);

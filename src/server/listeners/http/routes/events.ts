@@ -56,6 +56,8 @@ export function streamEvents(
         const layout = { kind: "events", positions: new Map(poll.positions) } as const;
         const page = await poll.next(poll.streamRecordsMax, eventPingMs);
         events = await renderPage(session, page, layout, formats);
+        // `respondStream` charges the events.
+        poll.holdRendered(0);
       } catch (error) {
         close();
         const problem = toProblem(error, gateway.log);
