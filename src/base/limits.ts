@@ -540,7 +540,10 @@ export const peerHandshakeMs = 5000;
 export const peerWriteTimeoutMs = 5000;
 /** Idle time after which TCP keep-alive probes a peer connection. */
 export const peerIdleMsMax = 10_000;
-/** Unauthenticated peer connections. A new one evicts the oldest of the address with the most. */
+/**
+ * Unauthenticated peer connections. A new one evicts the oldest of the address with the most, not
+ * counting four for the address of each peer.
+ */
 export const peerUnauthenticatedMax = 64;
 /** Memory for the certificates of those connections, for each port. */
 export const peerHandshakeBytesMax = 4 * 1024 * 1024;

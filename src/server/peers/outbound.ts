@@ -5,7 +5,7 @@
 
 import { connect as connectTcp } from "node:net";
 import type { Socket } from "bun";
-import { formatAddress } from "../../base/address.ts";
+import { formatAddress, unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
   peerFrameBytesMax,
@@ -62,6 +62,8 @@ export class OutboundConnection implements FrameSink {
   /** The reconnect timer or the handshake timeout. */
   #timer: Timer | null = null;
   #backoffMs = peerReconnectMsMin;
+  /** The IP address that the last TCP connection reached. */
+  remoteAddress: string | null = null;
   /** The node that last authenticated at this address. */
   lastNode: NodeId | null = null;
   /** Cleared when `lastNode` appears at another address, because it may have moved there. */
@@ -187,6 +189,7 @@ export class OutboundConnection implements FrameSink {
 
   #onOpen(socket: OutboundSocket, attempt: Attempt): void {
     this.#socket = socket;
+    if (socket.remoteAddress) this.remoteAddress = unmapAddress(socket.remoteAddress);
     if (!isTrusted(this.#transport.self, socket.remoteAddress))
       return this.#handleRejection("secret");
     this.#state = "handshaking";

@@ -397,6 +397,24 @@ test("server: a flood from one address does not evict the handshake of another",
   for (const socket of sockets) socket.destroy();
 });
 
+test("server: a flood from many addresses does not evict a handshake from a node's address", async () => {
+  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.setPeers([peer.address]);
+  await until("up", () => local.events.length === 1);
+  const closed: string[] = [];
+  const sockets: Socket[] = [];
+  for (let i = 0; i <= 2 * peerUnauthenticatedMax; i += 1) {
+    const localAddress = `127.${i}.0.1`;
+    const socket = connectTcp({ host: "127.0.0.1", port: local.peers.port, localAddress });
+    sockets.push(socket.on("error", () => {}));
+    socket.resume().on("close", () => closed.push(localAddress));
+    await once(socket, "connect");
+  }
+  await until("the excess is evicted", () => closed.length > peerUnauthenticatedMax);
+  expect(closed.slice(0, peerUnauthenticatedMax)).not.toContain(peer.address.host);
+  for (const socket of sockets) socket.destroy();
+});
+
 /** Starts a peer that completes the handshake and then stops reading. */
 function stalledPeer(): PeerAddress {
   const self = {

@@ -6,6 +6,7 @@
 // and callers must resend. Nothing is queued for a disconnected peer, and send buffers are bounded.
 
 import type { TCPSocketListener } from "bun";
+import { unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Budget, type Claim } from "../../base/budget.ts";
 import { peerHandshakeBytesMax, peerUnauthenticatedMax } from "../../base/limits.ts";
@@ -35,9 +36,11 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   /** Authenticated outbound connections. */
   readonly #up = new Map<NodeId, OutboundConnection>();
   readonly #unauthenticated: Map<InboundConnection, Claim>;
-  /** By remote address, so that a flood cannot evict the handshakes of a node. */
-  readonly #handshakes = new Budget(peerUnauthenticatedMax);
-  readonly #handshakeMemory = new Budget(peerHandshakeBytesMax);
+  readonly #isPeerAddress = (address: string): boolean =>
+    this.#outbound.values().some(({ remoteAddress }) => remoteAddress === address);
+  /** By remote address. Peers are privileged, because a flood can use a new address each time. */
+  readonly #handshakes = new Budget(peerUnauthenticatedMax, this.#isPeerAddress);
+  readonly #handshakeMemory = new Budget(peerHandshakeBytesMax, this.#isPeerAddress);
   /** Further channels on the same listener. They follow this transport's peer list. */
   readonly #channels: PeerTransport[] = [];
   readonly #inbound = new Map<NodeId, InboundConnection>();
@@ -261,7 +264,9 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   #accept(socket: InboundSocket): void {
     const inbound = new InboundConnection(this, socket);
     socket.data = inbound;
-    const slot = this.#handshakes.claim(socket.remoteAddress, () => inbound.close());
+    // A connection that was reset in the backlog has no address.
+    const address = unmapAddress(socket.remoteAddress ?? "");
+    const slot = this.#handshakes.claim(address, () => inbound.close());
     this.#unauthenticated.set(inbound, slot);
     slot.resize(1);
   }
