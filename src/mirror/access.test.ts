@@ -58,3 +58,35 @@ test("mirror: an Allow is never in the destination without the Deny that limits 
   await copy();
   expect(destination.size).toBe(0);
 });
+
+test.each([
+  ["add", "Deny"],
+  ["remove", "Allow"],
+] as const)(
+  "mirror: failing to %s one %s leaves no Allow without its Deny",
+  async (action, failing) => {
+    const deny = aclOf("User:a", "Deny");
+    const source = [aclOf("User:*"), deny];
+    const destination = new Set<Acl>();
+    const kind: typeof acls = {
+      ...acls,
+      list: async (cluster) => [...(cluster as unknown as Acl[])],
+      add: async (_, entries) => entries.map((entry) => destination.add(entry)),
+      remove: async (_, entries) => entries.map((entry) => destination.delete(entry)),
+    };
+    const apply = kind[action].bind(kind);
+    // The entries of a request succeed or fail independently.
+    kind[action] = async (cluster, entries) => {
+      const accepted = entries.filter(({ permission }) => permission !== failing);
+      await apply(cluster, accepted);
+      if (accepted.length < entries.length) throw new Error("rejected");
+    };
+    const copy = entryCopier(kind, { source, destination } as unknown as Clusters, () => {});
+    if (action === "remove") {
+      await copy();
+      source.length = 0;
+    }
+    expect(await copy().catch(String)).toBe("Error: rejected");
+    expect(destination.size === 0 || destination.has(deny)).toBe(true);
+  },
+);

@@ -67,12 +67,16 @@ export function entryCopier<T>(
     const removed = extra.filter(([key]) => seen.has(key));
     seen = new NameSet([...wanted.keys(), ...removed.map(([key]) => key)]);
     const apply = async (entries: [string, T][], action: "add" | "remove", verb: string) => {
-      // Each request takes effect at once, so a Deny is added before the Allows, and removed after them.
-      const isLate = (entry: T) => Number(kind.isGrant(entry) === (action === "add"));
-      const all = entries.map(([, entry]) => entry).sort((a, b) => isLate(a) - isLate(b));
-      for (let from = 0; from < all.length; from += entriesPerRequest)
-        await kind[action](destination, all.slice(from, from + entriesPerRequest));
-      if (all.length > 0) log(`${verb} ${plural(all.length, kind.noun)}`);
+      // A Deny is added before the Allows, and removed after them. They never share a request, because
+      // its entries succeed or fail independently.
+      for (const isGrant of action === "add" ? [false, true] : [true, false]) {
+        const all = entries
+          .map(([, entry]) => entry)
+          .filter((each) => kind.isGrant(each) === isGrant);
+        for (let from = 0; from < all.length; from += entriesPerRequest)
+          await kind[action](destination, all.slice(from, from + entriesPerRequest));
+      }
+      if (entries.length > 0) log(`${verb} ${plural(entries.length, kind.noun)}`);
     };
     await apply(added, "add", "copied").catch(async (error: unknown) => {
       // An entry that the destination rejects must not keep revoked access alive.
