@@ -284,3 +284,28 @@ test("recovery: partitions share the memory for batches, and continue without it
   node.replicator.remove(slot);
   expect(memory.bytes).toBe(0);
 });
+
+test("recovery: one that cannot finish sealing releases the memory that a late batch needs", () => {
+  const node = new Fixture(null, { recoveryBytesMax: 10 });
+  const [stuck, slow] = [slot, slotOf(1)];
+  const tick = (count: number) => {
+    for (let i = 0; i < count; i += 1) node.tick();
+  };
+  for (const each of [stuck, slow]) {
+    node.apply(recovering, each);
+    node.receive(0, { ...sealed(), slot: each });
+    node.receive(2, { ...sealed(0), slot: each });
+  }
+  tick(8);
+  node.receive(2, { ...batchResponse, slot: stuck });
+  // Each transfer takes so long that recovery has returned to sealing.
+  for (let round = 0; round < 10; round += 1) {
+    tick(8);
+    node.receive(2, { ...batchResponse, slot: slow });
+    tick(1);
+    node.receive(2, { ...sealed(0), slot: slow });
+    for (const { kind } of node.takeSent())
+      if (kind === "recovery-store") node.receive(0, { ...stored, slot: slow });
+  }
+  expect(node.proposals[0]).toMatchObject({ kind: "commit-seal", slot: slow, end: 1 });
+});

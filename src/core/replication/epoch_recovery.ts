@@ -74,6 +74,8 @@ export interface RecoveryMemory {
 
 /** After this many requests without a response, recovery stops relying on a node. */
 const attemptsMax = 5;
+/** Sealing can wait forever, so after this many retries it gives up its batches if memory is short. */
+const sealingRetriesMax = 10 * attemptsMax;
 
 /**
  * With `lossPossible`, no member has the next batch but too few can prove that it was never
@@ -96,6 +98,8 @@ export class EpochRecovery {
   private epochs: PartitionEpochs;
   /** Retries in the state `repairing`. */
   private retries = 0;
+  /** Consecutive retries in the state `sealing`, since a batch last arrived. */
+  private sealingRetries = 0;
   private readonly responses = new Map<NodeId, Sealed>();
   private tail: TailBatch[] = [];
   /** Replaces `responses` and `tail` in the state `committing`. */
@@ -189,6 +193,11 @@ export class EpochRecovery {
     if (now - this.sentAt < this.limits.retryIntervalMs + transferMs) return false;
     this.sentAt = now;
     this.sentBytes = 0;
+    this.sealingRetries = this.state === "sealing" ? this.sealingRetries + 1 : 0;
+    if (this.sealingRetries >= sealingRetriesMax && !this.hasMemory) {
+      this.sealingRetries = 0;
+      for (const batch of this.tail) this.setReplica(batch, null);
+    }
     if (this.state === "repairing") this.retries += 1;
     if (this.state === "repairing" && this.retries >= attemptsMax && this.abandoned !== undefined)
       this.lossPossible = true;
@@ -489,6 +498,7 @@ export class EpochRecovery {
     // while sealing. The message's bytes are valid only during this step.
     const copy = replica && { ...replica, batch: new Uint8Array(replica.batch) };
     if (copy !== null) this.setReplica(batch, this.hasMemory ? copy : null);
+    this.sealingRetries = 0;
     if (this.state !== "repairing") return;
     if (copy !== null) return this.replicate(batch, copy, effects);
     // The member has lost a batch that it listed, so its digest is no longer valid.
