@@ -1,3 +1,4 @@
+import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { nodeId } from "../../../base/ids.ts";
 import { internalCaller } from "../../../contracts/host/node_contract.ts";
@@ -88,6 +89,15 @@ test("quotas: a flood of keys evicts idle buckets and keeps active ones", () => 
   for (let i = 0; i < bucketsMax; i += 1)
     for (const name of ["active", `${i}`]) limiter.charge(name, 1, 1000);
   expect([limiter.delayMs("idle"), limiter.delayMs("active")]).toEqual([0, bucketsMax]);
+});
+
+test("quotas: a bucket takes little memory, whatever its key", () => {
+  const limiter = new RateLimiter(0, () => 0);
+  const heapBytes = () => (Bun.gc(true), heapStats().heapSize);
+  const [before, count] = [heapBytes(), 40_000];
+  for (let i = 0; i < count; i += 1) limiter.charge(`${i}`.padEnd(128, "\u3000"), 1, 1);
+  expect((heapBytes() - before) / count).toBeLessThan(100);
+  expect(limiter.delayMs("0".padEnd(128, "\u3000"))).toBe(1000);
 });
 
 test("quotas: a flood of client ids does not clear the debt of a user or an address", () => {
