@@ -436,7 +436,7 @@ export interface Effects {
   close(connection: number, reason: string): void;
   /** Writes to the audit log, which limits its own rate. */
   recordAudit(event: AuditEvent, caller: Caller, fields: Readonly<Record<string, string>>): void;
-  /** The size of the caller's owner's changes that the audit log has yet to write. */
+  /** The size of the caller's owner's changes that the audit log has yet to write, or Infinity if it has no room. */
   auditBacklogOf(caller: Caller): number;
   /** `event` is a literal; fields are flat. */
   log(

@@ -1,10 +1,11 @@
 import { expect, test } from "bun:test";
+import { auditBacklogBytesMax } from "../../base/limits.ts";
 import { isWrite } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
 import { hasSplitter } from "./audit_changes.ts";
 import { createSharedLog } from "../observability/log.ts";
 import { AuditLog } from "./audit_log.ts";
-import { createLog } from "../observability/log.ts";
+import { createLog, unwrittenChangeBytesMax } from "../observability/log.ts";
 
 const alice = { principal: "User:alice", clientAddress: "10.0.0.1" };
 
@@ -243,6 +244,31 @@ test.each(["a", '"', "\u0001", "\u3000", "\u{1f600}"])(
     log.error("bug", { stack: character.repeat(9000), name: character.repeat(9000), id: "kept" });
     expect(lines.at(-1)).toContain('"id":"kept"');
     expect(Math.max(...lines.map((line) => Buffer.byteLength(line)))).toBeLessThanOrEqual(4096);
+  },
+);
+
+test.each([0, 48])(
+  "audit: users share what %d MiB of other lines leave of a stalled log",
+  (mebibytes) => {
+    const progress = { queuedBytes: mebibytes * 2 ** 20, writtenBytes: 0 };
+    const write = () => void (progress.queuedBytes += 2 ** 16);
+    const log = createLog("info", { write, progress, once() {} });
+    const audit = new AuditLog(
+      log,
+      () => 0,
+      (owner) => owner === "User:admin",
+    );
+    const callerOf = (name: string) => ({ ...alice, principal: `User:${name}` });
+    const isAdmitted = (name: string) => audit.backlogOf(callerOf(name)) <= auditBacklogBytesMax;
+    const change = (name: string) => audit.record("admin-change", callerOf(name), {});
+    for (let i = 0; i < 2000; i += 1) if (isAdmitted(`${i % 12}`)) change(`${i % 12}`);
+    expect(progress.queuedBytes).toBeLessThan(unwrittenChangeBytesMax);
+    expect(["0", "other"].map(isAdmitted)).toEqual([false, true]);
+    // A large request that was admitted earlier takes the rest.
+    while (progress.queuedBytes < unwrittenChangeBytesMax) change("large");
+    expect(["other", "admin"].map(isAdmitted)).toEqual([false, true]);
+    progress.writtenBytes = progress.queuedBytes;
+    expect(isAdmitted("0")).toBe(true);
   },
 );
 

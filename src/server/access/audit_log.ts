@@ -8,6 +8,7 @@ import type {
 } from "../../../proto/kafka/08_offset_commit.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { countLeading, elementAt } from "../../base/arrays.ts";
+import { Budget } from "../../base/budget.ts";
 import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
 import { aclNameCharsMax } from "../../base/limits.ts";
 import { NameMap, NameSet } from "../../base/name_map.ts";
@@ -17,7 +18,7 @@ import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contrac
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
 import { changesOf } from "./audit_changes.ts";
 import { RateLimiter } from "./quotas/rate_limiter.ts";
-import type { Fields, Log } from "../observability/log.ts";
+import { type Fields, type Log, unwrittenChangeBytesMax } from "../observability/log.ts";
 import { fitLine, loggedBytesOf, prefixWithin } from "../observability/log_size.ts";
 
 /** Lines per second. */
@@ -57,10 +58,11 @@ export class AuditLog {
   /** The lines of changes that the log has not written yet, oldest first, and their size by owner. */
   readonly #unwritten: { readonly owner: string; readonly bytes: number; readonly end: number }[] =
     [];
-  readonly #backlog = new Map<string, number>();
+  readonly #backlog: Budget;
 
-  constructor(log: Log, now = () => performance.now()) {
+  constructor(log: Log, now = () => performance.now(), isPrivileged?: (owner: string) => boolean) {
     this.#log = log;
+    this.#backlog = new Budget(unwrittenChangeBytesMax, isPrivileged);
     this.#now = now;
     this.#limiter = new RateLimiter(burstMs, now);
   }
@@ -70,10 +72,18 @@ export class AuditLog {
     else this.#suppress(event);
   }
 
-  /** The core rejects further changes while this is large, so that a flood cannot overflow the log. */
+  /**
+   * The core rejects further changes while this is large, so that a flood cannot overflow the log.
+   * It is Infinity once an owner without privileges has used its share of the log's buffer.
+   */
   backlogOf(caller: Caller): number {
     this.#releaseWritten();
-    return this.#backlog.get(ownerOf(caller)) ?? 0;
+    const [backlog, owner] = [this.#backlog, ownerOf(caller)];
+    const { queuedBytes = 0, writtenBytes = 0 } = this.#log.progress ?? {};
+    const otherBytes = Math.max(0, queuedBytes - writtenBytes - backlog.used);
+    backlog.capacity = unwrittenChangeBytesMax - otherBytes;
+    const hasRoom = backlog.isPrivileged(owner) || backlog.roomFor(owner) > 0;
+    return hasRoom ? backlog.heldBy(owner) : Infinity;
   }
 
   #releaseWritten(): void {
@@ -81,13 +91,7 @@ export class AuditLog {
     const lines = this.#unwritten;
     const count = countLeading(lines.length, (i) => elementAt(lines, i).end <= writtenBytes);
     if (count === 0) return;
-    for (const { owner, bytes } of lines.splice(0, count)) this.#addBacklog(owner, -bytes);
-  }
-
-  #addBacklog(owner: string, bytes: number): void {
-    const total = (this.#backlog.get(owner) ?? 0) + bytes;
-    if (total === 0) this.#backlog.delete(owner);
-    else this.#backlog.set(owner, total);
+    for (const { owner, bytes } of lines.splice(0, count)) this.#backlog.charge(owner, -bytes);
   }
 
   #admit(event: AuditEvent, caller: Caller): boolean {
@@ -109,7 +113,7 @@ export class AuditLog {
     this.#releaseWritten();
     const owner = ownerOf({ principal, clientAddress });
     this.#unwritten.push({ owner, bytes: end - start, end });
-    this.#addBacklog(owner, end - start);
+    this.#backlog.charge(owner, end - start);
   }
 
   /**

@@ -271,7 +271,7 @@ export class Session implements Endpoint, Cluster {
   /** Call before a change that `audit` records. Throws `busy` while the log is behind on the caller. */
   checkAuditBacklog(): void {
     if (this.gateway.audit.backlogOf(this.caller) <= auditBacklogBytesMax) return;
-    const detail = "the audit log has not written this user's earlier changes yet. Retry later.";
+    const detail = "the audit log has not written earlier changes yet. Retry later.";
     throw new Problem("busy", detail, { retryable: true });
   }
 

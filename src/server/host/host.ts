@@ -209,7 +209,7 @@ export class Host implements Effects {
       whenWritable: (owner, bytes, submit) => this.#whenWritable(owner, bytes, submit),
       measure: (owner, run) => this.slices.measure(owner, run),
     });
-    this.audit = new AuditLog(log);
+    this.audit = new AuditLog(log, undefined, this.budgets.requests.isPrivileged);
     this.quotas = new ClientQuotas(this.node.broker.image);
     this.disk = disk;
     this.history = new History(this.node.broker, (...client) =>

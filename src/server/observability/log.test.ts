@@ -59,3 +59,22 @@ test("server: the final log line waits for the sink to drain, with a timeout", a
 test("server: a name from a client cannot send escape sequences to the terminal", () => {
   expect(prettyLine(JSON.stringify({ principal: "\u001b[2J" }), false)).not.toContain("\u001b");
 });
+
+test("server: a full log drops every line but committed changes", () => {
+  const script = `
+    import { createLog, unwrittenChangeBytesMax } from "./log.ts";
+    const log = createLog("info");
+    const request = "x".repeat(2 ** 20);
+    // No write completes in this turn.
+    for (let bytes = 0; bytes < unwrittenChangeBytesMax; bytes += request.length)
+      log.info("admin-change", { logger: "audit", request });
+    for (const event of ["admin-change", "offsets-reset", "admin-change-failed"]) {
+      const before = log.progress.queuedBytes;
+      log.info(event, { logger: "audit", request });
+      console.log(log.progress.queuedBytes > before);
+    }
+    process.kill(process.pid, "SIGKILL");`;
+  const command = [process.execPath, "-e", script];
+  const { stdout } = Bun.spawnSync(command, { cwd: import.meta.dir, stderr: "ignore" });
+  expect(stdout.toString()).toBe("true\ntrue\nfalse\n");
+});

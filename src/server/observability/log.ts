@@ -38,12 +38,14 @@ export interface NodeLog extends Log {
 const flushTimeoutMs = 1000;
 /** While the destination is stalled, lines beyond this are dropped. */
 const unwrittenBytesMax = 16 * 1024 * 1024;
-/** Audit lines may use more, and committed changes the most, so that other lines cannot crowd them out. */
+/** Audit lines may use more, so that other lines cannot crowd them out. */
 const unwrittenAuditBytesMax = 3 * unwrittenBytesMax;
-const unwrittenChangeBytesMax = 4 * unwrittenBytesMax;
+/** A committed change is never dropped. `AuditLog.backlogOf` stops new ones before this size. */
+export const unwrittenChangeBytesMax = 4 * unwrittenBytesMax;
 
 function unwrittenBytesMaxOf(line: string): number {
-  if (line.endsWith('"event":"admin-change"}\n')) return unwrittenChangeBytesMax;
+  const isEvent = (event: string): boolean => line.endsWith(`"event":"${event}"}\n`);
+  if (isEvent("admin-change") || isEvent("offsets-reset")) return Infinity;
   return line.includes('"logger":"audit"') ? unwrittenAuditBytesMax : unwrittenBytesMax;
 }
 

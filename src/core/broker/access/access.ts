@@ -55,7 +55,7 @@ const supportedOperations = {
 
 const auditIsBehind = {
   code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
-  message: "the audit log has not written this user's earlier changes yet; retry later",
+  message: "the audit log has not written earlier changes yet; retry later",
 };
 
 const tooLargeToAudit = {
