@@ -233,6 +233,19 @@ pub const Table = struct {
         return if (table.file_count < table.segments.len) table.file_count else null;
     }
 
+    /// Segments are sealed in log order, also by recovery (`seal_early`), so this visits only the
+    /// last few. Every maintenance step calls it.
+    pub fn oldest_closed(table: *const Table) ?u32 {
+        var oldest: ?u32 = null;
+        var index = table.live_count;
+        while (index > 0) : (index -= 1) {
+            const file_id = table.live[index - 1];
+            if (table.segments[file_id].state == .sealed) break;
+            if (table.segments[file_id].state == .closed) oldest = file_id;
+        }
+        return oldest;
+    }
+
     pub fn live_add(table: *Table, file_id: u32) void {
         const generation = table.segments[file_id].generation;
         var index = table.live_count;
@@ -298,4 +311,21 @@ test "segments: live segments are ordered by generation" {
     try testing.expectEqual(2, table.live[table.live_from(6)]);
     try testing.expectEqual(4, table.first_absent().?);
     try testing.expectEqual(4, table.count_in(.sealed));
+}
+
+test "segments: the search for the oldest closed segment ends at the newest sealed one" {
+    var table = try Table.init(8);
+    defer table.deinit();
+
+    for ([_]State{ .sealed, .sealed, .closed, .lost, .closed, .open }, 0..) |state, file_id| {
+        const segment = table.at(@intCast(file_id));
+        segment.generation = @intCast(file_id);
+        segment.state = state;
+        table.live_add(@intCast(file_id));
+    }
+    // Visiting this entry would be out of bounds.
+    table.live[0] = std.math.maxInt(u32);
+    try testing.expectEqual(2, table.oldest_closed());
+    for ([_]u32{ 2, 4 }) |file_id| table.segments[file_id].state = .sealed;
+    try testing.expectEqual(null, table.oldest_closed());
 }

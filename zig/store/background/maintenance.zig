@@ -140,6 +140,8 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (Store.Retention.step(store)) return true;
             // Report this only now, because the steps above can free space.
             if (is_out_of_space) return if (Store.Merge.step(store)) true else error.NoSpace;
+            // A usage pass takes one step for each segment, and the tasks below visit all of them.
+            if (store.usage_scan.generation != 0) return Store.UsageScan.step(store);
             if (try rebuild_index(store)) return true;
             if (try Store.Recycle.shrink(store, try Store.Allocation.spares_max(store))) return true;
             // A file that cannot be erased must not block the work below. The next pass tries again.
@@ -160,7 +162,7 @@ pub fn MaintenanceType(comptime Store: type) type {
         /// Writes the index file of the oldest closed segment, once the segment is fully durable.
         fn seal(store: *Store) io_layer.Error!bool {
             store.lock.lock();
-            const file_id = oldest_closed(store);
+            const file_id = store.segments.oldest_closed();
             store.lock.unlock();
             const segment = &store.segments.segments[file_id orelse return false];
             if (store.durable.load(.seq_cst) < segment.end_position()) return false;
@@ -185,14 +187,6 @@ pub fn MaintenanceType(comptime Store: type) type {
             store.lock.unlock();
             store.io.close(file);
             return true;
-        }
-
-        fn oldest_closed(store: *Store) ?u32 {
-            const table = &store.segments;
-            for (table.live[0..table.live_count]) |file_id| {
-                if (table.segments[file_id].state == .closed) return file_id;
-            }
-            return null;
         }
 
         /// Rebuilds one corrupt index file by scanning its segment.

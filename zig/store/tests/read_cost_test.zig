@@ -6,6 +6,7 @@ const batches = @import("../../testing/batches.zig");
 const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
 const Node = @import("node.zig").Node;
+const Store = @import("../../testing/model.zig").Store;
 
 test "read cost: a lookup of the maximum timestamp reads a few runs, wherever the maximum is" {
     const node = try Node.start(.{});
@@ -158,4 +159,21 @@ test "read cost: small interleaved batches share reads, in sealed and active seg
     node.run_background();
     try node.restart();
     for (ids) |id| try testing.expect(try node.replay(id) < 100);
+}
+
+test "read cost: the steps of a usage pass skip the tasks that visit every segment" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    try node.append_all(try node.open_stream(0), 200, 1500, 7);
+    node.idle();
+    const store = node.log();
+    // Only a search of all segments finds this.
+    const first = &store.segments.segments[store.segments.live[0]];
+    first.index_corrupt = true;
+    store.usage_scan.generation = 1;
+    while (store.usage_scan.generation != 0) try testing.expect(Store.Maintenance.step(store));
+    try testing.expect(first.index_corrupt);
+    node.idle();
+    try testing.expect(!first.index_corrupt);
 }
