@@ -344,6 +344,8 @@ export const blockResizeMsMin = 1000;
 export const blockResizeMsMax = 3_600_000;
 /** Blocks that a leader may start beyond the high watermark's. A seal must cover all of them. */
 export const blocksInFlightMax = 32;
+/** The heap that a leader takes for a batch besides its bytes. */
+export const batchOverheadBytes = 512;
 /** Uncommitted batches and bytes in flight per partition. */
 export const replicationBatchesMax = 2048;
 export const replicationBytesMax = 32 * 1024 * 1024;

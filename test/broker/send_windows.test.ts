@@ -3,7 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { elementAt } from "../../src/base/arrays.ts";
-import type { Slot } from "../../src/base/ids.ts";
+import { offset, type Slot } from "../../src/base/ids.ts";
 import { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
 
@@ -98,4 +98,21 @@ test("send windows: the backlog is released when the disk turns out to be full",
   follower.post({ kind: "disk-state", isWritable: false });
   follower.runUntilIdle();
   expect(follower.node.broker.budgets.peers.used).toBe(0);
+});
+
+test("send windows: a committed batch that waits for a follower does not keep its request", async () => {
+  const { cluster, slot } = produceDuringStall();
+  const leader = cluster.node(cluster.image.leaderOf(slot));
+  const requests = Array.from({ length: 20 }, () => {
+    const request = produceRequest(batch);
+    expect(leader.request("Produce", 9, request)).toBeDefined();
+    return new WeakRef(request);
+  });
+  leader.responses.length = 0;
+  // A weak reference keeps its target until the current task ends.
+  await new Promise((resolve) => setImmediate(resolve));
+  Bun.gc(true);
+  // The collector scans the stack conservatively, so it may keep a few.
+  expect(requests.filter((each) => each.deref() !== undefined).length).toBeLessThan(10);
+  expect(leader.node.broker.partitions.highWatermarkOf(slot)).toBe(offset(60));
 });

@@ -34,7 +34,12 @@ import {
   toLogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import { diskStallMs, openWaitMsMax, repairBytesPerMs } from "../../base/limits.ts";
+import {
+  batchOverheadBytes,
+  diskStallMs,
+  openWaitMsMax,
+  repairBytesPerMs,
+} from "../../base/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime, stampBatch } from "../../wire/batch.ts";
 import type { MetadataChange } from "../metadata/metadata.ts";
@@ -114,8 +119,6 @@ type OnReady = (code: number) => void;
 
 /** A listener charges its requests after it has submitted those of one socket read. */
 const unchargedRequestBytesMax = 1024 * 1024;
-/** The heap that an uncommitted batch takes besides its bytes. */
-const batchOverheadBytes = 512;
 /**
  * The `#reconfigured` partitions that a tick visits. Each may propose an epoch bump, which every node
  * has to apply, so there are fewer while the controller has yet to commit earlier proposals.
@@ -366,6 +369,8 @@ export class Partitions {
     let copy = logAppendTime === -1 ? null : this.#withAppendTime(batch, logAppendTime);
     const { replication } = this.#env.budgets;
     let charged = 0;
+    // A committed batch can wait for a slow follower. It must not keep its request in memory.
+    let pending: CommitWaiter | null = waiter;
     const outcome: AppendWaiter = {
       committed: (_, base, end) => {
         replication.charge(owner, -charged);
@@ -375,16 +380,19 @@ export class Partitions {
           this.reads.recent.add(slot, base, end, copy);
           copy = null; // The cache owns it now.
         }
-        this.#commit(slot, base, end, bytes, waiter);
+        assert(pending !== null, "a batch commits once");
+        this.#commit(slot, base, end, bytes, pending);
+        pending = null;
       },
       failed: (_, sentIn) => {
         replication.charge(owner, -charged);
-        if (waiter.afterSeal === undefined) waiter.failed(slot);
-        else if (sentIn === null) waiter.afterSeal.discarded(slot);
-        else this.#deposed.add(slot, sentIn, assigned, waiter.afterSeal);
+        assert(pending !== null, "a committed batch does not fail");
+        if (pending.afterSeal === undefined) pending.failed(slot);
+        else if (sentIn === null) pending.afterSeal.discarded(slot);
+        else this.#deposed.add(slot, sentIn, assigned, pending.afterSeal);
       },
       stalled: () => {
-        waiter.stalled?.();
+        pending?.stalled?.();
         this.#commitWaiters.stall(slot, offset(assigned + count));
       },
       replicated: () => {

@@ -29,7 +29,12 @@ import {
 } from "../../contracts/log/copyset.ts";
 import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { diskStallMs, tightQuorumResignAfterMs, transferBytesPerMs } from "../../base/limits.ts";
+import {
+  batchOverheadBytes,
+  diskStallMs,
+  tightQuorumResignAfterMs,
+  transferBytesPerMs,
+} from "../../base/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
 import { type SendWindows, unsent } from "./send_windows.ts";
@@ -145,6 +150,10 @@ export class Leader {
   }
   get isSoleReplica(): boolean {
     return isSoleMember(this.placement.table, this.node);
+  }
+  /** The estimated memory of the retained committed batches. */
+  get heldSize(): number {
+    return this.bytesHeld + this.committedCount * batchOverheadBytes;
   }
   get laggingCount(): number {
     return this.lagging.size;
@@ -282,7 +291,8 @@ export class Leader {
       if (bitCount(oldest.acks) < oldest.placement.table.width) {
         const isOverdue =
           now - oldest.firstSentAt >= laggingMs + oldest.queueMs + 2 * oldest.commitMs ||
-          this.bytesHeld > Math.min(laggingBytesMax, heldBytesMax);
+          this.bytesHeld > laggingBytesMax ||
+          this.heldSize > heldBytesMax;
         if (!isOverdue && this.isAwaited(oldest)) return;
         for (const node of unacknowledgedBy(oldest)) {
           this.lagging.add(node);

@@ -459,7 +459,7 @@ export class Replicator {
     let total = 0;
     let holders = 0;
     for (const slot of this.busy) {
-      const bytes = this.leaders.get(slot)?.bytesHeld ?? 0;
+      const bytes = this.leaders.get(slot)?.heldSize ?? 0;
       total += bytes;
       holders += Math.sign(bytes);
     }
