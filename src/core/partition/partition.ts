@@ -372,6 +372,7 @@ export class Partitions {
     // A committed batch can wait for a slow follower. It must not keep its request in memory.
     let pending: CommitWaiter | null = waiter;
     const outcome: AppendWaiter = {
+      owner,
       committed: (_, base, end) => {
         replication.charge(owner, -charged);
         assert(base === assigned, "the replicator assigns the same offsets");

@@ -295,6 +295,37 @@ test("leader: partitions take turns in a full window", () => {
   expect(turns).toEqual([slot, other, slot, other]);
 });
 
+test("leader: owners take turns in a full window, however many partitions each has", () => {
+  const { node } = leading({ sendWindowBytes: 10 });
+  const batches = [...Array(5).fill(["large", 10]), ...Array(3).fill(["small", 1])];
+  for (const [index, [owner, bytes]] of batches.entries()) {
+    const waiter = { owner, committed: () => {}, failed: () => {} };
+    node.apply(epochsOf({ leader: 0 }), slotOf(index));
+    node.replicator.produce(slotOf(index), 1, 7, new Uint8Array(bytes), waiter, node.effects);
+  }
+  node.takeSent();
+  const turns = [10, 20, 33, 43].map((mark) => {
+    node.receive(1, { kind: "window-update", slot, mark, incarnation: 1 });
+    return node.takeSent("store").map((message): number => message.slot);
+  });
+  expect(turns).toEqual([[1], [5, 6, 7, 2], [3], [4]]);
+});
+
+test("leader: no turns are kept for an offline member, whose batches are resent later", () => {
+  const { node, produce } = leading({ sendWindowBytes: 10 });
+  produce();
+  produce();
+  node.register(1, 1, "fenced");
+  node.tick(1);
+  node.register(1, 1);
+  node.takeSent();
+  node.receive(1, { ...stored, base: offset(0) });
+  node.receive(1, { kind: "window-update", slot, mark: 10, incarnation: 1 });
+  expect(storesTo(node, 1)).toEqual([]);
+  node.tick();
+  expect(storesTo(node, 1)).toEqual([1]);
+});
+
 test("leader: it does not resign while its batch waits for those of another partition", () => {
   const { node, produce, acknowledge } = leading({ sendWindowBytes: 80, blocksInFlightMax: 9 });
   const other = slotOf(1);

@@ -345,6 +345,7 @@ export class Leader {
     const mark = this.windows.send(
       to,
       { kind: "store", slot, epoch, highWatermark, base, count, checksum, batch },
+      entry.waiter?.owner ?? "",
       now,
       effects,
     );

@@ -421,6 +421,7 @@ export class Replicator {
       if (leader.isBelowQuorum(now)) leader.onStall(now, this.onlineSurplus(slot), effects);
       if (!wasOffline && leader.isQuorumOffline(now)) this.reportStall(slot, leader);
     }
+    for (const node of this.offline) this.windows.clearWaiting(node);
     this.releaseRound(effects);
     this.recover(now, effects);
     this.repair.tick(now, effects);

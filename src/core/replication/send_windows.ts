@@ -33,8 +33,11 @@ interface Window {
   probedAt: number;
   /** When `confirmed` last rose. */
   confirmedAt: number;
-  /** Partitions with unsent batches, in the order of their turns. Empty unless the window is full. */
-  readonly waiting: Set<Slot>;
+  /**
+   * Each owner's partitions with unsent batches. Owners and partitions are in the order of their
+   * turns. Empty unless the window is full.
+   */
+  readonly waiting: Map<string, Set<Slot>>;
 }
 
 export class SendWindows {
@@ -52,14 +55,20 @@ export class SendWindows {
   }
 
   /** Sends the batch and returns its mark. Returns `unsent` if the partition has to wait. */
-  send(to: NodeId, message: StoreMessage, now: number, effects: ReplicationEffects): number {
+  send(
+    to: NodeId,
+    message: StoreMessage,
+    owner: string,
+    now: number,
+    effects: ReplicationEffects,
+  ): number {
     if (to === this.node || !effects.hasWindowsAndRanges) {
       effects.send(to, message);
       return untracked;
     }
     const window = this.windowOf(to);
     if (this.isFull(window)) {
-      window.waiting.add(message.slot);
+      window.waiting.set(owner, (window.waiting.get(owner) ?? new Set<Slot>()).add(message.slot));
       this.probe(to, message.slot, window.sent, now, effects);
       return unsent;
     }
@@ -94,7 +103,10 @@ export class SendWindows {
       this.sendProbe(to, slot, window, now, effects);
   }
 
-  /** Calls `resume` for the waiting partitions until the window is full again. */
+  /**
+   * Calls `resume` for the waiting partitions until the window is full again. An owner's turn lasts
+   * until then, so that many small batches do not each wait for another owner's large one.
+   */
   onUpdate(
     from: NodeId,
     message: MessageOf<"window-update">,
@@ -105,11 +117,22 @@ export class SendWindows {
     if (message.incarnation !== this.incarnation || message.mark > window.probed) return;
     if (message.mark > window.confirmed) window.confirmedAt = now;
     window.confirmed = Math.max(window.confirmed, message.mark);
-    for (const slot of window.waiting) {
+    for (const [owner, slots] of window.waiting) {
       if (this.isFull(window)) return;
-      window.waiting.delete(slot);
-      resume(slot);
+      window.waiting.delete(owner);
+      window.waiting.set(owner, slots);
+      for (const slot of slots) {
+        if (this.isFull(window)) return;
+        slots.delete(slot);
+        resume(slot);
+      }
+      window.waiting.delete(owner);
     }
+  }
+
+  /** An offline node's window may never open. The leaders resend the batches that still matter. */
+  clearWaiting(to: NodeId): void {
+    this.windows.get(to)?.waiting.clear();
   }
 
   private sendProbe(
@@ -138,7 +161,7 @@ export class SendWindows {
         confirmed: 0,
         probedAt: -Infinity,
         confirmedAt: -Infinity,
-        waiting: new Set(),
+        waiting: new Map(),
       };
       this.windows.set(node, window);
     }
