@@ -363,6 +363,11 @@ export const laggingMs = 500;
 export const gapEpochMsMin = 1000;
 export const gapEpochMsMax = 3_600_000;
 /**
+ * A client can make a follower lag, and each closed gap leaves an old epoch. While the cluster has
+ * too many of those, a leader closes this many gaps, and then one per `gapEpochMsMax`.
+ */
+export const excessGapsMax = 8;
+/**
  * A follower that has missed no batch for this long has recovered, and the epoch ends at once. This
  * is also the longest that the epoch stays open for batches in flight to a stalled follower's disk.
  */

@@ -42,7 +42,7 @@ import {
 } from "../../base/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime, stampBatch } from "../../wire/batch.ts";
-import type { MetadataChange } from "../metadata/metadata.ts";
+import { type MetadataChange, partitionLimitOf } from "../metadata/metadata.ts";
 import {
   type Leader,
   type AppendWaiter,
@@ -551,7 +551,7 @@ export class Partitions {
   };
 
   tick(intervalMs: number | undefined): void {
-    const { now, effects } = this.#env;
+    const { now, effects, image } = this.#env;
     for (const [slot, { since }] of this.#openWaiters)
       if (now - since >= openWaitMsMax) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     this.peers.requests.tick();
@@ -571,6 +571,7 @@ export class Partitions {
     this.#buffers.tick(now);
     for (const feature of this.features.all) feature.tick?.();
     const { capacity, used } = this.#env.budgets.replication;
+    this.#replicator.hasExcessEpochs = image.sealedEpochCount > partitionLimitOf(image);
     this.#replicator.tick(now, this.#host, intervalMs, Math.max(capacity / 2, capacity - used));
     this.isr.tick();
     this.unclean.tick(this.#replicator);

@@ -1,7 +1,8 @@
 // Which acknowledgments a leader counts, and what it repeats.
 
 import { expect, mock, test } from "bun:test";
-import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
+import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
+import { excessGapsMax, gapEpochMsMax } from "../../base/limits.ts";
 import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
@@ -233,6 +234,37 @@ test.each([
   expect(node.proposals).toMatchObject([{ kind: "soft-bump", end }]);
   node.apply(epochsOf({ leader: 0, ends: [end] }));
   expect(node.replicator.windows.resentBytes).toBe(resentBytes);
+});
+
+test("leader: it closes few gaps while the cluster has too many old epochs", () => {
+  const { node, produce } = leading();
+  const ends: number[] = [];
+  let end = 0;
+  /** Has member 2 miss a batch `count` times, and returns the number of new epochs. */
+  const lag = (count: number): number => {
+    const before = ends.length;
+    for (let i = 0; i < count; i += 1) {
+      produce();
+      const epoch = leaderEpoch(ends.length + 1);
+      for (const from of [0, 1]) node.receive(from, { ...stored, epoch, base: offset(end) });
+      end += 1;
+      for (const ms of [1000, 5000]) node.tick(ms);
+      if (!node.proposals.splice(0).some(({ kind }) => kind === "soft-bump")) continue;
+      ends.push(end);
+      node.apply(epochsOf({ leader: 0, ends }));
+    }
+    return ends.length - before;
+  };
+  expect(lag(20)).toBe(20);
+  node.replicator.hasExcessEpochs = true;
+  expect(lag(20)).toBe(excessGapsMax);
+  node.tick(gapEpochMsMax);
+  expect(node.proposals.splice(0)).toMatchObject([{ kind: "soft-bump" }]);
+  ends.push(end);
+  node.apply(epochsOf({ leader: 0, ends }));
+  expect(lag(5)).toBe(0);
+  node.register(2, 2);
+  expect(lag(1)).toBe(1);
 });
 
 test("leader: a table that adds a node waits for every replica of the batches in flight", () => {

@@ -32,6 +32,7 @@ import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from ".
 import {
   batchOverheadBytes,
   diskStallMs,
+  excessGapsMax,
   tightQuorumResignAfterMs,
   transferBytesPerMs,
 } from "../../base/limits.ts";
@@ -90,6 +91,8 @@ export class Leader {
   private openedAt: number;
   /** How long an epoch stays open although a member has a gap in it. */
   private gapEpochMs: number;
+  /** When the leader may close `excessGapsMax` gaps again. Raised by `closeGap`. */
+  private gapsRefilledAt = 0;
   private epoch: LeaderEpoch;
   private placement: Placement;
   /** The next offset to assign. Raised by `append`. */
@@ -473,7 +476,8 @@ export class Leader {
   hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
     if (!this.isOpen) return false;
     const isDue = now - this.openedAt >= this.gapEpochMs;
-    const { gapRecoveredMs } = this.limits;
+    const { gapRecoveredMs, gapEpochMsMax } = this.limits;
+    if (this.gapsRefilledAt - now > (excessGapsMax - 1) * gapEpochMsMax) return false;
     for (const [node, { firstAt, lastAt, mark }] of this.missed) {
       if (offline.has(node) || !effects.isGapRecorded(this.slot, node)) continue;
       if (this.windows.isPending(node, mark) && now - firstAt < gapRecoveredMs) continue;
@@ -482,8 +486,9 @@ export class Leader {
     return false;
   }
 
-  closeGap(now: number, effects: ReplicationEffects): void {
+  closeGap(now: number, hasExcessEpochs: boolean, effects: ReplicationEffects): void {
     const { gapEpochMsMin, gapEpochMsMax } = this.limits;
+    if (hasExcessEpochs) this.gapsRefilledAt = Math.max(this.gapsRefilledAt, now) + gapEpochMsMax;
     const gapAt = Math.min(...this.missed.values().map(({ firstAt }) => firstAt));
     if (gapAt - this.openedAt >= 2 * this.gapEpochMs) this.gapEpochMs = gapEpochMsMin;
     else if (now - this.openedAt >= this.gapEpochMs)
@@ -592,6 +597,8 @@ export class Leader {
 
   /** Discards the acknowledgments of a node that has restarted and may have lost those batches. */
   discardAcks(node: NodeId): void {
+    // No client causes the gap of a restart, so it is closed without delay.
+    this.gapsRefilledAt = 0;
     for (const entry of this.window) {
       const position = positionIn(entry, node);
       if (position >= 0) entry.acks &= ~(1 << position);

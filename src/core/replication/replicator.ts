@@ -77,6 +77,8 @@ export class Replicator {
   readonly repair: Repair;
   readonly repairSource: RepairSource;
   readonly windows: SendWindows;
+  /** Whether the cluster has more old epochs than it may have partitions. The host sets it. */
+  hasExcessEpochs = false;
   private readonly node: NodeId;
   private readonly incarnation: number;
   private readonly limits: ReplicationLimits;
@@ -413,7 +415,7 @@ export class Replicator {
       leader.tick(now, effects, heldShare);
       if (gaps < gapsPerTick && leader.hasGap(now, this.offline, effects)) {
         gaps += 1;
-        leader.closeGap(now, effects);
+        leader.closeGap(now, this.hasExcessEpochs, effects);
       }
       this.appendParked(slot, effects);
       this.assertInvariants(slot);
