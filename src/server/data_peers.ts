@@ -73,6 +73,10 @@ export class DataPeers implements PeerSink, PeerNetwork {
     this.#peers.send(to, payload.byteLength === 0 ? [head] : [head, payload]);
   }
 
+  hasRoom(to: NodeId, bytes: number): boolean {
+    return this.#peers.hasRoom(to, bytes);
+  }
+
   /** All sockets that are readable in one turn of the event loop share one write to each peer. */
   flush(): void {
     if (this.#unflushedBytes >= deferredBytesMax) return this.#write();

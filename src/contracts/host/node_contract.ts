@@ -407,6 +407,8 @@ export interface Effects {
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
   /** Sends a message to another node, best effort. Both buffers are copied during the call. */
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
+  /** False if the send buffer for the node has no room for a message of this size. */
+  canTransmit(to: NodeId, bytes: number): boolean;
   /** Opens or creates the partition's stream, in constant time. Completed by `opened`. */
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void;
   /**

@@ -26,6 +26,7 @@ import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
 import type { IsrReporter } from "./isr_reporter.ts";
 import type { PeerChannel } from "./peer_channel.ts";
+import { messageHeaderBytes } from "./peer_messages.ts";
 import type { StreamStates } from "./stream_states.ts";
 
 const resignationLogIntervalMs = 5000;
@@ -79,6 +80,10 @@ export class ReplicationHost implements ReplicationEffects {
 
   send(to: NodeId, message: PeerMessage): void {
     this.#peers.send(to, message);
+  }
+
+  canSend(to: NodeId, bytes: number): boolean {
+    return this.#env.effects.canTransmit(to, messageHeaderBytes + bytes);
   }
 
   append(

@@ -68,6 +68,8 @@ export interface ReplicationEffects {
   machineOf(node: NodeId): NodeId;
   /** `to` may be this node. */
   send(to: NodeId, message: PeerMessage): void;
+  /** False if the send buffer for another node would drop a batch of this size. */
+  canSend(to: NodeId, bytes: number): boolean;
   /**
    * Stages a batch and returns the log position after it. A batch that is already stored returns
    * its existing position, so a retry is acknowledged only once the original is durable. Returns

@@ -78,6 +78,7 @@ export class Fixture {
   /** Disk reads in flight, oldest first. */
   readonly reads: { readonly request: number; readonly from: number; readonly to: number }[] = [];
   isDiskFull = false;
+  sendBufferRoom = Infinity;
   metadataPulls = 0;
   readonly #sent: (PeerMessage & { readonly node: NodeId })[] = [];
   #staged = 0;
@@ -88,6 +89,7 @@ export class Fixture {
     hasWindowsAndRanges: true,
     machineOf: (node) => node,
     send: (node, message) => this.#sent.push({ ...message, node }),
+    canSend: (_, bytes) => bytes <= this.sendBufferRoom,
     append: (_slot, _epoch, _highWatermark, { base }) => {
       if (this.isDiskFull) return null;
       this.appended.push(base);

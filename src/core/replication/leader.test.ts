@@ -343,6 +343,28 @@ test("leader: owners take turns in a full window, however many partitions each h
   expect(turns).toEqual([[1], [5, 6, 7, 2], [3], [4]]);
 });
 
+test("leader: a batch waits for room in the send buffer, and keeps its turn", () => {
+  const { node } = leading();
+  const produce = (owner: string, index: number, bytes: number) => {
+    const waiter = { owner, committed: () => {}, failed: () => {} };
+    node.apply(epochsOf({ leader: 0 }), slotOf(index));
+    node.replicator.produce(slotOf(index), 1, 7, new Uint8Array(bytes), waiter, node.effects);
+  };
+  const update = (mark: number) => {
+    node.takeSent();
+    node.receive(1, { kind: "window-update", slot, mark, incarnation: 1 });
+    return node.takeSent("store").map((message): number => message.slot);
+  };
+  node.sendBufferRoom = 5;
+  produce("a", 0, 10);
+  produce("b", 1, 10);
+  produce("c", 2, 1);
+  expect(storesTo(node, 1)).toHaveLength(1);
+  expect(update(5)).toEqual([]);
+  node.sendBufferRoom = 10;
+  expect(update(6)).toEqual([1, 2]);
+});
+
 test("leader: no turns are kept for an offline member, whose batches are resent later", () => {
   const { node, produce } = leading({ sendWindowBytes: 10 });
   produce();

@@ -67,6 +67,7 @@ class Cluster {
       hasSparesAndLimboGaps: true,
       hasWindowsAndRanges: true,
       machineOf: (node) => node,
+      canSend: () => true,
       send: (to, message) => this.waiting.push({ from: nodeId(node), to, message }),
       append: (...args) => store.append(...args),
       fence: (...fence) => store.fence(...fence),

@@ -33,6 +33,8 @@ interface Window {
   probedAt: number;
   /** When `confirmed` last rose. */
   confirmedAt: number;
+  /** The send buffer had no room for a batch, so the window is full until the next `window-update`. */
+  isBlocked: boolean;
   /**
    * Each owner's partitions with unsent batches. Owners and partitions are in the order of their
    * turns. Empty unless the window is full.
@@ -67,6 +69,9 @@ export class SendWindows {
       return untracked;
     }
     const window = this.windowOf(to);
+    // The buffer can be smaller than the window. A dropped batch would wait for its resend timeout.
+    if (window.sent > window.confirmed && !this.isFull(window))
+      window.isBlocked = !effects.canSend(to, message.batch.byteLength);
     if (this.isFull(window)) {
       window.waiting.set(owner, (window.waiting.get(owner) ?? new Set<Slot>()).add(message.slot));
       this.probe(to, message.slot, window.sent, now, effects);
@@ -117,16 +122,18 @@ export class SendWindows {
     if (message.incarnation !== this.incarnation || message.mark > window.probed) return;
     if (message.mark > window.confirmed) window.confirmedAt = now;
     window.confirmed = Math.max(window.confirmed, message.mark);
+    window.isBlocked = false;
     for (const [owner, slots] of window.waiting) {
-      if (this.isFull(window)) return;
-      window.waiting.delete(owner);
-      window.waiting.set(owner, slots);
+      const { sent } = window;
       for (const slot of slots) {
-        if (this.isFull(window)) return;
+        if (this.isFull(window)) break;
         slots.delete(slot);
         resume(slot);
       }
+      // An owner that could send nothing keeps its turn.
+      if (slots.size > 0 && window.sent === sent) return;
       window.waiting.delete(owner);
+      if (slots.size > 0) return void window.waiting.set(owner, slots);
     }
   }
 
@@ -148,8 +155,8 @@ export class SendWindows {
     effects.send(to, { kind: "window-probe", slot, mark: window.sent, incarnation });
   }
 
-  private isFull({ sent, confirmed }: Window): boolean {
-    return sent - confirmed >= this.limits.sendWindowBytes;
+  private isFull({ sent, confirmed, isBlocked }: Window): boolean {
+    return isBlocked || sent - confirmed >= this.limits.sendWindowBytes;
   }
 
   private windowOf(node: NodeId): Window {
@@ -161,6 +168,7 @@ export class SendWindows {
         confirmed: 0,
         probedAt: -Infinity,
         confirmedAt: -Infinity,
+        isBlocked: false,
         waiting: new Map(),
       };
       this.windows.set(node, window);

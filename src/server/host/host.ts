@@ -98,6 +98,7 @@ export interface ControlPort {
 export interface PeerNetwork {
   /** Copies both parts. The message is dropped if the node is unreachable. */
   send(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
+  hasRoom(to: NodeId, bytes: number): boolean;
   /** Writes the queued messages before the event loop waits again. */
   flush(): void;
   /** Updates the peer list after a metadata change. */
@@ -444,6 +445,10 @@ export class Host implements Effects {
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
     countActivity(this.activity, Activity.work);
     this.peers?.send(to, head, payload);
+  }
+
+  canTransmit(to: NodeId, bytes: number): boolean {
+    return this.peers?.hasRoom(to, bytes) ?? true;
   }
 
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {

@@ -42,16 +42,18 @@ export class Outbox {
     return this.#end - this.#start;
   }
 
+  hasRoom(length: number): boolean {
+    if (this.pending + 4 + length > peerBacklogBytesMax) return false;
+    return this.#chargedBytes === 0 || this.#budget?.canCharge(this.#owner, length) !== false;
+  }
+
   /** Queues the parts as one length-prefixed frame. Returns false if the buffer is full. */
   put(parts: readonly Uint8Array[], socket: Socket<unknown> | null): boolean {
     let length = 0;
     for (const part of parts) length += part.byteLength;
     assert(length > 0, "frame must not be empty");
     // Forwarded requests and their responses have sizes that a client chooses.
-    if (length > peerFrameBytesMax) return false;
-    if (this.pending + 4 + length > peerBacklogBytesMax) return false;
-    if (this.#chargedBytes > 0 && this.#budget?.canCharge(this.#owner, length) === false)
-      return false;
+    if (length > peerFrameBytesMax || !this.hasRoom(length)) return false;
     this.#reserve(4);
     const bytes = this.#bytes;
     bytes[this.#end] = length >>> 24;

@@ -243,6 +243,11 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     return true;
   }
 
+  /** False if the peer is connected, and its send buffer has no room for a frame of this size. */
+  hasRoom(to: NodeId, bytes: number): boolean {
+    return this.#up.get(to)?.outbox.hasRoom(bytes) ?? true;
+  }
+
   /** Writes the queued frames, with one write per peer. */
   flush(): void {
     if (this.#dirty.length === 0) return;

@@ -63,6 +63,10 @@ export class Recorder implements ReplicationEffects {
     for (let next = this.#later.shift(); next !== undefined; next = this.#later.shift()) next();
   }
 
+  canSend(): boolean {
+    return true;
+  }
+
   machineOf(node: NodeId): NodeId {
     return node;
   }

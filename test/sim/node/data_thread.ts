@@ -339,6 +339,10 @@ export class DataThread implements Effects {
     return crc32c(bytes);
   }
 
+  canTransmit(): boolean {
+    return true;
+  }
+
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
     const message = new Uint8Array(head.byteLength + payload.byteLength);
     message.set(head);

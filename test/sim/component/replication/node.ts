@@ -112,6 +112,10 @@ export class Host implements ReplicationEffects {
         this.#staleSlots.delete(slot);
   }
 
+  canSend(): boolean {
+    return true;
+  }
+
   machineOf(node: NodeId): NodeId {
     return node;
   }
