@@ -413,6 +413,11 @@ export const repairsInFlightMax = 16;
 /** Batches that all epoch recoveries of a node keep in order to resend them. One more may exceed it. */
 export const recoveryBytesMax = 16 * 1024 * 1024;
 /**
+ * Digests and lists of under-replicated batches that all epoch recoveries of a node keep. Beyond it,
+ * the oldest keep `repairsInFlightMax` batches of each list, and as many runs of each digest.
+ */
+export const recoveryOffsetBytesMax = 16 * 1024 * 1024;
+/**
  * Offsets that a repair compares in one round. Each may be a batch, taking 24 bytes in a digest.
  */
 export const repairOffsetsMax = 2 ** 15;

@@ -3,6 +3,8 @@
 import { expect, test } from "bun:test";
 import { nodeId, offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
+import { Random } from "../../base/random.ts";
+import { copysetAt } from "../../contracts/log/copyset.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import { replicationLimits } from "./settings.ts";
 
@@ -308,4 +310,145 @@ test("recovery: one that cannot finish sealing releases the memory that a late b
       if (kind === "recovery-store") node.receive(0, { ...stored, slot: slow });
   }
   expect(node.proposals[0]).toMatchObject({ kind: "commit-seal", slot: slow, end: 1 });
+});
+
+test("recovery: partitions without a quorum keep bounded digests, and need no second request", () => {
+  const recoveryOffsetBytesMax = 2 ** 18;
+  const node = new Fixture(null, { recoveryOffsetBytesMax });
+  const slots = Array.from({ length: 40 }, (_, index) => slotOf(index));
+  for (const each of slots) {
+    node.apply(recovering, each);
+    node.receive(0, { ...sealed(...longTail), slot: each });
+  }
+  const bytes = slots
+    .flatMap((each) => [...(node.replicator.recoveryOf(each)?.["responses"].values() ?? [])])
+    .reduce((sum, { digest }) => sum + digest.byteLength, 0);
+  expect(bytes).toBeLessThan(recoveryOffsetBytesMax + 1024 * slots.length);
+  node.takeSent();
+  for (const each of slots) node.receive(2, { ...sealed(...longTail), slot: each });
+  expect(node.proposals).toMatchObject(slots.map(() => ({ end: longTail.length })));
+  expect(node.takeSent()).toEqual([]);
+  expect(node.replicator["recoveryMemory"]).toMatchObject({ offsetBytes: 0, holders: new Set() });
+});
+
+/**
+ * Acts as the nodes in `disks`, which lists the base offsets of their batches, until recovery is idle
+ * or `stopsAt` a base offset. Returns the number of digests.
+ */
+function serve(node: Fixture, disks: Map<number, Set<number>>, stopsAt = -1): number {
+  let digests = 0;
+  for (let sent = node.takeSent(); sent.length > 0; sent = node.takeSent())
+    for (const message of sent) {
+      const { node: from, slot: each } = message;
+      const disk = disks.get(from);
+      if (disk === undefined) continue;
+      if (message.kind === "seal") {
+        if (++digests > 1000) throw new Error("recovery makes no progress");
+        node.receive(from, { ...sealed(...[...disk].toSorted((a, b) => a - b)), slot: each });
+      }
+      if (message.kind !== "batch-request" && message.kind !== "recovery-store") continue;
+      const { base } = message;
+      if (base === stopsAt) return digests;
+      if (message.kind === "batch-request") {
+        const replica = disk.has(base) ? batchAt(base) : null;
+        node.receive(from, { ...batchResponse, slot: each, base, replica });
+      } else {
+        disk.add(base);
+        node.receive(from, { ...stored, slot: each, base });
+      }
+    }
+  return digests;
+}
+
+function disksOf(bases: Record<number, readonly number[]>): Map<number, Set<number>> {
+  return new Map(Object.entries(bases).map(([node, each]) => [Number(node), new Set(each)]));
+}
+
+test("recovery: stuck recoveries give up their long tails to one that can finish", () => {
+  const node = new Fixture(null, { recoveryOffsetBytesMax: 2 ** 18 });
+  const stuck = epochsOf({ recoveredBy: 0, placement: placementOf([[0, 1]]) });
+  const slots = [1, 2, 3, 4].map(slotOf);
+  for (const each of slots) {
+    node.apply(stuck, each);
+    node.receive(0, { ...sealed(...longTail), slot: each });
+  }
+  node.takeSent();
+  node.apply(recovering);
+  expect(serve(node, disksOf({ 0: longTail, 2: [] }))).toBe(2);
+  expect(node.proposals).toMatchObject([{ slot, end: longTail.length }]);
+  for (const each of slots)
+    expect(node.replicator.recoveryOf(each)?.["tail"]).toHaveLength(
+      replicationLimits.repairsInFlightMax,
+    );
+});
+
+const noMemory = { recoveryOffsetBytesMax: 0, repairsInFlightMax: 2 };
+
+test.each([
+  ["one copyset", placementOf([[0, 1, 2]])],
+  [
+    "striped",
+    {
+      ...placementOf([
+        [0, 1, 2],
+        [1, 2, 3],
+        [3, 4, 0],
+      ]),
+      shift: 2,
+    },
+  ],
+])("recovery: without memory, it finds the same end despite holes (%s)", (_, placement) => {
+  const [end, bases] = [40, longTail.slice(0, 50)];
+  for (let seed = 1; seed <= 100; seed += 1) {
+    const random = new Random([seed, 1, 2, 3], 0);
+    const disks = disksOf({ 0: [], 1: [], 2: [], 3: [], 4: [] });
+    // Any quorum of responses includes one of a committed batch's two replicas.
+    for (const base of bases.filter((each) => each !== end)) {
+      const skipped = random.below(2 + (seed % 20));
+      for (const [position, member] of copysetAt(placement, base).entries())
+        if (position !== skipped) disks.get(member)?.add(base);
+    }
+    const node = new Fixture(epochsOf({ recoveredBy: 0, placement }), noMemory);
+    for (let retry = 0; retry < 50 && node.proposals.length === 0; retry += 1) {
+      serve(node, disks);
+      node.tick();
+    }
+    expect(node.proposals[0]).toMatchObject({ kind: "commit-seal", end, lossPossible: false });
+  }
+});
+
+test("recovery: the seal records a spare that only an earlier round used", () => {
+  const placement = placementOf([
+    [0, 1],
+    [2, 3],
+  ]);
+  const node = new Fixture(epochsOf({ recoveredBy: 0, placement }), noMemory);
+  node.register(1, 1, "fenced");
+  const [even, odd] = [
+    [0, 2, 4, 6],
+    [1, 3, 5, 7, 9, 11, 13, 15, 17],
+  ];
+  const disks = disksOf({ 0: even, 2: odd, 3: odd });
+  for (let retry = 0; retry < 4 && node.proposals.length === 0; retry += 1) {
+    serve(node, disks);
+    node.tick();
+  }
+  expect(node.proposals[0]).toMatchObject({ end: 8, spares: [2], sparesFrom: 0 });
+});
+
+const abandoning = {
+  ...recovering,
+  epochs: recovering.epochs.map((epoch) => ({ ...epoch, abandoned: [nodeId(0), nodeId(2)] })),
+};
+
+test.each<[string, (node: Fixture) => void]>([
+  ["a replica restarts", (node) => node.register(2, 2)],
+  ["an unclean election", (node) => node.apply(abandoning)],
+])("recovery: earlier rounds are repeated after %s", (_, lose) => {
+  const node = new Fixture(recovering, noMemory);
+  serve(node, disksOf({ 0: longTail.slice(0, 10), 2: [] }), 6);
+  lose(node);
+  node.receive(1, sealed());
+  node.receive(0, sealed());
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 0 }]);
 });

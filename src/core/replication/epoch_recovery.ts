@@ -14,12 +14,16 @@
 // committing (end proposed). If a member loses a batch that it reported, recovery returns to
 // sealing.
 //
+// When a node's recoveries run out of memory for offsets, the oldest ones keep only a summary of
+// constant size. If that is not enough to finish, a recovery works in rounds: it replicates the part
+// of the tail that it knows, and returns to sealing to learn the next part (ADR 110).
+//
 // Invariants: the end is the first offset that so many members of its copyset report absent that
 // fewer than W remain; a member in limbo never counts as absent; nothing below any member's high
 // watermark is truncated; the end is proposed only when every batch below it has W durable
 // replicas, where W is the quorum that the seal records.
 
-import { elementAt, f64At } from "../../base/arrays.ts";
+import { elementAt } from "../../base/arrays.ts";
 import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import {
@@ -39,10 +43,16 @@ import {
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
-import { digestStride, type MessageOf } from "./messages.ts";
+import {
+  countAt,
+  type MemberTail,
+  memberTailOf,
+  reducibleBytes,
+  summarize,
+} from "./member_tail.ts";
+import type { MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
-type Sealed = MessageOf<"sealed">;
 type Seal = Extract<Proposal, { kind: "commit-seal" }>;
 type Response = MessageOf<"sealed" | "recovery-stored" | "batch-response" | "preempted">;
 
@@ -64,12 +74,37 @@ interface TailBatch {
   attempts: number;
 }
 
-/**
- * The batches that all recoveries of a node keep. Once they reach `recoveryBytesMax`, each recovery
- * copies one batch at a time without keeping it, so none waits for the memory of another.
- */
+/** The approximate heap size of a `TailBatch`. */
+const tailBatchBytes = 80;
+
+/** The part of the tail that earlier rounds have replicated, and what the seal records about it. */
+interface Prefix {
+  readonly end: number;
+  /** The nodes whose responses it relies on. */
+  readonly nodes: ReadonlySet<NodeId>;
+  readonly spares: ReadonlySet<NodeId>;
+  readonly sparesFrom: number;
+  readonly replicasMin: number;
+  readonly isUnclean: boolean;
+}
+
+const noPrefix: Prefix = {
+  end: 0,
+  nodes: new Set(),
+  spares: new Set(),
+  sparesFrom: 0,
+  replicasMin: Infinity,
+  isUnclean: false,
+};
+
+/** What all recoveries of a node keep. None of them ever waits for the memory of another. */
 export interface RecoveryMemory {
+  /** Batches. From `recoveryBytesMax` on, each recovery copies one at a time without keeping it. */
   bytes: number;
+  /** Digests and tails that are longer than a summary. At most `recoveryOffsetBytesMax`. */
+  offsetBytes: number;
+  /** The recoveries that hold `offsetBytes`, oldest first. */
+  readonly holders: Set<EpochRecovery>;
 }
 
 /** After this many requests without a response, recovery stops relying on a node. */
@@ -79,11 +114,11 @@ const sealingRetriesMax = 10 * attemptsMax;
 
 /**
  * With `lossPossible`, no member has the next batch but too few can prove that it was never
- * committed.
+ * committed. With `partial`, a summary omits the next batch, so the epoch may end later.
  */
 type Decision =
   | { readonly kind: "undecided" }
-  | { readonly kind: "end"; readonly end: number; readonly lossPossible: boolean };
+  | { readonly kind: "end" | "partial"; readonly end: number; readonly lossPossible: boolean };
 
 export class EpochRecovery {
   private readonly slot: Slot;
@@ -100,11 +135,17 @@ export class EpochRecovery {
   private retries = 0;
   /** Consecutive retries in the state `sealing`, since a batch last arrived. */
   private sealingRetries = 0;
-  private readonly responses = new Map<NodeId, Sealed>();
+  private readonly responses = new Map<NodeId, MemberTail>();
+  /** Summaries omit its batches, so `responses` must be cleared when it is discarded. */
+  private prefix = noPrefix;
   private tail: TailBatch[] = [];
   /** Replaces `responses` and `tail` in the state `committing`. */
   private seal: Seal | null = null;
   private end = -1;
+  /** `end` is only the end of this round. */
+  private isPartial = false;
+  /** This recovery's part of `memory.offsetBytes`. */
+  private offsetBytes = 0;
   private lossPossible = false;
   private isResigning = false;
   private state: "sealing" | "repairing" | "committing" = "sealing";
@@ -145,7 +186,50 @@ export class EpochRecovery {
 
   /** Call before dropping the recovery. */
   close(): void {
+    this.clear();
+  }
+
+  private clear(): void {
+    this.responses.clear();
+    this.prefix = noPrefix;
     this.setTail([]);
+    this.setOffsetBytes(0);
+  }
+
+  private setOffsetBytes(bytes: number): void {
+    this.memory.offsetBytes += bytes - this.offsetBytes;
+    this.offsetBytes = bytes;
+    if (bytes > 0) this.memory.holders.add(this);
+    else this.memory.holders.delete(this);
+  }
+
+  /** Takes memory from the oldest recoveries, which are the most likely to be stuck. */
+  private chargeOffsets(): void {
+    const { repairsInFlightMax: countMax, recoveryOffsetBytesMax } = this.limits;
+    let bytes = this.tail.length > countMax ? this.tail.length * tailBatchBytes : 0;
+    for (const response of this.responses.values()) bytes += reducibleBytes(response, countMax);
+    this.setOffsetBytes(bytes);
+    for (const holder of this.memory.holders) {
+      if (this.memory.offsetBytes <= recoveryOffsetBytesMax) return;
+      holder.releaseOffsets();
+    }
+  }
+
+  /** If the shortened tail has enough replicas already, the next retry ends the round. */
+  private releaseOffsets(): void {
+    const countMax = this.limits.repairsInFlightMax;
+    const { placement } = this.target;
+    for (const [node, response] of this.responses)
+      this.responses.set(node, summarize(response, placement, this.prefix.end, countMax));
+    const firstDropped = this.tail[countMax];
+    if (firstDropped !== undefined) this.endRoundAt(firstDropped.base);
+    this.setTail(this.tail.slice(0, countMax));
+    this.setOffsetBytes(0);
+  }
+
+  private endRoundAt(end: number): void {
+    this.end = end;
+    this.isPartial = true;
   }
 
   private setTail(tail: TailBatch[]): void {
@@ -169,10 +253,8 @@ export class EpochRecovery {
     const wasClean = this.abandoned === undefined;
     this.epochs = epochs;
     // Committed batches pass the fence, so a survivor may have more than it reported long ago.
-    if (wasClean && this.abandoned !== undefined && this.state === "sealing") {
-      this.responses.clear();
-      this.sendSeals(effects);
-    }
+    const needsRestart = this.state === "sealing" || this.isPartial || this.prefix.end > 0;
+    if (wasClean && this.abandoned !== undefined && needsRestart) this.restart(effects);
     // The old leader has trimmed records that this recovery was about to give up on.
     if (epochs.logStart > this.end) this.state = "sealing";
     this.decide(effects);
@@ -185,6 +267,11 @@ export class EpochRecovery {
 
   private get canAcceptLoss(): boolean {
     return this.durability === "os" || this.abandoned !== undefined;
+  }
+
+  /** The seal of an unclean recovery lowers the epoch's write quorum to 1. */
+  private get isUnclean(): boolean {
+    return this.lossPossible && this.abandoned !== undefined;
   }
 
   /** Returns true if it sent or repeated its requests. */
@@ -233,7 +320,7 @@ export class EpochRecovery {
     switch (message.kind) {
       case "sealed":
         if (message.target !== this.target.epoch || this.state === "committing") return;
-        this.responses.set(from, message);
+        this.responses.set(from, memberTailOf(message));
         return this.decide(effects);
       case "recovery-stored":
         return this.onStored(from, message.base, effects);
@@ -252,7 +339,14 @@ export class EpochRecovery {
     if (this.state === "committing") return;
     const hadResponded = this.responses.delete(node);
     for (const index of this.tail.keys()) this.setStored(index, node, false);
-    if (hadResponded && this.state === "repairing") this.reseal(effects);
+    if (this.prefix.nodes.has(node)) this.restart(effects);
+    else if (hadResponded && this.state === "repairing") this.reseal(effects);
+  }
+
+  private restart(effects: ReplicationEffects): void {
+    this.prefix = noPrefix;
+    this.responses.clear();
+    this.reseal(effects);
   }
 
   private reseal(effects: ReplicationEffects): void {
@@ -262,22 +356,27 @@ export class EpochRecovery {
   }
 
   private decide(effects: ReplicationEffects): void {
-    if (this.state !== "sealing") return;
+    if (this.state === "sealing") this.repairIfDecided(effects);
+    this.chargeOffsets();
+  }
+
+  private repairIfDecided(effects: ReplicationEffects): void {
     const from = this.committedEnd();
     const decision = this.findEnd(from);
     if (decision.kind === "undecided") return;
     this.end = decision.end;
-    this.lossPossible = decision.lossPossible;
+    this.isPartial = decision.kind === "partial";
+    this.lossPossible = decision.lossPossible || this.prefix.isUnclean;
     this.setTail(this.tailFrom(from, decision.end));
     this.state = "repairing";
     this.replicateTail(effects);
   }
 
-  /** Every offset below the result is known to be committed. */
+  /** Every offset below the result is known to be committed, or was replicated in an earlier round. */
   private committedEnd(): number {
     let from = Math.max(this.target.start, this.epochs.logStart);
     for (const { highWatermark } of this.responses.values()) from = Math.max(from, highWatermark);
-    return from;
+    return Math.max(from, this.prefix.end);
   }
 
   /**
@@ -292,14 +391,16 @@ export class EpochRecovery {
       let records = 0;
       let absent = 0;
       let responded = 0;
+      let isOmitted = false;
       for (let position = 0; position < placement.table.width; position += 1) {
         const node = memberAt(placement.table, copyset, position);
         const response = this.responses.get(node);
         if (response === undefined && abandoned?.includes(node) === true) responded += 1;
         if (response === undefined) continue;
         responded += 1;
-        const count = countAt(response.digest, at);
+        const count = countAt(response, at);
         if (count > 0) records = count;
+        else if (at >= response.omittedFrom) isOmitted = true;
         else if (!response.limbo) absent += 1;
       }
       if (records > 0) {
@@ -307,6 +408,7 @@ export class EpochRecovery {
         continue;
       }
       if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, lossPossible: false };
+      if (isOmitted) return { kind: "partial", end: at, lossPossible: false };
       // If every member has responded and none has the batch, waiting cannot help.
       const isWaiting = responded < placement.table.width;
       if (isWaiting || !this.canAcceptLoss) return { kind: "undecided" };
@@ -314,25 +416,32 @@ export class EpochRecovery {
     }
   }
 
+  /** Ends the round at a batch that needs a replica but is known only as part of a run. */
   private tailFrom(from: number, end: number): TailBatch[] {
     const { placement } = this.target;
     const previous = new Map(this.tail.map((batch) => [batch.base, batch]));
     const tail: TailBatch[] = [];
     for (let at = from; at < end; ) {
       const copyset = copysetIndex(placement, at);
-      const storedOn = new Set(previous.get(offset(at))?.storedOn);
-      let count = 0;
-      for (const [node, { digest }] of this.responses) {
+      const base = offset(at);
+      const storedOn = new Set(previous.get(base)?.storedOn);
+      let count = previous.get(base)?.count ?? Infinity;
+      let isBatch = previous.has(base);
+      for (const [node, response] of this.responses) {
         if (positionOf(placement.table, copyset, node) < 0) continue;
-        const records = countAt(digest, at);
+        const records = countAt(response, at);
         if (records === 0) continue;
         storedOn.add(node);
-        count = records;
+        count = Math.min(count, records);
+        isBatch ||= at < response.runsFrom;
       }
-      assert(count > 0, "the tail has no hole below its end");
-      const base = offset(at);
+      assert(count < Infinity, "the tail has no hole below its end");
       at += count;
       if (storedOn.size >= placement.writeQuorum && !previous.has(base)) continue;
+      if (!isBatch) {
+        this.endRoundAt(base);
+        break;
+      }
       tail.push({
         base,
         count,
@@ -374,9 +483,7 @@ export class EpochRecovery {
   private replicateTail(effects: ReplicationEffects, isRetry = false): void {
     let isDone = true;
     let requested = 0;
-    // The seal of an unclean recovery lowers the epoch's write quorum to 1.
-    const isUnclean = this.lossPossible && this.abandoned !== undefined;
-    for (const batch of isUnclean ? [] : this.tail) {
+    for (const batch of this.isUnclean ? [] : this.tail) {
       if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
       const isEnough = effects.hasSparesAndLimboGaps && batch.storedOn.size >= this.loweredQuorum;
       // An online node may never store the batch either, for example with a full disk.
@@ -398,11 +505,18 @@ export class EpochRecovery {
         if (isRetry && !this.hasMemory) this.setReplica(batch, null);
       }
     }
-    if (!isDone) return;
+    if (isDone) this.finishRound(effects);
+  }
+
+  private finishRound(effects: ReplicationEffects): void {
+    const prefix = this.extendedPrefix();
+    this.clear();
+    if (this.isPartial) {
+      this.prefix = prefix;
+      return this.reseal(effects);
+    }
     this.state = "committing";
-    this.seal = this.buildSeal();
-    this.responses.clear();
-    this.setTail([]);
+    this.seal = this.buildSeal(prefix);
     this.propose(effects);
   }
 
@@ -522,6 +636,8 @@ export class EpochRecovery {
   }
 
   assertInvariants(): void {
+    const { offsetBytes } = this.memory;
+    assert(offsetBytes <= this.limits.recoveryOffsetBytesMax, "recoveries keep bounded offsets");
     if (this.state === "sealing") return;
     assert(this.end >= this.target.start, "an epoch does not end before its start");
     const last = this.tail.at(-1);
@@ -537,18 +653,25 @@ export class EpochRecovery {
     effects.propose(this.seal);
   }
 
-  private buildSeal(): Seal {
+  /** Call once the tail has enough replicas. Returns the prefix that includes it. */
+  private extendedPrefix(): Prefix {
     const { placement } = this.target;
-    const spares = new Set<NodeId>();
-    let sparesFrom = 0;
-    let replicasMin = placement.writeQuorum;
+    const nodes = new Set([...this.prefix.nodes, ...this.responses.keys()]);
+    const spares = new Set(this.prefix.spares);
+    let { sparesFrom, replicasMin } = this.prefix;
     for (const { base, storedOn } of this.tail) {
+      for (const node of storedOn) nodes.add(node);
       replicasMin = Math.min(replicasMin, storedOn.size);
       const outsiders = storedOn.difference(new Set(copysetAt(placement, base)));
       if (outsiders.size === 0 || storedOn.size - outsiders.size >= placement.writeQuorum) continue;
       if (spares.size === 0) sparesFrom = base;
       for (const node of outsiders) spares.add(node);
     }
+    return { end: this.end, nodes, spares, sparesFrom, replicasMin, isUnclean: this.isUnclean };
+  }
+
+  private buildSeal({ spares, sparesFrom, replicasMin }: Prefix): Seal {
+    const { placement } = this.target;
     return {
       kind: "commit-seal",
       slot: this.slot,
@@ -571,15 +694,4 @@ function shareNodes(nodes: ReadonlySet<NodeId>, neighbor?: TailBatch): ReadonlyS
 
 function sizeOf(replica: ReplicaBatch | null): number {
   return replica === null ? 0 : replica.batch.byteLength;
-}
-
-/** Returns the record count of the batch at this base offset, or 0. A digest is in offset order. */
-function countAt(digest: Float64Array, base: number): number {
-  let [low, high] = [0, digest.length / digestStride];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (f64At(digest, middle * digestStride) < base) low = middle + 1;
-    else high = middle;
-  }
-  return digest[low * digestStride] === base ? f64At(digest, low * digestStride + 1) : 0;
 }

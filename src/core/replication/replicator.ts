@@ -91,7 +91,11 @@ export class Replicator {
   private readonly unreleased = new Set<Slot>();
   private releaseAt = 0;
   private readonly recoveries = new Map<Slot, EpochRecovery>();
-  private readonly recoveryMemory: RecoveryMemory = { bytes: 0 };
+  private readonly recoveryMemory: RecoveryMemory = {
+    bytes: 0,
+    offsetBytes: 0,
+    holders: new Set(),
+  };
   private readonly parked = new Map<Slot, Parked>();
   /** The highest epoch that this process has led, and recovered. Neither is repeated. */
   private readonly leaderEpochs = new Map<Slot, number>();

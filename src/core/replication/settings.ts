@@ -26,6 +26,7 @@ export interface ReplicationLimits {
   readonly earlyBytesMax: number;
   readonly repairsInFlightMax: number;
   readonly recoveryBytesMax: number;
+  readonly recoveryOffsetBytesMax: number;
   readonly repairOffsetsMax: number;
   readonly repairWaitingBytesMax: number;
   readonly repairBytesPerMs: number;
@@ -57,6 +58,7 @@ export const replicationLimits: ReplicationLimits = {
   earlyBytesMax: limits.earlyBytesMax,
   repairsInFlightMax: limits.repairsInFlightMax,
   recoveryBytesMax: limits.recoveryBytesMax,
+  recoveryOffsetBytesMax: limits.recoveryOffsetBytesMax,
   repairOffsetsMax: limits.repairOffsetsMax,
   repairWaitingBytesMax: limits.repairWaitingBytesMax,
   repairBytesPerMs: limits.repairBytesPerMs,

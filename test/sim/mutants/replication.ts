@@ -33,7 +33,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         "const from = this.committedEnd();",
         `let from = this.committedEnd();
     for (const { digest } of this.responses.values())
-      for (let i = 0; i < digest.length; i += digestStride)
+      for (let i = 0; i < digest.length; i += 3)
         from = Math.max(from, (digest[i] ?? 0) + (digest[i + 1] ?? 0));`,
       ],
     ],
@@ -153,6 +153,31 @@ export const replicationBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /I2|I6/,
+  },
+  {
+    name: "round-ends-epoch",
+    description: "a recovery that is short of memory ends the epoch after its first round",
+    edits: [["src/core/replication/epoch_recovery.ts", "if (this.isPartial) {", "if (false) {"]],
+    violation: /I2|I6/,
+  },
+  {
+    name: "run-spans-hole",
+    description: "a summary of a digest merges batches although one between them is missing",
+    edits: [
+      [
+        "src/core/replication/member_tail.ts",
+        "if (base === run.end && copyset === run.copyset) { run.end += count;",
+        "if (copyset === run.copyset) { run.end = base + count;",
+      ],
+    ],
+    violation: /I6|I13/,
+    overrides: { drop: 200, produceMs: 5, assign: 160 },
+  },
+  {
+    name: "offsets-never-released",
+    description: "recoveries keep whole digests beyond the node's limit",
+    edits: [["src/core/replication/epoch_recovery.ts", "holder.releaseOffsets();", ""]],
+    violation: /recoveries keep bounded offsets/,
   },
   {
     name: "commit-while-frozen",
@@ -708,6 +733,20 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
       ],
     ],
     test: ["src/core/replication/epoch_recovery.test.ts", "its only replica becomes unreachable"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "omitted-is-absent",
+    description: "recovery takes a batch that a summary omits for absent",
+    edits: [["src/core/replication/epoch_recovery.ts", "at >= response.omittedFrom", "false"]],
+    test: ["src/core/replication/epoch_recovery.test.ts", "finds the same end"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "round-outlives-restart",
+    description: "recovery relies on an earlier round although one of its replicas has restarted",
+    edits: [["src/core/replication/epoch_recovery.ts", "this.prefix.nodes.has(node)", "false"]],
+    test: ["src/core/replication/epoch_recovery.test.ts", "earlier rounds are repeated"],
     violation: /error: expect\(received\)/,
   },
   {

@@ -21,6 +21,7 @@ export const limits: ReplicationLimits = {
   earlyBytesMax: 48,
   repairsInFlightMax: 2,
   recoveryBytesMax: 16,
+  recoveryOffsetBytesMax: 96,
   repairOffsetsMax: 16,
   repairWaitingBytesMax: 256,
   repairBytesPerMs: 8,
