@@ -43,6 +43,7 @@ export class Host implements ReplicationEffects {
   applied = 0;
   /** Partitions that may be on disk but are no longer assigned here. Ticks delete them. */
   #staleSlots = new Set<Slot>();
+  #sendChecks = 0;
   readonly #disk: Disk;
 
   constructor(node: NodeId, environment: Environment, store: ModelStore) {
@@ -112,8 +113,10 @@ export class Host implements ReplicationEffects {
         this.#staleSlots.delete(slot);
   }
 
+  /** The send buffer is full for every eighth batch. */
   canSend(): boolean {
-    return true;
+    this.#sendChecks += 1;
+    return this.#sendChecks % 8 !== 0;
   }
 
   machineOf(node: NodeId): NodeId {
