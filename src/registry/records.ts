@@ -18,6 +18,8 @@ import {
 export interface LogRecord {
   readonly key: string;
   readonly value: string | null;
+  /** Unix ms. Default: the time of the append. */
+  readonly timestamp?: number;
 }
 
 /** Changes when the log may have lost its tail: in a restore or a disaster recovery. */

@@ -4,6 +4,10 @@
 //   1. Nodes A and B have both applied the log up to offset 10, and both plan to assign ID 7.
 //   2. The partition leader appends A's batch at offset 10 and rejects B's.
 //   3. B reads A's batch, checks compatibility again, and appends with ID 8.
+//
+// A busy node next to the leader would win every race. A write that keeps losing therefore appends a
+// no-op, whose timestamp is the start of that write. Younger writes on all nodes then wait for the next
+// change. Clock skew affects only this order.
 
 import { Budget } from "../base/budget.ts";
 import { NameMap } from "../base/name_map.ts";
@@ -57,7 +61,9 @@ const nodeWriter: Writer<unknown> = { owner: nodeOwner, authorize() {}, record()
 
 const writeTimeoutMs = 30_000;
 const queuedWritesMax = 1024;
-const conflictsBeforeInterrupt = 4;
+const conflictsBeforeNoop = 2;
+/** How long writes wait after a no-op, whose write may have failed since. */
+const priorityMsMax = 2000;
 const backoffMsMax = 20;
 /**
  * A replaced record is no longer charged, but every load reads it until compaction has removed it. So
@@ -71,6 +77,8 @@ export class RegistryStore {
   readonly counts = { writes: 0, conflicts: 0, skippedRecords: 0 };
   readonly #log: SchemaLog;
   #identity = "";
+  /** From the no-ops that end the log. `startMs` is Unix time, and `expiresAt` monotonic. */
+  #priority: { readonly startMs: number; readonly expiresAt: number } | null = null;
   #lastSync: Promise<unknown> = Promise.resolve();
   #nextSync: Promise<LogSnapshot> | null = null;
   #lastWrite: Promise<unknown> = Promise.resolve();
@@ -108,25 +116,53 @@ export class RegistryStore {
     this.#holdings.expireTombstones(log.deleteRetentionMs);
     while (state.end < log.end) {
       const { records, next } = await log.read(state.end);
-      const changes = records.flatMap((record) => decodeChange(record) ?? []);
-      for (const change of changes) {
-        state.apply(change);
-        this.#holdings.apply(change);
+      let skippedCount = 0;
+      for (const record of records) {
+        const change = decodeChange(record);
+        this.#updatePriority(change?.kind === "noop" ? record.timestamp : undefined);
+        if (change === null) skippedCount += 1;
+        else {
+          state.apply(change);
+          this.#holdings.apply(change);
+        }
       }
       state.end = next;
-      this.counts.skippedRecords += records.length - changes.length;
-      if (changes.length < records.length) this.#log.reportSkipped(records.length - changes.length);
+      this.counts.skippedRecords += skippedCount;
+      if (skippedCount > 0) this.#log.reportSkipped(skippedCount);
     }
     this.state = state;
     this.#identity = log.identity;
     return log;
   }
 
+  /** The start of the oldest write that has asked to go next, in Unix ms, or Infinity. */
+  get #priorityStartMs(): number {
+    const priority = this.#priority;
+    return priority !== null && performance.now() < priority.expiresAt
+      ? priority.startMs
+      : Infinity;
+  }
+
+  #updatePriority(startMs: number | undefined): void {
+    if (startMs === undefined) this.#priority = null;
+    else if (startMs <= this.#priorityStartMs)
+      this.#priority = { startMs, expiresAt: performance.now() + priorityMsMax };
+  }
+
+  /** Waits until the log has grown beyond `end`, or the priority has expired. */
+  async #awaitChange(end: number): Promise<void> {
+    while (this.#priorityStartMs < Infinity && this.state.end === end) {
+      await Bun.sleep(backoffMsMax);
+      await this.sync();
+    }
+  }
+
   /**
    * Commits the changes of `plan`, which runs again after each conflict. After an append with an
    * unknown outcome, only an idempotent plan runs again; otherwise the write fails with `timedOut`.
    * An owner has only one write in the shared queue, so the owners take turns. A plan that has to
-   * wait leaves the queue and then runs again, so it must remember what it has waited for.
+   * wait leaves the queue and then runs again, so it must remember what it has waited for. A write
+   * also leaves it after a conflict, because a client can make its own writes lose.
    */
   async write<T>(
     plan: Planner<T>,
@@ -169,8 +205,16 @@ export class RegistryStore {
     writer: Writer<T>,
     cost: { replacedBytes: number },
   ): Promise<T> {
+    const startMs = Date.now();
     let deadline = performance.now() + writeTimeoutMs;
     let leaveQueue = await this.#enqueue();
+    const requeueAfter = async (wait: Promise<unknown>): Promise<void> => {
+      leaveQueue();
+      await wait;
+      leaveQueue = await this.#enqueue();
+    };
+    let conflictCount = 0;
+    let needsPriority = false;
     /** The plan of an append that may have committed, or may still commit. */
     let uncertain: Plan<T> | null = null;
     let appending: Plan<T> | null = null;
@@ -180,7 +224,7 @@ export class RegistryStore {
     };
     writer.pendingAudits?.add(recordInDoubt);
     try {
-      for (let attempt = 1; performance.now() < deadline; attempt += 1) {
+      while (performance.now() < deadline) {
         writer.authorize();
         const log = await this.sync();
         const { state } = this;
@@ -189,18 +233,25 @@ export class RegistryStore {
         const nextTurn = new Promise<null>((resolve) => setImmediate(resolve, null));
         const planned = await Promise.race([planning, nextTurn]);
         if (planned === null) {
-          leaveQueue();
           const leftAt = performance.now();
-          await planning;
+          await requeueAfter(Promise.resolve(planning));
           deadline += performance.now() - leftAt;
-          leaveQueue = await this.#enqueue();
           continue;
         }
         const { changes, result } = planned;
         if (changes.length === 0 && uncertain === null) return result;
         let outcome: Outcome = "committed";
         if (changes.length > 0) {
+          if (this.#priorityStartMs < startMs) {
+            await requeueAfter(this.#awaitChange(end));
+            continue;
+          }
           writer.authorize();
+          if (needsPriority && startMs < this.#priorityStartMs) {
+            needsPriority = false;
+            await log.append([{ ...encodeChange({ kind: "noop" }), timestamp: startMs }], null);
+            continue;
+          }
           const records = recordsOf(changes, state, log.lineage);
           cost.replacedBytes = this.#holdings.admit(writer.owner, changes);
           appending = planned;
@@ -221,10 +272,9 @@ export class RegistryStore {
         if (outcome === "unknown") uncertain = planned;
         if (outcome === "unknown" && !isIdempotent) break;
         this.counts.conflicts += 1;
-        // A busy node next to the leader would win every race. A no-op makes it back off in turn.
-        if (attempt % conflictsBeforeInterrupt === 0)
-          await log.append([encodeChange({ kind: "noop" })], null);
-        else await Bun.sleep(Math.random() * backoffMsMax);
+        conflictCount += 1;
+        needsPriority = conflictCount >= conflictsBeforeNoop;
+        await requeueAfter(Bun.sleep(Math.random() * backoffMsMax));
       }
     } finally {
       leaveQueue();

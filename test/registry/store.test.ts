@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { Budget } from "../../src/base/budget.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { guidOf } from "../../src/registry/contract.ts";
-import { decodeChange } from "../../src/registry/records.ts";
+import { decodeChange, encodeChange, type LogRecord } from "../../src/registry/records.ts";
 import type { RunTask } from "../../src/registry/formats/tasks.ts";
 import { RegistryStore, type SchemaLog, SchemaRegistry } from "../../src/registry/registry.ts";
 import { JsonText } from "../../src/text/json_text.ts";
@@ -220,6 +220,55 @@ test("registry: a flood of writes delays another owner by one, and ends with its
   const reasons = (await flood).map((each) => each.status === "rejected" && each.reason.message);
   expect([...new Set(reasons)]).toEqual([false, "revoked", expect.stringContaining("Too many")]);
   expect(audit).toEqual(["eve true", "bob true"]);
+});
+
+/** The log as seen by a node that waits for `travel` before each append. */
+function distant(log: MemoryLog, travel: (records: readonly LogRecord[]) => unknown): SchemaLog {
+  return {
+    reportSkipped: () => log.reportSkipped(),
+    async open() {
+      const snapshot = await log.open();
+      const append: typeof snapshot.append = async (records, expectedEnd) => {
+        await travel(records);
+        return snapshot.append(records, expectedEnd);
+      };
+      return { ...snapshot, append };
+    },
+  };
+}
+
+test("registry: a write that keeps losing to a faster node goes next", async () => {
+  const log = new MemoryLog();
+  const fast = new SchemaRegistry(log, run);
+  const slow = new SchemaRegistry(
+    distant(log, () => Bun.sleep(60)),
+    run,
+  );
+  let isDone = false;
+  const flood = (async () => {
+    while (!isDone && slow.store.counts.conflicts < 8) await fast.setMode("e", "READWRITE");
+  })();
+  await slow.setMode("b", "READWRITE");
+  isDone = true;
+  await flood;
+  expect(slow.store.counts.conflicts).toBeLessThan(8);
+});
+
+test("registry: a write that keeps losing does not block the other owners of its node", async () => {
+  const log = new MemoryLog();
+  const audit: string[] = [];
+  let lossCount = 0;
+  const overtake = ([first]: readonly LogRecord[]): void => {
+    if (first?.key.includes('"e"') && (lossCount += 1) < 4)
+      log.records.push(encodeChange({ kind: "mode", subject: "x", value: null }));
+  };
+  const registry = new SchemaRegistry(distant(log, overtake), run);
+  await Promise.all(
+    ["eve", "bob"].map((owner) =>
+      registry.setMode(owner.charAt(0), "READWRITE", false, writerOf(owner, audit)),
+    ),
+  );
+  expect(audit).toEqual(["bob true", "eve true"]);
 });
 
 test("registry: a write is authorized after its plan, and recorded if its outcome is unknown", async () => {

@@ -108,10 +108,11 @@ export class TopicLog implements SchemaLog {
     const records: LogRecord[] = [];
     try {
       const page = await poll.next(Number.MAX_SAFE_INTEGER, 1000);
-      for (const [, { key, value }] of recordsOf(page))
+      for (const [, { key, value, timestamp }] of recordsOf(page))
         records.push({
           key: decoder.decode(key ?? undefined),
           value: value && decoder.decode(value),
+          timestamp,
         });
     } finally {
       poll.stop();
@@ -134,9 +135,9 @@ export class TopicLog implements SchemaLog {
         RegistryCode.storeFailed,
         `The topic ${schemasTopic} must have one partition and cleanup.policy=compact, or it would lose schemas. Correct it with "pyralog topic".`,
       );
-    const timestamp = this.#session.gateway.wallMs();
+    const nowMs = this.#session.gateway.wallMs();
     const batch = buildBatch(
-      records.map(({ key, value }) => ({
+      records.map(({ key, value, timestamp = nowMs }) => ({
         key: Buffer.from(key),
         value: value === null ? null : Buffer.from(value),
         timestamp,
