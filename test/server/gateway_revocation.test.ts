@@ -62,6 +62,33 @@ test.each([
 
 node.createTopic("large", 1);
 const large = writer.topic("large");
+await writer.produce(
+  large,
+  partitionIndex(0),
+  buildBatch([recordOf(inlineBatchBytesMax - 64)]),
+  -1,
+);
+
+test.each([
+  ["schema", "secret", () => post("/v1/schemas/encode", { subject: "secret-key", values: ["1"] })],
+  ["render", "narrow", () => handle("/v1/topics/narrow/records?valueFormat=schema")],
+  ["scan", "narrow", () => post("/v1/topics/narrow/search", {})],
+  ["batch", "large", () => handle("/v1/topics/large/partitions/0/records/0")],
+])("workers: a queued task does not run once its ACL is removed (%s)", async (_, name, send) => {
+  const run = Reflect.get(WorkerPool.prototype, "run");
+  const results: Promise<unknown>[] = [];
+  using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
+    this: unknown,
+    ...args
+  ) {
+    revoked = name;
+    const result = run.apply(this, args);
+    results.push(result);
+    return result;
+  });
+  expect((await send()).status).toBe(403);
+  expect(await Promise.allSettled(results)).toMatchObject([{ reason: { slug: "forbidden" } }]);
+});
 
 test.each(["application/octet-stream", "application/json"])(
   "http: one record is withheld if its ACL is removed while a worker decodes it (%s)",

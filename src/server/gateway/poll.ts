@@ -291,7 +291,7 @@ export class Poll {
           tryInline(task) ??
           (await this.#session.holdUntil(
             this.#fetchedBytes + page.size,
-            runOnWorker(task, this.#session.owner),
+            runOnWorker(task, this.#session.owner, () => this.#session.checkAccess()),
           ));
         if (typeof part === "string")
           throw new UndecodableRecord(part, this.positions, partition, next);

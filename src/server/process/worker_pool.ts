@@ -57,6 +57,7 @@ interface Terminated {
 
 interface Job<Result> extends PromiseWithResolvers<Result> {
   readonly owner: string;
+  readonly authorize: (() => void) | undefined;
   startedAt: number;
 }
 
@@ -131,11 +132,12 @@ export class WorkerPool<Task extends object, Result> {
 
   /**
    * Rejects with a `WorkerError`, a `WorkerBusyError` or the reason of `signal`. That removes the task from
-   * the queue, but does not stop a worker.
+   * the queue, but does not stop a worker. `authorize` is called when the task's turn comes, which can
+   * be hours later, and rejects the task by throwing.
    */
-  run(task: Task, owner = "", signal?: AbortSignal): Promise<Result> {
+  run(task: Task, owner = "", signal?: AbortSignal, authorize?: () => void): Promise<Result> {
     if (signal?.aborted) return Promise.reject(signal.reason);
-    const job = { ...Promise.withResolvers<Result>(), owner, startedAt: 0 };
+    const job = { ...Promise.withResolvers<Result>(), owner, authorize, startedAt: 0 };
     const queued = [task, job] as const;
     this.#queue.add(owner, queued);
     this.#dispatch();
@@ -169,6 +171,12 @@ export class WorkerPool<Task extends object, Result> {
       if (next === undefined) return;
       this.#queue.take(next);
       const [queued, job] = next;
+      try {
+        job.authorize?.();
+      } catch (error) {
+        job.reject(error);
+        continue;
+      }
       job.startedAt = performance.now();
       const task = prepare?.(queued) ?? queued;
       member.running.set(++this.#lastId, job);

@@ -56,7 +56,12 @@ function collectSchemas(task: QueuedTask): ScanTask | RenderTask {
 }
 
 /** Transfers `task.batches`. A request runs one task at a time, which bounds the queue. */
-async function run<Result>(session: Session, task: QueuedTask, remedy: string): Promise<Result> {
+async function run<Result>(
+  session: Session,
+  task: QueuedTask,
+  remedy: string,
+  authorize = (): void => session.checkAccess(),
+): Promise<Result> {
   const {
     owner,
     gateway: { budgets, memoryLimit },
@@ -84,7 +89,7 @@ async function run<Result>(session: Session, task: QueuedTask, remedy: string): 
   const bytes = gatewayRequestBytes + pageBytes + gatewayElementBytes * elementCount;
   budgets.responses.charge(owner, bytes);
   try {
-    return (await pool.run(task, owner)) as Result; // proof: the worker ran that task
+    return (await pool.run(task, owner, undefined, authorize)) as Result; // proof: the worker ran that task
   } catch (error) {
     if (error instanceof WorkerBusyError)
       throw new Problem("busy", `${error.message}. Retry later.`);
@@ -139,11 +144,15 @@ export async function renderPage(
 ): Promise<Uint8Array<ArrayBuffer>> {
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
+  const authorize = (): void => {
+    session.checkAccess();
+    if (page.topic !== null) session.authorize("Read", "Topic", page.topic);
+  };
   const onWorker = (schemas: SchemaSelection | null) => {
     const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
     const { partitions } = page;
     const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
-    return run<RenderResult>(session, task, "Request fewer records, or another format.");
+    return run<RenderResult>(session, task, "Request fewer records, or another format.", authorize);
   };
   let result: RenderResult = await (!needsSchemas && admitInline(page, layout)
     ? render(recordsOf(page), layout, formats)
@@ -152,8 +161,7 @@ export async function renderPage(
     const bytes = page.size + gatewayElementBytes * result.missing.length;
     result = await onWorker(await session.holdUntil(bytes, selectSchemas(session, result.missing)));
   }
-  session.checkAccess();
-  if (page.topic !== null) session.authorize("Read", "Topic", page.topic);
+  authorize();
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   // Escapes and schemas make JSON larger than its records. Such a response would evict itself.
   if (result.body.length > session.gateway.budgets.responses.capacity)

@@ -59,14 +59,15 @@ export class NodeRegistry extends SchemaRegistry {
 
   /** The same registry, with its tasks charged to the session's owner. A task can outlast the login. */
   usedBy(session: Session): SchemaRegistry {
-    const run = this.worker.runnerFor(session.owner, this.#advanceGeneration());
+    const authorize = (): void => session.checkAccess();
+    const run = this.worker.runnerFor(session.owner, this.#advanceGeneration(), authorize);
     return new SchemaRegistry(
       this.store,
       async (name, ...args) => {
         this.#advanceGeneration();
         const result = await session.gateway
           .admit(session.owner, dependencyBytesOf(args), () => run(name, ...args))
-          .finally(() => session.checkAccess());
+          .finally(authorize);
         // It can be far larger than the request, which keeps it while it waits for further tasks.
         session.reserve(estimateSize(result));
         return result;

@@ -4,7 +4,7 @@
 import { Budget } from "../../base/budget.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { Outcome, RunTask, Tasks } from "../../registry/formats/tasks.ts";
-import { WorkerBusyError, type WorkerError, WorkerPool } from "../process/worker_pool.ts";
+import { WorkerBusyError, WorkerError, WorkerPool } from "../process/worker_pool.ts";
 
 export interface SchemaTask {
   readonly name: keyof Tasks;
@@ -37,8 +37,8 @@ export class SchemaWorker {
     });
   }
 
-  /** The reason of `signal` must be a `WorkerBusyError`. */
-  runnerFor(owner: string, signal?: AbortSignal): RunTask {
+  /** The reason of `signal` must be a `WorkerBusyError`. See `WorkerPool.run` for `authorize`. */
+  runnerFor(owner: string, signal?: AbortSignal, authorize?: () => void): RunTask {
     return async (name, ...args) => {
       if (this.#tasks.heldBy(owner) > 0 && !this.#tasks.canCharge(owner, 1))
         throw new RegistryError(
@@ -46,7 +46,7 @@ export class SchemaWorker {
           "Too many schemas are waiting to be parsed. Retry later.",
         );
       this.#tasks.charge(owner, 1);
-      const running = this.#pool.run({ name, args }, owner, signal);
+      const running = this.#pool.run({ name, args }, owner, signal, authorize);
       const outcome = await running.finally(() => this.#tasks.charge(owner, -1)).catch(outcomeOf);
       if (outcome.kind === "ok") return outcome.value as ReturnType<Tasks[typeof name]>; // proof: the worker ran that task
       throw new RegistryError(RegistryCode.invalidSchema, `Invalid schema: ${outcome.message}`);
@@ -59,12 +59,13 @@ export class SchemaWorker {
   }
 }
 
-function outcomeOf(error: WorkerError | WorkerBusyError): Outcome<unknown> {
+function outcomeOf(error: unknown): Outcome<unknown> {
   if (error instanceof WorkerBusyError)
     throw new RegistryError(
       RegistryCode.busy,
       `No schema can be parsed, because ${error.message}. Retry later.`,
     );
+  if (!(error instanceof WorkerError)) throw error;
   const { hasStarted, message } = error;
   if (!hasStarted) throw new Error(`the schema worker did not start: ${message}`);
   return { kind: "error", message };

@@ -334,6 +334,9 @@ export class ProduceValidator {
       );
       if (rejection !== null) validationResults.set(at, rejection);
     };
+    const checkLogin = (): void => {
+      if (call.identity?.isValid() === false) throw new Error("the login has ended");
+    };
     let isRevoked = false;
     let budget = decompressedRequestBytesMax;
     for (const entry of entries) {
@@ -352,8 +355,12 @@ export class ProduceValidator {
       const mayExceed = backlog.bytes + backlog.convertingBytes + growthMax > requests.capacity / 4;
       if (mayExceed || this.isFull(owner)) await turn.promise;
       backlog.convertingBytes += growthMax;
-      const result = this.tryInline(task) ?? (await runOnWorker(task, owner));
+      const result =
+        this.tryInline(task) ?? (await runOnWorker(task, owner, checkLogin).catch(() => null));
       backlog.convertingBytes -= growthMax;
+      // A batch worker's failure ends the node, so only `checkLogin` rejects a task.
+      isRevoked = result === null;
+      if (result === null) break;
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
       applyResult(entry, result, call.summaries, validationResults);

@@ -342,7 +342,11 @@ export class Receive {
       const slice = first > batchBaseOffset(viewOf(batch), 0) ? gateway.nextSlice(owner) : null;
       if (slice !== null) await this.#session.holdUntil(heldBytes, slice);
       const part =
-        tryInline(task) ?? (await this.#session.holdUntil(heldBytes, runOnWorker(task, owner)));
+        tryInline(task) ??
+        (await this.#session.holdUntil(
+          heldBytes,
+          runOnWorker(task, owner, () => this.#session.checkAccess()),
+        ));
       if (typeof part === "string") return { found, end: first, failedEnd: end };
       if (!this.#memory.canHold(batch, part.batch))
         return { found, end: first, failedEnd: Math.min(end, part.next ?? end) };
