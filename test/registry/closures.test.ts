@@ -17,7 +17,11 @@ const registry = new SchemaRegistry(new MemoryLog(), run, async () => {
 });
 const registryOf = spyOn(loader, "registryOf").mockResolvedValue(registry);
 afterAll(() => registryOf.mockRestore());
-const session = { tryAuthorize: () => true, gateway: { memoryLimit: 512e6 } } as unknown as Session;
+const session = {
+  tryAuthorize: () => true,
+  reserve() {},
+  gateway: { memoryLimit: 512e6 },
+} as unknown as Session;
 
 const proto = (body = "") => source("PROTOBUF", `syntax="proto3";${body}`);
 const referencesTo = (subject: string, count: number) =>

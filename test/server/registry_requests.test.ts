@@ -2,10 +2,12 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { gatewayElementBytes } from "../../src/base/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { RegistryState } from "../../src/registry/state.ts";
 import { Page } from "../../src/server/gateway/page.ts";
 import { Session } from "../../src/server/gateway/session.ts";
+import { WorkerPool } from "../../src/server/process/worker_pool.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
 import { findReadable } from "../../src/server/registry/access.ts";
 import { loadedRegistry, registryOf } from "../../src/server/registry/loader.ts";
@@ -111,6 +113,22 @@ test("registry: a waiting task is charged for the dependencies of its schema", a
   expect(requests.heldBy(session.owner)).toBeGreaterThan(50_000);
   await running;
   expect(requests.heldBy(session.owner)).toBe(0);
+});
+
+const records = new Array(10).fill({ value: 1, headers: new Array(1000).fill({ key: "" }) });
+const values = new Array(2500).fill(frameWithSchemaId(1, Uint8Array.of(0)).toBase64());
+
+test.each([
+  ["headers", "/v1/topics/narrow/records?valueSubject=s", { records }],
+  ["payloads", "/v1/schemas/decode", { values }],
+])("registry: a waiting request is charged for what it has parsed (%s)", async (_, path, body) => {
+  let chargedBytes = 0;
+  using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(() => {
+    chargedBytes = requests.used;
+    return Promise.resolve({ kind: "error", message: "" });
+  });
+  await (await post(path, body)).text();
+  expect(chargedBytes).toBeGreaterThan(10_000 * gatewayElementBytes);
 });
 
 test("registry: a waiting task fails once many schemas have been deleted", async () => {

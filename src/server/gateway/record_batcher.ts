@@ -117,8 +117,7 @@ export class RecordBatcher {
 
   /** Charges parsed records, which their request keeps until it responds. Throws `busy`. */
   reserve(records: readonly NewRecord[]): void {
-    const count = records.reduce((sum, { headers }) => sum + 1 + (headers?.length ?? 0), 0);
-    this.#session.reserve(count * gatewayElementBytes);
+    this.#session.reserve(parsedBytesOf(records));
   }
 
   /** Returns empty results, whose failures are charged until the request responds. */
@@ -215,6 +214,12 @@ export class RecordBatcher {
       this.bytesInFlight -= bytes;
     }
   }
+}
+
+/** The memory of parsed records, without their bytes. */
+export function parsedBytesOf(records: readonly NewRecord[]): number {
+  const count = records.reduce((sum, { headers }) => sum + 1 + (headers?.length ?? 0), 0);
+  return count * gatewayElementBytes;
 }
 
 /** Throws synchronously, before anything is sent, if a record names a partition that does not exist. */

@@ -87,6 +87,10 @@ export async function decodeFramed(
   const byId = NameMap.groupBy(entries, ({ bytes }) => schemaIdOf(bytes));
   byId.delete(noSchemaId);
   if (byId.size === 0) return results;
+  // While it waits, the request keeps each input, its entry and a copy of its payload.
+  session.reserve(
+    entries.reduce((sum, { bytes }) => sum + 3 * gatewayElementBytes + bytes.length, 0),
+  );
   const registry = await registryOf(session);
   const state = await stateWith(session, [...byId.keys()]);
   // The worker and this thread each hold a result before it can be charged.
