@@ -1,7 +1,7 @@
 // Inputs that would become one huge string or one long native call. The worker's limits cannot
 // interrupt those.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { BinaryWriter } from "@bufbuild/protobuf/wire";
 import { decoderOf, tasks } from "../../src/registry/formats/tasks.ts";
 import { SchemaWorker } from "../../src/server/registry/schema_worker.ts";
@@ -16,6 +16,14 @@ test("registry: the defect of a JSON Schema does not repeat a name for each leve
     tasks.describe(source("JSON", { properties: { [key]: schema } }), false).defect;
   expect(defectOf("name")?.match(/name/g)).toHaveLength(3);
   expect(defectOf(name)?.length).toBeLessThanOrEqual(4096);
+});
+
+test("registry: a long URI in a JSON Schema resolves without being parsed", () => {
+  using parse = spyOn(URL, "parse");
+  const $id = `http://a${"\u0301".repeat(5000)}${"\u0316".repeat(5000)}`;
+  const schema = { $id, items: { $ref: $id }, not: { $id: "relative" } };
+  expect(tasks.digest(source("JSON", schema))).not.toBeNull();
+  expect(parse.mock.calls.flat().join().length).toBeLessThan(1000);
 });
 
 test("registry: a validator does not repeat a long name for each reference", () => {

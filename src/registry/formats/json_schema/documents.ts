@@ -24,6 +24,8 @@ const mapKeywords = new Set(
 );
 /** The base URI of a schema without an `$id`. */
 const defaultBase = "registry://schemas/";
+/** A longer URI is compared as written. Normalizing a host takes quadratic time in one native call. */
+const parsedUriCharsMax = 8000;
 
 /** Returns a copy of `schema` with `convert` applied to each direct subschema and its name, if any. */
 export function mapSubschemas(
@@ -50,7 +52,9 @@ export function objectAt(schema: JsonObject, keyword: string): JsonObject {
 /** Splits a URI reference into its absolute document URI and its fragment. */
 function locate(reference: string, base: string): readonly [uri: string, fragment: string] {
   const [path = "", fragment = ""] = reference.split("#");
-  return [path === "" ? base : (URL.parse(path, base)?.href ?? path), fragment];
+  if (path === "") return [base, fragment];
+  const isParsed = Math.max(path.length, base.length) <= parsedUriCharsMax;
+  return [(isParsed && URL.parse(path, base)?.href) || path, fragment];
 }
 
 function followPointer(document: unknown, pointer: string): unknown {
