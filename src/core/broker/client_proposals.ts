@@ -200,7 +200,7 @@ export class ClientProposals {
   readonly #unpaid: { readonly until: number; readonly release: () => void }[] = [];
   /** The partitions added since deleted ones came to hold too many slots or streams, or null. */
   #addedPartitions: { readonly budget: Budget; readonly since: number } | null = null;
-  /** The partitions that the pending requests would add. */
+  /** The partitions that the commands at the controller would add. */
   #pendingPartitionCount = 0;
   /** The most deleted streams in the store of any node, because a client can choose its node. */
   readonly #deletedStreamCount: () => number;
@@ -307,15 +307,7 @@ export class ClientProposals {
       return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
     const excess = this.#excessWeights.get(owner) ?? 0;
     if (excess > excessWeightMax) return done(flooding as OutcomeOf<C>); // proof: as above
-    const counts = addedPartitionsOf(image, command);
-    const added = counts.reduce((sum, count) => sum + count, 0);
-    if (!this.#hasStreamsFor(added)) return done(outOfStreams as OutcomeOf<C>); // proof: as above
-    const settlePartitions = this.#admitPartitions(owner, counts, added);
-    if (settlePartitions === null) return done(churning as OutcomeOf<C>); // proof: as above
     slots.charge(owner, 1);
-    // The controller rejects more, so an absurd count must not block other owners.
-    const promised = Math.min(added, partitionsPerCommandMax);
-    this.#pendingPartitionCount += promised;
     const storedBytes = storedBytesOf(image, command);
     const weight = bytes + storedBytes;
     // Each part of a split request keeps all of it in memory, but adds only itself to the log.
@@ -325,10 +317,8 @@ export class ClientProposals {
     budgets.requests.charge(owner, bytes);
     this.#send(request, command, (outcome) => {
       slots.charge(owner, -1);
-      this.#pendingPartitionCount -= promised;
       this.#pending.charge(owner, -weight);
       budgets.requests.charge(owner, -bytes);
-      settlePartitions(outcome);
       done(outcome as OutcomeOf<C>); // proof: it is this command's outcome, or a rejection
     });
   }
@@ -361,6 +351,15 @@ export class ClientProposals {
         changesOf(command).some((each) => uncounted.has(each) && !isOfUnknownTopic(image, each))
       )
         return done(outdated);
+      // Topics may have been deleted while the command waited, so its partitions count only now.
+      const counts = addedPartitionsOf(image, command);
+      const added = counts.reduce((sum, count) => sum + count, 0);
+      if (!this.#hasStreamsFor(added)) return done(outOfStreams);
+      const settlePartitions = this.#admitPartitions(owner, counts, added);
+      if (settlePartitions === null) return done(churning);
+      // The controller rejects more, so an absurd count must not block other owners.
+      const promised = Math.min(added, partitionsPerCommandMax);
+      this.#pendingPartitionCount += promised;
       const reconfigured = reconfiguredPartitionsOf(image, command);
       const work = Math.max(
         Math.floor((planningWorkPerTick * reconfigured) / reconfiguredBurst),
@@ -373,6 +372,8 @@ export class ClientProposals {
         this.#sendWaiting(owner);
       };
       this.#submit(command, (outcome) => {
+        this.#pendingPartitionCount -= promised;
+        settlePartitions(outcome);
         const until = this.#reconfiguredPaidAt - reconfiguredBurst / reconfiguredPerMs;
         if (reconfigured > 0 && until > env.now && !this.isStopping)
           this.#unpaid.push({ until, release });
