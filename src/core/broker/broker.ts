@@ -15,7 +15,7 @@ import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { Groups, PendingResults } from "../coordinator/groups.ts";
 import { Transactions } from "../coordinator/transactions.ts";
-import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
+import { ClusterImage, ConfigResource, type MetadataChange } from "../metadata/metadata.ts";
 import {
   ClientLookups,
   type Environment,
@@ -258,6 +258,8 @@ export class Broker implements Environment, PartitionListener {
   #applyMetadata(batches: Uint8Array): void {
     const error = readMetadata(batches, (record, position) => {
       if (record.kind === "moves") this.availability.onMoves(record);
+      if (record.kind === "configs" && record.resource === ConfigResource.topic)
+        this.clientProposals.onTopicConfigs(record.name, record.changes);
       const keepsEpochs = record.kind === "configs" || record.kind === "placements";
       this.image.apply(record, position, (change) => this.#onMetadataChange(change, keepsEpochs));
       if (record.kind !== "snapshot-end") return;

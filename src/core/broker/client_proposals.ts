@@ -41,6 +41,7 @@ import {
   replicationFactorOf,
   requestedPartitions,
   splitCommand,
+  type Topic,
   validateAddedPartitions,
   validateResourceSizes,
 } from "../metadata/metadata.ts";
@@ -169,6 +170,13 @@ export const plannedCommandsMax = 16;
 /** By how much the `storedBytesOf` a waiting command may grow, beyond twice its size. */
 const growthBytesMax = 32 * 1024;
 
+/** What `admitChange` saw of a change's topic. The change may reach the controller a minute later. */
+type Assumption =
+  | { readonly kind: "missing" }
+  | { readonly kind: "counted"; readonly topic: Topic; readonly partitionCount: number }
+  /** It was not counted, because it leaves `epochConfigs` as they were in that version. */
+  | { readonly kind: "kept"; readonly topic: Topic; readonly version: number };
+
 interface ClientRequest {
   readonly owner: string;
   /** Whom the audit log names. */
@@ -177,8 +185,6 @@ interface ClientRequest {
   readonly bytes: number;
   /** Checks the login and the ACLs again, because a part may have waited. Null if they still allow it. */
   readonly authorize: (part: BulkCommand) => CommandResult | null;
-  /** The changes that `admitChange` could not count, because their topics did not exist. */
-  readonly uncounted: ReadonlySet<ConfigChange>;
 }
 
 export class ClientProposals {
@@ -229,6 +235,15 @@ export class ClientProposals {
   #inFlightEpochCount = 0;
   /** Each request's part of those. A request admits all its changes before any is settled. */
   readonly #epochCountByCall = new WeakMap<Call, number>();
+  readonly #assumptions = new WeakMap<ConfigChange, Assumption>();
+  /** Increases with each committed change of a topic's `epochConfigs`, through any node. */
+  readonly #epochConfigVersions = new WeakMap<Topic, number>();
+  /**
+   * Until then, a change that keeps a topic's `epochConfigs` counts too. This could go on forever:
+   * 1. The value is 1. A change to 1 is sent while a change to 2 is at the controller.
+   * 2. The value becomes 2. A change to 2 is sent while the change to 1 is at the controller.
+   */
+  readonly #contestedUntil = new WeakMap<Topic, number>();
 
   constructor(env: Environment & { readonly access: Access }, deletedStreamCount: () => number) {
     this.#env = env;
@@ -256,8 +271,7 @@ export class ClientProposals {
       );
       return denied === undefined ? null : access.deny(call, denied);
     };
-    const uncounted = new Set(changesOf(command).filter((each) => isOfUnknownTopic(image, each)));
-    const request = { owner: ownerOf(call), caller: call, bytes, authorize, uncounted };
+    const request = { owner: ownerOf(call), caller: call, bytes, authorize };
     const parts = isBulk(command) ? splitCommand(image, command) : [];
     if (!isBulk(command) || parts.length <= 1) return this.#propose(request, command, done);
     const outcomes: Outcome[] = [];
@@ -287,7 +301,7 @@ export class ClientProposals {
     done: (outcome: OutcomeOf<C>) => void,
   ): void {
     const request = { owner, caller: internalCaller, bytes: bytesOf(command, new Set()) };
-    this.#propose({ ...request, authorize: () => null, uncounted: new Set() }, command, done);
+    this.#propose({ ...request, authorize: () => null }, command, done);
   }
 
   #propose<C extends Command>(
@@ -328,7 +342,7 @@ export class ClientProposals {
    * owners. So an owner's backlog waits here, where it does not delay the commands of other owners.
    */
   #send(
-    { owner, authorize, uncounted }: ClientRequest,
+    { owner, authorize }: ClientRequest,
     command: Command,
     done: (outcome: Outcome) => void,
   ): void {
@@ -348,7 +362,7 @@ export class ClientProposals {
       const { image } = env;
       if (
         (!isOfBrokers && storedBytesOf(image, command) > storedBytesMax) ||
-        changesOf(command).some((each) => uncounted.has(each) && !isOfUnknownTopic(image, each))
+        changesOf(command).some((each) => this.#isOutdated(each))
       )
         return done(outdated);
       // Topics may have been deleted while the command waited, so its partitions count only now.
@@ -374,6 +388,11 @@ export class ClientProposals {
       this.#submit(command, (outcome) => {
         this.#pendingPartitionCount -= promised;
         settlePartitions(outcome);
+        for (const change of changesOf(command)) {
+          const assumption = this.#assumptions.get(change);
+          if (assumption?.kind === "kept" && this.#isOutdated(change))
+            this.#contestedUntil.set(assumption.topic, env.now + epochChangeIntervalMs);
+        }
         const until = this.#reconfiguredPaidAt - reconfiguredBurst / reconfiguredPerMs;
         if (reconfigured > 0 && until > env.now && !this.isStopping)
           this.#unpaid.push({ until, release });
@@ -420,6 +439,29 @@ export class ClientProposals {
     this.onMetadata(partitionWeight * partitionCount);
     const paidAt = Math.max(this.#reconfiguredPaidAt, now) + partitionCount / reconfiguredPerMs;
     this.#reconfiguredPaidAt = Math.min(paidAt, now + reconfiguredWaitMsMax);
+  }
+
+  /** Call for each committed change of a topic's configs. */
+  onTopicConfigs(name: string, changes: readonly { readonly name: string }[]): void {
+    const topic = this.#env.image.topicByName(name);
+    if (topic !== undefined && changes.some((each) => epochConfigs.includes(each.name)))
+      this.#epochConfigVersions.set(topic, this.#epochConfigVersionOf(topic) + 1);
+  }
+
+  #epochConfigVersionOf(topic: Topic): number {
+    return this.#epochConfigVersions.get(topic) ?? 0;
+  }
+
+  /** Whether the change could now start many more epochs than `admitChange` has counted. */
+  #isOutdated(change: ConfigChange): boolean {
+    const assumption = this.#assumptions.get(change);
+    if (assumption === undefined) return false;
+    const topic = this.#env.image.topicByName(change.name);
+    if (topic === undefined) return false;
+    if (assumption.kind === "missing" || assumption.topic !== topic) return true;
+    return assumption.kind === "counted"
+      ? topic.slots.length > 2 * assumption.partitionCount
+      : this.#epochConfigVersionOf(topic) !== assumption.version;
   }
 
   /** What `onMetadata` has counted was a snapshot, which is not part of the log. */
@@ -501,21 +543,31 @@ export class ClientProposals {
     const { image, now } = this.#env;
     const topic = resource === "topic" ? image.topicByName(name) : undefined;
     const subject = resource === "topic" ? topic : image.configs;
+    if (subject === undefined) this.#assumptions.set(change, { kind: "missing" });
     if (subject === undefined || (resource !== "topic" && resource !== "broker")) return null;
     const before = image.configs.of(ConfigResource[resource], name);
     const inFlight = this.#inFlight.get(subject) ?? 0;
+    if (!replace && !operations.some((each) => epochConfigs.includes(each.name))) return null;
+    const isContested = topic !== undefined && now < (this.#contestedUntil.get(topic) ?? 0);
     const isChanged = (config: string): boolean => {
       const operation = operations.find((each) => each.name === config);
       // A change in flight may replace the value that this one would keep.
-      if (inFlight > 0) return replace || operation !== undefined;
+      if (inFlight > 0 || isContested) return replace || operation !== undefined;
       if (operation === undefined) return replace && before.has(config);
       return operation.operation === "delete"
         ? before.has(config)
         : operation.value !== before.get(config);
     };
     const config = epochConfigs.find(isChanged);
-    if (config === undefined) return null;
     const partitionCount = topic?.slots.length ?? image.partitionCount;
+    if (topic !== undefined)
+      this.#assumptions.set(
+        change,
+        config === undefined
+          ? { kind: "kept", topic, version: this.#epochConfigVersionOf(topic) }
+          : { kind: "counted", topic, partitionCount },
+      );
+    if (config === undefined) return null;
     const freeEpochs = partitionLimitOf(image) - image.sealedEpochCount - partitionCount;
     const ownEpochs = this.#epochCountByCall.get(call) ?? 0;
     // Every other node may have as many earlier requests in flight as this one.
@@ -580,10 +632,6 @@ function reconfiguredPartitionsOf(image: ClusterImage, command: BulkCommand): nu
     if (resource === "broker") return sum + image.partitionCount;
     return sum + ((resource === "topic" ? image.topicByName(name)?.slots.length : 0) ?? 0);
   }, 0);
-}
-
-function isOfUnknownTopic(image: ClusterImage, { resource, name }: ConfigChange): boolean {
-  return resource === "topic" && image.topicByName(name) === undefined;
 }
 
 function actionsOf(image: ClusterImage, command: BulkCommand): Action[] {

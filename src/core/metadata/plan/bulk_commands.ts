@@ -133,7 +133,7 @@ export const outdated: Outcome = {
   kind: "rejected",
   result: {
     code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
-    message: "a topic was created or has grown while this change was waiting; retry the change",
+    message: "a topic was created or changed while this change was waiting; retry the change",
   },
 };
 
