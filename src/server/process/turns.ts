@@ -1,19 +1,28 @@
 // A weighted semaphore whose waiters take turns by owner.
 
+import { elementAt } from "../../base/arrays.ts";
+import { Budget } from "../../base/budget.ts";
 import { run, type Steps } from "../../base/steps.ts";
 
 export class Turns {
   readonly #capacity: number;
   /** By owner, in the order of their turns. No queue is empty. */
   readonly #queues = new Map<string, { readonly weight: number; resume(): void }[]>();
+  /** By owner. Null without `allowsOverdraft`. */
+  readonly #held: Budget | null;
   #used = 0;
   #isAdmitting = false;
 
-  constructor(capacity: number) {
+  /**
+   * With `allowsOverdraft`, an owner that holds nothing does not wait for the holders to end, unless
+   * they exceed the capacity. The sum then exceeds it by at most one weight.
+   */
+  constructor(capacity: number, { allowsOverdraft = false } = {}) {
     this.#capacity = capacity;
+    this.#held = allowsOverdraft ? new Budget(Infinity) : null;
   }
 
-  /** Waits until `weight` fits. A weight above the capacity runs alone. The caller must bound the waiters. */
+  /** Waits until `weight` fits. Any weight fits if nothing is held. The caller must bound the waiters. */
   *take(owner: string, weight: number): Steps {
     yield (resume) => {
       const queue = this.#queues.get(owner) ?? [];
@@ -28,10 +37,22 @@ export class Turns {
     return new Promise((resolve) => run(this.take(owner, weight), resolve));
   }
 
-  /** Resumes the next waiters before it returns. */
-  release(weight: number): void {
+  /** Resumes the next waiters before it returns. `allowsOverdraft` requires the `owner`. */
+  release(weight: number, owner = ""): void {
     this.#used -= weight;
+    this.#held?.charge(owner, -weight);
     this.#admit();
+  }
+
+  /** The owner whose first waiter may run now. */
+  #nextOwner(): string | undefined {
+    for (const [owner, queue] of this.#queues) {
+      if (this.#used === 0 || this.#used + elementAt(queue, 0).weight <= this.#capacity)
+        return owner;
+      if (this.#held === null || this.#used > this.#capacity) return undefined;
+      if (this.#held.heldBy(owner) === 0) return owner;
+    }
+    return undefined;
   }
 
   #admit(): void {
@@ -39,14 +60,14 @@ export class Turns {
     if (this.#isAdmitting) return;
     this.#isAdmitting = true;
     for (;;) {
-      const [owner, queue] = this.#queues.entries().next().value ?? [];
-      const next = queue?.[0];
+      const owner = this.#nextOwner();
+      const queue = owner === undefined ? undefined : this.#queues.get(owner);
+      const next = queue?.shift();
       if (owner === undefined || queue === undefined || next === undefined) break;
-      if (this.#used > 0 && this.#used + next.weight > this.#capacity) break;
-      queue.shift();
       this.#queues.delete(owner);
       if (queue.length > 0) this.#queues.set(owner, queue);
       this.#used += next.weight;
+      this.#held?.charge(owner, next.weight);
       next.resume();
     }
     this.#isAdmitting = false;

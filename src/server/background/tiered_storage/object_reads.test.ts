@@ -20,13 +20,16 @@ if (resolved.kind === "found") library(resolved.path);
 const cacheBytes = 1_500_000;
 const count = 30;
 
-/** One object with `count` batches of 400 KB. Each `step` ends all waits, like a turn of the event loop. */
-function start(producers = noBytes, { isCompressed = false, recordsBytesMax = 1e6 } = {}) {
+/** One object with `count` batches. Each `step` ends all waits, like a turn of the event loop. */
+function start(
+  producers = noBytes,
+  { isCompressed = false, recordsBytesMax = 1e6, sizes = Array<number>(count).fill(400_000) } = {},
+) {
   const place = { topic: noTopicId, partition: partitionIndex(0) };
   const id = { epoch: 1, sequence: 1, metadataIndex: 1 };
   const writer = new ObjectWriter(noBytes);
-  const value = new Uint8Array(400_000);
-  for (let at = 0; at < count; at += 1) {
+  for (const [at, size] of sizes.entries()) {
+    const value = new Uint8Array(size);
     const batch = buildBatch([{ key: null, value, timestamp: at }], { baseOffset: at });
     const section = isCompressed && zstdCompressSync(batch.subarray(batchHeaderBytes));
     writer.append(section ? replaceRecords(batch, section, Codec.zstd) : batch);
@@ -137,4 +140,23 @@ test("object reads: a lookup fails at a batch that decompresses to more than the
   };
   expect(lookUp(500_000)).toBeGreaterThan(0);
   expect(() => lookUp(300_000)).toThrow(/the batch at offset 1 .* server.memory_limit/);
+});
+
+test.each([
+  ["fill the memory", false],
+  ["are queued before one that fills it", true],
+])("object reads: a large read does not wait for all lookups that %s", (_, isCached) => {
+  // The first two batches are larger than the cache, and the last one is downloaded with the index.
+  const sizes = [1_200_000, 1_200_000, ...Array<number>(count - 3).fill(70_000), 10];
+  const object = start(noBytes, { sizes, recordsBytesMax: 2e6 });
+  const lookUp = (value: number, onResult?: () => void): void =>
+    object.read({ kind: "timestamp", from: 0, value, owner: "hostile" }, onResult);
+  let isStarted = false;
+  const startOther = (): void => {
+    if (!isStarted) object.read({ kind: "batches", from: 1, bytesMax: 1 });
+    isStarted = true;
+  };
+  if (isCached) lookUp(0);
+  for (let i = 0; i < count; i += 1) lookUp(isCached ? count - 1 : 2 + (i % 20), startOther);
+  expect(object.finish().findIndex(({ query }) => query.kind === "batches")).toBeWithin(1, 10);
 });

@@ -2,7 +2,8 @@
 // it needs bytes that it does not have, and runs again once they are loaded.
 //
 // The core admits a read by the size that it expects. Only the object's index tells how large the first
-// batch or the producer state is, so the queries that need more take turns for that memory.
+// batch or the producer state is, so the queries that need more take turns for that memory. A lookup
+// keeps its memory while it waits for the thread, so other owners must not have to wait for all of those.
 
 import { elementAt, ensureCapacity, noBytes, viewOf } from "../../../base/arrays.ts";
 import { decompressedBatchBytesMax } from "../../../base/limits.ts";
@@ -89,7 +90,7 @@ export class ObjectReads {
     this.#rangeBytes = rangeBytes;
     this.#readBytesMax = readBytesMax;
     this.#bucket = bucket;
-    this.#memory = new Turns(rangeBytes);
+    this.#memory = new Turns(rangeBytes, { allowsOverdraft: true });
   }
 
   /** Returns verified bytes, which are valid until the next wait. */
@@ -192,12 +193,12 @@ export class ObjectReads {
     if (this.results !== null) yield* this.results.drainTo(this.#rangeBytes);
   }
 
-  #release({ ranges, turnBytes }: Hold, isCorrupt: boolean): void {
+  #release({ owner, ranges, turnBytes }: Hold, isCorrupt: boolean): void {
     this.cache.release(ranges, isCorrupt);
     // The next query may run now, and must not overwrite the result of this one.
     const buffer = this.#buffer;
     this.#buffer = noBytes;
-    this.#memory.release(turnBytes);
+    this.#memory.release(turnBytes, owner);
     this.#buffer = buffer;
   }
 
@@ -209,7 +210,8 @@ export class ObjectReads {
   *#lookUpIn(held: Hold, object: RemoteObject, query: Lookup): Steps<Uint8Array> {
     const reader = yield* this.#open(held, object);
     for (;;) {
-      yield* this.#lookups.take(held.owner, 1);
+      // A large batch must not stay in memory behind the lookups that its owner has queued before.
+      yield* this.#lookups.take(held.turnBytes > 0 ? `loaded ${held.owner}` : held.owner, 1);
       let missing: ByteRange;
       try {
         yield* this.#bucket.pause();
