@@ -1,6 +1,6 @@
 // Reads from the bucket that pass over a long aborted transaction.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import {
@@ -34,6 +34,7 @@ test("remote aborts: reads of a long aborted transaction leave the memory to oth
   expect(cluster.image.localStartOf(slotOf(cluster, "u"))).toBe(1);
 
   cluster.bucket.latencyMs = () => 25;
+  using tasks = spyOn(node, "runRemoteTask");
   let connection = 1;
   const fetchAs = (principal: string, name: string, from: number) => {
     const request = fetchRequest(from, { name, isolationLevel: 1, maxWaitMs: 500 });
@@ -52,4 +53,6 @@ test("remote aborts: reads of a long aborted transaction leave the memory to oth
   cluster.bucket.latencyMs = () => 0;
   run(100);
   expect(baseOffsets(first?.())).toEqual([abortedCount]);
+  const owners = tasks.mock.calls.flatMap(([, task]) => (task.kind === "read" ? [task.owner] : []));
+  expect(new Set(owners)).toEqual(new Set(["User:flood", "User:other"]));
 });

@@ -34,6 +34,7 @@ import type { PeerChannel } from "./peer_channel.ts";
 import { PendingRead, retained } from "./pending_read.ts";
 import { RecentBatches } from "./recent_batches.ts";
 import { BucketFetches } from "./tiered_storage/bucket_fetches.ts";
+import type { ReadOptions } from "./tiered_storage/remote_io.ts";
 import type { TimeLookups } from "./time_lookups.ts";
 
 type OnPart = (outcome: ReadOutcome) => void;
@@ -372,16 +373,16 @@ export class Reads implements PartitionFeature {
    * Returns the next surviving batches, or an empty batch if there are none below the limit. A brief
    * read returns no bytes if they are further away.
    */
-  *#readCompacted(part: ReadPart, isBrief = false): Steps<ReadOutcome> {
+  *#readCompacted(part: ReadPart, options: ReadOptions = {}): Steps<ReadOutcome> {
     const { image } = this.#env;
     const { slot, limit } = part;
-    const { status, bytes, searchedTo } = yield* this.prefix.readBatches(part, isBrief);
+    const { status, bytes, searchedTo } = yield* this.prefix.readBatches(part, options);
     if (image.slotTopic(slot) === undefined) return empty("failed", part);
     if (this.#isDeleted(part)) return empty("out-of-range", part);
     if (status === "absent" && !this.prefix.isInBucket(slot, searchedTo)) this.#logMissing(part);
     if (status !== "ok") return empty(status, part);
     if (bytes.byteLength === 0 && searchedTo < limit)
-      return isBrief
+      return options.isBrief === true
         ? empty("ok", part)
         : yield* this.readOne({ ...part, offset: offset(searchedTo) });
     const outcome = batchesBelow(bytes, limit);

@@ -15,7 +15,7 @@ import type { ChunkReplicas } from "./chunk_replicas.ts";
 import type { ReadLease } from "./read_lease.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { ProducerTable } from "../producers.ts";
-import type { RemoteIo } from "../tiered_storage/remote_io.ts";
+import type { ReadOptions, RemoteIo } from "../tiered_storage/remote_io.ts";
 import type { RemoteQuery } from "../../../contracts/host/remote_tasks.ts";
 
 /** `searchedTo` is the offset at which the caller continues if there was no match. */
@@ -57,7 +57,7 @@ export class PrefixReads {
    * Reads the first surviving batches at or above the part's offset. They may exceed its limit. A brief
    * read makes one query, and may find none although later chunks have some.
    */
-  *readBatches(part: ReadPart, isBrief = false): Steps<Search> {
+  *readBatches(part: ReadPart, options: ReadOptions = {}): Steps<Search> {
     const { slot, offset, limit, bytesMax, skipsAborted } = part;
     for (let from: number = offset; ; ) {
       const chunk = this.#chunkAt(slot, from);
@@ -70,10 +70,10 @@ export class PrefixReads {
         chunk,
         { kind: "batches", from, bytesMax },
         skipsAborted,
-        isBrief,
+        options,
       );
       if (read === "replaced") continue;
-      if (isBrief || read.status !== "ok" || read.bytes.byteLength > 0)
+      if (options.isBrief === true || read.status !== "ok" || read.bytes.byteLength > 0)
         return { ...read, searchedTo: from };
       from = chunk.end;
     }
@@ -143,7 +143,7 @@ export class PrefixReads {
     chunk: Chunk,
     query: Extract<RemoteQuery, { from: number }>,
     skipsAborted = false,
-    isBrief = false,
+    options: ReadOptions = {},
   ): Steps<ChunkRead | "replaced"> {
     const { image } = this.#env;
     if (!this.isInBucket(slot, query.from)) return this.#read(slot, chunk, query);
@@ -154,7 +154,7 @@ export class PrefixReads {
       from,
       { ...query, from },
       isCommittedOnly && image.isTransactional(slot),
-      isBrief,
+      options,
     );
   }
 

@@ -21,6 +21,7 @@ import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contrac
 import { cacheSizesOf } from "../../../contracts/host/remote_tasks.ts";
 import { chunkIndexAt, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
 import type { Environment } from "../environment.ts";
+import type { ReadOptions } from "./remote_io.ts";
 
 interface BucketRead {
   readonly part: ReadPart;
@@ -69,7 +70,7 @@ const eagerMs = 2_000;
 
 export class BucketFetches {
   readonly #env: Environment;
-  readonly #read: (part: ReadPart, isBrief: boolean) => Steps<ReadOutcome>;
+  readonly #read: (part: ReadPart, options: ReadOptions) => Steps<ReadOutcome>;
   readonly #wake: (slot: Slot) => void;
   readonly #fetches = new Set<BucketFetch>();
   /** The number of those by owner. */
@@ -91,7 +92,7 @@ export class BucketFetches {
   /** `wake` makes the partition's waiting fetches run again. */
   constructor(
     env: Environment,
-    read: (part: ReadPart, isBrief: boolean) => Steps<ReadOutcome>,
+    read: (part: ReadPart, options: ReadOptions) => Steps<ReadOutcome>,
     wake: (slot: Slot) => void,
   ) {
     this.#env = env;
@@ -202,13 +203,13 @@ export class BucketFetches {
 
   *#readOrSearch(read: BucketRead): Steps<ReadOutcome> {
     const { part, owner } = read;
-    const near = yield* this.#read(part, true);
+    const near = yield* this.#read(part, { owner, isBrief: true });
     if (near.status !== "ok" || near.records.byteLength > 0) return near;
     if (this.#searches.heldBy(owner) >= searchesPerOwnerMax) return near;
     this.#searches.charge(owner, 1);
     this.#resize(read, this.#readBytesMin);
     this.#admitWaiting();
-    const found = yield* this.#read({ ...part, bytesMax: 1 }, false);
+    const found = yield* this.#read({ ...part, bytesMax: 1 }, { owner });
     this.#searches.charge(owner, -1);
     return found;
   }

@@ -26,6 +26,9 @@ import type { InputHandlers, PartitionFeature } from "../features.ts";
 /** `message` is the error of a request to the bucket. */
 export type RemoteRead = ChunkRead & { readonly message?: string };
 
+/** See the "read" task. */
+export type ReadOptions = Pick<Extract<RemoteTask, { kind: "read" }>, "isBrief" | "owner">;
+
 /** Lets read-ahead span many small chunks. */
 const followingMax = 8;
 /** Consumers repeat a failed fetch at once. */
@@ -120,7 +123,7 @@ export class RemoteIo implements PartitionFeature {
     offset: number,
     query: RemoteQuery,
     skipsAborted = false,
-    isBrief = false,
+    { isBrief = false, owner }: ReadOptions = {},
   ): Steps<RemoteRead> {
     const { image } = this.#env;
     const log = image.remoteLogOf(slot);
@@ -133,7 +136,7 @@ export class RemoteIo implements PartitionFeature {
     // A restore in progress has not listed the chunk yet.
     if (chunks.length === 0 || offset < image.logStartOf(slot)) return failedRead;
     const [entry, range] = [elementAt(entries, 0), image.remoteRangeOf(slot, offset, chunks)];
-    const result = yield* this.run({ kind: "read", range, query, skipsAborted, isBrief });
+    const result = yield* this.run({ kind: "read", range, query, skipsAborted, isBrief, owner });
     if (result.kind !== "error") {
       this.stats.readBytes += result.bytes.byteLength;
       return { status: "ok", bytes: result.bytes };

@@ -65,9 +65,10 @@ function start(
     read(
       query: Extract<RemoteQuery, { from: number }>,
       onResult?: (bytes: Uint8Array) => void,
+      owner?: string,
     ): void {
       const range = { ...place, clusters: ["c"], from: query.from, chunks: [chunk] };
-      run(reads.read({ kind: "read", range, query, skipsAborted: true }), (bytes) => {
+      run(reads.read({ kind: "read", range, query, skipsAborted: true, owner }), (bytes) => {
         results.push({ query, bytes: bytes.length, step });
         onResult?.(bytes);
       });
@@ -130,6 +131,14 @@ test("object reads: owners take turns to look up, with one lookup per turn of th
   expect(new Set(results.map(({ step }) => step)).size).toBe(count + 1);
   const position = results.findIndex(({ query }) => "owner" in query && query.owner === "other");
   expect(position).toBeWithin(0, 5);
+});
+
+test("object reads: owners, not topics, take turns to read large batches", () => {
+  const object = start();
+  for (let from = count - 1; from >= 0; from -= 1)
+    object.read({ kind: "batches", from, bytesMax: 1 }, undefined, from > 0 ? "hostile" : "other");
+  const order = object.finish().map(({ query }) => "from" in query && query.from);
+  expect(order.indexOf(0)).toBeWithin(0, 5);
 });
 
 test("object reads: a lookup fails at a batch that decompresses to more than the limit", () => {

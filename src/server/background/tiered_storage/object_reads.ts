@@ -110,7 +110,8 @@ export class ObjectReads {
       this.#load(held, "index", () => decodeManifest(object, this.#copy(held, wholeOf(object)))),
     );
 
-  *#query({ range, query, skipsAborted, isBrief }: ReadTask): Steps<Uint8Array> {
+  *#query(task: ReadTask): Steps<Uint8Array> {
+    const { range, query, skipsAborted, isBrief, owner = range.topic } = task;
     const entry = elementAt(range.chunks, 0);
     if ("value" in query) return yield* this.#lookUp(range, entry, query);
     let chunksLeft = isBrief === true ? briefChunksMax : Infinity;
@@ -127,7 +128,7 @@ export class ObjectReads {
         .filter((_, i) => !next.slice(0, i + 1).some(isManifest))
         .map((chunk) => objectOf(range, chunk));
       const read = { from, bytesMax: Math.min(query.bytesMax, this.#readBytesMax), skipsAborted };
-      const batches = yield* this.#verified(range.topic, read.bytesMax + slackBytes, (held) =>
+      const batches = yield* this.#verified(owner, read.bytesMax + slackBytes, (held) =>
         this.#readBatches(held, object, following, read),
       );
       chunksLeft -= 1;
