@@ -103,3 +103,19 @@ test.each([false, true])(
     expect(unread).toEqual([]);
   },
 );
+
+test("bucket fetches: an owner whose slow reads fill the memory leaves half of it to the others", () => {
+  const { fetches, pending } = startConsumer();
+  let index = 0;
+  /** Returns how many of the fetches start a read. */
+  const start = (owner: string, count: number): number => {
+    const { length } = pending;
+    for (let i = 0; i < count; i += 1) {
+      const part = { slot: slot(index++), offset: offset(0), limit: offset(1), bytesMax: 1 };
+      fetches.start({ parts: [part], bytesMax: 1, connection: 1, owner, done() {} });
+    }
+    return pending.length - length;
+  };
+  expect(start("a", readsMax + 1)).toBe(readsMax);
+  expect([start("b", 1), start("c", readsMax), start("d", 1)]).toEqual([1, readsMax / 2 - 1, 0]);
+});

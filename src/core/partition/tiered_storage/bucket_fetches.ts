@@ -7,7 +7,11 @@
 // An aborted transaction can span thousands of chunks. A read that finds no batch in its first few
 // becomes a *search* for a single batch, and gives up its memory, so that it holds up no other read.
 //
-// Invariant: the reads in flight and the kept results fit `fetchBytes`, as far as their size is known.
+// One owner can fill the memory with reads that take minutes together. So what an owner holds beyond
+// half of `fetchBytes`, its *excess*, neither takes room from the others nor keeps them in the queue.
+//
+// Invariant: the reads in flight and the kept results, less one excess, fit `fetchBytes`, as far as
+// their size is known.
 // Results that are larger than expected exceed it by at most `overshootMax` and one result. The worker
 // holds back further large results until this thread has received the earlier ones.
 
@@ -157,8 +161,25 @@ export class BucketFetches {
   #admitWaiting(): void {
     for (;;) {
       const job = this.#waiting.first;
-      if (job === undefined || !this.#admit(job, true)) return;
+      if (job === undefined) return;
+      if (this.#admit(job, true)) continue;
+      const [, second] = this.#excessOf(job.owner) > 0 ? this.#waiting.heads() : [];
+      if (second === undefined || !this.#admit(second[1], true)) return;
     }
+  }
+
+  #excessOf(owner: string): number {
+    const { fetchBytes } = this.#sizes;
+    const held = this.#env.budgets.remoteCache.heldBy(owner);
+    return Math.max(0, Math.min(held, fetchBytes) - fetchBytes / 2);
+  }
+
+  /** Whether the memory in use, less another owner's excess, is at most `bytesMax`. */
+  #isUseWithin(owner: string, bytesMax: number): boolean {
+    if (this.#bytes <= bytesMax) return true;
+    const [largest] = this.#env.budgets.remoteCache.holders();
+    if (largest === undefined || largest.owner === owner) return false;
+    return this.#bytes - this.#excessOf(largest.owner) <= bytesMax;
   }
 
   #count(owner: string, change: number): void {
@@ -276,7 +297,7 @@ export class BucketFetches {
       if (this.#bytes + bytes <= fetchBytes || this.#bytes - joinedBytes <= fetchBytes / 2) break;
       if (this.#env.now - read.finishedAt >= keepMs.min) this.#release(read);
     }
-    return this.#bytes + bytes <= fetchBytes;
+    return this.#isUseWithin(owner, fetchBytes - bytes);
   }
 
   #add({ owner }: BucketFetch, part: ReadPart, bytes: number, started: BucketRead[]): BucketRead {
@@ -306,7 +327,8 @@ export class BucketFetches {
     this.#deliveredBytes.clear();
     // Without room for the result, its fetches return at once, or the next one reads it again.
     const hasRoom =
-      records.byteLength <= read.bytes || this.#bytes <= overshootMax * this.#sizes.fetchBytes;
+      records.byteLength <= read.bytes ||
+      this.#isUseWithin(read.owner, overshootMax * this.#sizes.fetchBytes);
     const complete = [...read.fetches].filter((job) => !hasRoom || pendingCount(job) === 1);
     const isKept = read.fetches.size === 0;
     read.isCopy = isKept ? hasRoom : complete.length < read.fetches.size;
