@@ -1,6 +1,6 @@
 // Entry point of a chunk worker: runs the log cleaner's passes and the I/O on chunk files.
 
-import { noBytes } from "../../base/arrays.ts";
+import { freeBuffer, noBytes } from "../../base/arrays.ts";
 import { run, type Steps } from "../../base/steps.ts";
 import type { ChunkResult, ChunkTask } from "../../contracts/host/chunk_tasks.ts";
 import { ChunkDirectory } from "../background/chunks/chunk_files.ts";
@@ -69,6 +69,7 @@ serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax }) 
       while (step.done !== true && performance.now() < pauseAt) step = steps.next();
       if (step.done !== true) return void setTimeout(resume, 0);
       respond(step.value, transferList(step.value));
+      for (const buffer of transferList(task)) freeBuffer(new Uint8Array(buffer));
       collectWhenIdle.refresh();
       queue.shift();
       if (queue.length === 0) queues.delete(pass);

@@ -7,7 +7,14 @@
 //
 // Blocks have their own checksum because a batch's CRC covers neither its offset nor its length.
 
-import { elementAt, ensureCapacity, f64At, noBytes, viewOf } from "../../../base/arrays.ts";
+import {
+  elementAt,
+  ensureCapacity,
+  f64At,
+  freeBuffer,
+  noBytes,
+  viewOf,
+} from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { ChunkError, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
 import { partitionIndex, topicId } from "../../../base/ids.ts";
@@ -27,6 +34,8 @@ import type { ChunkFiles } from "./chunk_files.ts";
 
 const formatVersion = 1;
 const blockBytesMin = 64 * 1024;
+/** A writer does not keep a larger buffer for its next block. */
+const keptBytesMax = 4 * 1024 * 1024;
 const indexEntryBytes = 32;
 const footerBytes = 24;
 
@@ -113,6 +122,9 @@ export class ChunkWriter {
     this.#writeBlock(block, this.#pendingMaxTimestamp);
     this.#pendingBytes = 0;
     this.#pendingMaxTimestamp = -1;
+    if (this.#pending.length <= keptBytesMax) return;
+    freeBuffer(this.#pending);
+    this.#pending = noBytes;
   }
 
   #writeBlock(bytes: Uint8Array, maxTimestamp: number): void {

@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, expect, test } from "bun:test";
+import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -563,4 +563,42 @@ test("chunks: a lookup by timestamp does not parse record headers", () => {
   writer.append(replaceRecords(batch, section, Codec.none));
   writer.finish(chunk, producers);
   expect(decode(read({ kind: "timestamp", value: 0, from: 0 }))).toMatchObject([{ timestamp: 7 }]);
+});
+
+test("chunk tasks: large buffers are freed, not left to the garbage collector", () => {
+  using writes = spyOn(ChunkDirectory.prototype, "write");
+  const large = (baseOffset: number): Uint8Array =>
+    buildBatch([record("a", "v"), record(`${baseOffset}`, "v".repeat(5e6))], { baseOffset });
+  // Both large batches are rebuilt, and the first one joins a small one in its block.
+  clean([single(0, "b", "v"), large(1), large(3), single(5, "a", "v")]);
+  using reads = spyOn(ChunkDirectory.prototype, "read");
+  run({ kind: "verify", chunk });
+  expect(read({ kind: "timestamp", from: 0, value: 1 }).length).toBeGreaterThan(0);
+  const buffers = [
+    ...writes.mock.calls.map(([, , bytes]) => bytes),
+    ...reads.mock.results.map(({ value }) => value as Uint8Array),
+  ].map(({ buffer }) => buffer as ArrayBuffer);
+  expect(buffers.filter(({ byteLength }) => byteLength > 1e6)).toHaveLength(0);
+  expect(buffers.filter(({ detached }) => detached)).toHaveLength(5);
+});
+
+test("chunk workers: the batches of a task are freed when it ends", async () => {
+  const workers = new ChunkWorkers(directory);
+  /** The task fails at once, because there is no such pass. */
+  const send = (size: number): Promise<ChunkResult> =>
+    new Promise((resolve) =>
+      workers.run({ kind: "map", pass: 1, batches: new Uint8Array(size).fill(1) }, resolve),
+    );
+  try {
+    await send(1);
+    const before = process.memoryUsage.rss();
+    let peak = before;
+    for (let i = 0; i < 16; i += 1) {
+      await send(16e6);
+      peak = Math.max(peak, process.memoryUsage.rss());
+    }
+    expect(peak - before).toBeLessThan(60e6);
+  } finally {
+    workers.close();
+  }
 });

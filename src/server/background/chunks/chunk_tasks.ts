@@ -1,7 +1,7 @@
 // Runs the chunk tasks of contracts/host/chunk_tasks.ts. The code is synchronous and its output is
 // deterministic: the server runs it on workers, and the simulator on in-memory files.
 
-import { viewOf } from "../../../base/arrays.ts";
+import { freeBuffer, noBytes, viewOf } from "../../../base/arrays.ts";
 import { decompressedBatchBytesMax } from "../../../base/limits.ts";
 import type {
   ChunkName,
@@ -72,7 +72,7 @@ export class ChunkTasks {
       case "read":
         return { kind: "read", bytes: this.#read(task.chunk, task.query) };
       case "verify":
-        new ChunkReader(files, task.chunk).verify();
+        this.#scan(task.chunk, (reader) => reader.verify());
         break;
       case "import":
         this.#import(task);
@@ -134,10 +134,31 @@ export class ChunkTasks {
   #read(chunk: ChunkName, query: ChunkQuery): Uint8Array {
     if (query.kind === "file")
       return this.#files.read(chunkFileName(chunk), query.from, query.bytesMax);
+    if ("value" in query)
+      return this.#scan(chunk, (reader) =>
+        reader.lookUp(query.kind, query.value, query.from, this.#recordsBytesMax),
+      );
     const reader = new ChunkReader(this.#files, chunk);
     if (query.kind === "producers") return reader.producers();
-    if (query.kind === "batches") return reader.batches(query.from, query.bytesMax);
-    return reader.lookUp(query.kind, query.value, query.from, this.#recordsBytesMax);
+    return reader.batches(query.from, query.bytesMax);
+  }
+
+  /** Gives `use` a reader that frees each block at the next read, so the result must be a copy. */
+  #scan<T>(chunk: ChunkName, use: (reader: ChunkReader) => T, file?: string): T {
+    let block: Uint8Array = noBytes;
+    const files: Pick<ChunkFiles, "size" | "read"> = {
+      size: (name) => this.#files.size(name),
+      read: (name, position, size) => {
+        freeBuffer(block);
+        block = this.#files.read(name, position, size);
+        return block;
+      },
+    };
+    try {
+      return use(new ChunkReader(files, chunk, file));
+    } finally {
+      freeBuffer(block);
+    }
   }
 
   #import({ chunk, position, bytes, isLast }: Extract<ChunkTask, { kind: "import" }>): void {
@@ -145,7 +166,7 @@ export class ChunkTasks {
     try {
       this.#files.write(temporary, position, bytes);
       if (!isLast) return;
-      new ChunkReader(this.#files, chunk, temporary).verify();
+      this.#scan(chunk, (reader) => reader.verify(), temporary);
       this.#files.commit(temporary, chunkFileName(chunk));
     } catch (error) {
       // After a failed sync the page cache may differ from the disk, so the copy must start over.
@@ -185,7 +206,10 @@ function* scanBatches({ records }: Pass, batches: Uint8Array): TaskSteps {
     if (batch.length === batchHeaderBytes) continue;
     yield;
     const retained = records.filter(batch);
-    if (retained?.batch !== batch) return { kind: "scan", isChanged: true, unreadable };
+    if (retained?.batch !== batch) {
+      freeBuffer(retained?.batch ?? noBytes);
+      return { kind: "scan", isChanged: true, unreadable };
+    }
     if (!retained.isReadable) unreadable.push(batchBaseOffset(viewOf(batch), 0));
   }
   return { kind: "scan", isChanged: false, unreadable };
@@ -200,6 +224,7 @@ function* filterBatches({ records, writer }: Pass, batches: Uint8Array): TaskSte
     if (retained === null) continue;
     writer.append(retained.batch);
     retainedBytes += retained.batch.length;
+    if (retained.batch !== batch) freeBuffer(retained.batch);
     if (!retained.isReadable) unreadable.push(batchBaseOffset(viewOf(batch), 0));
   }
   return { kind: "filter", retainedBytes, unreadable };
