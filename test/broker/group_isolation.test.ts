@@ -3,6 +3,7 @@
 
 import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
+import type { JoinGroupResponse } from "../../proto/kafka/11_join_group.ts";
 import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
 import {
   ConsumerProtocolAssignment,
@@ -661,3 +662,107 @@ test("group isolation: an offset reset is retried while the audit log is behind 
   node.auditBacklogOf = () => Infinity;
   expect(commit()).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
 });
+
+/** Restarts the node, and waits until its coordinator has loaded the groups. */
+function restart({ cluster }: ScriptedNode): ScriptedNode {
+  cluster.restart(1);
+  cluster.tick(500, 50);
+  return cluster.node(1);
+}
+
+test("group isolation: a static member that rejoins an inherited group stays charged to its client", () => {
+  const before = start();
+  const beat = (node: ScriptedNode, id: string, fields: object) =>
+    sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, { ...heartbeatRequest(id, 0), ...fields });
+  beat(before, "first", {});
+  const node = restart(before);
+  const pool = node.node.broker.budgets.groups;
+  pool.capacity = 400_000;
+  for (const instanceId of namesOf(50)) {
+    const fields = { instanceId, rackId: "r".repeat(2500), subscribedTopicNames: [] };
+    beat(node, instanceId, fields);
+    sendAs(node, "mallory", "OffsetCommit", 9, commitRequest(node, 9, 1, { groupId: "other" }));
+    beat(node, instanceId, fields);
+  }
+  expect(pool.used).toBeWithin(pool.capacity / 2, pool.capacity);
+  expect(pool.heldBy(nodeOwner)).toBeLessThan(10_000);
+});
+
+test("group isolation: a static member that rejoins does not pass its memory to another client", () => {
+  const shard = new Coordinator();
+  const fields = { instanceId: "i", rackId: "r".repeat(30_000) };
+  shard.beat("m", fields);
+  shard.owner = "User:alice";
+  shard.beat("a");
+  shard.commit(1, { groupId: "other" });
+  shard.owner = "User:mallory";
+  shard.beat("m", fields);
+  expect(shard.pool.heldBy("User:alice")).toBeLessThan(10_000);
+});
+
+test("group isolation: inherited groups that timers downgrade leave room for other clients", () => {
+  const shard = new Coordinator();
+  const protocols = [{ name: "range", metadata: new Uint8Array(20_000) }];
+  shard.checked = false;
+  for (const groupId of namesOf(100)) {
+    shard.beat("a", { groupId });
+    shard.join({ groupId, protocols, requiresMemberId: false, sessionTimeoutMs: 10 * sessionMs });
+  }
+  shard.pool.capacity = shard.pool.used;
+  shard.settings.memory.clear();
+  shard.reload();
+  for (const groupId of namesOf(100)) {
+    shard.beat("a", { groupId });
+    shard.advance(100);
+  }
+  shard.advance(sessionMs);
+  shard.owner = "User:alice";
+  const codes = namesOf(30, "a").map((groupId) => shard.commit(1, { groupId }));
+  expect(new Set(codes)).toEqual(new Set([ErrorCode.NONE]));
+});
+
+test.each(["classic", "consumer"])(
+  "group isolation: the timers of an inherited group do not postpone those of another client (%s)",
+  (protocol) => {
+    const before = start({ "offsets.topic.num.partitions": "2" });
+    // Once "short" expires, the join phase of the other member times out in every tick.
+    const member = (groupInstanceId: string, sessionTimeoutMs: number, bytes: number) =>
+      joinRequest({
+        ...{ groupId: "l", groupInstanceId, sessionTimeoutMs, rebalanceTimeoutMs: 0 },
+        ...{ protocolType: "p", protocols: [{ name: "range", metadata: new Uint8Array(bytes) }] },
+      });
+    const joinAll = (groupId: string, protocolType: string, requests: object[]) => {
+      let joined: JoinGroupResponse[] = [];
+      for (const request of requests) {
+        const calls = [
+          request,
+          ...joined.map(({ memberId }) => ({ ...requests[0], memberId })),
+        ].map((each) => sendAs(before, groupId, "JoinGroup", 9, each));
+        joined = calls.map((call) => before.responseTo(call) as JoinGroupResponse);
+      }
+      const { leader, generationId } = elementAt(joined, 0);
+      const request = syncRequest(leader, generationId, [], { groupId, protocolType });
+      sendAs(before, groupId, "SyncGroup", 5, request);
+      return { groupId, memberId: leader, generationId, groupInstanceId: null };
+    };
+    joinAll("l", "p", [member("long", 600_000, 2_000_000), member("short", 6000, 0)]);
+
+    const statics = ["a", "b"].map((groupInstanceId) =>
+      joinRequest({ groupInstanceId, sessionTimeoutMs: sessionMs }),
+    );
+    const classic = protocol === "classic" ? joinAll("g", "consumer", statics) : null;
+    const beat = (node: ScriptedNode, id: string) =>
+      classic === null
+        ? sendAs(node, "g", "ConsumerGroupHeartbeat", 1, heartbeatRequest(id, 0))
+        : sendAs(node, "g", "Heartbeat", 4, classic);
+    for (const id of ["b", "a", "a"]) beat(before, id);
+
+    const node = restart(before);
+    for (let i = 0; i < 5; i += 1) {
+      beat(node, "a");
+      node.cluster.tick(10_000, 200);
+    }
+    const summaries = node.node.broker.groups.summaries();
+    expect(summaries.map(({ members }) => members)).toEqual([1, 1]);
+  },
+);

@@ -279,6 +279,7 @@ export class Shard {
   }
 
   heartbeat(operation: Operation, request: HeartbeatRequest): number {
+    this.#state.settings.memory.attribute(operation.owner, request.groupId);
     const writer = GroupWriter.open(this.#state, operation, request.groupId);
     if (writer !== null) return heartbeatAsClassic(writer, request);
     return planHeartbeat(this.#state, operation, request);
@@ -296,6 +297,7 @@ export class Shard {
       const message = `Group ${request.groupId} is a share group; use another group ID.`;
       return heartbeatError(ErrorCode.GROUP_ID_NOT_FOUND, message);
     }
+    this.#state.settings.memory.attribute(operation.owner, request.groupId);
     return planConsumerHeartbeat(this.#state, operation, request);
   }
 

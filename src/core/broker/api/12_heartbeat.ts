@@ -5,6 +5,7 @@
 
 import type { HeartbeatRequest, HeartbeatResponse } from "../../../../proto/kafka/12_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -20,7 +21,7 @@ function handle(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>)
       const code = isLoading ? ErrorCode.COORDINATOR_NOT_AVAILABLE : error;
       broker.reply(call, { throttleTimeMs: 0, errorCode: result ?? code });
     },
-    null,
+    ownerOf(call),
     call.identity,
   );
 }

@@ -1,11 +1,19 @@
 import { expect, test } from "bun:test";
 import { Budget } from "../../../base/budget.ts";
-import { fitsInString, stringBytesMax } from "../../../base/limits.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import { ShardMemory } from "./shard_memory.ts";
 
-test("coordinator: the owner of an inherited key fits in a protocol string", () => {
-  const memory = new ShardMemory(new Budget(1000));
-  expect(fitsInString(memory.payerOf("x".repeat(stringBytesMax)))).toBe(true);
+test("coordinator: an inherited key that shrinks and grows again stays charged to its writer", () => {
+  const pool = new Budget(1000);
+  const memory = new ShardMemory(pool);
+  memory.resize("g", 10);
+  memory.admit("User:a", "g", 100, false);
+  memory.resize("g", 100);
+  memory.admit("User:b", "other", 0, false);
+  for (const bytes of [-100, 100]) memory.resize("g", bytes);
+  expect(pool.heldBy("User:a")).toBe(100);
+  memory.resize("g", -110);
+  expect([pool.used, memory.ownerOf("g")]).toEqual([0, nodeOwner]);
 });
 
 test("coordinator: one client cannot fill a listing with long keys, however large the pool", () => {

@@ -7,8 +7,8 @@ import { canAddState, nodeOwner } from "../../../contracts/host/memory_plan.ts";
 
 /** An owner adds no keys once its room is below this part of what it holds, so its others can grow. */
 const growthReserve = 1 / 8;
-/** An owner is sent as a protocol string, which the longest key fills without a prefix. */
-const payerCharsMax = 1024;
+/** One owner for all keys. With one each, a client's inherited keys would have many shares. */
+const unknownOwner = "unknown clients";
 /** Besides its characters: what a name adds to a listing, and the least memory that is charged for it. */
 const nameOverheadBytes = { listed: 16, charged: 128 } as const;
 const encoder = new TextEncoder();
@@ -17,8 +17,9 @@ export class ShardMemory {
   readonly #budget: Budget;
   readonly #listingWeight: number;
   /**
-   * The positive charges of each key, one per owner, with the last writer's last. If that one took over
-   * the others, a client could pass its memory on to those who share a group with it.
+   * The charges of each key, one per owner, with the last writer's last. If that one took over the
+   * others, a client could pass its memory on to those who share a group with it. Only the last can be
+   * 0, and it stays so that a key that shrinks and grows again does not become inherited.
    */
   readonly #charges = new NameMap<string, { readonly owner: string; bytes: number }[]>();
   /** The inherited bytes of each key that has any. */
@@ -44,9 +45,9 @@ export class ShardMemory {
     return Math.max(0, excessOf(encoder.encode(name).length));
   }
 
-  /** Who is charged without a caller: the key's last writer, or an inherited key itself. */
+  /** Who is charged without a caller: the key's last writer, if it has had one since the load. */
   payerOf(key: string): string {
-    return this.#charges.get(key)?.at(-1)?.owner ?? `id:${key.slice(0, payerCharsMax)}`;
+    return this.#charges.get(key)?.at(-1)?.owner ?? unknownOwner;
   }
 
   /** Whether the node has room for state that a load can do without. */
@@ -63,12 +64,23 @@ export class ShardMemory {
     return true;
   }
 
+  /**
+   * Makes `caller` the key's writer without a check. An inherited key then has an owner, so its timers
+   * no longer take turns with those of other clients.
+   */
+  attribute(caller: string | null, key: string): void {
+    if (caller === null) return;
+    this.#writer = { key, owner: caller };
+    if (!this.#charges.has(key) && this.#inherited.has(key))
+      this.#charges.set(this.#inherited.intern(key), [{ owner: caller, bytes: 0 }]);
+  }
+
   /** Whether the client holds more than a small part of the pool. */
   isLarge(owner: string | null): boolean {
     return owner !== null && this.#budget.heldBy(owner) > this.#budget.smallHoldingMax;
   }
 
-  /** The client that last added to the key, or the node if none has since the load. */
+  /** The key's last writer, or the node if it has had none since the load. */
   ownerOf(key: string): string {
     return this.#charges.get(key)?.at(-1)?.owner ?? nodeOwner;
   }
@@ -90,9 +102,11 @@ export class ShardMemory {
     } else if (charges.length === 0 && !this.#inherited.has(key)) left += this.surchargeOf(key);
     const writer = this.#writer?.key === key ? this.#writer.owner : null;
     if (writer !== null && charges.at(-1)?.owner !== writer) {
+      if (charges.at(-1)?.bytes === 0) charges.pop();
       const at = charges.findIndex(({ owner }) => owner === writer);
       charges.push(...(at < 0 ? [{ owner: writer, bytes: 0 }] : charges.splice(at, 1)));
     }
+    const latest = charges.at(-1);
     for (let last = charges.at(-1); last !== undefined && left !== 0; last = charges.at(-1)) {
       const change = Math.max(left, -last.bytes);
       this.#budget.charge(last.owner, change);
@@ -101,6 +115,8 @@ export class ShardMemory {
       if (last.bytes === 0) charges.pop();
     }
     if (left !== 0) this.#inherit(key, left);
+    const exists = charges.length > 0 || this.#inherited.has(key);
+    if (exists && latest?.bytes === 0) charges.push(latest);
     if (charges.length === 0) this.#charges.delete(key);
     else this.#charges.set(key, charges);
   }
