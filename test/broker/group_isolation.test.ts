@@ -2,7 +2,7 @@
 // of other clients.
 
 import { heapStats } from "bun:jsc";
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { JoinGroupResponse } from "../../proto/kafka/11_join_group.ts";
 import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
 import {
@@ -34,7 +34,7 @@ import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { assignmentOf } from "../../src/wire/assignment.ts";
 import { encodeVersioned } from "../../src/wire/codec.ts";
 import { complete } from "../differential/session.ts";
-import type { ScriptedNode } from "../sim/scripted.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { heartbeatRequest, memberIds, start } from "./consumer_group_requests.ts";
 import {
   codeOf,
@@ -766,3 +766,16 @@ test.each(["classic", "consumer"])(
     expect(summaries.map(({ members }) => members)).toEqual([1, 1]);
   },
 );
+
+test("group isolation: a JoinGroup whose ACL is revoked while the offsets topic is created does not join", () => {
+  const node = startNode(noRebalanceDelay, { authorization });
+  const propose = spyOn(node, "propose").mockImplementation(() => {});
+  sendAs(node, "mallory", "JoinGroup", 3, joinRequest());
+  const proposals = [...propose.mock.calls];
+  propose.mockRestore();
+  reserveGroupForAnonymous(node);
+  for (const proposal of proposals) node.propose(...proposal);
+  node.cluster.tick(1000, 10);
+  expect(node.image.topicByName("__consumer_offsets")).toBeDefined();
+  expect(node.node.broker.groups.summaries()).toEqual([]);
+});
