@@ -274,3 +274,23 @@ test("transaction floods: markers for an offline leader do not hold back the oth
   cluster.tick(300, 10);
   expect(markedCount(cluster, node)).toBeWithin(666, 668);
 });
+
+test("transaction floods: the markers of inherited transactions do not delay those of another client", () => {
+  const cluster = startCluster();
+  const other = new TestProducer(cluster, 1, "other");
+  other.add(0);
+  cluster.createTopic("wide", 250);
+  const topics = [{ name: "wide", partitions: Array.from({ length: 250 }, (_, i) => i) }];
+  const producers = Array.from({ length: 16 }, (_, i) => new TestProducer(cluster, 1, `w${i}`));
+  for (const { identity } of producers)
+    begin(cluster.node(1), "AddPartitionsToTxn", 5, { transactions: [{ ...identity, topics }] })();
+  const node = cluster.node(1);
+  node.node.broker.transactions.resignAll();
+  for (const producer of producers) producer.end("abort");
+
+  const createCall = node.createCall.bind(node);
+  node.createCall = (...call) => ({ ...createCall(...call), principal: "User:other" });
+  expect(other.end("abort")).toBe(ErrorCode.NONE);
+  cluster.tick(30, 10);
+  expect(other.state).toBe("CompleteAbort");
+});

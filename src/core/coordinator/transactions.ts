@@ -103,8 +103,8 @@ export class Transactions extends CoordinatorRuntime<
         new TransactionShard({
           expirationMs: host.image.configs.brokerNumber("transactional.id.expiration.ms"),
           memory,
-          writeMarkers: (id, transaction) =>
-            this.#writeMarkers(slot, id, transaction, memory.ownerOf(id)),
+          writeMarkers: (id, transaction, owner) =>
+            this.#writeMarkers(slot, id, transaction, owner),
         }),
       encode: encodeTransactionRecord,
       decode: decodeTransactionRecord,

@@ -175,8 +175,8 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/coordinator/transaction/shard.ts",
-        "operation.afterCommit.push(() => this.#host.writeMarkers(id, transaction));",
-        "this.#host.writeMarkers(id, transaction);",
+        "operation.afterCommit.push(() => this.#host.writeMarkers(id, transaction, owner));",
+        "this.#host.writeMarkers(id, transaction, owner);",
       ],
     ],
     test: [coordinatorTests, "no marker is sent before the decision is committed"],

@@ -58,7 +58,7 @@ interface ShardHost {
   readonly expirationMs: number;
   readonly memory: ShardMemory;
   /** Called once a Prepare record is committed. The host calls `complete` when it is done. */
-  writeMarkers(id: string, transaction: Transaction): void;
+  writeMarkers(id: string, transaction: Transaction, owner: string): void;
 }
 
 const epochMax = 0x7fff;
@@ -393,7 +393,9 @@ export class TransactionShard {
   }
 
   #writeMarkers(operation: Operation, id: string, transaction: Transaction): void {
-    operation.afterCommit.push(() => this.#host.writeMarkers(id, transaction));
+    // Inherited IDs all belong to the node, so one client's markers would delay those of the others.
+    const owner = operation.owner ?? this.#host.memory.ownerOf(id);
+    operation.afterCommit.push(() => this.#host.writeMarkers(id, transaction, owner));
   }
 
   #replaceProducerId(
