@@ -571,7 +571,7 @@ export class Partitions {
     this.#buffers.tick(now);
     for (const feature of this.features.all) feature.tick?.();
     const { capacity, used } = this.#env.budgets.replication;
-    this.#replicator.hasExcessEpochs = image.sealedEpochCount > partitionLimitOf(image);
+    this.#replicator.oldEpochRatio = image.sealedEpochCount / partitionLimitOf(image);
     this.#replicator.tick(now, this.#host, intervalMs, Math.max(capacity / 2, capacity - used));
     this.isr.tick();
     this.unclean.tick(this.#replicator);

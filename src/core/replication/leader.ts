@@ -91,8 +91,9 @@ export class Leader {
   private openedAt: number;
   /** How long an epoch stays open although a member has a gap in it. */
   private gapEpochMs: number;
-  /** When the leader may close `excessGapsMax` gaps again. Raised by `closeGap`. */
-  private gapsRefilledAt = 0;
+  /** The result of `recentGaps` at `gapClosedAt`. Raised by `closeGap`. */
+  private gapCount = 0;
+  private gapClosedAt = 0;
   private epoch: LeaderEpoch;
   private placement: Placement;
   /** The next offset to assign. Raised by `append`. */
@@ -473,11 +474,15 @@ export class Leader {
    * A slow member first gets time to store what it was sent. The next epoch would fence those batches
    * off, and repair would pull them again.
    */
-  hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
-    if (!this.isOpen) return false;
+  hasGap(
+    now: number,
+    intervalMs: number,
+    offline: ReadonlySet<NodeId>,
+    effects: ReplicationEffects,
+  ): boolean {
+    if (!this.isOpen || this.isPaced(now, intervalMs, offline)) return false;
     const isDue = now - this.openedAt >= this.gapEpochMs;
-    const { gapRecoveredMs, gapEpochMsMax } = this.limits;
-    if (this.gapsRefilledAt - now > (excessGapsMax - 1) * gapEpochMsMax) return false;
+    const { gapRecoveredMs } = this.limits;
     for (const [node, { firstAt, lastAt, mark }] of this.missed) {
       if (offline.has(node) || !effects.isGapRecorded(this.slot, node)) continue;
       if (this.windows.isPending(node, mark) && now - firstAt < gapRecoveredMs) continue;
@@ -486,9 +491,24 @@ export class Leader {
     return false;
   }
 
-  closeGap(now: number, hasExcessEpochs: boolean, effects: ReplicationEffects): void {
+  /** With a member offline, a missed batch may have only one replica left, so repair must not wait. */
+  private isPaced(now: number, intervalMs: number, offline: ReadonlySet<NodeId>): boolean {
+    if (this.recentGaps(now, intervalMs) <= excessGapsMax - 1) return false;
+    return !nodesetOf(this.placement.table).some((node) => offline.has(node));
+  }
+
+  /** The gaps that this leader has closed, less one for each `intervalMs` that has passed. */
+  private recentGaps(now: number, intervalMs: number): number {
+    if (intervalMs === 0) return 0;
+    return Math.max(0, this.gapCount - (now - this.gapClosedAt) / intervalMs);
+  }
+
+  closeGap(now: number, intervalMs: number, effects: ReplicationEffects): void {
     const { gapEpochMsMin, gapEpochMsMax } = this.limits;
-    if (hasExcessEpochs) this.gapsRefilledAt = Math.max(this.gapsRefilledAt, now) + gapEpochMsMax;
+    if (intervalMs > 0) {
+      this.gapCount = Math.min(this.recentGaps(now, intervalMs) + 1, excessGapsMax);
+      this.gapClosedAt = now;
+    }
     const gapAt = Math.min(...this.missed.values().map(({ firstAt }) => firstAt));
     if (gapAt - this.openedAt >= 2 * this.gapEpochMs) this.gapEpochMs = gapEpochMsMin;
     else if (now - this.openedAt >= this.gapEpochMs)
@@ -598,7 +618,7 @@ export class Leader {
   /** Discards the acknowledgments of a node that has restarted and may have lost those batches. */
   discardAcks(node: NodeId): void {
     // No client causes the gap of a restart, so it is closed without delay.
-    this.gapsRefilledAt = 0;
+    this.gapCount = 0;
     for (const entry of this.window) {
       const position = positionIn(entry, node);
       if (position >= 0) entry.acks &= ~(1 << position);
