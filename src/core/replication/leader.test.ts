@@ -385,6 +385,16 @@ test("leader: a batch waits for room in the send buffer, and keeps its turn", ()
   expect(update(6)).toEqual([1, 2]);
 });
 
+test("leader: a full send buffer does not make batches wait for the probe interval", () => {
+  const { node, produce } = leading();
+  node.sendBufferRoom = 0;
+  for (let i = 0; i < 4; i += 1) produce();
+  for (let i = 0; i < 2; i += 1) node.updateWindows();
+  node.sendBufferRoom = 10;
+  node.updateWindows();
+  expect(storesTo(node, 1)).toHaveLength(1);
+});
+
 test("leader: no turns are kept for an offline member, whose batches are resent later", () => {
   const { node, produce } = leading({ sendWindowBytes: 10 });
   produce();

@@ -70,8 +70,12 @@ export class SendWindows {
     }
     const window = this.windowOf(to);
     // The buffer can be smaller than the window. A dropped batch would wait for its resend timeout.
-    if (window.sent > window.confirmed && !this.isFull(window))
+    if (window.sent > window.confirmed && !this.isFull(window)) {
       window.isBlocked = !effects.canSend(to, message.batch.byteLength);
+      // Only an update opens the window, and a small buffer fills before the next probe is due.
+      if (window.isBlocked && window.probed < window.sent)
+        this.sendProbe(to, message.slot, window, now, effects);
+    }
     if (this.isFull(window)) {
       window.waiting.set(owner, (window.waiting.get(owner) ?? new Set<Slot>()).add(message.slot));
       this.probe(to, message.slot, window.sent, now, effects);
