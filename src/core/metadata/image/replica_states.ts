@@ -43,8 +43,11 @@ export function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boole
 }
 
 /** Whether a write quorum is online. Without one, a new leader could not finish its epoch recovery. */
-export function hasOnlineQuorum(image: ClusterImage, slot: Slot): boolean {
-  const { table, writeQuorum } = image.placementOf(slot);
+export function hasOnlineQuorum(
+  image: ClusterImage,
+  slot: Slot,
+  { table, writeQuorum }: Placement = image.placementOf(slot),
+): boolean {
   const online = nodesetOf(table).filter(
     (node) => !isOffline(image.nodeOf(node)?.state ?? "fenced"),
   );

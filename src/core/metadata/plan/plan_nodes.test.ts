@@ -469,6 +469,21 @@ describe("metadata: leader and placement changes", () => {
     expect(image.leaderOf(slot)).toBe(nodeId(first ?? 0));
   });
 
+  test("a reassignment to offline nodes must not stop the writes", () => {
+    const { fixture, slot, image, partitionName } = one("per_partition", 6);
+    const leader = image.leaderOf(slot);
+    const others = [1, 2, 3, 4, 5, 6].filter((node) => !replicasOf(fixture, slot).includes(node));
+    const [first = 0, second = 0, online = 0] = others;
+    for (const node of [first, second]) fence(fixture, node);
+    const place = (nodes: readonly number[]) =>
+      fixture.run({ kind: "reassign", partitions: [{ ...partitionName, nodes }] });
+    expect(place([leader, first, second])).toMatchObject({
+      partitions: [{ code: ErrorCode.INVALID_REPLICA_ASSIGNMENT }],
+    });
+    expect(image.isReassigning(slot)).toBe(false);
+    expect(place([leader, first, online])).toMatchObject({ partitions: [{ code: 0 }] });
+  });
+
   test("a reassignment applies from the next epoch and can be canceled until then", () => {
     const { fixture, slot, image, partitionName } = one("per_partition", 6);
     const leader = image.leaderOf(slot);

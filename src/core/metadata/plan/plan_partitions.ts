@@ -355,6 +355,11 @@ export function planReassign(
       return result;
     }
     const placement = placementOn(of.nodes, writeQuorumOf(topic.configs, of.nodes.length));
+    // New batches go to the new replicas at once, unlike in Kafka.
+    if (hasOnlineQuorum(image, slot) && !hasOnlineQuorum(image, slot, placement))
+      return invalidAssignment(
+        `Writes would stop, because they need ${placement.writeQuorum} of the assigned nodes to be online; start the offline nodes or choose others`,
+      );
     const leader = image.leaderOf(slot);
     const [next] = leaderCandidates(image, of.nodes.map(nodeId));
     placed.push(of);
