@@ -382,19 +382,29 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "no-sync-at-start",
     description: "batches found in the page cache after a crash count as durable",
     edits: [
-      ["test/sim/component/replication/store.ts", "this.durable = this.last;", ""],
+      [
+        "test/sim/component/replication/store.ts",
+        "this.durable = this.last;",
+        "this.recovered = this.last;",
+      ],
       [
         "test/sim/component/replication/store.ts",
         'level === "os" ? this.written : this.durable;',
-        "this.written;",
+        'level === "os" ? this.written : Math.max(this.durable, this.recovered ?? 0);',
       ],
       [
         "test/sim/component/replication/node.ts",
         "replicator.onDiskProgress(written as LogPosition, durable as LogPosition, this);",
-        "void durable; replicator.onDiskProgress(written as LogPosition, written as LogPosition, this);",
+        "replicator.onDiskProgress(written, Math.max(durable, this.store.recovered ?? 0), this);",
+      ],
+      // Later reports must repeat the false position, or the member notices that it decreases.
+      [
+        "test/sim/component/replication/node.ts",
+        "this.replicator?.onDiskProgress(written as LogPosition, durable as LogPosition, this);",
+        "this.replicator?.onDiskProgress(written, Math.max(durable, this.store.recovered ?? 0), this);",
       ],
     ],
-    violation: /I4|I13|I14|I2|I6/,
+    violation: /\b(I4|I13|I14|I2|I6):/,
     overrides: { crash: 40, powerCut: 40, survive: 0, slowSync: 300, os: 0 },
   },
   {
@@ -639,7 +649,11 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "gap-stays-open",
     description: "an epoch with a lagging replica stays open, so the gap is never repaired",
     edits: [
-      ["src/core/replication/replicator.ts", "leader.hasGap(now, this.offline, effects)", "false"],
+      [
+        "src/core/replication/replicator.ts",
+        "leader.hasGap(now, gapIntervalMs, this.offline, effects)",
+        "false",
+      ],
     ],
     violation: /I20/,
   },
