@@ -1,5 +1,8 @@
 // The bounded send buffer of one peer connection. Small frames are coalesced into one write per
 // flush. A large part is written directly from its source, and only the unsent rest is copied.
+//
+// One frame at a time, the *overdraft*, may exceed the connection's share of the budget. It takes no
+// room from the frames after it, or one large batch would get those of all other clients dropped.
 
 import type { Socket } from "bun";
 import { assert } from "../../base/assert.ts";
@@ -16,6 +19,9 @@ const retainedBytesMax = 4 * 1024 * 1024;
 const directWriteBytesMin = 64 * 1024;
 /** A connection may always queue this much. */
 const unchargedBytesMax = 256 * 1024;
+/** Acknowledgments, pings and cancellations can use a reserve once batches have filled the share. */
+const smallFrameBytesMax = 1024;
+const reserveBytes = 256 * 1024;
 const empty = new Uint8Array(0);
 
 export class Outbox {
@@ -29,6 +35,8 @@ export class Outbox {
   readonly #budget: Budget | undefined;
   readonly #owner: string;
   #chargedBytes = 0;
+  /** The size of the last overdraft, what was queued after it, and how much of that used the reserve. */
+  #overdraft = { bytes: 0, laterBytes: 0, reserveUsedBytes: 0 };
 
   /** `owner` names the connection in the budget. */
   constructor({ self, budget }: Pick<TransportShared, "self" | "budget">, owner: string) {
@@ -42,9 +50,42 @@ export class Outbox {
     return this.#end - this.#start;
   }
 
+  /** Ignores the reserve, so that a sender that can wait leaves it to those that cannot. */
   hasRoom(length: number): boolean {
     if (this.pending + 4 + length > peerBacklogBytesMax) return false;
-    return this.#chargedBytes === 0 || this.#budget?.canCharge(this.#owner, length) !== false;
+    return this.#canOverdraw || this.#fitsShare(length);
+  }
+
+  get #unsentOverdraftBytes(): number {
+    const { bytes, laterBytes } = this.#overdraft;
+    return Math.max(0, Math.min(bytes, this.pending - laterBytes));
+  }
+
+  get #canOverdraw(): boolean {
+    return this.#chargedBytes === 0 || this.#unsentOverdraftBytes === 0;
+  }
+
+  #fitsShare(length: number): boolean {
+    const excluded = this.#unsentOverdraftBytes;
+    if (this.pending - excluded + length <= unchargedBytesMax) return true;
+    return length <= (this.#budget?.roomFor(this.#owner, excluded) ?? Infinity);
+  }
+
+  /** Accounts for a frame that the caller is about to queue. Returns false if there is no room. */
+  #admit(length: number): boolean {
+    const bytes = 4 + length;
+    if (this.pending + bytes > peerBacklogBytesMax) return false;
+    const overdraft = this.#overdraft;
+    if (!this.#fitsShare(length)) {
+      if (this.#canOverdraw) {
+        this.#overdraft = { bytes, laterBytes: 0, reserveUsedBytes: 0 };
+        return true;
+      }
+      if (length > smallFrameBytesMax || overdraft.reserveUsedBytes >= reserveBytes) return false;
+      overdraft.reserveUsedBytes += bytes;
+    }
+    overdraft.laterBytes += bytes;
+    return true;
   }
 
   /** Queues the parts as one length-prefixed frame. Returns false if the buffer is full. */
@@ -53,7 +94,7 @@ export class Outbox {
     for (const part of parts) length += part.byteLength;
     assert(length > 0, "frame must not be empty");
     // Forwarded requests and their responses have sizes that a client chooses.
-    if (length > peerFrameBytesMax || !this.hasRoom(length)) return false;
+    if (length > peerFrameBytesMax || !this.#admit(length)) return false;
     this.#reserve(4);
     const bytes = this.#bytes;
     bytes[this.#end] = length >>> 24;
