@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { offset, type Slot, slot as slotOf } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../base/limits.ts";
+import { peerRequestMsMax, transferBytesPerMs } from "../../base/limits.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 
 const store = { kind: "store", slot, epoch: e1, highWatermark: offset(0), ...batchAt(0) } as const;
@@ -260,4 +260,46 @@ test("member: a probe is returned after the acknowledgments before it, once howe
   expect(node.takeSent()).toEqual([]);
   node.sync();
   expect(node.takeSent()).toMatchObject([{ kind: "stored" }, { kind: "window-update", mark: 10 }]);
+});
+
+/** A member of two partitions whose first `count` reads have found no room in the send buffer. */
+function withWaitingReads(count: number, bytes: number): Fixture {
+  const node = new Fixture(epochsOf());
+  node.apply(epochsOf(), slotOf(1));
+  node.sendBufferRoom = 0;
+  for (let request = 1; request <= count; request += 1) node.receive(1, { ...read, request });
+  const replica = batchAt(2, bytes);
+  while (node.reads.length > 0) node.finishBatch({ kind: "ok", replica });
+  return node;
+}
+
+test("member: reads wait for room in the send buffer, and partitions take turns", () => {
+  const bytes = 10_000_000;
+  const node = withWaitingReads(3, bytes);
+  node.receive(1, { ...read, slot: slotOf(1), request: 4 });
+  node.tick();
+  expect([node.takeSent("read-response"), node.reads]).toEqual([[], []]);
+  node.sendBufferRoom = Infinity;
+  node.tick();
+  expect(node.reads).toHaveLength(1);
+  while (node.reads.length > 0) node.finishBatch({ kind: "ok", replica: batchAt(2, bytes) });
+  expect(node.takeSent("read-response")).toMatchObject(
+    [1, 4, 2, 3].map((request) => ({ request, result: { kind: "present" } })),
+  );
+  expect(node.replicator.member.oldestId).toBe(0);
+});
+
+test("member: a waiting read keeps its slot in use until the reader has given up", () => {
+  const node = withWaitingReads(1, 10);
+  expect(node.replicator.member.oldestId).not.toBe(0);
+  node.tick(peerRequestMsMax);
+  expect([node.replicator.member.oldestId, node.reads]).toEqual([0, []]);
+});
+
+test("member: a waiting read of a removed replica does not reach the disk", () => {
+  const node = withWaitingReads(1, 10);
+  node.replicator.remove(slot);
+  node.sendBufferRoom = Infinity;
+  node.tick();
+  expect(node.takeSent("read-response")).toMatchObject([{ result: { kind: "behind" } }]);
 });

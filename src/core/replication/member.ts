@@ -51,7 +51,12 @@ type PendingRead =
   | Request<"seal">
   | Request<"batch-request">
   | Request<"digest-request">
-  | (Request<"read"> & { readonly epoch: number });
+  | (Request<"read"> & {
+      readonly epoch: number;
+      readonly deadline: number;
+      /** The size that a read which has waited expects for its response, otherwise 0. */
+      readonly reservedBytes: number;
+    });
 
 /** An acknowledgment that waits for the disk to reach `logPosition`. */
 interface Ack {

@@ -2,16 +2,46 @@
 //
 // Invariants: a read returns only committed batches; a batch that may have been lost is never reported
 // absent.
+//
+// A reader waits seconds for a lost response. So if the send buffer has no room for one, the member
+// discards the batches and reads them again later. While such reads wait for a node, its new ones wait
+// too, and partitions take turns.
 
 import { assert } from "../../base/assert.ts";
+import { FairQueue } from "../../base/fair_queue.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../base/limits.ts";
+import { diskRequestsQueuedMax, peerRequestMsMax, transferBytesPerMs } from "../../base/limits.ts";
 import { isReplicaAt } from "../../contracts/log/copyset.ts";
 import { epochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
 import type { MessageOf, ReadResult } from "./messages.ts";
+
+/** A read from disk returns at most about this much, unless its first batch is larger. */
+const expectedBytesMax = 1024 * 1024;
+/** No further waiting read starts while those on the disk expect this much for the same node. */
+const reservedBytesMax = 8 * expectedBytesMax;
+
+interface Read {
+  readonly from: NodeId;
+  readonly message: MessageOf<"read">;
+  /** When the reader stops waiting. */
+  readonly deadline: number;
+}
+
+interface WaitingRead {
+  readonly read: Read;
+  /** It stays among the member's pending reads, so that no other partition gets its slot. */
+  readonly request: number;
+  readonly bytes: number;
+}
+
+/** The reads that wait for room in the send buffer to one node. */
+interface Backlog {
+  readonly queue: FairQueue<Slot, WaitingRead>;
+  reservedBytes: number;
+}
 
 export class MemberReads {
   private readonly node: NodeId;
@@ -21,14 +51,18 @@ export class MemberReads {
    * not know the batch's size and retries early, so its retries are ignored until then.
    */
   private readonly transfers = new Map<string, number>();
+  private readonly backlogs = new Map<NodeId, Backlog>();
+  private now = 0;
 
   constructor(node: NodeId, member: Member) {
     this.node = node;
     this.member = member;
   }
 
-  tick(elapsedMs: number): void {
+  tick(elapsedMs: number, effects: ReplicationEffects): void {
+    this.now += elapsedMs;
     for (const [key, leftMs] of this.transfers) this.setTransfer(key, leftMs - elapsedMs);
+    for (const to of this.backlogs.keys()) this.startWaiting(to, effects);
   }
 
   private setTransfer(key: string, leftMs: number): void {
@@ -121,9 +155,54 @@ export class MemberReads {
     isTrusted: boolean,
     effects: ReplicationEffects,
   ): void {
-    const { slot, offset: at, request, highWatermark, highWatermarkEpoch } = message;
-    const trusted = isTrusted ? highWatermark : 0;
-    const known = this.member.adoptHighWatermark(slot, highWatermarkEpoch, trusted);
+    const { slot, highWatermark, highWatermarkEpoch, bytesMax } = message;
+    this.member.adoptHighWatermark(slot, highWatermarkEpoch, isTrusted ? highWatermark : 0);
+    const read = { from, message, deadline: this.now + peerRequestMsMax };
+    if ((this.backlogs.get(from)?.queue.size ?? 0) === 0) return this.startRead(read, 0, effects);
+    this.wait(read, Math.min(bytesMax, expectedBytesMax));
+    this.startWaiting(from, effects);
+  }
+
+  private wait(read: Read, bytes: number): void {
+    const backlog = this.backlogs.get(read.from) ?? { queue: new FairQueue(), reservedBytes: 0 };
+    this.backlogs.set(read.from, backlog);
+    if (backlog.queue.size >= diskRequestsQueuedMax) return;
+    const request = this.member.startRead({ ...read, kind: "read", epoch: 0, reservedBytes: 0 });
+    backlog.queue.add(read.message.slot, { request, read, bytes });
+  }
+
+  private startWaiting(to: NodeId, effects: ReplicationEffects): void {
+    const backlog = this.backlogs.get(to);
+    if (backlog === undefined) return;
+    const { queue } = backlog;
+    for (let next = queue.first; next !== undefined; next = queue.first) {
+      const { request, read, bytes } = next;
+      const isExpired = this.now >= read.deadline;
+      const { reservedBytes } = backlog;
+      const hasRoom =
+        reservedBytes < reservedBytesMax && effects.canSend(to, reservedBytes + bytes);
+      if (!isExpired && !hasRoom) return;
+      this.member.finishRead(request);
+      if (isExpired) queue.cancel(next);
+      else {
+        queue.take(next);
+        this.startRead(read, bytes, effects);
+      }
+    }
+    if (backlog.reservedBytes === 0) this.backlogs.delete(to);
+  }
+
+  private reserve(to: NodeId, bytes: number): void {
+    if (bytes === 0) return;
+    const backlog = this.backlogs.get(to);
+    assert(backlog !== undefined, "a backlog outlives its reservations");
+    backlog.reservedBytes += bytes;
+  }
+
+  private startRead(read: Read, reservedBytes: number, effects: ReplicationEffects): void {
+    const { from, message } = read;
+    const { slot, offset: at, request, highWatermark } = message;
+    const known = this.member.highWatermarkOf(slot);
     const epochs = this.member.epochsOf(slot);
     // The requester returns these records with its own high watermark, so they must not exceed it.
     const committed = Math.min(known, highWatermark);
@@ -134,7 +213,8 @@ export class MemberReads {
     }
     const owner = epochs === undefined ? undefined : ownerOf(epochs, at);
     assert(owner !== undefined, "an offset below the high watermark has an owner");
-    const id = this.member.startRead({ kind: "read", from, message, epoch: owner.epoch });
+    const id = this.member.startRead({ ...read, kind: "read", epoch: owner.epoch, reservedBytes });
+    this.reserve(from, reservedBytes);
     const end = owner.end < 0 ? Number.MAX_SAFE_INTEGER : owner.end;
     effects.readBatches(id, slot, at, offset(Math.min(end, committed)), message.bytesMax, "fetch");
   }
@@ -162,14 +242,14 @@ export class MemberReads {
       return;
     }
     assert(pending.kind === "read", "only batch requests and reads read batches");
-    const { slot } = pending.message;
-    const result = this.resultFromDisk(slot, pending.epoch, pending.message.offset, outcome);
-    effects.send(pending.from, {
-      kind: "read-response",
-      request: pending.message.request,
-      slot,
-      result,
-    });
+    const { from, message } = pending;
+    const { slot } = message;
+    const result = this.resultFromDisk(slot, pending.epoch, message.offset, outcome);
+    const bytes = result.kind === "present" ? result.replica.batch.byteLength : 0;
+    this.reserve(from, -pending.reservedBytes);
+    if (bytes > 0 && !effects.canSend(from, bytes)) return this.wait(pending, bytes);
+    effects.send(from, { kind: "read-response", request: message.request, slot, result });
+    this.startWaiting(from, effects);
   }
 
   private resultFromDisk(slot: Slot, epoch: number, at: Offset, outcome: BatchOutcome): ReadResult {

@@ -404,7 +404,7 @@ export class Replicator {
     const elapsedMs = Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
     const lastTick = this.now;
     this.now += elapsedMs;
-    this.reads.tick(elapsedMs);
+    this.reads.tick(elapsedMs, effects);
     this.tickedAt = time;
     const { now } = this;
     const heldShare = this.heldShare(heldBytesMax);
