@@ -347,6 +347,8 @@ export interface DiskEffects {
    */
   sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
   segmentUsage(): SegmentUsage;
+  /** Changes when the disk completes the oldest part of any read that it works on. */
+  readProgress(): number;
   /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */
   bytesOf(slot: Slot): number;
 }

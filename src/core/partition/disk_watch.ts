@@ -9,11 +9,13 @@ export interface DiskActivity {
   readonly progress: { readonly written: number; readonly durable: number };
   /** The ID of the oldest pending read, or 0. */
   readonly oldestRead: number;
+  /** A client can give a read so many parts that it takes seconds on a healthy disk. */
+  readonly readProgress: number;
   readonly isWritable: boolean;
 }
 
 export class DiskWatch {
-  /** How long the watched appends, and the oldest read, have been pending. */
+  /** How long the watched appends have been pending, and the oldest read has made no progress. */
   writeMs = 0;
   readMs = 0;
   #fullMs = 0;
@@ -22,6 +24,7 @@ export class DiskWatch {
   #written = 0;
   #durable = 0;
   #read = 0;
+  #readProgress = 0;
   #tickedAt = 0;
 
   /** Whether an operation has been pending for so long that requests stop waiting for the disk. */
@@ -37,12 +40,14 @@ export class DiskWatch {
 
   /** Time beyond `intervalMs` since the last tick is a pause of this thread, and does not count. */
   tick(now: number, intervalMs: number, activity: DiskActivity): void {
-    const { staged, progress, oldestRead, isWritable } = activity;
+    const { staged, progress, oldestRead, readProgress, isWritable } = activity;
     const elapsedMs = Math.min(now - this.#tickedAt, intervalMs + tickLateMsMax);
     this.#tickedAt = now;
     this.#fullMs = isWritable ? 0 : this.#fullMs + elapsedMs;
-    this.readMs = oldestRead !== 0 && oldestRead === this.#read ? this.readMs + elapsedMs : 0;
+    const isUnchanged = oldestRead === this.#read && readProgress === this.#readProgress;
+    this.readMs = oldestRead !== 0 && isUnchanged ? this.readMs + elapsedMs : 0;
     this.#read = oldestRead;
+    this.#readProgress = readProgress;
     if (progress.written < this.#written || progress.durable < this.#durable) {
       this.writeMs += elapsedMs;
       return;

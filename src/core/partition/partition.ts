@@ -560,6 +560,7 @@ export class Partitions {
       staged: this.#host.staged,
       progress: this.#progress,
       oldestRead: this.reads.local.oldestId,
+      readProgress: effects.disk.readProgress(),
       isWritable: this.disk.isWritable,
     });
     if (!this.canWaitForDisk) this.#expireDiskReads();

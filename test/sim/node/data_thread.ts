@@ -233,6 +233,11 @@ export class DataThread implements Effects {
     return { traffic: [], progressOf: () => null, throttleOf: () => null };
   }
 
+  /** All parts of a simulated read complete together. */
+  readProgress(): number {
+    return 0;
+  }
+
   segmentUsage(): SegmentUsage {
     return { liveBytes: 0, reclaimableBytes: 0 }; // The simulated store has no segments.
   }

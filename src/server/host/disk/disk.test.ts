@@ -247,6 +247,17 @@ test("server: cold reads with more parts than read slots complete, with oversize
   }
 }, 60_000);
 
+test("server: the parts of a pending read count as progress", async () => {
+  const { partAt } = await writeColdPartition(7);
+  const parts = Array.from({ length: 1000 }, () => partAt(1));
+  disk.read(1, parts, 10_000_000);
+  const seen = new Set([disk.readProgress()]);
+  onProgress = () => void (reads().length === 0 && seen.add(disk.readProgress()));
+  while (reads().length === 0) await Bun.sleep(1);
+  onProgress = () => {};
+  expect(seen.size).toBeGreaterThan(2);
+}, 60_000);
+
 test("server: a flood of cold reads delays neither another owner nor a replica, and ends with its connection", async () => {
   const { slot, partAt } = await writeColdPartition(5);
   let isConnected = true;

@@ -340,6 +340,11 @@ export class Disk {
     };
   }
 
+  readProgress(): number {
+    for (const [id, { kind }] of this.#pending) if (kind === "read") return id;
+    return this.#nextRequest;
+  }
+
   bytesOf(slot: Slot): number {
     return this.#store.streamBytes(this.#streams.of(slot));
   }
