@@ -221,5 +221,5 @@ test("consumer jobs: deleting a group also deletes a regex that a failover left 
     fixture.log.map((record) => [JSON.stringify({ ...record, value: null }), record]),
   );
   fixture.log = [...byKey.values()];
-  expect([...fixture.reload().groupIds()]).toEqual([]);
+  expect([...fixture.reload().byId.keys()]).toEqual([]);
 });

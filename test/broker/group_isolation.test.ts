@@ -524,7 +524,7 @@ test("group isolation: deleting topics scans the groups over several ticks", () 
   for (const groupId of ids) shard.commit(1, { groupId });
   shard.shard.deletedTopics.startScan({ names: new Set(["t"]), ids: new Set([noTopicId]) });
   shard.tick();
-  const remaining = () => [...shard.shard.groupIds()].length;
+  const remaining = () => shard.shard.byId.size;
   expect(remaining()).toBeWithin(1000, 2000);
   shard.advance(3000);
   expect(remaining()).toBe(0);

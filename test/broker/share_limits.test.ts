@@ -5,6 +5,7 @@ import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset, slot as slotOf } from "../../src/base/ids.ts";
 import { abortedPerPartitionMax, lookupsPerOwnerMax } from "../../src/base/limits.ts";
+import { NameMap } from "../../src/base/name_map.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
@@ -13,6 +14,7 @@ import { requestsPerTickMax } from "../../src/core/broker/share/loaded_partition
 import { abortedPerPartition } from "../../src/core/broker/share/share_fetches.ts";
 import { rangesPerTurnMax } from "../../src/core/broker/share/share_host.ts";
 import { shareOffsetReset } from "../../src/core/metadata/configs/group_configs.ts";
+import { sampleQueues } from "../../src/server/observability/group_sampler.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
 import { idOf } from "./group_requests.ts";
@@ -142,6 +144,20 @@ test("share limits: by_duration lookups take their owner's window", () => {
   node.releaseReads();
   const loaded = [...node.node.broker.shares.loaded.all()];
   expect(loaded.filter(({ state }) => state !== null)).toHaveLength(count + 1);
+});
+
+test("share limits: a sample looks up no group by its ID, and knows its user", () => {
+  const worker = new Worker(startQueue(), "a");
+  usersOf(worker.node)("User:a");
+  worker.take();
+  const { broker } = worker.node.node;
+  const get = spyOn(NameMap.prototype, "get");
+  const queues = sampleQueues(broker);
+  const keys = get.mock.calls.map(([key]): unknown => key);
+  get.mockRestore();
+  expect(queues).toMatchObject([{ group: "g", topic: "t" }]);
+  expect(keys).not.toContain("g");
+  expect(keys).toContain("User:a");
 });
 
 test("share limits: a session's memory is charged to the user who continues it", () => {

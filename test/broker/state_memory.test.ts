@@ -8,9 +8,11 @@ import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_
 import type { TxnOffsetCommitResponse } from "../../proto/kafka/28_txn_offset_commit.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { groupBytesMax } from "../../src/base/limits.ts";
+import { NameMap } from "../../src/base/name_map.ts";
 import type { PoolName } from "../../src/contracts/host/memory_plan.ts";
 import { ShardMemory } from "../../src/core/coordinator/runtime/shard_memory.ts";
 import { sampleGroups } from "../../src/server/observability/group_sampler.ts";
+import { History } from "../../src/server/observability/history.ts";
 import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { complete } from "../differential/session.ts";
@@ -245,7 +247,21 @@ test("memory: one user's groups do not displace another's from the lag samples",
   for (let i = 0; i < 2010; i += 1) commitAs(node, "hog", { groupId: `hog-${i}` });
   commitAs(node, "other", { groupId: "late" });
   const samples = await sampleGroups(node.node.broker, async () => ({ kind: "lost" }));
-  expect([samples.size, samples.has("late")]).toEqual([2000, true]);
+  expect([samples.length, samples.some(([{ id }]) => id === "late")]).toEqual([2000, true]);
+});
+
+test("memory: a lag sample looks up no group by its ID, which a long prefix makes slow", async () => {
+  const node = start();
+  const { broker } = node.node;
+  const groupId = "g".repeat(30_000);
+  commitAs(node, "hog", { groupId });
+  const history = new History(broker, () => null);
+  const lookups = [spyOn(NameMap.prototype, "get"), spyOn(NameMap.prototype, "set")];
+  await history.sample({ count: 0, buckets: [] }, async () => ({ kind: "lost" }));
+  const keys = lookups.flatMap(({ mock }) => mock.calls.map((args): unknown => args[0]));
+  for (const each of lookups) each.mockRestore();
+  expect(keys.includes(groupId)).toBe(false);
+  expect(history.progressOf(groupId)?.partitions).toHaveLength(1);
 });
 
 test("memory: DescribeProducers closes the connection instead of building an oversized response", () => {

@@ -338,12 +338,10 @@ export class Shard {
     return this.#state.groups.get(groupId)?.offsets ?? new NameMap();
   }
 
-  /** `epoch` is the generation or the group epoch. */
   membershipOf(groupId: string) {
     const group = this.#state.groups.get(groupId);
     return {
-      epoch: group?.consumer?.epoch ?? group?.generation ?? 0,
-      memberCount: (group?.consumer ?? group)?.members.size ?? 0,
+      ...(group?.membership ?? { epoch: 0, memberCount: 0 }),
       isSubscribedTo: (topic: string) => group?.isSubscribedTo(topic) === true,
     };
   }
@@ -356,8 +354,9 @@ export class Shard {
     return this.#state.groups.size + this.shares.byId.size;
   }
 
-  groupIds(): Iterable<string> {
-    return this.#state.groups.keys();
+  /** All groups but the share groups, by ID. */
+  get byId(): ReadonlyMap<string, Pick<Group, "id" | "writer" | "offsets" | "membership">> {
+    return this.#state.groups;
   }
 
   deleteOffsets(operation: Operation, request: OffsetDeleteRequest): OffsetDeleteResult {

@@ -19,7 +19,7 @@ export function consumerLagMetrics(sources: MetricSources): Metric[] {
 async function lagsOf({ broker, request }: MetricSources): Promise<Sample[]> {
   const samples: Sample[] = [];
   for (const [group, { offsets }] of await sampleGroups(broker, request)) {
-    const label = groupLabelOf(group);
+    const label = groupLabelOf(group.id);
     for (const [topic, partitions] of NameMap.groupBy(offsets, (each) => each.topic)) {
       let sum = 0;
       for (const { offset, end = Number.NaN } of partitions) sum += Math.max(0, end - offset);

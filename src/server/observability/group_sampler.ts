@@ -1,11 +1,13 @@
 // Samples the groups that this node coordinates. It requests the end offsets from the partition
 // leaders, with one ListOffsets per node.
+//
+// A sample visits every group in one step, so it must not use their IDs as keys. IDs with a long
+// common prefix make each lookup take up to 300 µs.
 
 import type {
   ListOffsetsRequest,
   ListOffsetsResponse,
 } from "../../../proto/kafka/02_list_offsets.ts";
-import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, none, type PartitionIndex, type Slot } from "../../base/ids.ts";
 import { NameMap } from "../../base/name_map.ts";
@@ -26,50 +28,51 @@ const offsetsMax = 20_000;
 const timeoutMs = 1000;
 const latestTimestamp = -1;
 
-/** Returns the groups that have committed offsets, by id. */
+type Shard = Broker["groups"]["loadedShards"][number];
+export type SampledGroup = NonNullable<ReturnType<Shard["byId"]["get"]>>;
+
+/** Returns the groups that have committed offsets. */
 export async function sampleGroups(
   broker: Broker,
   request: ListOffsetsAt,
-): Promise<ReadonlyMap<string, GroupSample>> {
+): Promise<readonly (readonly [SampledGroup, GroupSample])[]> {
   const groups = committedOffsets(broker);
   const slots = groups.flatMap(({ offsets }) => offsets.map(({ slot }) => slot));
   const ends = await endOffsets(broker, slots, request);
   for (const { offsets } of groups) for (const each of offsets) each.end = ends.get(each.slot);
-  return new NameMap(groups.map(({ id, ...sample }) => [id, sample]));
+  return groups.map(({ group, ...sample }) => [group, sample]);
 }
 
-type Shard = Broker["groups"]["loadedShards"][number];
-
-interface Series<Topic, State> {
-  readonly shard: Shard;
-  readonly id: string;
+interface Series<Group, Topic, State> {
+  readonly group: Group;
   readonly topic: Topic;
   readonly partitions: ReadonlyMap<PartitionIndex, State>;
 }
 
 /** Divides the limits equally among the groups' owners. What one does not need goes to the rest. */
-function selectSeries<Topic, State>(
+function selectSeries<Group extends { readonly writer: string | null }, Topic, State>(
   { groups }: Broker,
-  idsOf: (shard: Shard) => Iterable<string>,
-  topicsOf: (shard: Shard, id: string) => Iterable<[Topic, ReadonlyMap<PartitionIndex, State>]>,
-): Series<Topic, State>[] {
-  type Demand = { series: Series<Topic, State>[]; offsetCount: number };
-  const owners = new NameMap<string, Demand>();
+  groupsOf: (shard: Shard) => Iterable<Group>,
+  topicsOf: (group: Group) => ReadonlyMap<Topic, ReadonlyMap<PartitionIndex, State>>,
+): Series<Group, Topic, State>[] {
+  type Demand = { series: Series<Group, Topic, State>[]; offsetCount: number };
+  const owners = new NameMap<string | null, Demand>();
   for (const shard of groups.loadedShards)
-    for (const id of idsOf(shard)) {
-      const owner = shard.ownerOf(id);
-      const wanted = owners.get(owner) ?? { series: [], offsetCount: 0 };
-      owners.set(owner, wanted);
+    for (const group of groupsOf(shard)) {
+      const topics = topicsOf(group);
+      if (topics.size === 0) continue;
+      const wanted = owners.get(group.writer) ?? { series: [], offsetCount: 0 };
       if (wanted.series.length >= seriesMax) continue;
-      for (const [topic, partitions] of topicsOf(shard, id)) {
+      owners.set(group.writer, wanted);
+      for (const [topic, partitions] of topics) {
         if (wanted.series.length >= seriesMax) break;
-        wanted.series.push({ shard, id, topic, partitions });
+        wanted.series.push({ group, topic, partitions });
         wanted.offsetCount += partitions.size;
       }
     }
   const demandOf = ({ series, offsetCount }: Demand): number =>
     Math.max(series.length / seriesMax, offsetCount / offsetsMax);
-  const selected: Series<Topic, State>[] = [];
+  const selected: Series<Group, Topic, State>[] = [];
   let offsetCount = 0;
   for (const [i, { series }] of [...owners.values()]
     .sort((a, b) => demandOf(a) - demandOf(b))
@@ -92,10 +95,10 @@ function committedOffsets(broker: Broker) {
   const { image } = broker;
   const selected = selectSeries(
     broker,
-    (shard) => shard.groupIds(),
-    (shard, id) => shard.allCommitted(id),
+    (shard) => shard.byId.values(),
+    ({ offsets }) => offsets,
   );
-  return [...NameMap.groupBy(selected, ({ id }) => id)].flatMap(([id, series]) => {
+  return [...NameMap.groupBy(selected, ({ group }) => group)].flatMap(([group, series]) => {
     const offsets: Offset[] = [];
     let committedAt = 0;
     for (const { topic, partitions } of series)
@@ -106,8 +109,7 @@ function committedOffsets(broker: Broker) {
         offsets.push({ topic, partition, slot, offset, end: undefined });
         committedAt = Math.max(committedAt, committed.commitTimestamp);
       }
-    const { epoch, memberCount } = elementAt(series, 0).shard.membershipOf(id);
-    return offsets.length === 0 ? [] : { id, epoch, memberCount, committedAt, offsets };
+    return offsets.length === 0 ? [] : { group, ...group.membership, committedAt, offsets };
   });
 }
 
@@ -116,17 +118,17 @@ export function sampleQueues(broker: Broker) {
   const { image } = broker;
   const series = selectSeries(
     broker,
-    ({ shares }) => shares.byId.keys(),
-    ({ shares }, id) => shares.byId.get(id)?.partitions ?? [],
+    ({ shares }) => shares.byId.values(),
+    ({ partitions }) => partitions,
   );
-  return series.flatMap(({ id, topic: topicId, partitions }) => {
+  return series.flatMap(({ group, topic: topicId, partitions }) => {
     const topic = image.topicById(topicId);
     if (topic === undefined) return [];
     const states = [...partitions].flatMap(([partition, state]) => {
       const slot = topic.slotOf(partition);
       return slot === undefined || state.startOffset < 0 ? [] : { slot, state };
     });
-    return { group: id, topic: topic.name, partitions: states };
+    return { group: group.id, topic: topic.name, partitions: states };
   });
 }
 

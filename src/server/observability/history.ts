@@ -1,7 +1,6 @@
 // The node's recent past, in memory: its traffic counters and the progress of the groups that it
 // coordinates (ADR 88). A group's history starts over when its coordinator changes.
 
-import { NameMap } from "../../base/name_map.ts";
 import type { LatencyHistogram } from "../../contracts/host/node_contract.ts";
 import {
   type GroupProgress,
@@ -11,14 +10,14 @@ import {
   type TrafficSample,
 } from "../../contracts/operations/recent_activity.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import { type ListOffsetsAt, sampleGroups } from "./group_sampler.ts";
+import { type ListOffsetsAt, type SampledGroup, sampleGroups } from "./group_sampler.ts";
 import { GroupTracker } from "./group_tracker.ts";
 
 export class History implements RecentActivity {
   readonly traffic: TrafficSample[] = [];
   readonly throttleOf: RecentActivity["throttleOf"];
   readonly #broker: Broker;
-  #groups = new NameMap<string, GroupTracker>();
+  #groups = new WeakMap<SampledGroup, GroupTracker>();
 
   constructor(broker: Broker, throttleOf: RecentActivity["throttleOf"]) {
     this.#broker = broker;
@@ -46,17 +45,18 @@ export class History implements RecentActivity {
     await Promise.resolve();
     const samples = await sampleGroups(this.#broker, request);
     const previous = this.#groups;
-    this.#groups = new NameMap();
-    for (const [id, sample] of samples) {
-      const tracker = previous.get(id) ?? new GroupTracker();
+    this.#groups = new WeakMap();
+    for (const [group, sample] of samples) {
+      const tracker = previous.get(group) ?? new GroupTracker();
       tracker.add(sample, this.#broker.now);
-      this.#groups.set(id, tracker);
+      this.#groups.set(group, tracker);
     }
   }
 
   progressOf(groupId: string): GroupProgress | null {
     const { groups, now } = this.#broker;
-    const epoch = groups.logOf(groupId)?.shard?.membershipOf(groupId).epoch;
-    return epoch === undefined ? null : (this.#groups.get(groupId)?.describe(now, epoch) ?? null);
+    const group = groups.logOf(groupId)?.shard?.byId.get(groupId);
+    if (group === undefined) return null;
+    return this.#groups.get(group)?.describe(now, group.membership.epoch) ?? null;
   }
 }

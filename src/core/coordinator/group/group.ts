@@ -292,6 +292,12 @@ export class Group {
     return bytes;
   }
 
+  /** `epoch` is the generation or the group epoch. */
+  get membership(): { readonly epoch: number; readonly memberCount: number } {
+    const epoch = this.consumer?.epoch ?? this.generation;
+    return { epoch, memberCount: (this.consumer ?? this).members.size };
+  }
+
   isDurable(): boolean {
     return this.stored !== null || this.consumer !== null || this.offsets.size > 0;
   }

@@ -73,6 +73,7 @@ export function createGroup(state: ShardState, id: string): Group {
   );
   state.groups.set(id, group);
   resize(state, id, groupBytes(id));
+  group.writer = state.settings.memory.writerOf(id);
   return group;
 }
 

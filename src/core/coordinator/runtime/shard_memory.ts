@@ -47,7 +47,12 @@ export class ShardMemory {
 
   /** Who is charged without a caller: the key's last writer, if it has had one since the load. */
   payerOf(key: string): string {
-    return this.#charges.get(key)?.at(-1)?.owner ?? unknownOwner;
+    return this.writerOf(key) ?? unknownOwner;
+  }
+
+  /** The key's last writer, or null if it has had none since the load. */
+  writerOf(key: string): string | null {
+    return this.#charges.get(key)?.at(-1)?.owner ?? null;
   }
 
   /** Whether the node has room for state that a load can do without. */
@@ -82,7 +87,7 @@ export class ShardMemory {
 
   /** The key's last writer, or the node if it has had none since the load. */
   ownerOf(key: string): string {
-    return this.#charges.get(key)?.at(-1)?.owner ?? nodeOwner;
+    return this.writerOf(key) ?? nodeOwner;
   }
 
   /** The size of the key, whether inherited or added. */

@@ -32,6 +32,8 @@ export class ShareGroup {
   readonly partitions = new NameMap<TopicId, Map<PartitionIndex, StoredPartition>>();
   /** The estimated memory of the above, the target and the assignor. */
   bytes: number;
+  /** The last client that was admitted since the load. */
+  writer: string | null = null;
   readonly timers = new NameMap<string, SessionTimer>();
   /** Members adopt it with their next heartbeat. It is computed again after a load. */
   target: Target = { epoch: 0, index: -1, summary: "", assignments: new NameMap(), bytes: 0 };

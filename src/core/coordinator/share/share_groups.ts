@@ -79,8 +79,10 @@ export class ShareGroups {
   open(operation: Operation, id: string, bytes: number): ShareGroup | number {
     const { groups, pendingOffsets, settings } = this.state;
     const group = this.byId.get(id);
-    if (group !== undefined && settings.memory.admit(operation.owner, id, bytes, false))
+    if (group !== undefined && settings.memory.admit(operation.owner, id, bytes, false)) {
+      group.writer = operation.owner ?? group.writer;
       return group;
+    }
     if (groups.has(id) || pendingOffsets.hasGroup(id)) return ErrorCode.GROUP_ID_NOT_FOUND;
     const hasRoom = canGrow(this.state, operation, id, bytes + groupBytes(id));
     // Share groups never expire, so one client must not take every place.
