@@ -26,6 +26,8 @@ const auditMemoryMs = 70_000;
 
 // The heap includes optimized code, which keeps growing for minutes by a tenth of the control heap.
 process.env["BUN_JSC_useDFGJIT"] = "0";
+// Whether other code survives a collection depends on its age, which moves the data heap by up to 1 MB.
+process.env["BUN_JSC_forceCodeBlockToJettisonDueToOldAge"] = "1";
 exitOnSignals();
 const { server, base } = await startHttp({
   kafka: {
