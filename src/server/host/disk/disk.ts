@@ -75,10 +75,11 @@ class ReadJob {
   }
 }
 
-type PendingRequest =
+type PendingRequest = { readonly slot: Slot } & (
   | { readonly kind: "read"; readonly job: ReadJob; readonly at: number; readonly offset: Offset }
   | PendingLookup
-  | { readonly kind: "producer-snapshot" | "headers"; readonly slot: Slot };
+  | { readonly kind: "producer-snapshot" | "headers" }
+);
 
 /** A request waiting for a free reader slot or for the lookup limit. */
 interface QueuedRequest {
@@ -90,6 +91,7 @@ interface QueuedRequest {
 type RequestQueue = FairQueue<string | undefined, QueuedRequest>;
 
 type PendingLookup = Omit<LookupTask, "batch"> & {
+  readonly slot: Slot;
   readonly request: number;
   readonly owner: string | undefined;
 };
@@ -277,7 +279,7 @@ export class Disk {
     owner?: string,
   ): void {
     const stream = this.#streams.of(slot);
-    this.#submit({ kind: "lookup", request, by, value, from, owner }, (id) =>
+    this.#submit({ kind: "lookup", slot, request, by, value, from, owner }, (id) =>
       this.#store.lookupAsync(id, stream, by === "timestamp" ? 0 : 1, value, from, limit),
     );
   }
@@ -399,7 +401,7 @@ export class Disk {
   #submitRead(job: ReadJob, at: number, part: ReadPart, bytesMax: number, first: boolean): void {
     job.pendingParts += 1;
     const stream = this.#streams.of(part.slot);
-    this.#submit({ kind: "read", job, at, offset: part.offset }, (id) =>
+    this.#submit({ kind: "read", slot: part.slot, job, at, offset: part.offset }, (id) =>
       this.#store.readAsync(id, stream, part.offset, part.limit, bytesMax, first),
     );
   }
@@ -536,7 +538,8 @@ export class Disk {
     const pending = this.#pending.get(completion.request);
     assert(pending !== undefined, "every completion has a pending request");
     this.#pending.delete(completion.request);
-    const status = readStatus(completion.status);
+    const isStale = this.#streams.slotOf(completion.stream) !== pending.slot;
+    const status = isStale ? "failed" : readStatus(completion.status);
     // Records stay in their slot until the whole read is consumed, which saves a copy.
     const canHold =
       this.#heldSlotCount < this.#store.readSlots * heldSlotsFraction &&

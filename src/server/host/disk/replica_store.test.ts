@@ -19,6 +19,7 @@ import { peerRequestMsMax } from "../../../base/limits.ts";
 import { Directory, resolveLibrary, Status } from "../../../storage/storage.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import type { BatchOutcome } from "../../../contracts/log/replica_batch.ts";
+import type { Input } from "../../../contracts/host/node_contract.ts";
 import type { ReplicaStore } from "./replica_store.ts";
 import { Disk } from "./disk.ts";
 
@@ -43,6 +44,7 @@ let stored: unknown;
 let testCount = 0;
 const digests = new Map<number, Digest>();
 const outcomes = new Map<number, BatchOutcome>();
+let onInput: (input: Input) => void = () => {};
 let onProgress: () => void = () => {};
 let request = 0;
 
@@ -68,6 +70,7 @@ function start(): void {
   ({ replicas } = disk);
   disk.attach({
     input: (input) => {
+      onInput(input);
       if (input.kind === "appended") ({ durable } = input);
       if (input.kind === "opened") stored = input.partition;
       if (input.kind === "batch-read") outcomes.set(input.request, input.outcome);
@@ -355,3 +358,56 @@ test("replica store: only a fetch expires in the queue, and it is not reported a
   await new Promise((resolve) => setImmediate(resolve));
   expect(outcomes.get(expired)).toEqual({ kind: "failed" });
 });
+
+test("replica store: queued requests for a deleted partition fail if another one has its stream id", async () => {
+  const fill = async (target: Slot): Promise<void> => {
+    const batch = batchOf("x".repeat(300_000), 1);
+    for (let at = 0; at < 8; at += 1)
+      while (replicas.append(target, e1, offset(at), 1, offset(0), false, batch) === null)
+        await Bun.sleep(1);
+  };
+  await fill(slot);
+  const results: unknown[] = [];
+  onInput = (input) => {
+    if (input.kind === "read-done") results.push(input.parts[0]?.status);
+    else if (input.kind === "batch-read") results.push(input.outcome.kind);
+    else if (input.kind === "digest-read") results.push(input.outcome.digest ?? "failed");
+    else if (/looked-up|headers-read|snapshot-read/.test(input.kind) && "outcome" in input)
+      results.push("status" in input.outcome && input.outcome.status);
+  };
+  const busy = (
+    [
+      "readAsync",
+      "lookupAsync",
+      "headersAsync",
+      "producerSnapshotAsync",
+      "replicaReadAsync",
+      "digestAsync",
+    ] as const
+  ).map((name) => spyOn(directory.log, name).mockReturnValue(Status.busy));
+  const [from, limit] = [offset(0), offset(1)];
+  disk.read(1, [{ slot, offset: from, limit, bytesMax: 1000 }], 1000);
+  disk.lookup(2, slot, "timestamp", 0, from, limit);
+  disk.readHeaders(slot, from, limit);
+  disk.readProducerSnapshot(slot);
+  replicas.readBatch(3, slot, e1, from);
+  replicas.readBatches(4, slot, from, limit, 1000, "fetch");
+  replicas.readDigest(5, slot, e1, from, limit, "os");
+
+  // The store reuses an id once the segments with its batches and its deletion are gone.
+  const [filler, successor] = [slotOf(1), slotOf(2)];
+  disk.open(filler, topic, partitionIndex(1));
+  disk.remove(slot);
+  await fill(filler);
+  disk.trim(filler, offset(8));
+  while (directory.log.stats()["streams_deleted"] !== 0) await Bun.sleep(10);
+  disk.open(successor, topic, partitionIndex(2));
+  expect(directory.log.listStreams(1).streams[0]).toMatchObject({ stream: 1, partition: 2 });
+  replicas.append(successor, e1, from, 1, from, true, batchOf("secret", 1));
+
+  for (const spy of busy) spy.mockRestore();
+  disk.poll();
+  while (results.length < 7) await Bun.sleep(1);
+  onInput = () => {};
+  expect(results).toEqual(new Array(7).fill("failed"));
+}, 30_000);

@@ -36,6 +36,7 @@ const noDigest = new Float64Array(0);
 interface DigestQuery {
   readonly kind: "digest";
   readonly request: number;
+  readonly slot: Slot;
   readonly stream: number;
   readonly epoch: LeaderEpoch;
   readonly to: Offset;
@@ -48,6 +49,7 @@ interface DigestQuery {
 interface ReadQuery {
   readonly kind: "read";
   readonly request: number;
+  readonly slot: Slot;
   readonly stream: number;
   /** 0 matches any epoch. */
   readonly epoch: number;
@@ -149,13 +151,14 @@ export class ReplicaStore {
   ): void {
     const stream = this.#streams.of(slot);
     const initial = { isConclusive: true, pages: [] };
-    this.#enqueue({ kind: "digest", request, stream, epoch, from, to, level, ...initial });
+    this.#enqueue({ kind: "digest", request, slot, stream, epoch, from, to, level, ...initial });
   }
 
   /** Reads the batch of `epoch` that contains the offset. */
   readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
     const stream = this.#streams.of(slot);
-    this.#enqueue({ kind: "read", request, stream, epoch, at: base, limit: noLimit, bytesMax: 0 });
+    const range = { at: base, limit: noLimit, bytesMax: 0 };
+    this.#enqueue({ kind: "read", request, slot, stream, epoch, ...range });
   }
 
   /**
@@ -171,7 +174,7 @@ export class ReplicaStore {
     purpose: ReadPurpose,
   ): void {
     const stream = this.#streams.of(slot);
-    const query = { kind: "read", request, stream, epoch: 0, at, limit, bytesMax } as const;
+    const query = { kind: "read", request, slot, stream, epoch: 0, at, limit, bytesMax } as const;
     if (this.hasPendingTruncation(slot)) this.#fail(query);
     else if (purpose === "fetch") this.#enqueueFetch(query);
     else this.#enqueue(query);
@@ -220,7 +223,8 @@ export class ReplicaStore {
     this.#inFlight.delete(completion.request);
     const isOk = completion.status === Status.ok;
     const data = this.#store.takeSlot(completion.slot, isOk ? completion.bytes : 0);
-    if (query.kind === "digest") this.#addDigestPage(query, isOk ? data : null, completion);
+    if (this.#streams.slotOf(completion.stream) !== query.slot) this.#fail(query);
+    else if (query.kind === "digest") this.#addDigestPage(query, isOk ? data : null, completion);
     else
       this.#input({
         kind: "batch-read",

@@ -1,4 +1,7 @@
 // Maps partition slots to the store's stream ids and back. All users of a store share one instance.
+//
+// The store reuses the id of a deleted stream within seconds, and a read can wait in a queue for
+// longer. Its result is therefore valid only if the id still belongs to the slot that it was for.
 
 import { assert } from "../../../base/assert.ts";
 import type { Slot } from "../../../base/ids.ts";
@@ -8,7 +11,7 @@ const initialCapacity = 64;
 
 export class Streams {
   #streams = new Uint32Array(initialCapacity).fill(none);
-  /** The reverse mapping, for retention and corruption events. */
+  /** The reverse mapping, for completions and events. */
   readonly #slots = new Map<number, Slot>();
 
   bind(slot: Slot, stream: number): void {
