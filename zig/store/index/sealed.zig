@@ -342,6 +342,8 @@ pub fn SealedIndexType(comptime Store: type) type {
                 result.has_later_offsets = true;
                 if (@max(header.max_timestamp, -1) < query.minimum_timestamp) continue;
                 if (query.epoch != 0 and header.epoch != query.epoch) continue;
+                // A read searches once per header, so reading the runs of each would be quadratic.
+                if (result.found) |best| if (header.first > best.key) continue;
                 const found = try find_entry(store, &reader, &file, &header, query) orelse
                     continue;
                 const best = result.found orelse {

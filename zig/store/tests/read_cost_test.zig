@@ -2,6 +2,7 @@
 
 const std = @import("std");
 const testing = std.testing;
+const abi = @import("../../abi/abi_types.zig");
 const batches = @import("../../testing/batches.zig");
 const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
@@ -176,4 +177,27 @@ test "read cost: the steps of a usage pass skip the tasks that visit every segme
     try testing.expect(first.index_corrupt);
     node.idle();
     try testing.expect(!first.index_corrupt);
+}
+
+test "read cost: a search reads no runs of the epochs after its match" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    const id = try node.open_stream(0);
+    const epochs = 200;
+    var buffer: [128]u8 = undefined;
+    var appended: abi.AppendResult = undefined;
+    for (0..epochs) |nth| try testing.expectEqual(.ok, Store.Append.append(node.log(), .{
+        .stream = id,
+        .epoch = @intCast(nth + 1),
+        .needs_sync = true,
+        .count = 1,
+        .base = @intCast(nth),
+        .high_watermark = 0,
+        .bytes = batches.batch(&buffer, .{}),
+    }, &appended));
+    node.next[id] = epochs;
+    try node.append_all(try node.open_stream(1), 100, 1500, 1);
+    try node.restart();
+    try testing.expect(try node.replay(id) < 30 * epochs);
 }
