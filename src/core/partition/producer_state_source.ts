@@ -41,7 +41,8 @@ export class ProducerStateSource implements PartitionFeature {
   readonly #prefix: PrefixReads;
   /** Requests for the local store, which serves one per partition at a time. */
   readonly #queues = new Map<Slot, { readonly from: NodeId; readonly message: Request }[]>();
-  readonly #reading = new Set<Slot>();
+  /** The request of each read in flight. The read can outlast the replica, and so its queue. */
+  readonly #reading = new Map<Slot, Request>();
 
   constructor(env: Environment, peers: PeerChannel, replica: LocalReplica, prefix: PrefixReads) {
     this.#env = env;
@@ -70,12 +71,12 @@ export class ProducerStateSource implements PartitionFeature {
     const queue = this.#queues.get(message.slot);
     if (queue === undefined) {
       this.#queues.set(message.slot, [{ from, message }]);
-      this.#read(message);
+      if (!this.#reading.has(message.slot)) this.#read(message);
     } else if (!queue.some((each) => each.from === from)) queue.push({ from, message });
   }
 
   #read(message: Request): void {
-    this.#reading.add(message.slot);
+    this.#reading.set(message.slot, message);
     const { effects } = this.#env;
     if (message.kind === "snapshot-request") effects.disk.readProducerSnapshot(message.slot);
     else effects.disk.readHeaders(message.slot, message.from, message.limit);
@@ -84,13 +85,14 @@ export class ProducerStateSource implements PartitionFeature {
   /** Responds to the oldest queued request. */
   #onDiskRead(input: Extract<Input, { kind: "producer-snapshot-read" | "headers-read" }>): void {
     const { slot } = input;
+    const message = this.#reading.get(slot);
     this.#reading.delete(slot);
     const isOutOfLimbo = !this.#replica.isInLimbo(slot);
     const queue = this.#queues.get(slot) ?? [];
-    const served = queue.shift();
-    if (served === undefined) return; // The partition was removed.
+    const served = queue[0]?.message === message ? queue.shift() : undefined;
     if (queue[0] === undefined) this.#queues.delete(slot);
     else this.#read(queue[0].message);
+    if (served === undefined) return; // The replica was removed.
     const { request } = served.message;
     if (input.kind === "producer-snapshot-read") {
       const { status, at, state } = input.outcome;
