@@ -1,12 +1,24 @@
 // A new partition gets the slot of a deleted one, and nothing else of it.
 
 import { expect, spyOn, test } from "bun:test";
+import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
+import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
 import type { Slot } from "../../src/base/ids.ts";
 import { lookupsPerOwnerMax, slotQuarantineMs } from "../../src/base/limits.ts";
+import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { Replicator } from "../../src/core/replication/replication.ts";
-import { batchOf, fetchPartition, produceBatch, produceRequest } from "./data_requests.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { Table } from "./compaction_fixture.ts";
+import {
+  batchOf,
+  fetchPartition,
+  fetchRequest,
+  produceBatch,
+  produceRequest,
+} from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
+import { allRemote, Tiered } from "./tiered_fixture.ts";
 
 const idempotent = { producerId: 7, producerEpoch: 0, baseSequence: 0 };
 
@@ -149,6 +161,79 @@ test("slots: a slow DeleteRecords does not report the log start of a deleted top
   expect(node.responseTo(call)).toMatchObject({
     topics: [{ partitions: [{ lowWatermark: end }] }],
   });
+});
+
+/** Deletes "t", and after `wait` gives its slot to a topic with one record. */
+function replaceWithSecret(node: ScriptedNode, wait: () => void): void {
+  const { cluster } = node;
+  const { image } = node.node.broker;
+  const topic = image.topicByName("t");
+  cluster.commit({ kind: "delete-topics", topics: topic ? [topic.id] : [] });
+  wait();
+  cluster.createTopic("secret", 1);
+  cluster.runUntilIdle();
+  expect(image.topicByName("secret")?.slots[0]).toBe(0);
+  const leader = cluster.node(image.leaderOf(0 as Slot));
+  expect(produceBatch(leader, batchOf(["secret"]), { name: "secret" })?.errorCode).toBe(0);
+}
+
+function fetchedText(node: ScriptedNode, call: Call): string | undefined {
+  const partition = node.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+  return partition && Buffer.from(partition.records ?? []).toString();
+}
+
+test("slots: a read of a chunk does not continue in the next topic after its replicas time out", () => {
+  const table = new Table({}, 6, { replicationFactor: 6 });
+  table.write("a=1");
+  table.wait();
+  const { cluster, leader } = table;
+  leader.machine.drive.chunks.files.clear();
+  for (const { machine } of table.followers) cluster.partition(leader.machine.id, machine.id);
+  const fetch = leader.send("Fetch", 12, fetchRequest(0));
+  const partitions = [{ partitionIndex: 0, currentLeaderEpoch: -1, timestamp: 0 }];
+  const request = { replicaId: -1, isolationLevel: 0, topics: [{ name: "t", partitions }] };
+  const lookup = leader.send("ListOffsets", 9, request, 2);
+  leader.runUntilIdle();
+  replaceWithSecret(leader, () => {
+    cluster.heal();
+    cluster.tick(slotQuarantineMs + 2000, 500);
+  });
+  cluster.tick(6000, 500);
+  const found = leader.responseTo<ListOffsetsResponse>(lookup)?.topics[0]?.partitions[0];
+  expect([fetchedText(leader, fetch), found?.timestamp]).toEqual(["", -1]);
+});
+
+test("slots: a fetch that waits for its turn at the bucket does not read the next topic", () => {
+  const kafka = { "remote.fetch.max.wait.ms": "60000" };
+  const settings = { cacheBytes: 4096, snapshotIntervalMs: 1e9, cleanupIntervalMs: 1e9 };
+  const log = new Tiered(settings, 1, { kafka }).create(allRemote).write(1);
+  const indexes = [0, 1, 2, 3, 4, 5, 6];
+  log.create(allRemote, "slow", indexes.length);
+  const node = log.leader;
+  for (const index of indexes)
+    produceBatch(node, batchOf(["v".repeat(1000)], {}, node.wall), { name: "slow", index });
+  log.wait();
+  const run = node.runRemoteTask.bind(node);
+  const held: (() => void)[] = [];
+  node.runRemoteTask = (request, task) =>
+    task.kind === "read" ? void held.push(() => run(request, task)) : run(request, task);
+  const release = (): void => {
+    for (const read of held.splice(0)) read();
+    log.wait(50);
+  };
+  for (const index of indexes)
+    node.send("Fetch", 12, fetchRequest(0, { name: "slow", index }), 2 + index);
+  const fetch = node.send("Fetch", 12, fetchRequest(0));
+  node.runUntilIdle();
+  replaceWithSecret(node, () => {
+    // The reads that start now do not delay the reuse, but keep the fetch waiting.
+    log.cluster.tick(2000, 1000);
+    release();
+    log.cluster.tick(slotQuarantineMs + 3000, 1000);
+  });
+  expect(fetchedText(node, fetch)).toBeUndefined();
+  while (held.length > 0) release();
+  expect(fetchedText(node, fetch)).toBe("");
 });
 
 test("slots: no map or set of a node keeps the slot of a deleted partition", () => {

@@ -221,7 +221,8 @@ export class Reads implements PartitionFeature {
     client: Client | undefined,
   ): void {
     const owner = client === undefined ? null : clientOwnerOf(client);
-    const results = new PendingRead(this.#env.budgets.responses, owner, bytesMax, outcomes, done);
+    const { responses } = this.#env.budgets;
+    const results = new PendingRead(responses, owner, bytesMax, outcomes, this.#guard(parts, done));
     let budget = bytesMax;
     const remote = new Map<number, ReadPart>();
     const elsewhere: { index: number; part: ReadPart; status: ReadStatus }[] = [];
@@ -267,6 +268,21 @@ export class Reads implements PartitionFeature {
       this.#startElsewhere(index, part, status, results, client);
     if (client !== undefined && remote.size > 0 && !results.isDone)
       this.#startRemote(remote, budget, results, client);
+  }
+
+  /**
+   * Fails the parts whose topic is deleted before `done` runs. A read can wait for replicas or the bucket
+   * for longer than the slot's quarantine, and would then return the records of another topic.
+   */
+  #guard(parts: readonly ReadPart[], done: OnParts): OnParts {
+    const { image } = this.#env;
+    const topics = parts.map(({ slot }) => image.slotTopic(slot));
+    return (outcomes) =>
+      done(
+        parts.map((part, i) =>
+          image.slotTopic(part.slot) === topics[i] ? elementAt(outcomes, i) : empty("failed", part),
+        ),
+      );
   }
 
   /** Each read returns a whole batch, however small its limit is, so a client's reads take turns. */

@@ -6,6 +6,9 @@
 //   3. It waits `slotQuarantineMs`, which outlasts every timeout of a peer request.
 //   4. It releases the slots that no feature still uses.
 //
+// Work that starts after step 1, or that waits several times, can outlast steps 2 and 3. It must check
+// after each wait that the slot still has the same topic.
+//
 // Nothing holds a slot while a starting node replays the log, so it skips the waits.
 
 import { ErrorCode } from "../../base/error_code.ts";

@@ -160,16 +160,20 @@ export class PrefixReads {
 
   /** The result is "absent" or "corrupt" only if no replica has a readable copy. */
   *#read(slot: Slot, chunk: Chunk, query: ChunkQuery): Steps<ChunkRead | "replaced"> {
+    const { image } = this.#env;
+    const topic = image.slotTopic(slot);
     const sources = this.#chunks.sourcesOf(slot, chunk);
     let status: ChunkRead["status"] = "absent";
     for (const source of sources) {
       const read = yield* this.#chunks.io.read(source, slot, chunk, query);
+      // The timeouts of several replicas would outlast the quarantine of a deleted topic's slot.
+      if (image.slotTopic(slot) !== topic) return failedRead;
       if (read.status === "ok") return read;
       if (status === "absent" || read.status === "failed") status = read.status;
     }
     // The replicas may have deleted the chunk because their metadata is newer.
     const isCurrent = yield* this.lease.confirm();
-    const { chunks } = this.#env.image.prefixOf(slot);
+    const { chunks } = image.prefixOf(slot);
     if (!chunks.some((each) => compareIds(each, chunk) === 0)) return "replaced";
     const hasMoved = this.#chunks.sourcesOf(slot, chunk).some((node) => !sources.includes(node));
     return isCurrent && !hasMoved ? { status, bytes: noBytes } : failedRead;
