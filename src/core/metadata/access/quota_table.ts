@@ -22,6 +22,8 @@ export interface Quota {
   readonly group: string;
   /** What the group is named after. A pair of a user and a client id counts as `client-id`. */
   readonly scope: "user" | "client-id" | "ip";
+  /** Whether different users can have the same group. */
+  readonly isShared: boolean;
 }
 
 export class QuotaTable {
@@ -63,7 +65,8 @@ export class QuotaTable {
         const group =
           (userPart === absent ? absent : partOf(user)) +
           (clientPart === absent ? absent : partOf(clientId));
-        return { limit, group, scope: clientPart === absent ? "user" : "client-id" };
+        const scope = clientPart === absent ? "user" : "client-id";
+        return { limit, group, scope, isShared: userPart === absent };
       }
     return null;
   }
@@ -71,7 +74,7 @@ export class QuotaTable {
   ofAddress(ip: string): Quota | null {
     const entry = this.entries.get(entityKey({ ip })) ?? this.entries.get(entityKey({ ip: null }));
     const limit = entry?.values.get("connection_creation_rate");
-    return limit === undefined ? null : { limit, group: ip, scope: "ip" };
+    return limit === undefined ? null : { limit, group: ip, scope: "ip", isShared: true };
   }
 }
 

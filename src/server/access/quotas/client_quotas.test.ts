@@ -1,10 +1,12 @@
 import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
-import { nodeId } from "../../../base/ids.ts";
+import { nodeId, noTopicId } from "../../../base/ids.ts";
 import { internalCaller } from "../../../contracts/host/node_contract.ts";
 import { quotaChangeOf } from "../../../contracts/access/quotas.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { ClusterImage } from "../../../core/metadata/metadata.ts";
+import { apis } from "../../../wire/apis.ts";
+import { ConnectionThrottle } from "./connection_throttle.ts";
 import { ClientQuotas, throttledClientsMax } from "./client_quotas.ts";
 import { bucketsMax, RateLimiter } from "./rate_limiter.ts";
 
@@ -12,7 +14,12 @@ const alice = { principal: "User:alice", clientId: "app", clientAddress: "10.0.0
 const key = "producer_byte_rate";
 
 function setUp(kafka: Record<string, string> = {}) {
-  const settings: Partial<Settings> = { nodeId: nodeId(1), kafka: new Map(Object.entries(kafka)) };
+  const settings: Partial<Settings> = {
+    nodeId: nodeId(1),
+    kafka: new Map(Object.entries(kafka)),
+    isAuthenticationEnabled: true,
+    authorization: { mode: "auto", superUsers: ["User:root"], allowsUnprotected: false },
+  };
   const image = new ClusterImage(settings as Settings);
   const clock = { now: 0 };
   const set = (...change: Parameters<typeof quotaChangeOf>) =>
@@ -67,6 +74,22 @@ test.each([
   expect(others.map((other) => quotas.throttleMs(other, "request_percentage") === 1000)).toEqual([
     ...expected,
   ]);
+});
+
+test.each([
+  [{ clientId: "app" }, "User:alice", 0],
+  [{ clientId: null }, "User:alice", 0],
+  [{ clientId: "app" }, "User:root", 2000],
+  [{ user: null, clientId: "app" }, "User:alice", 2000],
+])("quotas: denied records do not count toward a shared quota (%j, %s)", (entity, principal, ms) => {
+  const { set, quotas } = setUp();
+  set(entity, { [key]: 1000 });
+  const partitions = [{ index: 0, records: new Uint8Array(12_000) }];
+  const request = { topics: [{ name: "t", topicId: noTopicId, partitions }] };
+  const throttle = new ConnectionThrottle(quotas, () => {});
+  throttle.onRequest({ ...alice, principal, apiKey: apis.Produce.key, request } as never);
+  throttle.cancel();
+  expect(quotas.throttleMs(alice, key)).toBe(ms);
 });
 
 test("quotas: connections over a rate are delayed, and then closed", () => {

@@ -1,12 +1,14 @@
 // Measures clients against their quotas on this node, and computes how long they must wait. It is
 // outside the core because the request quota needs a real clock.
 
+import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
 import { NameMap } from "../../../base/name_map.ts";
 import { type Call, internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { RecentThrottle } from "../../../contracts/operations/recent_activity.ts";
 import { type QuotaKey, quotaKeys } from "../../../contracts/access/quotas.ts";
 import type { ClusterImage, Quota } from "../../../core/metadata/metadata.ts";
 import { RateLimiter } from "./rate_limiter.ts";
+import { recordBytesOf } from "./record_bytes.ts";
 
 export type Client = Pick<Call, "principal" | "clientId" | "clientAddress">;
 
@@ -56,6 +58,18 @@ export class ClientQuotas {
     this.#chargeClient(client, key, bytes);
   }
 
+  /** A quota that users share counts only what the client may write, or any user could exhaust it. */
+  chargeProduce(client: Client, { topics }: ProduceRequest): void {
+    const key = "producer_byte_rate";
+    const image = this.#image;
+    const quota = this.#quotaOf(client, key);
+    const canWrite = (topic: (typeof topics)[number]): boolean => {
+      const name = topic.name || image.topicById(topic.topicId)?.name;
+      return name !== undefined && image.authorizer.isAllowed(client, "Write", "Topic", name);
+    };
+    this.#charge(key, quota, recordBytesOf(quota?.isShared ? topics.filter(canWrite) : topics));
+  }
+
   /** `ms` is time on the data thread. A quota of 1% is 10 ms per second. */
   chargeTime(client: Client, ms: number): void {
     this.#chargeClient(client, "request_percentage", ms / 10);
@@ -97,6 +111,7 @@ export class ClientQuotas {
     const ofNode: Quota = {
       scope: "ip",
       group: "node",
+      isShared: true,
       limit: Math.max(1, this.#image.configs.brokerNumber("max.connection.creation.rate")),
     };
     if (

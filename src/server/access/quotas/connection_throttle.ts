@@ -83,8 +83,7 @@ export class ConnectionThrottle {
     const quotas = this.#quotas;
     if (!quotas.isActive) return call;
     if (call.apiKey === apis.Produce.key) {
-      const { topics } = call.request as ProduceRequest; // proof: the API key
-      quotas.chargeBytes(call, "producer_byte_rate", recordBytesOf(topics));
+      quotas.chargeProduce(call, call.request as ProduceRequest); // proof: the API key
       // Waiting for the response would let all pipelined requests through.
       this.mute(this.#throttleMs(call));
     }
