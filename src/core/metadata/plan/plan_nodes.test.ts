@@ -484,6 +484,22 @@ describe("metadata: leader and placement changes", () => {
     expect(place([leader, first, online])).toMatchObject({ partitions: [{ code: 0 }] });
   });
 
+  test("canceling a reassignment must not stop the writes", () => {
+    const { fixture, slot, image, partitionName } = one("per_partition", 6);
+    const [leader = 0, first = 0, second = 0] = replicasOf(fixture, slot);
+    const others = [1, 2, 3, 4, 5, 6].filter((node) => ![leader, first, second].includes(node));
+    const place = (nodes: readonly number[] | null) =>
+      fixture.run({ kind: "reassign", partitions: [{ ...partitionName, nodes }] });
+    place([leader, ...others]);
+    for (const node of [first, second]) fence(fixture, node);
+    expect(place(null)).toMatchObject({
+      partitions: [{ code: ErrorCode.INVALID_REPLICA_ASSIGNMENT }],
+    });
+    expect(nodesetOf(image.placementOf(slot).table)).toEqual([leader, ...others] as never);
+    unfence(fixture, first);
+    expect(place(null)).toMatchObject({ partitions: [{ code: 0 }] });
+  });
+
   test("a reassignment applies from the next epoch and can be canceled until then", () => {
     const { fixture, slot, image, partitionName } = one("per_partition", 6);
     const leader = image.leaderOf(slot);

@@ -333,7 +333,12 @@ export function planReassign(
         const message = "No reassignment is in progress for the partition";
         return errorResult(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, message);
       }
-      changes.place(of, stripes.place(canceledPlacement(image, topic, slot), image.leaderOf(slot)));
+      const former = stripes.place(canceledPlacement(image, topic, slot), image.leaderOf(slot));
+      if (stopsWrites(image, slot, former))
+        return invalidAssignment(
+          `Canceling would stop writes, because they need ${former.writeQuorum} of the former replicas to be online; start the offline nodes or assign others`,
+        );
+      changes.place(of, former);
       placed.push(of);
       return success;
     }
@@ -355,8 +360,7 @@ export function planReassign(
       return result;
     }
     const placement = placementOn(of.nodes, writeQuorumOf(topic.configs, of.nodes.length));
-    // New batches go to the new replicas at once, unlike in Kafka.
-    if (hasOnlineQuorum(image, slot) && !hasOnlineQuorum(image, slot, placement))
+    if (stopsWrites(image, slot, placement))
       return invalidAssignment(
         `Writes would stop, because they need ${placement.writeQuorum} of the assigned nodes to be online; start the offline nodes or choose others`,
       );
@@ -371,6 +375,11 @@ export function planReassign(
   if (changes.size.isTooLarge) return tooLargePlan;
   const records = [...changes.records(), ...startReassignments(placed)];
   return { records, outcome: { kind: "reassign", partitions } };
+}
+
+/** New batches go to the new replicas at once, unlike in Kafka. */
+function stopsWrites(image: ClusterImage, slot: Slot, placement: Placement): boolean {
+  return hasOnlineQuorum(image, slot) && !hasOnlineQuorum(image, slot, placement);
 }
 
 /**
