@@ -500,6 +500,21 @@ describe("metadata: leader and placement changes", () => {
     expect(place(null)).toMatchObject({ partitions: [{ code: 0 }] });
   });
 
+  test("canceling a reassignment keeps the write quorum that the topic requires", () => {
+    const { fixture, slot, image, partitionName } = one("per_partition", 6);
+    const before = replicasOf(fixture, slot);
+    const spare = [1, 2, 3, 4].find((node) => !before.includes(node)) ?? 0;
+    const place = (nodes: readonly number[] | null) =>
+      fixture.run({ kind: "reassign", partitions: [{ ...partitionName, nodes }] });
+    place([...before.slice(0, 2), spare]);
+    const operations = [{ name: "min.insync.replicas", operation: "set", value: "3" }] as const;
+    const change = { resource: "topic", name: "t", replace: false, operations } as const;
+    fixture.run({ kind: "alter-configs", changes: [change], validateOnly: false });
+    place(null);
+    const { table, writeQuorum } = image.placementOf(slot);
+    expect([nodesetOf(table), writeQuorum]).toEqual([before, 3] as never);
+  });
+
   test("a reassignment applies from the next epoch and can be canceled until then", () => {
     const { fixture, slot, image, partitionName } = one("per_partition", 6);
     const leader = image.leaderOf(slot);

@@ -388,7 +388,11 @@ function stopsWrites(image: ClusterImage, slot: Slot, placement: Placement): boo
  */
 function canceledPlacement(image: ClusterImage, { configs }: Topic, slot: Slot): Placement {
   const moves = image.reassignmentOf(slot)?.moves;
-  if (moves === undefined) return image.formerPlacementOf(slot);
+  if (moves === undefined) {
+    // The topic's configs may have changed since.
+    const { table, salt, shift } = image.formerPlacementOf(slot);
+    return placementOf(table, salt, shift, writeQuorumOf(configs, table.width));
+  }
   const desired = image.placementOf(slot);
   const isReplaced = ({ from: { table } }: PlacementMove): boolean =>
     table.width !== desired.table.width ||
