@@ -530,6 +530,45 @@ test("group isolation: deleting topics scans the groups over several ticks", () 
   expect(remaining()).toBe(0);
 });
 
+test("group isolation: a scan for deleted topics visits few long group IDs per tick", () => {
+  const shard = new Coordinator();
+  shard.checked = false;
+  for (const groupId of namesOf(200, "g".repeat(30_000))) shard.commit(1, { groupId });
+  const { deletedTopics } = shard.shard;
+  deletedTopics.startScan({ names: new Set(["other"]), ids: new Set([noTopicId]) });
+  shard.tick();
+  expect(deletedTopics.isScanning).toBe(true);
+  shard.advance(300);
+  expect(deletedTopics.isScanning).toBe(false);
+});
+
+test("group isolation: a share assignor does not build a target that its owner has no room for", () => {
+  const subscribedTopicNames = namesOf(600);
+  const shard = new Coordinator(Object.fromEntries(subscribedTopicNames.map((name) => [name, 1])));
+  shard.checked = false;
+  const { shares } = shard.shard;
+  const beat = (id: string) => {
+    const request = { ...heartbeatRequest(id, 0), clientId: "", clientHost: "" };
+    shard.run((operation) =>
+      planShareHeartbeat(shares, operation, { ...request, subscribedTopicNames }),
+    );
+  };
+  for (const id of namesOf(100)) beat(id);
+  shard.advance(5000);
+  const assign = (capacity: number) => {
+    shard.pool.capacity = capacity;
+    beat("n0");
+    let ticks = 0;
+    for (; shares.byId.get("g")?.assignorRun; ticks += 1) shard.tick();
+    return { ticks, size: shares.byId.get("g")?.target.assignments.size };
+  };
+  const short = assign(4_000_000);
+  const enough = assign(12_000_000);
+  expect(short.size).toBeLessThan(100);
+  expect(enough.size).toBe(100);
+  expect(short.ticks).toBeLessThan(enough.ticks / 2);
+});
+
 test("group isolation: groups that are deleted during a scan for deleted topics are freed", () => {
   const shard = new Coordinator();
   shard.checked = false;

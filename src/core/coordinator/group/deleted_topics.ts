@@ -16,6 +16,11 @@ import type { ShardState } from "./state.ts";
 /** The job cost of checking one entry. */
 const visitCost = 4;
 
+/** Finding a group compares its ID with about ten others, which may differ only at the end. */
+function lookupCostOf(id: string): number {
+  return Math.floor(id.length / 16);
+}
+
 interface OffsetKey {
   readonly topic: string;
   readonly partition: PartitionIndex;
@@ -62,7 +67,7 @@ export class DeletedTopics {
           return topicId === noTopicId || ids.has(topicId) ? { topic, partition } : null;
         });
       }
-      yield visitCost * (1 + topics.length);
+      yield visitCost * (1 + topics.length) + lookupCostOf(id);
     }
     const shares = this.#shares;
     for (const id of [...shares.byId.keys()]) {
@@ -87,7 +92,7 @@ export class DeletedTopics {
       records.push({ kind: "offset-tombstone", group, topic: key.topic, partition: key.partition });
       if (records.length === countMax) yield this.#write(group, records.splice(0));
     }
-    yield visitCost * entries.length + this.#write(group, records);
+    yield visitCost * entries.length + lookupCostOf(group) + this.#write(group, records);
   }
 
   #write(group: string, records: readonly GroupRecord[]): number {

@@ -15,15 +15,22 @@ import type { ShareGroups } from "./share_groups.ts";
 /** What an assignor can have built in its first slice. It also keeps the members' state alive. */
 const sliceBytes = 1024 * 1024;
 
+/** A target, or only the least size of one that was too large to build. */
+type Result = Target | { readonly bytes: number; readonly assignments: null };
+
 export function updateTarget(groups: ShareGroups, operation: Operation, group: ShareGroup): void {
   const { settings } = groups.state;
   const { epoch, index } = group.target;
   if (group.assignorRun !== null || (epoch === group.epoch && index === settings.cluster.index))
     return;
-  const job = computeTarget(group, settings.cluster);
+  const owner = operation.owner ?? settings.memory.ownerOf(group.id);
+  const payer = operation.owner;
+  const job = computeTarget(group, settings.cluster, (bytes) => {
+    const released = group.target.bytes + (group.assignorRun?.bytes ?? 0);
+    return settings.memory.admit(payer, group.id, bytes - released, false);
+  });
   const slice = runSlice(job);
   if (slice.done) return storeTarget(groups, operation, group, slice.value);
-  const owner = operation.owner ?? settings.memory.ownerOf(group.id);
   const bytes = sliceBytes + group.bytes;
   // An owner without room still gets one job, or its largest group could never be assigned.
   if (!groups.canGrow(operation, group, settings.work.hasJobs(owner) ? bytes : 0)) return;
@@ -32,7 +39,12 @@ export function updateTarget(groups: ShareGroups, operation: Operation, group: S
   groups.resize(group, bytes);
 }
 
-function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
+/** A target can be many times larger than the subscriptions, so one that cannot fit is not built. */
+function* computeTarget(
+  group: ShareGroup,
+  cluster: ClusterView,
+  fits: (bytes: number) => boolean,
+): Job<Result> {
   const { epoch, target: before } = group;
   const { index } = cluster;
   const members = new NameMap(group.members);
@@ -52,6 +64,12 @@ function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
   const topics = [...byName.values()];
   const summary = topics.map(({ topicId, partitionCount }) => topicId + partitionCount).join();
   if (epoch === before.epoch && summary === before.summary) return { ...before, index };
+  let bytesMin = 0;
+  for (const { topicId, partitionCount, subscribers } of topics)
+    bytesMin +=
+      subscribers.length * sizeOf({ topicId, partitions: [] }) +
+      Math.max(partitionCount, subscribers.length) * sizeOf(0);
+  if (!fits(bytesMin)) return { bytes: bytesMin, assignments: null };
   const assignments = yield* assign(members, topics);
   let bytes = summary.length;
   // The target keeps the IDs of members that have left since.
@@ -63,7 +81,7 @@ function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
 }
 
 /** Any change in the meantime raises the epoch or the metadata index, and so causes another run. */
-function* finishInBackground(groups: ShareGroups, group: ShareGroup, job: Job<Target>): Job {
+function* finishInBackground(groups: ShareGroups, group: ShareGroup, job: Job<Result>): Job {
   const target = yield* job;
   groups.state.settings.execute((operation) => {
     assert(groups.byId.get(group.id) === group, "deleting a group cancels its assignor");
@@ -74,9 +92,9 @@ function* finishInBackground(groups: ShareGroups, group: ShareGroup, job: Job<Ta
 }
 
 /** Without the memory for the target, the group keeps its previous one. */
-function storeTarget(groups: ShareGroups, operation: Operation, group: ShareGroup, target: Target) {
+function storeTarget(groups: ShareGroups, operation: Operation, group: ShareGroup, target: Result) {
   const growth = target.bytes - group.target.bytes;
-  if (!groups.canGrow(operation, group, growth)) return;
+  if (!groups.canGrow(operation, group, growth) || target.assignments === null) return;
   groups.resize(group, growth);
   const needsEpoch = group.epoch === group.target.epoch && target.summary !== group.target.summary;
   if (needsEpoch) groups.bumpEpoch(operation, group, "the subscribed topics changed");
