@@ -6,6 +6,7 @@
 // keeps its memory while it waits for the thread, so other owners must not have to wait for all of those.
 
 import { elementAt, ensureCapacity, noBytes, viewOf } from "../../../base/arrays.ts";
+import { Budget } from "../../../base/budget.ts";
 import { decompressedBatchBytesMax } from "../../../base/limits.ts";
 import type { Steps } from "../../../base/steps.ts";
 import {
@@ -36,8 +37,8 @@ const stateBytesMax = 4096;
 const followingMax = 8;
 /** The chunks that a brief read searches. */
 const briefChunksMax = 3;
-/** Lookups that time out leave their reads behind. */
-const readsMax = 1024;
+/** Shared fairly, because the core limits the lookups of each owner but not their sum. */
+const readsMax = 2048;
 /** A read needs whole blocks, so it may load this much more than it returns. */
 const slackBytes = 128 * 1024;
 
@@ -77,7 +78,7 @@ export class ObjectReads {
   readonly #memory: Turns;
   /** A lookup decompresses a batch, which holds up the whole thread. */
   readonly #lookups = new Turns(1);
-  #readCount = 0;
+  readonly #readsInFlight = new Budget(readsMax);
   /** Reused by all queries of chunks, because this thread frees its garbage late. */
   #buffer: Uint8Array = noBytes;
 
@@ -95,13 +96,14 @@ export class ObjectReads {
 
   /** Returns verified bytes, which are valid until the next wait. */
   *read(task: ReadTask): Steps<Uint8Array> {
-    if (this.#readCount === readsMax)
-      throw new ChunkFailure("failed", `${readsMax} reads are waiting for storage.remote.url`);
-    this.#readCount += 1;
+    const owner = ("value" in task.query ? task.query.owner : task.owner) ?? task.range.topic;
+    if (!this.#readsInFlight.canCharge(owner, 1))
+      throw new ChunkFailure("failed", "too many reads are waiting for storage.remote.url");
+    this.#readsInFlight.charge(owner, 1);
     try {
       return yield* this.#query(task);
     } finally {
-      this.#readCount -= 1;
+      this.#readsInFlight.charge(owner, -1);
     }
   }
 
