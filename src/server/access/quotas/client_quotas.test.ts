@@ -81,16 +81,19 @@ test.each([
   [{ clientId: null }, "User:alice", 0],
   [{ clientId: "app" }, "User:root", 2000],
   [{ user: null, clientId: "app" }, "User:alice", 2000],
-])("quotas: denied records do not count toward a shared quota (%j, %s)", (entity, principal, ms) => {
-  const { set, quotas } = setUp();
-  set(entity, { [key]: 1000 });
-  const partitions = [{ index: 0, records: new Uint8Array(12_000) }];
-  const request = { topics: [{ name: "t", topicId: noTopicId, partitions }] };
-  const throttle = new ConnectionThrottle(quotas, () => {});
-  throttle.onRequest({ ...alice, principal, apiKey: apis.Produce.key, request } as never);
-  throttle.cancel();
-  expect(quotas.throttleMs(alice, key)).toBe(ms);
-});
+])(
+  "quotas: denied records do not count toward a shared quota (%j, %s)",
+  (entity, principal, ms) => {
+    const { set, quotas } = setUp();
+    set(entity, { [key]: 1000 });
+    const partitions = [{ index: 0, records: new Uint8Array(12_000) }];
+    const request = { topics: [{ name: "t", topicId: noTopicId, partitions }] };
+    const throttle = new ConnectionThrottle(quotas, () => {});
+    throttle.onRequest({ ...alice, principal, apiKey: apis.Produce.key, request } as never);
+    throttle.cancel();
+    expect(quotas.throttleMs(alice, key)).toBe(ms);
+  },
+);
 
 test("quotas: connections over a rate are delayed, and then closed", () => {
   const { set, quotas } = setUp({ "quota.window.num": "2", "max.connection.creation.rate": "5" });
