@@ -180,3 +180,15 @@ test("frame decoder: direct reads stop at backpressure or a bad length, and skip
   small.pull(untouched.read);
   expect(untouched.left).toBe(904);
 });
+
+test("frame decoder: nothing is read or kept after a frame that closes the connection", () => {
+  const stream = framed([new Uint8Array(200_000), new Uint8Array(2_000_000)]).subarray(0, -1);
+  for (const pushedBytes of [100, 400_000]) {
+    const sink = new Collector();
+    const decoder = new FrameDecoder(sink, new AssemblyPool());
+    sink.onFrame = () => decoder.release();
+    decoder.push(new Uint8Array(stream.subarray(0, pushedBytes)));
+    decoder.pull(socketOf(stream.subarray(pushedBytes), 1_000_000).read);
+    expect(decoder.bufferedBytes).toBe(0);
+  }
+});

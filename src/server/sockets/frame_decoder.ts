@@ -82,6 +82,8 @@ export class FrameDecoder {
   /** Chunks left unconsumed while paused. */
   #backlog: Uint8Array[] = [];
   #isPaused = false;
+  /** A frame can close the connection, whose socket may then linger with this decoder. */
+  #isReleased = false;
 
   constructor(sink: FrameSink, pool: AssemblyPool, bytesMax = requestBytesMax) {
     this.#sink = sink;
@@ -130,7 +132,7 @@ export class FrameDecoder {
   pull(read: (target: Uint8Array, start: number, end: number) => number): void {
     if (this.#frameBytes < pulledFrameBytesMin) return;
     let left = pulledBytesMax;
-    while (!this.#isPaused && left > 0) {
+    while (!this.#isPaused && !this.#isReleased && left > 0) {
       const buffer = this.#assembly ?? this.#pool.acquire(pooledBytesMin);
       this.#assembly = buffer;
       const frameBytes = this.#frameBytes === 0 ? 4 : this.#frameBytes;
@@ -165,6 +167,7 @@ export class FrameDecoder {
   }
 
   release(): void {
+    this.#isReleased = true;
     if (this.#assembly !== null) this.#pool.release(this.#assembly);
     this.#assembly = null;
     this.#backlog = [];
@@ -172,8 +175,9 @@ export class FrameDecoder {
 
   #consume(chunk: Uint8Array): void {
     let at = this.#assembly === null ? 0 : this.#fill(chunk);
-    while (!this.#isPaused && at < chunk.byteLength) at = this.#consumeFrame(chunk, at);
-    if (at < chunk.byteLength) this.#backlog.unshift(chunk.subarray(at));
+    while (!this.#isPaused && !this.#isReleased && at < chunk.byteLength)
+      at = this.#consumeFrame(chunk, at);
+    if (at < chunk.byteLength && !this.#isReleased) this.#backlog.unshift(chunk.subarray(at));
     else freeBuffer(chunk);
   }
 
