@@ -117,6 +117,8 @@ function chargedStream(
   const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
     isStarted = true;
     while (!isEnded && (chunk === null || sent >= chunk.length)) {
+      // An idle stream must not keep the chunk that it has sent.
+      chunk = null;
       claim.resize(gatewayRequestBytes);
       const next = await source?.read().catch((error: unknown) => {
         end();

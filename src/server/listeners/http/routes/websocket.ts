@@ -379,25 +379,7 @@ export class Connection implements Stream {
           false,
           request.isolation,
         );
-        // plain: the keys are valid partitions, and the map is sent to a worker.
-        const layout = { kind: "messages", id, positions: new Map(positions) } as const;
-        const page = await subscription.poll.next(
-          subscription.poll.streamRecordsMax,
-          httpWaitMsMax,
-        );
-        const lines = await renderPage(this.#session, page, layout, request);
-        // The bytes and their text. Each message repeats the positions of all partitions.
-        subscription.poll.holdRendered(3 * lines.length);
-        for (const message of decoder.decode(lines).split("\n").slice(0, -1)) {
-          // Decoding can make a page larger than the socket's buffer.
-          while (this.#drained !== null && isActive()) {
-            await this.#drained.promise;
-            this.#session.authorize("Read", "Topic", topic.name);
-          }
-          if (!isActive()) return;
-          this.#send(message);
-        }
-        while (this.#drained !== null && isActive()) await this.#drained.promise;
+        await this.#sendPage(id, subscription.poll, request, isActive);
       }
     } catch (error) {
       // Stopping a subscription fails its pending poll, which is not an error for the client.
@@ -407,6 +389,31 @@ export class Connection implements Stream {
     } finally {
       memory.resize(0);
     }
+  }
+
+  /** As part of `#consume`, its variables would keep the page while the subscription is idle. */
+  async #sendPage(
+    id: number,
+    poll: Poll,
+    request: Omit<Static<typeof consumeSchema>, "id" | "from">,
+    isActive: () => boolean,
+  ): Promise<void> {
+    // plain: the keys are valid partitions, and the map is sent to a worker.
+    const layout = { kind: "messages", id, positions: new Map(poll.positions) } as const;
+    const page = await poll.next(poll.streamRecordsMax, httpWaitMsMax);
+    const lines = await renderPage(this.#session, page, layout, request);
+    // The bytes and their text. Each message repeats the positions of all partitions.
+    poll.holdRendered(3 * lines.length);
+    for (const message of decoder.decode(lines).split("\n").slice(0, -1)) {
+      // Decoding can make a page larger than the socket's buffer.
+      while (this.#drained !== null && isActive()) {
+        await this.#drained.promise;
+        this.#session.authorize("Read", "Topic", request.topic);
+      }
+      if (!isActive()) return;
+      this.#send(message);
+    }
+    while (this.#drained !== null && isActive()) await this.#drained.promise;
   }
 }
 
