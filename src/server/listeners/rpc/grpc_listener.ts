@@ -287,7 +287,7 @@ export class GrpcListener {
           yield chunk;
           chargeMessage(0);
         }
-        // Connect repeats the name of an unknown JSON field.
+        // Connect repeats the value of an invalid header.
         const message = head.trailer?.get("grpc-message") ?? "";
         if (message.length > messageCharsMax)
           head.trailer?.set(

@@ -1,11 +1,21 @@
 // Serves proto/pyralog/v1/pyralog.proto over Connect, gRPC-Web and gRPC. The Connect library
-// implements the protocols; this file limits a message before it is decoded.
+// implements the protocols, but sees only empty requests and stream responses. It would allocate any
+// length that a client announces, repeat any text in an error, and keep copies that no pool counts.
 
+import { isUtf8 } from "node:buffer";
 import { hasCollidingStrings } from "../../../collisions/collisions.ts";
-import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf";
+import {
+  type DescField,
+  type DescMessage,
+  fromBinary,
+  fromJsonString,
+  type Message,
+  ScalarType,
+} from "@bufbuild/protobuf";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError, createConnectRouter, createContextValues } from "@connectrpc/connect";
 import {
+  createAsyncIterable,
   encodeEnvelope,
   type UniversalHandler,
   type UniversalServerRequest,
@@ -14,7 +24,7 @@ import {
 } from "@connectrpc/connect/protocol";
 import { parseTimeout as parseConnectTimeout } from "@connectrpc/connect/protocol-connect";
 import { parseTimeout as parseGrpcTimeout } from "@connectrpc/connect/protocol-grpc";
-import { viewOf } from "../../../base/arrays.ts";
+import { concatBytes, noBytes, viewOf } from "../../../base/arrays.ts";
 import {
   jsonDepthMax,
   rpcBytesMax,
@@ -25,10 +35,11 @@ import {
 } from "../../../base/limits.ts";
 import { PendingBody } from "../../gateway/bodies.ts";
 import type { Session } from "../../gateway/session.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
 import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
 import { errorOf } from "./errors.ts";
 import { ConsumeRequestSchema, ProduceRequestSchema, PyralogService } from "./pyralog.gen.ts";
-import { clientKey, type RpcClient, service } from "./service.ts";
+import { clientKey, type RpcCall, type RpcClient, service } from "./service.ts";
 
 const timeoutParsers = [
   ["connect-timeout-ms", parseConnectTimeout],
@@ -37,20 +48,15 @@ const timeoutParsers = [
 const timerMsMax = 2 ** 31 - 1;
 /** Estimated memory of a call in Connect, besides that of its HTTP request. */
 const fetchCallBytes = 16 * 1024;
+const decoder = new TextDecoder();
+const emptyJson = Buffer.from("{}");
 
 export class Rpc {
   readonly #handlers: ReadonlyMap<string, UniversalHandler>;
 
   /** Enable `grpc` only on a server that can send trailers. */
   constructor(grpc: boolean) {
-    const router = createConnectRouter({
-      grpc,
-      readMaxBytes: rpcBytesMax,
-      // Retaining unknown fields would allocate an object for each.
-      binaryOptions: { readUnknownFields: false },
-      // As in the HTTP API, a misspelled field is an error.
-      jsonOptions: { ignoreUnknownFields: false },
-    }).service(PyralogService, service);
+    const router = createConnectRouter({ grpc }).service(PyralogService, service);
     this.#handlers = new Map(router.handlers.map((handler) => [handler.requestPath, handler]));
   }
 
@@ -65,17 +71,25 @@ export class Rpc {
     if (!isStream(body)) throw new Error("an RPC body must be a byte stream");
     removeLongTimeouts(request.header);
     client.session.continueTrace({ headers: request.header });
+    const announcedBytes = request.header.get("content-length");
+    request.header.delete("content-length");
     const rendered: Uint8Array[] = [];
-    const contextValues = createContextValues().set(clientKey, { ...client, rendered });
+    const call: RpcCall = { ...client, signal: request.signal, request: null, rendered };
     return handler({
       ...request,
-      contextValues,
-      body: this.#readBounded(client.session, body, request.header, handler.method.input),
-    }).then((response) =>
-      response.body === undefined || handler.method.methodKind === "unary"
-        ? response
-        : { ...response, body: withRendered(response.body, rendered) },
-    );
+      contextValues: createContextValues().set(clientKey, call),
+      body: this.#readBounded(call, body, request.header, announcedBytes, handler.method.input),
+    }).then(async (response) => {
+      if (response.body === undefined) return response;
+      if (handler.method.methodKind !== "unary")
+        return { ...response, body: withRendered(response.body, rendered) };
+      // Connect's generators keep the request and the response as objects, even after they have ended.
+      const chunks = await Array.fromAsync(response.body);
+      return {
+        ...response,
+        body: createAsyncIterable(chunks.length > 1 ? [concatBytes(chunks)] : chunks),
+      };
+    });
   }
 
   /** Like `call`, for the Fetch API. */
@@ -93,14 +107,15 @@ export class Rpc {
     return response === null ? null : universalServerResponseToFetch(await response);
   }
 
-  /** Yields the complete body after checking its size, nesting and element count. */
+  /** Sets `call.request` from the complete body, and then yields an empty message. */
   async *#readBounded(
-    session: Session,
+    call: RpcCall,
     body: AsyncIterable<Uint8Array>,
     header: Headers,
+    announcedBytes: string | null,
     type: DescMessage,
   ): AsyncGenerator<Uint8Array> {
-    const pending = new PendingBody(session);
+    const pending = new PendingBody(call.session);
     const chunks: Uint8Array[] = [];
     // A stream keeps its request, and only the estimate of a stream is charged for that long.
     const bytesMax = type === ConsumeRequestSchema ? streamBytes : rpcBytesMax;
@@ -120,8 +135,14 @@ export class Rpc {
     try {
       if (body instanceof ReadableStream) pending.addReader();
       const bytes = await pending.complete(read);
-      checkLimits(bytes, header.get("content-type") ?? "", type);
-      yield bytes;
+      if (announcedBytes !== null && Number(announcedBytes) !== bytes.length)
+        throw new ConnectError("the body does not match its Content-Length.", Code.InvalidArgument);
+      const contentType = header.get("content-type") ?? "";
+      call.request = decodeBody(bytes, contentType, type);
+      const { isEnveloped, isJson } = formatOf(contentType);
+      const empty = isJson ? emptyJson : noBytes;
+      // Connect checks the envelope's flags.
+      yield isEnveloped ? encodeEnvelope(viewOf(bytes).getUint8(0), empty) : empty;
     } catch (error) {
       throw errorOf(error);
     } finally {
@@ -140,12 +161,28 @@ function removeLongTimeouts(header: Headers): void {
   }
 }
 
-/** Connect yields one envelope per message, and then possibly one with the status. */
-async function* withRendered(envelopes: AsyncIterable<Uint8Array>, rendered: Uint8Array[]) {
-  for await (const envelope of envelopes) {
-    const message = rendered.shift();
-    yield message === undefined ? envelope : encodeEnvelope(0, message);
-  }
+/**
+ * Connect yields one envelope per message, and then possibly one with the status. A generator would
+ * keep the last message while the stream is idle.
+ */
+function withRendered(
+  envelopes: AsyncIterable<Uint8Array>,
+  rendered: Uint8Array[],
+): AsyncIterableIterator<Uint8Array> {
+  const iterator = envelopes[Symbol.asyncIterator]();
+  const end = async () => (await iterator.return?.()) ?? { done: true as const, value: undefined };
+  return {
+    async next() {
+      const result = await iterator.next();
+      const value = rendered.shift();
+      return result.done === true || value === undefined ? result : { value };
+    },
+    return: end,
+    throw: end,
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
 }
 
 /** Some Connect adapters pass a parsed body. The ones used here never do. */
@@ -161,16 +198,37 @@ function limitExceeded(limit: string): ConnectError {
 /** The flags and length that precede a message, except in a unary Connect call. */
 const envelopeBytes = 5;
 
-/** Throws a ConnectError if decoding the body as `type` would take too much time or memory. */
-export function checkLimits(body: Uint8Array, contentType: string, type: DescMessage): void {
-  // Connect ignores case.
-  const media = contentType.toLowerCase();
-  const isEnveloped = /^application\/(grpc|connect)/.test(media);
+function formatOf(contentType: string) {
+  return {
+    isEnveloped: /^application\/(grpc|connect)/i.test(contentType),
+    isJson: /json/i.test(contentType),
+  };
+}
+
+/** Throws a ConnectError if the body is malformed, or would take too much time or memory. */
+export function decodeBody(body: Uint8Array, contentType: string, type: DescMessage): Message {
+  const { isEnveloped, isJson } = formatOf(contentType);
   const message = isEnveloped ? body.subarray(envelopeBytes) : body;
-  // Connect would decode further envelopes before it rejects them.
-  if (isEnveloped && message.length > 0 && viewOf(body).getUint32(1) !== message.length)
+  if (isEnveloped && (body.length < envelopeBytes || viewOf(body).getUint32(1) !== message.length))
     throw new ConnectError("the body must be exactly one message.", Code.InvalidArgument);
-  const isJson = media.includes("json");
+  try {
+    checkLimits(message, isJson, type);
+    // As in the HTTP API, a misspelled field is an error.
+    if (isJson)
+      return fromJsonString(type, decoder.decode(message), { ignoreUnknownFields: false });
+    // Retaining unknown fields would allocate an object for each.
+    return fromBinary(type, message, { readUnknownFields: false });
+  } catch (error) {
+    // The text can repeat a field name of any length, and gRPC percent-encodes it.
+    const { rawMessage, code } = ConnectError.from(error, Code.InvalidArgument);
+    throw new ConnectError(abbreviate(rawMessage).toWellFormed(), code);
+  }
+}
+
+function checkLimits(message: Uint8Array, isJson: boolean, type: DescMessage): void {
+  // Replacing invalid bytes is many times slower than decoding valid ones.
+  if (isJson && !isUtf8(message))
+    throw new ConnectError("the JSON text is not valid UTF-8.", Code.InvalidArgument);
   if (isJson && new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
     throw new ConnectError("the JSON text is nested too deeply.", Code.InvalidArgument);
   if (isJson && hasCollidingStrings(message))
@@ -205,15 +263,17 @@ function countFields(message: Uint8Array, type: DescMessage, fieldsMax: number) 
       // The decoder would read it by its declared type, and so find fields that were not counted.
       if (field !== undefined && wireType !== wireTypeOf(field))
         throw new ConnectError(`${field.name} has the wrong wire type.`, Code.InvalidArgument);
+      // Skipping one would visit its fields without counting them.
+      if (wireType === WireType.StartGroup)
+        throw new ConnectError(
+          `field ${number} is a group, which proto3 does not have.`,
+          Code.InvalidArgument,
+        );
       if (field?.message === undefined) reader.skip(wireType, number);
       else visit(field.message, reader.uint32() + reader.pos);
     }
   };
-  try {
-    visit(type, reader.len);
-  } catch (error) {
-    throw ConnectError.from(error, Code.InvalidArgument);
-  }
+  visit(type, reader.len);
   return counts;
 }
 

@@ -1,6 +1,13 @@
 // The RPC methods. They use the same Session, limits and problem types as the HTTP API.
 
-import { create, toBinary } from "@bufbuild/protobuf";
+import {
+  create,
+  type DescMessage,
+  isMessage,
+  type Message,
+  type MessageShape,
+  toBinary,
+} from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import {
   createContextKey,
@@ -8,6 +15,7 @@ import {
   type HandlerContext,
   type ServiceImpl,
 } from "@connectrpc/connect";
+import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../../base/limits.ts";
@@ -23,8 +31,11 @@ import { errorOf, messageOf } from "./errors.ts";
 import {
   Acks,
   type ConsumeRequest,
+  ConsumeRequestSchema,
+  type ConsumeResponse,
   ConsumeResponseSchema,
   type GetMetadataRequest,
+  GetMetadataRequestSchema,
   type GetMetadataResponse,
   GetMetadataResponseSchema,
   type ProduceRequest,
@@ -45,10 +56,14 @@ export interface RpcClient {
   readonly disableTimeout: () => void;
 }
 
-interface RpcCall extends RpcClient {
+export interface RpcCall extends RpcClient {
+  /** Fires when the client disconnects. The signal of a `HandlerContext` also fires at its deadline. */
+  readonly signal: AbortSignal;
+  /** Null until the body has been decoded. Connect passes an empty message to the method. */
+  request: Message | null;
   /**
-   * Connect would serialize a page on the data thread. A stream therefore queues each rendered message
-   * here and yields an empty one, which the listener replaces.
+   * Connect would serialize a page on the data thread. A stream therefore queues each rendered envelope
+   * here and yields an empty message, which the listener replaces.
    */
   readonly rendered: Uint8Array[];
 }
@@ -73,24 +88,33 @@ function begin(context: HandlerContext): RpcCall {
   return clientOf(context);
 }
 
+function requestOf<Type extends DescMessage>(
+  context: HandlerContext,
+  type: Type,
+): MessageShape<Type> {
+  const { request } = clientOf(context);
+  assert(isMessage(request, type), "a method starts after its request has been decoded");
+  return request;
+}
+
 function rethrow(error: unknown): never {
   throw errorOf(error);
 }
 
 export const service: ServiceImpl<typeof PyralogService> = {
-  produce: (request, context) => produce(begin(context).session, request, context).catch(rethrow),
-  async *consume(request, context) {
+  produce: (_, context) =>
+    produce(begin(context).session, requestOf(context, ProduceRequestSchema), context).catch(
+      rethrow,
+    ),
+  async *consume(_, context) {
     try {
-      const { session, rendered } = begin(context);
-      for await (const message of consume(session, request, context)) {
-        rendered.push(message);
-        yield create(ConsumeResponseSchema);
-      }
+      yield* consume(begin(context), requestOf(context, ConsumeRequestSchema), context);
     } catch (error) {
       rethrow(error);
     }
   },
-  getMetadata: (request, context) => metadata(begin(context).session, request).catch(rethrow),
+  getMetadata: (_, context) =>
+    metadata(begin(context).session, requestOf(context, GetMetadataRequestSchema)).catch(rethrow),
 };
 
 async function produce(
@@ -157,12 +181,12 @@ function timeOf(ms: number): Timestamp | undefined {
   return ms < 0 ? undefined : timestampFromMs(ms);
 }
 
-/** Yields serialized ConsumeResponses. */
+/** Yields an empty response for each one that it adds to `rendered`. */
 async function* consume(
-  session: Session,
+  { session, signal, rendered, disableTimeout }: RpcCall,
   request: ConsumeRequest,
   context: HandlerContext,
-): AsyncGenerator<Uint8Array> {
+): AsyncGenerator<ConsumeResponse> {
   const topic = session.topic(request.topic);
   session.throttle.admit("consumer_byte_rate");
   if (request.limit < 0n)
@@ -191,27 +215,44 @@ async function* consume(
     session.gateway.removeStream(stream);
     poll.stop();
   };
-  context.signal.addEventListener("abort", close);
-  clientOf(context).disableTimeout();
+  signal.addEventListener("abort", close);
+  // A response that waits for the client stays in memory after the deadline, and so must its charge.
+  let isWriting = false;
+  const onDeadline = (): void => {
+    if (!isWriting) close();
+  };
+  context.signal.addEventListener("abort", onDeadline);
+  disableTimeout();
   const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
   let next = "";
   let remaining = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
+  // The generator's own variables would keep the last page while it waits for the next one.
+  const renderNext = async (): Promise<boolean> => {
+    if (partition === undefined) poll.addNewPartitions();
+    const waitMs = request.untilEnd ? 0 : eventPingMs;
+    const page = await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
+    const previous = next;
+    next = formatPositions(positions);
+    if (request.untilEnd && next === previous) return false;
+    remaining -= page.count;
+    const message = await renderPage(session, page, { kind: "rpc", next, isJson });
+    // The listener charges only its own copies.
+    poll.holdRendered(message.length);
+    // A stopped poll charges nothing.
+    if (context.signal.aborted) throw context.signal.reason;
+    rendered.push(encodeEnvelope(0, message));
+    return true;
+  };
   try {
-    while (remaining > 0) {
-      if (partition === undefined) poll.addNewPartitions();
-      const waitMs = request.untilEnd ? 0 : eventPingMs;
-      const page = await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
-      const previous = next;
-      next = formatPositions(positions);
-      if (request.untilEnd && next === previous) return;
-      remaining -= page.count;
-      const message = await renderPage(session, page, { kind: "rpc", next, isJson });
-      // The listener charges only its own copies.
-      poll.holdRendered(message.length);
-      yield message;
+    while (remaining > 0 && (await renderNext())) {
+      isWriting = true;
+      yield create(ConsumeResponseSchema);
+      isWriting = false;
+      if (context.signal.aborted) close();
     }
   } finally {
-    context.signal.removeEventListener("abort", close);
+    signal.removeEventListener("abort", close);
+    context.signal.removeEventListener("abort", onDeadline);
     close();
   }
 }
