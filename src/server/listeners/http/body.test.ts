@@ -94,6 +94,13 @@ test("http: an owner over its share is rejected, and gives way to a smaller one"
   expect(await first).toBe("busy");
 });
 
+test("http: an evicted stream fails instead of ending (unencoded)", async () => {
+  const session = sessionsOf(1e6)("a");
+  const reading = new BodyReader(session, post(new ReadableStream())).read();
+  session.gateway.budgets.requests.evictTo(0);
+  expect(await slugOf(reading)).toBe("busy");
+});
+
 test("http: the size limit applies with and without Content-Length", async () => {
   const session = sessionsOf(1e6)("a");
   for (const [length, slug] of [

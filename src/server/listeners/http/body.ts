@@ -75,7 +75,7 @@ export class BodyReader {
     this.#source = request.body?.getReader();
   }
 
-  /** Returns the next chunk, or null at the end of the body and after `close`. */
+  /** Returns the next chunk, or null at the end of the body and after `close`. Throws if evicted. */
   async read(): Promise<Bytes | null> {
     if (this.#coding === null) return this.#receive();
     const decoder = (this.#decoder ??= await this.#startDecoder(this.#coding));
@@ -134,6 +134,8 @@ export class BodyReader {
   async #receive(): Promise<Bytes | null> {
     await this.#pending.pace();
     const chunk = (await this.#source?.read())?.value ?? null;
+    // An eviction cancels the source, which then looks like a complete body.
+    if (this.#failure !== null) throw this.#failure;
     this.#receivedBytes += chunk?.byteLength ?? 0;
     return chunk;
   }
