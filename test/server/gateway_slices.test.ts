@@ -11,6 +11,7 @@ import { busy } from "../../src/server/gateway/problems.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { authentication } from "../../src/server/listeners/http/authentication.ts";
 import { rejectionOf } from "../harness/rejection.ts";
+import { until } from "../harness/until.ts";
 import { caller, produce, startGateway } from "./in_process_gateway.ts";
 
 const { host, gateway, handle, post, writer } = await startGateway();
@@ -226,4 +227,35 @@ test.each([
   for (const end of rests) end();
   await response;
   expect(status).toBe("pending");
+});
+
+const manyRecords = Array.from({ length: 100 }, () => ({ value: "AAAA" }));
+const recordList = JSON.stringify({ records: manyRecords });
+test.each([
+  ["/v1/topics/narrow/records", "application/json", recordList],
+  ["/v1/topics/narrow/records", "application/x-ndjson", '{"value":1}\n'.repeat(100)],
+  ["/topics/narrow", "application/vnd.kafka.json.v2+json", recordList],
+  [
+    "/pyralog.v1.PyralogService/Produce",
+    "application/json",
+    JSON.stringify({ topic: "narrow", records: manyRecords }),
+  ],
+])("gateway: produce results are rendered in a time slice (%s, %s)", async (path, type, body) => {
+  const [appended, slice] = [Promise.withResolvers<never>(), Promise.withResolvers<void>()];
+  using append = spyOn(Session.prototype, "produce").mockReturnValue(appended.promise);
+  const accept = type.endsWith("ndjson") ? type : "*/*";
+  const response = handle(path, {
+    method: "POST",
+    headers: { "content-type": type, accept },
+    body,
+  });
+  const text = response.then((each) => each.text());
+  await until("the batch is sent", () => append.mock.calls.length > 0);
+  for (let turn = 0; turn < 20; turn += 1) await new Promise(setImmediate);
+  using _sliceFor = spyOn(gateway, "sliceFor").mockReturnValue(slice.promise);
+  appended.resolve({ baseOffset: 0, logAppendTimeMs: -1 } as never);
+  for (let turn = 0; turn < 20; turn += 1) await new Promise(setImmediate);
+  const status = Bun.peek.status(text);
+  slice.resolve();
+  expect([status, await text]).toEqual(["pending", expect.stringContaining("99")]);
 });

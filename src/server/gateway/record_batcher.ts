@@ -16,6 +16,8 @@ const recordBytesExtra = 40;
 /** Estimated memory of a problem besides its message, and of each failed record's entry for it. */
 const problemBytes = 1024;
 const problemEntryBytes = 64;
+/** Rendering this many results takes about as long as a request's other work. */
+const unslicedResultsMax = 16;
 
 /** Estimated memory of a problem that `recordCount` records share. */
 export function problemBytesOf({ message }: Problem, recordCount = 1): number {
@@ -63,6 +65,17 @@ export class ProduceResults {
     this.timestamps.push(timestamp);
     return this.offsets.push(-1) - 1;
   }
+}
+
+/**
+ * Await before results are rendered, because one commit or failure can end the appends of many
+ * requests. Each failed record repeats its problem in the response. The wait never rejects.
+ */
+export function sliceForResults(
+  { gateway, owner }: Session,
+  { count, problems }: ProduceResults,
+): Promise<void> | null {
+  return count <= unslicedResultsMax ? null : gateway.sliceFor(owner, problems.size * problemBytes);
 }
 
 class OpenBatch {

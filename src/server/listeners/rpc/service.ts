@@ -25,7 +25,12 @@ import { conditionsOf } from "../../gateway/conditions.ts";
 import { Poll, formatPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
-import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
+import {
+  type ProduceResults,
+  sendRecords,
+  sliceForResults,
+  RecordBatcher,
+} from "../../gateway/record_batcher.ts";
 import { renderPage } from "../../records/record_workers.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
@@ -138,12 +143,14 @@ async function produce(
   const conditions = conditionsOf(session.caller, { headers: context.requestHeader }, payload);
   const batcher = new RecordBatcher(session, topic, isAcksAll ? -1 : 1, conditions);
   const records = request.records.map((each) => recordOf(each, session.gateway.wallMs()));
-  const results = sendRecords(batcher, records, request.partition ?? null);
+  const pending = sendRecords(batcher, records, request.partition ?? null);
   // The records were copied into batches. Release them while waiting for the acknowledgment.
   request.records.length = 0;
   records.length = 0;
   if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
-  return responseOf(await results, conditions.idempotency !== undefined);
+  const results = await pending;
+  await sliceForResults(session, results);
+  return responseOf(results, conditions.idempotency !== undefined);
 }
 
 function recordOf({ key, value, headers, timestamp }: Record, wall: number): NewRecord {

@@ -15,6 +15,7 @@ import {
   problemBytesOf,
   ProduceResults,
   type RecordBatcher,
+  sliceForResults,
 } from "../../../gateway/record_batcher.ts";
 import type { Claim } from "../../../../base/budget.ts";
 import type { Session } from "../../../gateway/session.ts";
@@ -327,6 +328,8 @@ class ProduceStream implements Stream {
     }
     this.#isAppending = true;
     await Promise.all(group.appends).finally(() => (this.#isAppending = false));
+    // A summary renders nothing for a group.
+    if (this.#response !== undefined) await sliceForResults(this.#session, group.results);
     this.#lastActive = this.#gateway.now();
     this.#linesInFlight -= group.lines.length;
     this.#charge(-group.bytes);

@@ -20,6 +20,7 @@ import { Problem, problemOf } from "../../../gateway/problems.ts";
 import {
   type ProduceResults,
   sendRecords,
+  sliceForResults,
   parsedBytesOf,
   RecordBatcher,
 } from "../../../gateway/record_batcher.ts";
@@ -300,6 +301,7 @@ async function produceRecords(
   const results = await pending;
   const [firstProblem] = results.problems.values();
   if (firstProblem !== undefined && results.problems.size === records.length) throw firstProblem;
+  await sliceForResults(session, results);
   // For a deduplicated retry the original timestamp is unknown, and both responses must be equal.
   const override = request.headers.has(keyHeader) ? { timestamp: null } : {};
   const offsets = records.map((_, i) => {

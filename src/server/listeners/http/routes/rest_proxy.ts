@@ -13,7 +13,7 @@ import { Poll } from "../../../gateway/poll.ts";
 import { offsetRanges } from "../../../gateway/positions.ts";
 import { abbreviate } from "../../../../text/abbreviate.ts";
 import { errorResponse, type Problem } from "../../../gateway/problems.ts";
-import { sendRecords, RecordBatcher } from "../../../gateway/record_batcher.ts";
+import { sendRecords, sliceForResults, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { listTopics } from "../../../gateway/topic_list.ts";
 import { renderPage } from "../../../records/record_workers.ts";
@@ -125,6 +125,7 @@ function produce(session: Session, request: Request, name: string, partition?: n
   return withBody(session, request, jsonBytesMax, async (body) => {
     const records = parseRecords(body, mediaType, session.gateway.wallMs(), partition);
     const results = await sendRecords(new RecordBatcher(session, topic, -1), records);
+    await sliceForResults(session, results);
     const offsets = results.offsets.map((offset, i) => {
       const problem = results.problems.get(i);
       const code = problem?.extra["retryable"] === true ? codes.retriable : codes.kafkaError;
