@@ -110,6 +110,37 @@ test("slots: a slot is not reused while a read that started before the deletion 
   expect(node.node.broker.image.slotCount).toBe(6);
 });
 
+test("slots: a paused follower does not acknowledge a deleted topic's batch for the next one", () => {
+  const cluster = new OperatedCluster(3);
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
+  const leader = cluster.leader();
+  const [paused, other] = [...cluster.nodes.values()].filter((node) => node !== leader);
+  if (paused === undefined || other === undefined) throw new Error("expected three nodes");
+  paused.machine.stallDisk();
+  produceBatch(leader, batchOf(["old"]));
+  cluster.commit({ kind: "delete-topics", topics: [cluster.topic.id] });
+  cluster.tick(1100, 100);
+  // A tick that is later than its interval shows a pause.
+  const step = paused.step.bind(paused);
+  paused.step = (input) => step(input.kind === "tick" ? { ...input, intervalMs: 100 } : input);
+  cluster.tick(60_000, 60_000);
+  const { nodeId } = leader.settings;
+  const nodes = [nodeId, paused.settings.nodeId, other.settings.nodeId];
+  const layout = { partitions: -1, replicationFactor: -1, configs: [], internal: false };
+  const topics = [{ name: "t", ...layout, assignments: [{ partition: 0, nodes }] }];
+  cluster.commit({ kind: "create-topics", topics, validateOnly: false });
+  cluster.runUntilIdle();
+  // Only the leader stores the new batch.
+  for (const { settings } of [paused, other]) cluster.partition(nodeId, settings.nodeId);
+  const call = leader.send("Produce", 9, produceRequest(batchOf(["new"])));
+  cluster.runUntilIdle();
+  cluster.heal();
+  paused.machine.resumeDisk();
+  cluster.runUntilIdle();
+  expect(leader.responseTo(call)).toBeUndefined();
+});
+
 test("slots: a slow DescribeBacklog does not describe the topic that has got a deleted one's slots", () => {
   const cluster = start(1);
   const node = cluster.node(1);

@@ -3,7 +3,8 @@
 //
 //   1. The topic is deleted, and every component drops its state for the slots.
 //   2. The recycler waits for all I/O that had started by then, however long that takes.
-//   3. It waits `slotQuarantineMs`, which outlasts every timeout of a peer request.
+//   3. It waits `slotQuarantineMs`, which outlasts every timeout of a peer request and the detection of
+//      a stalled disk. A pause of this process does not count, because pending writes wait through it.
 //   4. It releases the slots that no feature still uses.
 //
 // Work that starts after step 1, or that waits several times, can outlast steps 2 and 3. It must check
@@ -45,7 +46,9 @@ export class SlotRecycler implements PartitionFeature {
   #deleted: Slot[] = [];
   /** Oldest first. */
   #generations: Generation[] = [];
-  #nextAt = 0;
+  #tickedAt = -Infinity;
+  /** The clock of `releaseAt`, in ms. It excludes pauses and disk stalls. */
+  #runningMs = 0;
 
   constructor(env: Environment, logs: Logs) {
     this.#env = env;
@@ -59,9 +62,11 @@ export class SlotRecycler implements PartitionFeature {
   }
 
   tick(): void {
-    const { now } = this.#env;
-    if (now < this.#nextAt || this.#logs.diskWatch.isStalled) return;
-    this.#nextAt = now + generationMs;
+    const elapsedMs = this.#env.now - this.#tickedAt;
+    if (elapsedMs < generationMs || this.#logs.diskWatch.isStalled) return;
+    this.#tickedAt = this.#env.now;
+    this.#runningMs += Math.min(elapsedMs, 2 * generationMs);
+    const now = this.#runningMs;
     if (this.#deleted.length > 0) {
       const awaited = this.#logs.pendingRequests().map((each) => [each, each.lastId] as const);
       this.#generations.push({ slots: this.#deleted, awaited, releaseAt: Infinity });
