@@ -141,6 +141,26 @@ test("slots: a paused follower does not acknowledge a deleted topic's batch for 
   expect(leader.responseTo(call)).toBeUndefined();
 });
 
+test("slots: a rejected ISR report is not repeated for the next topic in the slot", () => {
+  const cluster = start(3);
+  const { broker } = cluster.node(1).node;
+  const [deleted, kept] = [0 as Slot, 3 as Slot];
+  cluster.createTopic("kept", 1);
+  cluster.commit({ kind: "delete-topics", topics: [cluster.topic.id] });
+  cluster.tick(2000, 500);
+  // A report outlives its topic while the controller rejects it.
+  for (const slot of [deleted, kept])
+    broker.partitions.isr.report(slot, { node: 2 as never, from: 0, epoch: 9 });
+  const propose = spyOn(broker, "propose").mockImplementationOnce(() => {});
+  cluster.tick(slotQuarantineMs + 3000, 500);
+  cluster.createTopic("t", 3);
+  cluster.runUntilIdle();
+  expect(slotsOn(cluster, 1)).toEqual([0, 1, 2]);
+  const report = spyOn(broker.partitions.isr, "report");
+  propose.mock.calls[0]?.[1]({ kind: "rejected" } as never);
+  expect(report.mock.calls.map(([slot]) => slot)).toEqual([kept]);
+});
+
 test("slots: a slow DescribeBacklog does not describe the topic that has got a deleted one's slots", () => {
   const cluster = start(1);
   const node = cluster.node(1);

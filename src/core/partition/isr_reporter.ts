@@ -52,8 +52,10 @@ export class IsrReporter {
     if (now < this.#nextReportAt || image.isLoadingSnapshot || self?.bootId !== settings.bootId)
       return;
     this.#nextReportAt = now + retryIntervalMs;
-    const reports = this.#unreported.entries().take(partitionsPerCommandMax).toArray();
-    for (const [key] of reports) this.#unreported.delete(key);
+    const taken = this.#unreported.entries().take(partitionsPerCommandMax).toArray();
+    for (const [key] of taken) this.#unreported.delete(key);
+    // A slot that was deleted before this command can be reused before the command is rejected.
+    const reports = taken.filter(([, { slot }]) => image.slotTopic(slot) !== undefined);
     const gaps = reports.flatMap(([, { slot, gap }]) => this.#withName(slot, gap));
     const closed = this.#findClosed();
     if (gaps.length + closed.length === 0) return;
