@@ -3,11 +3,13 @@
 
 import { expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
+import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { snapshotRecords } from "../../src/core/metadata/image/snapshot.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import type { MetadataRecord } from "../../proto/records/metadata.ts";
+import { allow } from "../access/probes.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import {
   batchOf,
@@ -285,6 +287,47 @@ for (const [replicationFactor, writeQuorum] of [
     expect(responseOf(leader, call)).toEqual([ErrorCode.NONE, 1]);
     expect(leader.logs.map(({ event }) => event)).toContain("producers-incomplete");
   });
+
+test("a topic from a metadata snapshot is not served under the ACLs of its predecessor", () => {
+  const superUsers = ["User:ANONYMOUS"];
+  const authorization = { mode: "on", superUsers, allowsUnprotected: false } as const;
+  const fixture = new ThreeNodes({ authorization });
+  const { cluster } = fixture;
+  const acls = [allow("former", ["All", "Topic"], "t")];
+  cluster.commit({ kind: "create-acls", acls });
+  cluster.runUntilIdle();
+  const lagging = cluster.node(3);
+  const step = lagging.step.bind(lagging);
+  delayMetadata(lagging);
+  cluster.commit({ kind: "delete-topics", topics: [fixture.partition.topic] });
+  createTopic(cluster.node(1), "t", 1);
+  const leader = fixture.leader;
+  expect(leader).not.toBe(lagging);
+  produceBatch(leader, batchOf(["secret"]));
+  const records: MetadataRecord[] = [];
+  snapshotRecords(cluster.image, (record) => void records.push(record));
+  // The snapshot ends with ACLs that no longer include the former owner.
+  const rest = records.splice(records.findIndex(({ kind }) => kind === "acls"));
+  const other = allow("next", ["All", "Topic"], "t");
+  rest[0] = { kind: "acls", added: [other], removed: [] };
+  const fetchAs = (principal: string): string => {
+    const request = { ...fetchRequest(0), rackId: "r", maxWaitMs: 0 };
+    const call = { ...lagging.createCall("Fetch", 12, request, 2), principal };
+    lagging.post({ kind: "request", call });
+    cluster.tick(100);
+    const partition = lagging.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+    return Buffer.from(partition?.records ?? []).toString();
+  };
+  const load = (slice: MetadataRecord[]): void => {
+    const batches = encodeMetadata(slice, cluster.image.index, cluster.wall);
+    step({ kind: "metadata", batches });
+    cluster.tick(1000, 100);
+  };
+  load(records);
+  expect(fetchAs("User:former")).toBe("");
+  load(rest);
+  expect(fetchAs("User:next")).toContain("secret");
+});
 
 test("applying a metadata snapshot never passes a default retention to the store", () => {
   const { cluster } = new ThreeNodes();

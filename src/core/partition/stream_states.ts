@@ -6,6 +6,9 @@
 //
 // One record can assign thousands of partitions, so those beyond a tick's limit are queued. A request
 // or a peer's message opens a queued partition at once.
+//
+// No stream opens while a metadata snapshot is loading. Its ACLs apply only at its end, so a new topic
+// would be served under those of a deleted topic with the same name.
 
 import { f64At, ensureCapacity, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
@@ -28,7 +31,7 @@ export class StreamStates {
   #cursor = 0;
   /** The streams that have started to open since the last tick began. */
   #openCount = 0;
-  /** Closed streams that exceeded `assignedPerTick`, oldest first. They may not be assigned here. */
+  /** Closed streams that wait for their turn or a snapshot, oldest first. They may not be assigned here. */
   readonly #queued = new Set<Slot>();
   /** Streams that the store could not open, in retry order. */
   readonly #failed = new Set<Slot>();
@@ -72,6 +75,7 @@ export class StreamStates {
     const { image, effects } = this.#env;
     const topic = image.slotTopic(slot);
     this.#failed.delete(slot);
+    if (image.isLoadingSnapshot) return void this.#queued.add(slot);
     this.#queued.delete(slot);
     if (topic === undefined || !this.isAssigned(slot)) return;
     this.#state[slot] = State.opening;
