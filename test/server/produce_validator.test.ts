@@ -117,6 +117,17 @@ test("validator: a batch that is skipped because of a config stays rejected if t
   ]);
 });
 
+test("validator: a deferred batch is rejected if its topic is created again", async () => {
+  metadata.create("replaced", 1);
+  send([0], large, "replaced");
+  const id = metadata.image.topicByName("replaced")?.id ?? noTopicId;
+  metadata.run({ kind: "delete-topics", topics: [id] });
+  // The batch was validated without this topic's need for keys.
+  metadata.create("replaced", 1, { "cleanup.policy": "compact" });
+  await drain();
+  expect(validationResults()).toMatchObject([{ code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION }]);
+});
+
 test("validator: many medium batches do not all run in one event loop turn", async () => {
   send(new Array(20).fill(0), zstd(batchOf(inlineBatchBytesMax / 2)));
   await Promise.resolve();

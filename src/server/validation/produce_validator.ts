@@ -106,6 +106,10 @@ const rejections = {
     code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     message: "the partition did not exist when the request arrived",
   },
+  deleted: {
+    code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    message: "the topic was deleted while the batch was waiting",
+  },
   denied: {
     code: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     message: "the client was not authorized when the request arrived",
@@ -377,8 +381,11 @@ export class ProduceValidator {
 
     this.#host.whenWritable(owner, bytes, () => {
       this.#charge(owner, backlog, -bytes - decodedBytes);
-      for (const { slot } of entries) {
+      const { image } = this.#host.broker;
+      for (const { slot, topic, at } of entries) {
         if (tails.get(slot) === submitted.promise) tails.delete(slot);
+        // A new topic of that name has other configs than those that the batch was validated with.
+        if (image.topicById(topic.id) === undefined) validationResults.set(at, rejections.deleted);
       }
       if (isRevoked || call.identity?.isValid() === false)
         for (const { at } of entries) validationResults.set(at, rejections.revoked);
