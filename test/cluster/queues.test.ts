@@ -246,6 +246,28 @@ test(
 );
 
 test(
+  "queues: a redrive does not repeat a record of the topic that has replaced the letter's",
+  async () => {
+    const { post, receive, produce } = await createQueue("again");
+    await produce(1);
+    await post(1, "reject", { receipts: [(await receive(1))[0].receipt] });
+    await until("the dead letter", async () => {
+      const { body } = await get(http(1, "/topics/dlq.again/partitions/0/records/0"));
+      return body.offset === 0;
+    });
+    await client.admin.deleteTopic("again");
+    await client.admin.createTopic({ name: "again", partitions: 3, replicas: 3 });
+    await until("a record in the new topic", async () => {
+      const records = [{ partition: 0, value: "unrelated" }];
+      return (await send(http(1, "/topics/again/records"), "POST", { records })).status < 300;
+    });
+    const { body } = await post(1, "redrive", { topics: ["again"] });
+    expect(body).toEqual({ sent: 0, missing: 1, remaining: 0 });
+  },
+  timeoutMs,
+);
+
+test(
   "queues: a redrive appends only to the topics that it names, and no aborted record",
   async () => {
     const { post, receive, produce } = await createQueue("named", {

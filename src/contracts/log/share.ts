@@ -76,6 +76,8 @@ export const DeadLetterHeader = {
   group: "__dlq.errors.group",
   deliveryCount: "__dlq.errors.delivery.count",
   message: "__dlq.errors.message",
+  /** Not in Kafka. `CLUSTER_ID/TOPIC_ID`, which tells the topic from a later one of the same name. */
+  origin: "__dlq.errors.origin",
   /** Not in Kafka. The copy is from a transaction that may have been aborted. */
   uncommitted: "__dlq.errors.uncommitted",
 } as const;

@@ -51,6 +51,7 @@ export class Gateway {
   readonly version: string;
   readonly authorizer: Authorizer;
   readonly featureLevel: () => number;
+  readonly clusterId: () => string;
   /** Only for choosing the node that a request goes to. */
   readonly leaderOf: (slot: Slot) => NodeId;
   readonly audit: AuditLog;
@@ -87,6 +88,7 @@ export class Gateway {
     this.version = settings.version;
     this.authorizer = image.authorizer;
     this.featureLevel = () => image.featureLevel;
+    this.clusterId = () => image.clusterId;
     this.leaderOf = (slot) => image.leaderOf(slot);
     this.audit = host.audit;
     this.quotas = host.quotas;

@@ -55,7 +55,7 @@ const largeBatchBytes = 2 * 1024 * 1024;
 const largeWriteReason = "another partition of this client is copying records from a large batch";
 /** A batch of dead letters stops growing at this size. */
 const batchBytesTarget = 1024 * 1024;
-/** An upper bound on the framing of a batch with one record, and on the headers besides two names. */
+/** An upper bound on the framing of a batch with one record, and on the headers besides names and IDs. */
 const overheadBytes = 400;
 const encoder = new TextEncoder();
 
@@ -233,9 +233,10 @@ export class DeadLetters {
   ): Steps<NewRecord[] | string> {
     const { image } = this.#host;
     const { slot, group } = loaded;
-    const topic = image.slotTopic(slot)?.name ?? "";
+    const { name: topic = "", id = "" } = image.slotTopic(slot) ?? {};
+    const origin = `${image.clusterId}/${id}`;
     const letters: NewRecord[] = [];
-    const headerBytes = overheadBytes + topic.length + 3 * group.length;
+    const headerBytes = overheadBytes + topic.length + origin.length + 3 * group.length;
     let page: Page = { records: [], end: loaded.rules.copiesRecords ? 0 : Infinity };
     let bytes = 0;
     for (const { offset: at, count, isRejected: wasRejected } of pending) {
@@ -259,6 +260,7 @@ export class DeadLetters {
         [DeadLetterHeader.message]: wasRejected
           ? "The consumer rejected the record."
           : "The record reached share.delivery.count.limit.",
+        [DeadLetterHeader.origin]: origin,
         ...(copied &&
           page.isTransactional &&
           !loaded.rules.isReadCommitted && { [DeadLetterHeader.uncommitted]: true }),

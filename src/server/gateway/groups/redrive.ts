@@ -123,6 +123,7 @@ function sourceOf({ headers }: StoredRecord) {
   return {
     group: text(DeadLetterHeader.group),
     topic: text(DeadLetterHeader.topic),
+    origin: text(DeadLetterHeader.origin),
     partition: number(DeadLetterHeader.partition),
     offset: number(DeadLetterHeader.offset),
   };
@@ -138,6 +139,9 @@ async function sendBack(
 ): Promise<boolean> {
   const topic = session.findTopic(source.topic);
   if (topic?.slots[source.partition] === undefined || source.offset < 0) return false;
+  // A topic that was created again has other records. A mirror has the same ones under another ID.
+  const cluster = `${session.gateway.clusterId()}/`;
+  if (source.origin.startsWith(cluster) && source.origin !== cluster + topic.id) return false;
   // Anyone who can write a dead letter could otherwise name a topic that only the caller may write.
   if (!allowed.has(topic.name))
     throw new Problem(
