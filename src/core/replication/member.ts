@@ -73,6 +73,20 @@ interface Ack {
   end: number;
 }
 
+/** Numbers its acknowledgments from 1, so that no other partition gets a slot while one waits with it. */
+class AckQueue {
+  readonly acks: Ack[] = [];
+  releasedCount = 0;
+
+  get lastId(): number {
+    return this.releasedCount + this.acks.length;
+  }
+  /** 0 if the queue is empty. */
+  get oldestId(): number {
+    return this.acks.length === 0 ? 0 : this.releasedCount + 1;
+  }
+}
+
 /** A probe that waits for the acknowledgments of the batches before it. */
 interface PendingProbe {
   readonly from: NodeId;
@@ -109,8 +123,8 @@ export class Member {
   /** High watermarks of truncated records, until the metadata has them; see `dropDivergence`. */
   private readonly diverged = new Map<Slot, number>();
   private readonly metadata = new Map<Slot, PartitionEpochs>();
-  private readonly syncAcks: Ack[] = [];
-  private readonly writeAcks: Ack[] = [];
+  readonly syncAcks = new AckQueue();
+  readonly writeAcks = new AckQueue();
   /** The log positions at which every `store` so far is acknowledged. */
   private readonly acksEnd = { written: 0, durable: 0 };
   private readonly probes: PendingProbe[] = [];
@@ -194,7 +208,7 @@ export class Member {
   isStoring(slot: Slot, epoch: LeaderEpoch): boolean {
     const isMatch = (ack: Ack): boolean =>
       ack.slot === slot && ack.epoch === epoch && ack.kind !== "recovery-stored";
-    return this.syncAcks.some(isMatch) || this.writeAcks.some(isMatch);
+    return this.syncAcks.acks.some(isMatch) || this.writeAcks.acks.some(isMatch);
   }
 
   remove(slot: Slot): void {
@@ -539,7 +553,7 @@ export class Member {
     const isWritten =
       ack.kind !== "recovery-stored" && epochs?.durability === "os" && !epochs.isTransactional;
     const queue = isWritten ? this.writeAcks : this.syncAcks;
-    queue.push(ack);
+    queue.acks.push(ack);
     // No sync is requested for the batches of a recovery, so a probe must not wait for them.
     const { acksEnd } = this;
     if (isWritten) acksEnd.written = Math.max(acksEnd.written, ack.logPosition);
@@ -549,11 +563,13 @@ export class Member {
   }
 
   /** Acknowledgments leave in arrival order, even if a resent batch has an older position. */
-  private releaseAcks(queue: Ack[], reached: number, effects: ReplicationEffects): void {
+  private releaseAcks(queue: AckQueue, reached: number, effects: ReplicationEffects): void {
+    const waiting = queue.acks;
     let count = 0;
-    while (count < queue.length && elementAt(queue, count).logPosition <= reached) count += 1;
+    while (count < waiting.length && elementAt(waiting, count).logPosition <= reached) count += 1;
     if (count === 0) return;
-    const acks = queue.splice(0, count);
+    queue.releasedCount += count;
+    const acks = waiting.splice(0, count);
     for (const ack of acks)
       if (ack.kind === "stored" && this.isSealedIn(ack.slot, ack.epoch, ack.end))
         ack.kind = "backfilled";
