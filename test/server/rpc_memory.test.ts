@@ -1,7 +1,7 @@
 // What RPC calls and streams keep in memory besides their charges.
 
-import { heapStats } from "bun:jsc";
-import { expect, test } from "bun:test";
+import { heapSize } from "bun:jsc";
+import { expect, setDefaultTimeout, spyOn, test } from "bun:test";
 import { connect } from "node:http2";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { partitionIndex } from "../../src/base/ids.ts";
@@ -10,6 +10,9 @@ import { GrpcListener } from "../../src/server/listeners/rpc/grpc_listener.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { until } from "../harness/until.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
+
+// Full collections take seconds on a busy machine.
+setDefaultTimeout(180_000);
 
 const { gateway, handle, node, responses, writer } = await startGateway();
 const recordBytes = 400_000;
@@ -35,16 +38,23 @@ function call(
 async function heapBytes(): Promise<number> {
   await new Promise((resolve) => setImmediate(resolve));
   Bun.gc(true);
-  return heapStats().heapSize;
+  return heapSize();
 }
 
-/** The memory that each of several calls of `open` leaves, after one that loads the code. */
-async function retainedBytes(open: () => Promise<unknown>): Promise<number> {
-  const count = 8;
+/**
+ * Expects each call of `open` to leave less than `bytesMax`. A leak shows in every round, unlike
+ * compiled code, or a page that a stale pointer on the stack keeps alive.
+ */
+async function expectRetainedBelow(bytesMax: number, open: () => Promise<unknown>): Promise<void> {
+  const [count, roundsMax] = [8, 3];
   const opened = [await open()];
-  const before = await heapBytes();
-  while (opened.length <= count) opened.push(await open());
-  return ((await heapBytes()) - before) / (opened.length - 1);
+  let bytes = Infinity;
+  for (let round = 0; round < roundsMax && bytes >= bytesMax; round += 1) {
+    const before = await heapBytes();
+    for (let i = 0; i < count; i += 1) opened.push(await open());
+    bytes = ((await heapBytes()) - before) / count;
+  }
+  expect(bytes, `the last of ${opened.length} calls`).toBeLessThan(bytesMax);
 }
 
 /** Reads both records, and then waits for more. */
@@ -57,6 +67,21 @@ async function readUntilIdle(response: Response) {
   void reader?.read().catch(() => {});
   return reader;
 }
+
+// This runs first, because the streams of later tests release their charges in the background.
+test("rpc: an unread message stays charged after the deadline, which then ends the stream", async () => {
+  using timers = spyOn(globalThis, "setTimeout");
+  const headers = { "connect-timeout-ms": "3600000" };
+  const response = await call("Consume", "connect+json", consume, headers);
+  const charged = responses.used;
+  // A real deadline could pass before the first page is rendered.
+  const [expire] = timers.mock.calls.find(([, ms]) => ms === 3_600_000) ?? [];
+  expire?.();
+  await new Promise((resolve) => setImmediate(resolve));
+  expect([charged > recordBytes, responses.used]).toEqual([true, charged]);
+  expect(await response.text()).toContain('{"error":');
+  expect(responses.used).toBe(0);
+});
 
 test.each([
   [
@@ -73,9 +98,8 @@ test.each([
   ],
 ])("memory: %s that is idle does not keep its last page", async (_, open) => {
   const client = new AbortController();
-  const bytes = await retainedBytes(async () => readUntilIdle(await open(client.signal)));
-  client.abort();
-  expect(bytes).toBeLessThan(recordBytes);
+  using _close = { [Symbol.dispose]: () => client.abort() };
+  await expectRetainedBelow(recordBytes, async () => readUntilIdle(await open(client.signal)));
 });
 
 test("memory: a gRPC stream that is idle does not keep its last page", async () => {
@@ -87,20 +111,28 @@ test("memory: a gRPC stream that is idle does not keep its last page", async () 
     ":path": `${servicePath}/Consume`,
     "content-type": "application/grpc+json",
   };
-  const bytes = await retainedBytes(async () => {
-    const stream = session.request(headers).on("error", () => {});
-    await new Promise((resolve) =>
-      stream.on("data", (chunk: Buffer) => chunk.includes('0:2"}') && resolve(null)).end(consume),
-    );
+  using _close = { [Symbol.dispose]: () => (session.destroy(), listener.stopAccepting()) };
+  await expectRetainedBelow(recordBytes, async () => {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    // Flow control can split the message anywhere.
+    let tail = "";
+    const onData = (chunk: Buffer): void => {
+      tail = (tail + chunk.subarray(-5).toString()).slice(-5);
+      if (tail === '0:2"}') resolve();
+    };
+    session
+      .request(headers)
+      .on("error", () => {})
+      .on("data", onData)
+      .end(consume);
+    await promise;
   });
-  session.destroy();
-  listener.stopAccepting();
-  expect(bytes).toBeLessThan(recordBytes);
 });
 
 test("memory: a WebSocket subscription that is idle does not keep its last page", async () => {
   const connections: Connection[] = [];
-  const bytes = await retainedBytes(async () => {
+  using _close = { [Symbol.dispose]: () => connections.forEach((each) => each.onClose()) };
+  await expectRetainedBelow(recordBytes, async () => {
     const connection = new Connection(writer);
     connections.push(connection);
     let sentCount = 0;
@@ -110,30 +142,17 @@ test("memory: a WebSocket subscription that is idle does not keep its last page"
     connection.onMessage(Buffer.from('{"op":"consume","id":1,"topic":"large","from":"earliest"}'));
     await until("both records", () => sentCount === 2);
   });
-  for (const connection of connections) connection.onClose();
-  expect(bytes).toBeLessThan(recordBytes);
-});
-
-test("rpc: an unread message stays charged after the deadline, which then ends the stream", async () => {
-  const used = responses.used;
-  const response = await call("Consume", "connect+json", consume, { "connect-timeout-ms": "300" });
-  const charged = responses.used - used;
-  // The timer of the deadline is older.
-  await Bun.sleep(300);
-  expect([charged > recordBytes, responses.used - used]).toEqual([true, charged]);
-  expect(await response.text()).toContain('{"error":');
-  expect(responses.used).toBe(used);
 });
 
 test("rpc: an unread gRPC-Web response keeps neither its request nor its objects", async () => {
   const text = JSON.stringify({ topic: "narrow", records: new Array(500).fill({}) });
   const body = envelopeOf(text.padEnd(1_000_000));
-  expect(await retainedBytes(() => call("Produce", "grpc-web+json", body))).toBeLessThan(800_000);
+  await expectRetainedBelow(800_000, () => call("Produce", "grpc-web+json", body));
 });
 
 test("rpc: an announced length allocates nothing, and must match the body", async () => {
   const pending: [Promise<Response>, ReadableStreamDefaultController][] = [];
-  const bytes = await retainedBytes(async () => {
+  await expectRetainedBelow(1_000_000, async () => {
     const { promise, resolve } = Promise.withResolvers<ReadableStreamDefaultController>();
     const body = new ReadableStream({ pull: resolve }, { highWaterMark: 0 });
     pending.push([call("Produce", "proto", body, { "content-length": "4000000" }), await promise]);
@@ -142,7 +161,6 @@ test("rpc: an announced length allocates nothing, and must match the body", asyn
     body.close();
     expect((await response).status).toBe(400);
   }
-  expect(bytes).toBeLessThan(1_000_000);
 });
 
 test.each([
