@@ -171,3 +171,16 @@ test.each([
   expect(text.length).toBeLessThan(50_000);
   expect(text).toContain("grpc-status: 3");
 });
+
+test.each([
+  ["before it starts", "0", '{"topic":"large","untilEnd":true}'],
+  ["while it is idle", "100", '{"topic":"narrow","from":"latest"}'],
+])("rpc: a stream reports a deadline that passes %s", async (_, timeoutMs, json) => {
+  const headers = { "connect-timeout-ms": timeoutMs };
+  const response = await call("Consume", "connect+json", envelopeOf(json), headers);
+  expect(await response.text()).toContain('"code":"deadline_exceeded"');
+});
+
+test("rpc: a gRPC call without a message gets UNIMPLEMENTED", async () => {
+  expect(await (await call("GetMetadata", "grpc-web", "")).text()).toContain("grpc-status: 12");
+});

@@ -138,8 +138,10 @@ export class Rpc {
       if (announcedBytes !== null && Number(announcedBytes) !== bytes.length)
         throw new ConnectError("the body does not match its Content-Length.", Code.InvalidArgument);
       const contentType = header.get("content-type") ?? "";
-      call.request = decodeBody(bytes, contentType, type);
       const { isEnveloped, isJson } = formatOf(contentType);
+      // Connect reports the missing message as UNIMPLEMENTED, which gRPC requires.
+      if (isEnveloped && bytes.length === 0) return;
+      call.request = decodeBody(bytes, contentType, type);
       const empty = isJson ? emptyJson : noBytes;
       // Connect checks the envelope's flags.
       yield isEnveloped ? encodeEnvelope(viewOf(bytes).getUint8(0), empty) : empty;

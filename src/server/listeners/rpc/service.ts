@@ -115,6 +115,8 @@ export const service: ServiceImpl<typeof PyralogService> = {
     try {
       yield* consume(begin(context), requestOf(context, ConsumeRequestSchema), context);
     } catch (error) {
+      // The deadline stops the poll, which then reports a shutdown.
+      context.signal.throwIfAborted();
       rethrow(error);
     }
   },
@@ -207,7 +209,7 @@ async function* consume(
     from === "" ? "earliest" : from,
     isolation,
   );
-  if (context.signal.aborted) return;
+  context.signal.throwIfAborted();
   session.gateway.admitStream(session.owner);
   const poll = new Poll(session, topic, positions, responseBytesMax, false, isolation);
   const expire = (): void => {
@@ -246,7 +248,7 @@ async function* consume(
     // The listener charges only its own copies.
     poll.holdRendered(message.length);
     // A stopped poll charges nothing.
-    if (context.signal.aborted) throw context.signal.reason;
+    context.signal.throwIfAborted();
     rendered.push(encodeEnvelope(0, message));
     return true;
   };
