@@ -52,6 +52,11 @@ async function createTopic(name: string, numPartitions: number): Promise<void> {
   check("CreateTopics", (await session.query("CreateTopics", 7, request)).topics);
 }
 
+async function deleteTopic(name: string): Promise<void> {
+  const request = { topicNames: [name], timeoutMs: 60_000 };
+  check("DeleteTopics", (await session.query("DeleteTopics", 5, request)).responses);
+}
+
 async function produce(name: string, partitionCount: number, producerId: number): Promise<void> {
   const record = { key: null, value: Uint8Array.of(1), timestamp: Date.now() };
   const records = buildBatch([record], { producerId, producerEpoch: 0, baseSequence: 0 });
@@ -73,8 +78,7 @@ const kinds = {
         partitionMaxBytes: 1000,
       }));
       await session.query("Fetch", 12, { maxBytes: 100_000, topics: [{ topic, partitions }] });
-      const deletion = { topicNames: [topic], timeoutMs: 60_000 };
-      check("DeleteTopics", (await session.query("DeleteTopics", 5, deletion)).responses);
+      await deleteTopic(topic);
     },
   },
   groups: {
@@ -159,6 +163,8 @@ async function measureHeaps(): Promise<{ data: number; control: number }> {
 }
 
 try {
+  // The first scrape loads 1 MB of modules, but still reports the heap without them.
+  await (await fetch(`${url}/metrics`)).text();
   await createTopic("kept", 1);
   for (const keyType of [0, 1])
     await until("the coordinator exists", async () => {
@@ -166,6 +172,11 @@ try {
       return errorCode === 0;
     });
   const perRound = Number(values.count) / rounds;
+  // Arrays keep room for the most slots that were in use at once. In a round, that depends on the
+  // machine's speed, and is at most this many.
+  await createTopic("peak", perRound);
+  await deleteTopic("peak");
+  await Bun.sleep(slotQuarantineMs + expirationMs);
   const samples = [];
   for (let round = 1; round <= rounds; round += 1) {
     await churn((round - 1) * perRound, round * perRound);
