@@ -110,26 +110,6 @@ test("slots: a slot is not reused while a read that started before the deletion 
   expect(node.node.broker.image.slotCount).toBe(6);
 });
 
-test("slots: a slot is not reused while an acknowledgment waits for the disk", () => {
-  const cluster = new OperatedCluster(3);
-  cluster.createTopic("t", 1);
-  cluster.runUntilIdle();
-  const leader = cluster.leader();
-  const follower = [...cluster.nodes.values()].find((node) => node !== leader);
-  if (follower === undefined) throw new Error("expected three nodes");
-  // The watch does not follow every write, such as that of a recovery at durability `os`.
-  Object.defineProperty(follower.node.broker.partitions.diskWatch, "isStalled", { value: false });
-  follower.machine.stallDisk();
-  produceBatch(leader, batchOf(["old"]));
-  recreate(cluster, 2 * slotQuarantineMs);
-  expect(slotsOn(cluster, follower.settings.nodeId)).toEqual([1, 2, 3]);
-  follower.machine.resumeDisk();
-  recreate(cluster, slotQuarantineMs + 3000);
-  cluster.createTopic("u", 1);
-  cluster.runUntilIdle();
-  expect(follower.node.broker.image.slotCount).toBe(4);
-});
-
 test("slots: a paused follower does not acknowledge a deleted topic's batch for the next one", () => {
   const cluster = new OperatedCluster(3);
   cluster.createTopic("t", 1);

@@ -648,9 +648,7 @@ export class Partitions {
   /** All I/O whose callbacks may hold a slot. */
   pendingRequests(): readonly PendingRequests[] {
     const local = [this.reads, this.timeLookups, this.chunks.io].map((each) => each.local);
-    const { member } = this.#started;
-    const replication = [member, member.syncAcks, member.writeAcks];
-    return [...local, this.remote.io.tasks, this.#env.proposals, ...replication];
+    return [...local, this.remote.io.tasks, this.#env.proposals, this.#started.member];
   }
 
   /** Clears the columns of a deleted partition. */

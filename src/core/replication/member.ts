@@ -73,20 +73,6 @@ interface Ack {
   end: number;
 }
 
-/** Numbers its acknowledgments from 1, so that no other partition gets a slot while one waits with it. */
-class AckQueue {
-  readonly acks: Ack[] = [];
-  releasedCount = 0;
-
-  get lastId(): number {
-    return this.releasedCount + this.acks.length;
-  }
-  /** 0 if the queue is empty. */
-  get oldestId(): number {
-    return this.acks.length === 0 ? 0 : this.releasedCount + 1;
-  }
-}
-
 /** A probe that waits for the acknowledgments of the batches before it. */
 interface PendingProbe {
   readonly from: NodeId;
@@ -123,8 +109,8 @@ export class Member {
   /** High watermarks of truncated records, until the metadata has them; see `dropDivergence`. */
   private readonly diverged = new Map<Slot, number>();
   private readonly metadata = new Map<Slot, PartitionEpochs>();
-  readonly syncAcks = new AckQueue();
-  readonly writeAcks = new AckQueue();
+  private readonly syncAcks: Ack[] = [];
+  private readonly writeAcks: Ack[] = [];
   /** The log positions at which every `store` so far is acknowledged. */
   private readonly acksEnd = { written: 0, durable: 0 };
   private readonly probes: PendingProbe[] = [];
@@ -208,7 +194,7 @@ export class Member {
   isStoring(slot: Slot, epoch: LeaderEpoch): boolean {
     const isMatch = (ack: Ack): boolean =>
       ack.slot === slot && ack.epoch === epoch && ack.kind !== "recovery-stored";
-    return this.syncAcks.acks.some(isMatch) || this.writeAcks.acks.some(isMatch);
+    return this.syncAcks.some(isMatch) || this.writeAcks.some(isMatch);
   }
 
   remove(slot: Slot): void {
@@ -553,7 +539,7 @@ export class Member {
     const isWritten =
       ack.kind !== "recovery-stored" && epochs?.durability === "os" && !epochs.isTransactional;
     const queue = isWritten ? this.writeAcks : this.syncAcks;
-    queue.acks.push(ack);
+    queue.push(ack);
     // No sync is requested for the batches of a recovery, so a probe must not wait for them.
     const { acksEnd } = this;
     if (isWritten) acksEnd.written = Math.max(acksEnd.written, ack.logPosition);
@@ -563,13 +549,11 @@ export class Member {
   }
 
   /** Acknowledgments leave in arrival order, even if a resent batch has an older position. */
-  private releaseAcks(queue: AckQueue, reached: number, effects: ReplicationEffects): void {
-    const waiting = queue.acks;
+  private releaseAcks(queue: Ack[], reached: number, effects: ReplicationEffects): void {
     let count = 0;
-    while (count < waiting.length && elementAt(waiting, count).logPosition <= reached) count += 1;
+    while (count < queue.length && elementAt(queue, count).logPosition <= reached) count += 1;
     if (count === 0) return;
-    queue.releasedCount += count;
-    const acks = waiting.splice(0, count);
+    const acks = queue.splice(0, count);
     for (const ack of acks)
       if (ack.kind === "stored" && this.isSealedIn(ack.slot, ack.epoch, ack.end))
         ack.kind = "backfilled";
