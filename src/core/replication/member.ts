@@ -593,12 +593,11 @@ export class Member {
     return true;
   }
 
-  /** Takes a high watermark that was reached in `epoch`, and returns the resulting one. */
-  adoptHighWatermark(slot: Slot, epoch: number, highWatermark: number): Offset {
+  /** Takes a high watermark that was reached in `epoch`. */
+  adoptHighWatermark(slot: Slot, epoch: number, highWatermark: number): void {
     this.grow(slot);
     if (this.isEpochKnown(slot, epoch))
       this.raiseHighWatermark(slot, this.capAtEnd(slot, epoch, highWatermark));
-    return this.highWatermarkOf(slot);
   }
 
   /** A recovering epoch does not count, because its start offset is not decided. */
