@@ -419,12 +419,19 @@ export abstract class MetadataView {
   reassignmentOf(slot: Slot): Reassignment | null {
     return this.reassignmentTable.of(slot);
   }
-  /** The placement that canceling a reassignment returns to. */
-  formerPlacementOf(slot: Slot): Placement {
-    const { table, salt, shift, writeQuorum } = this.placementTable.at(
-      this.partitionTable.formerOf(slot),
-    );
-    return { table, salt, shift, writeQuorum };
+  /**
+   * The copysets that canceling a reassignment returns to. An epoch that differs from the desired
+   * placement only in its write quorum or spares has moved already.
+   */
+  formerPlacementOf(slot: Slot): Pick<Placement, "table" | "salt" | "shift"> {
+    // Only the next epoch is about to change. Older ones may be on nodes that were replaced long ago.
+    if (this.reassignmentOf(slot) === null) return this.targetPlacementOf(slot);
+    const desired = this.placementOf(slot);
+    const isFormer = (number: number): boolean => {
+      const { table, salt, shift } = this.placementTable.at(number);
+      return table.id !== desired.table.id || salt !== desired.salt || shift !== desired.shift;
+    };
+    return this.placementTable.at(this.partitionTable.formerOf(slot, isFormer));
   }
   /** Partitions that have a replica on the node in any epoch, or in their desired placement. */
   slotsOn(node: NodeId): readonly Slot[] {

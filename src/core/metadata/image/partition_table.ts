@@ -368,16 +368,15 @@ export class PartitionTable {
     return false;
   }
 
-  /** The most recent placement that differs from the desired one, if there is one. */
-  formerOf(at: Slot): number {
-    const desired = i32At(this.#desired, at);
+  /** The most recent placement that `isFormer` selects, or else the desired one. */
+  formerOf(at: Slot, isFormer: (placement: number) => boolean): number {
     const target = i32At(this.#targetPlacement, at);
-    if (target !== desired) return target;
+    if (isFormer(target)) return target;
     for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
       const placement = i32At(this.#cellPlacement, cell);
-      if (placement !== desired) return placement;
+      if (isFormer(placement)) return placement;
     }
-    return desired;
+    return i32At(this.#desired, at);
   }
 
   setDesired(at: Slot, placement: number): void {

@@ -500,19 +500,59 @@ describe("metadata: leader and placement changes", () => {
     expect(place(null)).toMatchObject({ partitions: [{ code: 0 }] });
   });
 
-  test("canceling a reassignment keeps the write quorum that the topic requires", () => {
+  /** Returns steps that change partition 0, whose leader stays among the replicas. */
+  function moving() {
     const { fixture, slot, image, partitionName } = one("per_partition", 6);
     const before = replicasOf(fixture, slot);
     const spare = [1, 2, 3, 4].find((node) => !before.includes(node)) ?? 0;
-    const place = (nodes: readonly number[] | null) =>
-      fixture.run({ kind: "reassign", partitions: [{ ...partitionName, nodes }] });
-    place([...before.slice(0, 2), spare]);
     const operations = [{ name: "min.insync.replicas", operation: "set", value: "3" }] as const;
     const change = { resource: "topic", name: "t", replace: false, operations } as const;
-    fixture.run({ kind: "alter-configs", changes: [change], validateOnly: false });
+    return {
+      fixture,
+      slot,
+      before,
+      after: [...before.slice(0, 2), spare],
+      place: (nodes: readonly number[] | null) =>
+        fixture.run({ kind: "reassign", partitions: [{ ...partitionName, nodes }] }),
+      raiseQuorum: () =>
+        fixture.run({ kind: "alter-configs", changes: [change], validateOnly: false }),
+      bump: (): void => {
+        const epoch = image.epochOf(slot);
+        const of = { epoch, incarnation: incarnation(fixture, image.leaderOf(slot)) };
+        const bump = { ...partitionName, ...of, isTransactional: false, end: offset(10 * epoch) };
+        fixture.run({ kind: "soft-bumps", bumps: [bump] });
+      },
+    };
+  }
+
+  test.each([0, 1, 2])(
+    "canceling a reassignment reverts it, and keeps a new write quorum (%d new epochs)",
+    (count) => {
+      const { fixture, slot, before, after, place, raiseQuorum, bump } = moving();
+      place(after);
+      if (count > 0) bump();
+      raiseQuorum();
+      if (count > 1) bump();
+      expect(place(null)).toMatchObject({ partitions: [{ code: 0 }] });
+      const { table, writeQuorum } = fixture.image.placementOf(slot);
+      expect([nodesetOf(table), writeQuorum]).toEqual([before, 3] as never);
+    },
+  );
+
+  test("canceling does not return to the replicas of an old epoch without a reassignment", () => {
+    const { fixture, slot, before, place, raiseQuorum, bump } = moving();
+    const failed = before.slice(1);
+    for (const node of failed) fence(fixture, node);
+    bump();
+    for (const node of failed) unfence(fixture, node);
+    const current = replicasOf(fixture, slot);
+    expect([current, fixture.image.isReassigning(slot)]).toEqual([
+      expect.not.arrayContaining(before),
+      false,
+    ]);
+    raiseQuorum();
     place(null);
-    const { table, writeQuorum } = image.placementOf(slot);
-    expect([nodesetOf(table), writeQuorum]).toEqual([before, 3] as never);
+    expect(replicasOf(fixture, slot)).toEqual(current);
   });
 
   test("a reassignment applies from the next epoch and can be canceled until then", () => {
