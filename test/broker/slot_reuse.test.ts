@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
-import type { Slot } from "../../src/base/ids.ts";
+import { leaderEpoch, nodeId, offset, type Slot } from "../../src/base/ids.ts";
 import { lookupsPerOwnerMax, slotQuarantineMs } from "../../src/base/limits.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { Replicator } from "../../src/core/replication/replication.ts";
@@ -139,6 +139,42 @@ test("slots: a paused follower does not acknowledge a deleted topic's batch for 
   paused.machine.resumeDisk();
   cluster.runUntilIdle();
   expect(leader.responseTo(call)).toBeUndefined();
+});
+
+test("slots: a recovery's acknowledgment that waits for a sync is not sent for the next topic", () => {
+  // The disk watch does not wait for a sync at `os`, so a slow one does not extend the quarantine.
+  const cluster = new OperatedCluster(3, { durability: "os" });
+  for (const name of ["t", "kept"]) cluster.createTopic(name, 1);
+  cluster.runUntilIdle();
+  const [sender, member] = [cluster.node(1), cluster.node(2)];
+  const { broker } = member.node;
+  member.store.isSyncHeld = true;
+  const [deleted, kept] = [0 as Slot, 1 as Slot];
+  const batch = { base: offset(0), count: 1, checksum: 0, batch: batchOf(["old"]) };
+  const epochs = { by: leaderEpoch(2), target: leaderEpoch(1) };
+  sender.node.broker.begin(sender);
+  for (const slot of [deleted, kept])
+    sender.node.broker.partitions.peers.send(nodeId(2), {
+      kind: "recovery-store",
+      slot,
+      ...epochs,
+      ...batch,
+    });
+  sender.node.broker.end();
+  cluster.deliver();
+  member.sync();
+  member.machine.stallDisk();
+  cluster.commit({ kind: "delete-topics", topics: [cluster.topic.id] });
+  cluster.tick(slotQuarantineMs + 3000, 500);
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
+  expect(slotsOn(cluster, 2)).toEqual([deleted]);
+  const send = spyOn(broker.partitions.peers, "send");
+  member.store.isSyncHeld = false;
+  member.machine.resumeDisk();
+  cluster.runUntilIdle();
+  const acks = send.mock.calls.filter(([, { kind }]) => kind === "recovery-stored");
+  expect(acks.map(([, { slot }]) => slot)).toEqual([kept]);
 });
 
 test("slots: a rejected ISR report is not repeated for the next topic in the slot", () => {

@@ -22,6 +22,7 @@ export interface ScriptedOptions {
   readonly kafka?: Readonly<Record<string, string>>;
   readonly replicationFactor?: number;
   readonly writeQuorum?: number;
+  readonly durability?: Settings["durability"];
   readonly strategy?: Settings["copysetStrategy"];
   /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;

@@ -651,6 +651,11 @@ export class Partitions {
     return [...local, this.remote.io.tasks, this.#env.proposals, this.#started.member];
   }
 
+  /** Visits every pending acknowledgment, so call it once for many deleted partitions. */
+  dropDeletedAcks(): void {
+    this.#started.member.dropAcks((slot) => this.#env.image.slotTopic(slot) === undefined);
+  }
+
   /** Clears the columns of a deleted partition. */
   resetSlot(slot: Slot): void {
     this.#offsets.reset(slot);

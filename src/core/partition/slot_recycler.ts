@@ -2,7 +2,8 @@
 // that they index. A callback that still holds a slot must not find another partition in it:
 //
 //   1. The topic is deleted, and every component drops its state for the slots.
-//   2. The recycler waits for all I/O that had started by then, however long that takes.
+//   2. The recycler drops their acknowledgments that wait for the disk. It waits for all other I/O that
+//      had started by then, however long that takes.
 //   3. It waits `slotQuarantineMs`, which outlasts every timeout of a peer request and the detection of
 //      a stalled disk. A pause of this process does not count, because pending writes wait through it.
 //   4. It releases the slots that no feature still uses.
@@ -29,6 +30,7 @@ interface Logs {
   readonly diskWatch: { readonly isStalled: boolean };
   readonly hasServed: boolean;
   pendingRequests(): readonly PendingRequests[];
+  dropDeletedAcks(): void;
   resetSlot(slot: Slot): void;
 }
 
@@ -68,6 +70,7 @@ export class SlotRecycler implements PartitionFeature {
     this.#runningMs += Math.min(elapsedMs, 2 * generationMs);
     const now = this.#runningMs;
     if (this.#deleted.length > 0) {
+      this.#logs.dropDeletedAcks();
       const awaited = this.#logs.pendingRequests().map((each) => [each, each.lastId] as const);
       this.#generations.push({ slots: this.#deleted, awaited, releaseAt: Infinity });
       this.#deleted = [];

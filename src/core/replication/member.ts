@@ -109,8 +109,8 @@ export class Member {
   /** High watermarks of truncated records, until the metadata has them; see `dropDivergence`. */
   private readonly diverged = new Map<Slot, number>();
   private readonly metadata = new Map<Slot, PartitionEpochs>();
-  private readonly syncAcks: Ack[] = [];
-  private readonly writeAcks: Ack[] = [];
+  private syncAcks: Ack[] = [];
+  private writeAcks: Ack[] = [];
   /** The log positions at which every `store` so far is acknowledged. */
   private readonly acksEnd = { written: 0, durable: 0 };
   private readonly probes: PendingProbe[] = [];
@@ -204,6 +204,13 @@ export class Member {
     this.seals.delete(slot);
     this.sealDigests.delete(slot);
     this.takeEarly(slot);
+  }
+
+  /** An acknowledgment names only its slot, and would count for the next partition in it. */
+  dropAcks(isDeleted: (slot: Slot) => boolean): void {
+    const isKept = ({ slot }: Ack): boolean => !isDeleted(slot);
+    this.syncAcks = this.syncAcks.filter(isKept);
+    this.writeAcks = this.writeAcks.filter(isKept);
   }
 
   /** Prepares the slot of a removed partition for another one. */
