@@ -35,8 +35,7 @@ pub fn MergeType(comptime Store: type) type {
         copy: ?Copy = null,
         /// Usage or free space has changed since the policy last chose nothing.
         may_have_work: bool = false,
-        /// Alternates with each merge.
-        is_tables_turn: bool = false,
+        turns: merge_policy.Turns = .{},
         /// When the rate limit allows the next step, and when to continue after an error.
         next_ns: u64 = 0,
         paused_until_ns: u64 = 0,
@@ -127,10 +126,8 @@ pub fn MergeType(comptime Store: type) type {
                 .segment_bytes = store.options.segment_bytes,
                 .is_disk_full = store.out_of_space,
                 .are_tables_filling = store.truncations.is_half_full() or store.streams.has_many_deleted(),
-                .is_tables_turn = store.merge.is_tables_turn,
             };
-            const chosen = policy.choose() orelse return buffer[0..0];
-            store.merge.is_tables_turn = !policy.is_tables_turn;
+            const chosen = policy.choose(&store.merge.turns) orelse return buffer[0..0];
             const inputs = buffer[0 .. chosen.end - chosen.first];
             for (inputs, table.live[chosen.first..chosen.end]) |*input, file_id| input.* = &table.segments[file_id];
             return inputs;

@@ -5,6 +5,8 @@
 //! 2. A segment with dead batches that have reached their erasure deadline, earliest first.
 //! 3. A segment that keeps truncations or deleted stream ids in use, when those are running out.
 //!    This takes turns with 2, because a client can keep either from ever ending.
+//!    The same goes for 1, so 2 or 3 goes first once sparse merges have copied a whole segment,
+//!    unless space is low. Sparse merges thus keep at least half of the rate limit.
 //! 4. Eight or more small merged segments, none larger than the others together. A byte is then
 //!    copied at most once each time its file doubles.
 //! 5. A fragmented segment, which is rewritten once, in partition order.
@@ -21,6 +23,13 @@ pub const file_overhead_bytes = 24 << 10;
 /// The indexes [first, end) of the live segment list.
 pub const Inputs = struct { first: u32, end: u32 };
 
+/// What decides the turns of 1, 2 and 3.
+pub const Turns = struct {
+    /// Copied by sparse merges since the last merge for 2 or 3.
+    sparse_bytes: u64 = 0,
+    is_tables_turn: bool = false,
+};
+
 pub const Policy = struct {
     table: *const segments.Table,
     now_ns: u64,
@@ -34,18 +43,30 @@ pub const Policy = struct {
     is_space_low: bool,
     is_disk_full: bool,
     are_tables_filling: bool,
-    is_tables_turn: bool,
 
-    /// Returns null if no merge is worthwhile. Requires the store's lock.
-    pub fn choose(policy: *const Policy) ?Inputs {
-        if (policy.find_sparse()) |inputs| return inputs;
-        const overdue = policy.find_overdue();
-        if (policy.are_tables_filling and (overdue == null or policy.is_tables_turn)) {
-            if (policy.find_single(has_obsolete)) |inputs| return inputs;
+    /// Updates `turns`. Returns null if no merge is worthwhile. Requires the store's lock.
+    pub fn choose(policy: *const Policy, turns: *Turns) ?Inputs {
+        const sparse = policy.find_sparse();
+        const needs_space = policy.is_space_low or policy.is_disk_full;
+        if (sparse == null or (!needs_space and turns.sparse_bytes >= policy.segment_bytes)) {
+            if (policy.find_due(turns.is_tables_turn)) |inputs| {
+                turns.* = .{ .is_tables_turn = !turns.is_tables_turn };
+                return inputs;
+            }
         }
-        if (overdue) |inputs| return inputs;
+        if (sparse) |inputs| {
+            turns.sparse_bytes +|= file_overhead_bytes;
+            for (inputs.first..inputs.end) |index| turns.sparse_bytes +|= policy.at(index).usage.?.live;
+            return inputs;
+        }
         if (policy.find_small()) |inputs| return inputs;
         return if (policy.is_disk_full) null else policy.find_single(is_fragmented);
+    }
+
+    fn find_due(policy: *const Policy, is_tables_turn: bool) ?Inputs {
+        const overdue = policy.find_overdue();
+        if (!policy.are_tables_filling or (overdue != null and !is_tables_turn)) return overdue;
+        return policy.find_single(has_obsolete) orelse overdue;
     }
 
     fn at(policy: *const Policy, index: usize) *const Segment {

@@ -366,6 +366,40 @@ test "merge: deadlines that keep recurring in older segments do not postpone ano
     try testing.expectEqual(false, is_on_disk(&node, &mark));
 }
 
+test "merge: a backlog of sparse segments postpones neither erasure nor the reuse of truncations" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    const truncations = &model.log().truncations;
+    truncations.truncations.len = 1;
+    defer truncations.truncations.len = limits.truncations_max;
+
+    const kept = (try model.open_stream(2)).?;
+    for (0..3) |_| try testing.expect(try node.append(kept, 9000));
+    const mark = try append_marked(&node, node.slow);
+    try model.trim(node.slow, node.slow.end);
+    for (0..8) |_| try testing.expect(try node.append(kept, 9000));
+    for (0..2) |_| try testing.expect(try node.append(node.slow, 10));
+    try model.truncate(node.slow, node.slow.end - 1);
+    for (0..8) |_| try testing.expect(try node.append(kept, 9000));
+    // Each round leaves a sparse segment, which takes longer than a round to copy.
+    for (0..24) |round| {
+        if (round == 3) {
+            model.log().options.merge_bytes_per_s = 4000;
+            model.log().options.erasure_interval_s = 3600;
+            try testing.expectEqual(.ok, model.log().stream_set_erasure(node.slow.id, 10));
+        }
+        for (0..7) |nth| try testing.expect(try node.append(if (nth < 3) kept else node.busy, 8500));
+        try model.trim(node.busy, node.busy.end);
+        node.run(40);
+        if (round == 4) model.wall.store(model.wall.load(.monotonic) + 10_000, .monotonic);
+    }
+    try testing.expectEqual(false, is_on_disk(&node, &mark));
+    try testing.expectEqual(false, truncations.is_half_full());
+}
+
 test "merge: recurring erasure deadlines do not keep truncations in use" {
     var node: Node = undefined;
     try node.init(1, 1 << 30);
