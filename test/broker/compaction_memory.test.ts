@@ -5,11 +5,12 @@ import { offset, type Slot } from "../../src/base/ids.ts";
 import { planMemory } from "../../src/contracts/host/memory_plan.ts";
 import { localEndOf, totalBytes } from "../../src/contracts/log/prefix.ts";
 import { metadataWeightsOf } from "../../src/core/metadata/metadata.ts";
+import { failedRead } from "../../src/core/partition/compaction/chunk_io.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { fastCleaner, mediumValue, settle, slot, Table } from "./compaction_fixture.ts";
 import { startNode } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceBatch } from "./data_requests.ts";
-import { Tiered } from "./tiered_fixture.ts";
+import { allRemote, Tiered } from "./tiered_fixture.ts";
 import { slotOf, startCluster, TestProducer } from "./transaction_requests.ts";
 
 const smallMap = { kafka: { "log.cleaner.dedupe.buffer.size": "600" } };
@@ -131,6 +132,61 @@ test("compaction: passes take turns to hold a large batch", () => {
   const batch = batchOf(["v".repeat(5e6)]);
   for (const index of [0, 1, 2]) expect(produceBatch(node, batch, { index })?.errorCode).toBe(0);
   expect(compact(1)).toBeWithin(2 * batch.length, 3 * batch.length);
+});
+
+/** The snapshots of 12 uploaded partitions, of which the pool has room for two, wait for the cleaner. */
+function queueOffloads() {
+  const log = new Tiered({ chunkBytes: 1e6 }).create({ "retention.ms": "-1" }, "t", 12);
+  const { budgets, partitions } = log.leader.node.broker;
+  budgets.cleaner.capacity = 20_000;
+  for (let index = 0; index < 12; index += 1)
+    for (let producerId = 0; producerId < 25; producerId += 1)
+      produceBatch(log.leader, idempotentBatch(producerId), { index });
+  log.wait();
+  const { chunks } = partitions.cleaner;
+  Object.defineProperty(chunks, "isListed", { value: false, configurable: true });
+  log.configure(allRemote);
+  log.wait();
+  const resume = () => Object.defineProperty(chunks, "isListed", { value: true, writable: true });
+  return { log, pool: budgets.cleaner, resume };
+}
+
+function idempotentBatch(producerId: number): Uint8Array {
+  return batchOf(["v"], { producerId, producerEpoch: 0, baseSequence: 0 });
+}
+
+test("compaction: queued offloads keep only the producer snapshots that fit in the pool", () => {
+  const { log, pool, resume } = queueOffloads();
+  expect(pool.used).toBeWithin(2 * 25 * 44, 3 * 25 * 44);
+  resume();
+  log.offload(25).wait();
+  expect(pool.used).toBe(0);
+  const restarted = log.leader.powerCut();
+  log.wait();
+  for (let index = 0; index < 12; index += 1)
+    expect(produceBatch(restarted, idempotentBatch(7), { index })?.baseOffset).toBe(offset(7));
+});
+
+test("compaction: deleting a topic frees the snapshots of its queued offloads", () => {
+  const { log, pool } = queueOffloads();
+  expect(pool.used).toBeGreaterThan(0);
+  log.deleteTopics();
+  expect(pool.used).toBe(0);
+});
+
+test("compaction: the cleaner waits for a failing bucket once, not for each queued offload", () => {
+  const { log, resume } = queueOffloads();
+  const { cleaner, remote } = log.leader.node.broker.partitions;
+  const reads = spyOn(remote.io, "read").mockImplementation(function* () {
+    yield* cleaner.ticked.wait();
+    return { ...failedRead, message: "timeout" };
+  });
+  const retries = spyOn(cleaner, "canOffload").mockReturnValue(false);
+  resume();
+  log.wait();
+  expect(reads).toHaveBeenCalledTimes(1);
+  for (const spy of [reads, retries]) spy.mockRestore();
+  log.offload(25);
 });
 
 test("compaction: passes over a few records leave one producer snapshot on disk", () => {

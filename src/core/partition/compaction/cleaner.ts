@@ -38,7 +38,8 @@ import type { PeerChannel } from "../peer_channel.ts";
 import type { ProducerStates } from "../producer_state.ts";
 import type { Reads } from "../reads.ts";
 import { sampleSize } from "../sample_size.ts";
-import { type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
+import { interrupted, type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
+import type { RemoteIo } from "../tiered_storage/remote_io.ts";
 import type { TimeLookups } from "../time_lookups.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { DirtyTail } from "./dirty_tail.ts";
@@ -63,17 +64,23 @@ interface PartitionLogs {
   readonly chunks: ChunkReplicas;
   readonly producers: ProducerStates;
   readonly disk: DiskCredit;
-  readonly remote: { readonly uploader: { needsPrefix(slot: Slot): boolean } };
+  readonly remote: {
+    readonly io: RemoteIo;
+    readonly uploader: { needsPrefix(slot: Slot): boolean };
+  };
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
   trim(slot: Slot, logStart: Offset): void;
 }
 
+/** `producers` is null if the queue had no room for the snapshot, which is then read again. */
+type QueuedOffload = Omit<Offload, "producers"> & { readonly producers: Uint8Array | null };
+
 /** The state of a partition that is compacted, tiered or has chunks. */
 interface Cleaned {
   readonly tail: Readonly<DirtyTail>;
   /** The offload that is queued or running. */
-  offload: Offload | null;
+  offload: QueuedOffload | null;
   pass: Pass | null;
   /** When the first chunk was last known to hold no deleted batch that is due for erasure, in Unix ms. */
   erasedAt: number;
@@ -91,6 +98,8 @@ const smallPassesMax = 4;
 const smallMapShare = 1 / 32;
 /** The rest of the pool is for batches, producer state, and the tables that a key map has outgrown. */
 const mapPoolShare = 0.75;
+/** The most that the producer snapshots of queued offloads take of the pool. */
+const offloadPoolShare = 1 / 8;
 const bytesPerKey = 30;
 /** A pass holds each aborted transaction of its range on the data thread and on the worker. */
 const bytesPerAborted = 256;
@@ -138,6 +147,8 @@ export class Cleaner implements PartitionFeature, PassHost {
   readonly #newVersions = new Set<ChunkId>();
   /** A second queue, in request order. */
   readonly #offloads = new Set<Led>();
+  /** The size of their snapshots, and of the running offload's. */
+  #offloadBytes = 0;
   #roundEndedAt = 0;
   /** This round has rolled or cleaned a partition, so the next one probably has work. */
   #hasMoreWork = false;
@@ -228,13 +239,21 @@ export class Cleaner implements PartitionFeature, PassHost {
     const led = this.#scheduler.led.get(slot);
     const { chunks, tombstones, version } = image.prefixOf(slot);
     if (tombstones.length > 0 && !this.#appliedAt.has(version)) this.#newVersions.add(version);
-    if (topic === undefined || !this.#logs.isOpen(slot)) return this.#scheduler.remove(slot);
+    if (topic === undefined || !this.#logs.isOpen(slot)) return this.#remove(led);
     if (!topic.compacts && chunks.length === 0 && !image.isTiered(slot) && !this.#hasGarbage(led))
-      return this.#scheduler.remove(slot);
+      return this.#remove(led);
     const [start, highWatermark] = [image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
     if (led !== undefined) return led.tail.advanceTo(start, highWatermark);
     const tail = new DirtyTail(start, highWatermark);
     this.#scheduler.add(slot, topic, { tail, offload: null, pass: null, erasedAt: this.env.wall });
+  }
+
+  /** No queue moves once the last partition is gone. */
+  #remove(led: Led | undefined): void {
+    if (led === undefined) return;
+    this.#setOffload(led, null);
+    for (const { waiting } of [this.#small, this.#large]) waiting.delete(led);
+    this.#scheduler.remove(led.slot);
   }
 
   canOffload(slot: Slot): boolean {
@@ -242,12 +261,25 @@ export class Cleaner implements PartitionFeature, PassHost {
     return led?.offload === null && this.env.now >= led.retryAt;
   }
 
-  /** Queues the removal of uploaded records from the nodes. The caller sees the result in the metadata. */
-  offload(slot: Slot, offload: Offload): void {
+  /**
+   * Queues the removal of uploaded records from the nodes, and copies `producers`. The caller sees the
+   * result in the metadata.
+   */
+  offload(slot: Slot, { end, producers }: Offload): void {
     const led = this.#scheduler.led.get(slot);
     if (led === undefined) return;
+    const bytesMax = offloadPoolShare * this.env.budgets.cleaner.capacity;
+    const hasRoom = this.#offloadBytes + producers.length <= bytesMax;
+    this.#setOffload(led, { end, producers: hasRoom ? new Uint8Array(producers) : null });
+  }
+
+  #setOffload(led: Led, offload: QueuedOffload | null): void {
+    const growth = (offload?.producers?.length ?? 0) - (led.offload?.producers?.length ?? 0);
+    this.#offloadBytes += growth;
+    this.env.budgets.cleaner.charge(nodeOwner, growth);
     led.offload = offload;
-    this.#offloads.add(led);
+    if (offload === null) this.#offloads.delete(led);
+    else this.#offloads.add(led);
   }
 
   onCommitted(slot: Slot, bytes: number): void {
@@ -342,7 +374,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     });
   }
 
-  #startOffload(led: Led, offload: Offload): void {
+  #startOffload(led: Led, offload: QueuedOffload): void {
     this.#lastJob = "offload";
     this.#scheduler.start(led, {
       steps: this.#offload(led, offload),
@@ -353,7 +385,7 @@ export class Cleaner implements PartitionFeature, PassHost {
       onFailure: (because) =>
         logPartition(this.env, led.slot, "warn", "offload-failed", { because }),
       onEnd: () => {
-        led.offload = null;
+        this.#setOffload(led, null);
         this.#startNextJob();
       },
     });
@@ -439,18 +471,32 @@ export class Cleaner implements PartitionFeature, PassHost {
     return null;
   }
 
-  *#offload(led: Led, offload: Offload): Steps<JobError> {
+  *#offload(led: Led, offload: QueuedOffload): Steps<JobError> {
     const { image } = this.env;
     const { slot, topic } = led;
     const { end } = offload;
+    const producers = offload.producers ?? (yield* this.#readProducers(slot, end));
+    if (typeof producers === "string") return producers;
     if (end <= image.localStartOf(slot) || end < image.prefixOf(slot).end) return null;
     if (this.isCleaning(slot)) return null;
     const nothing = { dirtyBytes: 0, expired: [], aborted: [], erasesFirst: false };
     // Only one runs at a time, and it must not wait for a pass while the disks fill up.
     const memory = new PassMemory(this.env.budgets.cleaner, { holder: null });
-    return yield* this.#beginPass(led, { slot, topic, limit: end, ...nothing }, memory).offload(
-      offload,
-    );
+    return yield* this.#beginPass(led, { slot, topic, limit: end, ...nothing }, memory).offload({
+      end,
+      producers,
+    });
+  }
+
+  /** Returns the snapshot at `end` from the bucket, or an error message. */
+  *#readProducers(slot: Slot, end: number): Steps<Uint8Array | string> {
+    const read = yield* this.#logs.remote.io.read(slot, end - 1, { kind: "producers" });
+    if (read.status === "ok") return new Uint8Array(read.bytes);
+    if (read.message === undefined) return interrupted;
+    // Each of these could delay the visits by a timeout. The uploader queues them again.
+    for (const led of this.#offloads)
+      if (led.offload?.producers === null) this.#setOffload(led, null);
+    return read.message;
   }
 
   #beginPass(led: Led, plan: PassPlan, memory: PassMemory): Pass {

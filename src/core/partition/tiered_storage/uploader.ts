@@ -371,7 +371,7 @@ export class Uploader implements PartitionFeature, UploadHost {
   *#offload(slot: Slot, end: number): Steps<JobError> {
     const { status, bytes, message } = yield* this.io.read(slot, end - 1, { kind: "producers" });
     if (status !== "ok") return message ?? interrupted;
-    this.logs.cleaner.offload(slot, { end, producers: new Uint8Array(bytes) });
+    this.logs.cleaner.offload(slot, { end, producers: bytes });
     return null;
   }
 
