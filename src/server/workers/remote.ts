@@ -35,6 +35,8 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
     tasks.spareBuffers.length = 0;
     Bun.gc(true);
   }, idleMs);
+  // Small reads can keep this thread from ever being idle.
+  setInterval(() => tasks.reads.freeLargeBuffer(), idleMs).unref();
 
   /** Changes of the image wait for each other, and for a snapshot of it. Reads and uploads do not. */
   let imageReady = Promise.resolve();

@@ -124,6 +124,19 @@ test("object reads: lookups and reads copy batches into the same buffer", () => 
   expect(concatenations).not.toHaveBeenCalled();
 });
 
+test("object reads: the buffer of a large batch can be freed while other reads wait", () => {
+  const object = start();
+  const results: Uint8Array[] = [];
+  const read = (from: number): void =>
+    object.read({ kind: "batches", from, bytesMax: 1 }, (bytes) => results.push(bytes));
+  read(20);
+  object.finish();
+  read(10);
+  object.reads.freeLargeBuffer();
+  object.finish();
+  expect(results.map(({ buffer }) => buffer.byteLength > 400_000)).toEqual([false, true]);
+});
+
 test("object reads: owners take turns to look up, with one lookup per turn of the event loop", () => {
   const object = start();
   for (const owner of [...Array<string>(count).fill("hostile"), "other"])

@@ -5,7 +5,7 @@
 // batch or the producer state is, so the queries that need more take turns for that memory. A lookup
 // keeps its memory while it waits for the thread, so other owners must not have to wait for all of those.
 
-import { elementAt, ensureCapacity, noBytes, viewOf } from "../../../base/arrays.ts";
+import { elementAt, ensureCapacity, freeBuffer, noBytes, viewOf } from "../../../base/arrays.ts";
 import { Budget } from "../../../base/budget.ts";
 import { decompressedBatchBytesMax } from "../../../base/limits.ts";
 import type { Steps } from "../../../base/steps.ts";
@@ -105,6 +105,13 @@ export class ObjectReads {
     } finally {
       this.#readsInFlight.charge(owner, -1);
     }
+  }
+
+  /** The buffer is in no pool. This invalidates the last result, like a wait. */
+  freeLargeBuffer(): void {
+    if (this.#buffer.length <= this.#readBytesMax + slackBytes) return;
+    freeBuffer(this.#buffer);
+    this.#buffer = noBytes;
   }
 
   readonly loadManifest: LoadManifest = (object) =>

@@ -1,6 +1,6 @@
 // Reads and lookups on a real store, including overload and concurrent deletion.
 
-import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
+import { afterAll, beforeAll, expect, jest, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -198,6 +198,26 @@ test("server: a read fails for a just-deleted partition and succeeds for the oth
   const [done] = inputs;
   if (done?.kind !== "read-done") throw new Error("the read did not complete");
   expect(done.parts.map((each) => each.status)).toEqual(["failed", "ok"]);
+});
+
+test("server: the read buffer shrinks when reads of large batches stop", async () => {
+  const slot = openPartition(8);
+  for (const [at, size] of [5e6, 10].entries()) {
+    const batch = buildBatch([{ key: null, value: new Uint8Array(size), timestamp: 0 }]);
+    while (
+      disk.replicas.append(slot, leaderEpoch(0), offset(at), 1, offset(0), false, batch) === null
+    )
+      await Bun.sleep(1);
+  }
+  jest.useFakeTimers();
+  const bufferMebibytes = [0, 0, 1, 1].map((at) => {
+    inputs = [];
+    disk.read(1, [{ slot, offset: offset(at), limit: offset(2), bytesMax: 1 }], 1);
+    jest.advanceTimersByTime(6000);
+    return Number(reads()[0]?.parts[0]?.records.buffer.byteLength) / 2 ** 20;
+  });
+  jest.useRealTimers();
+  expect(bufferMebibytes).toEqual([8, 8, 8, 2]);
 });
 
 const coldCount = 100;

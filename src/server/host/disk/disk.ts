@@ -42,6 +42,8 @@ const noBytes = new Uint8Array(0);
 const firstStream = 1;
 /** Initial size of the buffer that ring reads are copied into. */
 const readBufferBytes = 2 * 1024 * 1024;
+/** The buffer is in no pool, so it returns to that size this long after the last larger result. */
+const largeBufferMs = 10_000;
 /** The other slots are released at once, so that a read with many parts always makes progress. */
 const heldSlotsFraction = 13 / 16;
 
@@ -139,6 +141,7 @@ export class Disk {
   #needsSweep = true;
   #nextRequest = 1;
   #buffer = new Uint8Array(readBufferBytes);
+  #shrinkTimer: Timer | undefined;
   #headerReadCount = 0;
   #isWritable = true;
 
@@ -377,7 +380,14 @@ export class Disk {
         filled,
       );
     }
+    if (result.bytes > readBufferBytes) this.#shrinkBufferLater();
     return result;
+  }
+
+  #shrinkBufferLater(): void {
+    clearTimeout(this.#shrinkTimer);
+    const shrink = () => (this.#buffer = new Uint8Array(readBufferBytes));
+    this.#shrinkTimer = setTimeout(shrink, largeBufferMs).unref();
   }
 
   #growBuffer(filled: number, more: number): void {
