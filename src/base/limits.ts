@@ -434,6 +434,8 @@ export const repairBytesPerMs = 64_000;
 export const repairBatchCostMin = 2048;
 /** The last offsets of an epoch, where a leader that failed may have left an unreported gap. */
 export const repairTailOffsets = 4096;
+/** The longest time that a repair job runs while others wait. */
+export const repairTurnMs = 1000;
 
 assert(batchBytesMax <= parkedBytesMax, "the largest batch can be parked");
 

@@ -4,6 +4,7 @@ import { expect, test } from "bun:test";
 import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import { isAssignedTo, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
+import type { ReplicationLimits } from "./settings.ts";
 
 function digestResponse(to: number, digest: Float64Array, limbo = false) {
   const window = { from: offset(0), to: offset(to) };
@@ -422,4 +423,47 @@ test("repair: jobs that become urgent keep few digests", () => {
     node.tick(0);
   }
   expect(held(node).missing).toBe(3);
+});
+
+/**
+ * Node 0 lacks all batches of one partition for each of the `ends`, and pulls one every 100 ms. Returns
+ * the second in which each partition is complete, and the number of local digests.
+ */
+function repairAll(ends: readonly number[], limits: Partial<ReplicationLimits>) {
+  const node = new Fixture(null, limits);
+  for (const [index, end] of ends.entries())
+    node.apply(epochsOf({ ends: [end], placement: placementOf([[0, 1]]) }), slotOf(index));
+  const seconds = ends.map(() => 0);
+  let reads = 0;
+  for (let tick = 1; tick < 2000 && node.replicator.repair.pendingCount > 0; tick += 1) {
+    node.tick(100);
+    for (; node.reads.length > 0; reads += 1) node.finishDigest(digestOf());
+    for (const request of node.takeSent()) {
+      if (request.kind === "batch-request")
+        node.receive(1, { ...batchResponse(request.base), slot: request.slot });
+      if (request.kind !== "digest-request") continue;
+      const bases = Array.from({ length: request.to - request.from }, (_, i) => request.from + i);
+      const digest = digestOf(...bases);
+      node.receive(1, { ...request, kind: "digest-response", limbo: false, digest });
+    }
+    node.sync();
+    for (const index of ends.keys())
+      if (node.replicator.repair.isPending(slotOf(index))) seconds[index] = tick / 10;
+  }
+  expect(node.appended).toHaveLength(ends.reduce((sum, end) => sum + end));
+  return { seconds, reads };
+}
+
+test.each([
+  ["within a window", {}, 4],
+  ["after a window that has no room", { repairOffsetsMax: 20, repairWaitingBytesMax: 0 }, 32],
+])("repair: small gaps pass large ones %s, and no window is read twice", (_, limits, readCount) => {
+  const { seconds, reads } = repairAll([300, 300, 2, 2], { retryIntervalMs: 1000, ...limits });
+  expect(Math.max(...seconds.slice(2))).toBeLessThan(10);
+  expect(reads).toBe(readCount);
+});
+
+test("repair: large gaps do not all stay open until the last one closes", () => {
+  const { seconds } = repairAll(Array(6).fill(100), { retryIntervalMs: 1000 });
+  expect(Math.min(...seconds)).toBeLessThan(0.3 * Math.max(...seconds));
 });

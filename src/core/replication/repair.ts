@@ -4,6 +4,7 @@
 //
 // Two queues run side by side. The urgent one has ranges in which batches are expected to be missing.
 // The routine one slowly verifies all others, so that a large log does not delay the urgent work.
+// Within a queue, a job that takes long lets the others pass (`endTurn`).
 //
 // Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; a range is
 // complete only when the digests cover every committed batch and all pulled batches are durable; a
@@ -57,6 +58,8 @@ const runBatchesMax = 512;
 /** A digest reads all batches of its window, so the queue then rests this many times as long. */
 const restRatio = { urgent: 1, routine: 4 } as const;
 const restMsMax = 1000;
+/** The length of a turn while an interrupted job waits to continue. */
+const shortTurnFraction = 1 / 4;
 
 interface Queue {
   readonly priority: keyof typeof restRatio;
@@ -74,6 +77,10 @@ interface Queue {
   progressAt: number;
   /** The timeout in retry intervals. A retry raises it, and progress lowers it. */
   backoff: number;
+  /** The last job that made progress while another waited, and when it must let that one run. */
+  turn: { readonly job: Job; readonly endsAt: number } | null;
+  /** The long job that gets every second turn. */
+  interrupted: Job | null;
 }
 
 /** The placements for which an epoch has been repaired or queued. */
@@ -277,6 +284,33 @@ export class Repair {
   }
 
   /**
+   * Call after the job has made progress. Returns whether it has moved to the back of the queue.
+   *
+   * If long jobs simply rotated, the partitions of a rebuild would all stay under-replicated until
+   * its end. So one of them gets every second turn, and a longer one. A job whose window has no
+   * room to wait finishes that window first, because both nodes would have to read it again.
+   */
+  private endTurn(job: Job, queue: Queue): boolean {
+    const { jobs } = queue;
+    const { repairTurnMs, repairWaitingBytesMax } = this.limits;
+    if (jobs.length < 2 || jobs[0] !== job) return false;
+    const interrupted = queue.interrupted?.priority === queue.priority ? queue.interrupted : job;
+    const turnMs = interrupted === job ? repairTurnMs : repairTurnMs * shortTurnFraction;
+    if (queue.turn?.job !== job) queue.turn = { job, endsAt: this.now + turnMs };
+    if (this.now < queue.turn.endsAt) return false;
+    const bytes = this.waitingBytes - job.waitingBytes + windowBytes(job);
+    if (bytes > repairWaitingBytesMax) return false;
+    jobs.shift();
+    const at = jobs.indexOf(interrupted);
+    if (at >= 0) jobs.unshift(...jobs.splice(at, 1));
+    jobs.push(job);
+    queue.interrupted = at >= 0 ? null : job;
+    queue.turn = null;
+    this.limitWindow(job);
+    return true;
+  }
+
+  /**
    * What a comparison depends on, other than the digests. A blocked job does not read its window from
    * disk again until this changes or an offline node responds.
    */
@@ -377,6 +411,7 @@ export class Repair {
       this.countProgress(job);
       if (job.to === job.end) return true;
       openWindow(job, job.to, this.limits.repairOffsetsMax);
+      if (this.endTurn(job, queue)) break;
     }
     return false;
   }
@@ -562,6 +597,7 @@ export class Repair {
     job.requested = -1;
     this.countProgress(job);
     this.onProgress(job);
+    if (job.missing.size > 0) this.endTurn(job, this.queueOf(job));
     this.advance(this.queueOf(job), effects);
   }
 
@@ -716,7 +752,16 @@ function responsesNeeded(isMember: boolean, width: number, writeQuorum: number):
 }
 
 function newQueue(priority: Queue["priority"]): Queue {
-  return { priority, jobs: [], digestRead: null, restUntil: 0, progressAt: 0, backoff: 1 };
+  return {
+    priority,
+    jobs: [],
+    digestRead: null,
+    restUntil: 0,
+    progressAt: 0,
+    backoff: 1,
+    turn: null,
+    interrupted: null,
+  };
 }
 
 function enqueue(job: Job, queue: Queue): void {

@@ -32,6 +32,7 @@ export interface ReplicationLimits {
   readonly repairBytesPerMs: number;
   readonly repairBatchCostMin: number;
   readonly repairTailOffsets: number;
+  readonly repairTurnMs: number;
 }
 
 export const replicationLimits: ReplicationLimits = {
@@ -64,4 +65,5 @@ export const replicationLimits: ReplicationLimits = {
   repairBytesPerMs: limits.repairBytesPerMs,
   repairBatchCostMin: limits.repairBatchCostMin,
   repairTailOffsets: limits.repairTailOffsets,
+  repairTurnMs: limits.repairTurnMs,
 };

@@ -27,6 +27,7 @@ export const limits: ReplicationLimits = {
   repairBytesPerMs: 8,
   repairBatchCostMin: 0,
   repairTailOffsets: 24,
+  repairTurnMs: 10,
 };
 
 /** Probabilities per mille (per message or per fault round), or delays in milliseconds. */
