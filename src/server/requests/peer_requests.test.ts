@@ -227,6 +227,68 @@ test("server: a response waits for room in the send buffer", async () => {
   expect(await result).toEqual(response(1));
 });
 
+/** Lets one frame through for each that the returned function adds. */
+function throttle(transport: PeerTransport, method: "send" | "reply"): () => void {
+  const original = transport[method].bind(transport);
+  let room = 0;
+  spyOn(transport, method).mockImplementation((to: NodeId, frame: unknown) => {
+    if (room === 0) return false;
+    room -= 1;
+    return original(to, frame as never);
+  });
+  return () => (room += 1);
+}
+
+const bob = { principal: "User:bob", clientAddress: "" };
+
+test("server: requests take turns for a full send buffer, and those of an owner stay in order", async () => {
+  const addRoom = throttle(client.data.ownerOf("request"), "send");
+  for (let i = 0; i < 4; i += 1) void send(produce(new Uint8Array(1_100_000).fill(i)));
+  for (const i of [10, 11]) void send({ ...produce(Uint8Array.of(i)), caller: bob });
+  for (let i = 1; i <= 6; i += 1) {
+    addRoom();
+    await arrived(i);
+  }
+  const bodies = server.received.map(({ request }) => request.body as RequestBody<"Produce">);
+  const order = bodies.map(({ topics }) => topics[0]?.partitions[0]?.records?.[0]);
+  expect(order).toEqual([0, 10, 11, 1, 2, 3]);
+});
+
+test("server: a request that waits for the send buffer ends with its caller, login or connection", async () => {
+  const addRoom = throttle(client.data.ownerOf("request"), "send");
+  const abort = new AbortController();
+  const identity = { ...anonymousIdentity, isValid: () => false };
+  const aborted = send({ ...produce(), signal: abort.signal });
+  const revoked = send({ ...produce(), caller: { ...caller, identity } });
+  const unsent = send();
+  abort.abort();
+  expect([(await aborted).kind, (await revoked).kind]).toEqual(["canceled", "revoked"]);
+  client.requests.onDisconnect(target);
+  expect(await unsent).toEqual({ kind: "unreachable" });
+  addRoom();
+  void send(produce(Uint8Array.of(9)));
+  await arrived(1);
+  expect(server.received[0]?.request.body).toEqual(produce(Uint8Array.of(9)).body);
+});
+
+test("server: responses take turns for a full send buffer", async () => {
+  const fetched = { kind: "response", body: fetchResponseOf(new Uint8Array(1_100_000)) };
+  const order: string[] = [];
+  for (const each of [caller, caller, caller, caller, bob])
+    void client.requests
+      .send(target, { api: "Fetch", caller: each, body: fetchRequest })
+      .then(() => order.push(each.principal));
+  await arrived(5);
+  const addRoom = throttle(server.data.ownerOf("request"), "reply");
+  for (const each of server.received) each.complete(fetched);
+  await until("all wait", () => server.responses.heldBy(bob.principal) > 0);
+  for (let i = 1; i <= 5; i += 1) {
+    addRoom();
+    await until("a response arrives", () => order.length === i);
+  }
+  expect([order.indexOf(bob.principal), server.responses.used]).toEqual([1, 0]);
+});
+
 test("server: other requests take time slices, and their unsent responses are charged", async () => {
   const body = { statesFilter: [], typesFilter: [] };
   const groups = new Array(100).fill({ groupId: "g".repeat(20_000) });
@@ -285,8 +347,10 @@ test("server: large results of reads wait for measured time slices, and are char
 
 test("server: a full request channel neither blocks nor delays replication", async () => {
   const bytes = new Uint8Array(1024 * 1024);
+  const channel = client.data.ownerOf("request");
   let queued = 0;
-  while (Bun.peek.status(send(produce(bytes))) === "pending") {
+  while (channel.hasRoom(target, bytes.length)) {
+    void send(produce(bytes));
     queued += 1;
     expect(queued * bytes.length).toBeLessThan(2 * peerBacklogBytesMax);
   }

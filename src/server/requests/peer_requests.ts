@@ -41,9 +41,8 @@ import {
   type RequestResult,
   type ResponseBody,
 } from "./request.ts";
+import { SendQueue } from "./send_queue.ts";
 
-/** How often a response is offered to a full send buffer. */
-const sendRetryMs = 5;
 /** Encoding a response of this size takes a large part of a time slice. */
 const slicedBytesMin = 512 * 1024;
 
@@ -60,6 +59,8 @@ interface PendingRequest {
   readonly version: number;
   /** See `recordBytes` in the envelope. */
   readonly complete: (result: RequestResult, recordBytes?: number) => void;
+  /** Null once the request is sent. Until then, it removes the request from `unsentRequests`. */
+  cancelSend: (() => void) | null;
 }
 
 class PeerState {
@@ -69,6 +70,8 @@ class PeerState {
   readonly shares = new Budget(peerRequestsMax);
   /** The peer's requests that this node is executing, by ID. */
   readonly serving = new Map<number, AbortController>();
+  readonly unsentRequests = new SendQueue();
+  readonly unsentResponses = new SendQueue();
   /** Pings sent since the last response of any kind. */
   missedPings = 0;
   /** Set by `confirmResponses`, and cleared by a pong or a disconnect. */
@@ -97,7 +100,7 @@ export class PeerRequests implements PeerSink {
     this.#transport = listener.addChannel("request", this);
   }
 
-  /** Sends a Kafka request to a peer. Produce requests to one peer reach its handler in call order. */
+  /** Sends a Kafka request to a peer. An owner's Produce requests reach its handler in call order. */
   send<N extends RequestName>(node: NodeId, request: ApiRequest<N>): Promise<RequestResult<N>> {
     const { acquired } = request;
     return acquired === undefined
@@ -137,24 +140,23 @@ export class PeerRequests implements PeerSink {
     return new Promise((resolve) => {
       if (signal?.aborted) return resolve({ kind: "canceled" });
       if (this.#transport.identityOf(node) === null) return resolve({ kind: "unreachable" });
-      const { pending, shares } = this.#stateOf(node);
+      const { pending, shares, unsentRequests } = this.#stateOf(node);
       const owner = ownerOf(request.caller);
       const id = this.#nextId;
       this.#nextId += 1;
       const header = { apiKey: api.key, apiVersion: version, expectedEnd, atMostOnce };
-      const frame = tryEncode(() =>
+      const encodeFrame = () =>
         frameOf(Kind.request, id, {
           ...header,
           ...request.caller,
           body: encode(api.request, version, request.body),
           traceparent: request.caller.traceparent ?? "",
           recordBytes: request.acquired?.reservedBytes ?? 0,
-        }),
-      );
+        });
+      const frame = tryEncode(encodeFrame);
       if (frame === null || frame.byteLength > peerFrameBytesMax)
         return resolve({ kind: "too-large" });
-      if (!shares.canCharge(owner, 1) || !this.#transport.send(node, [frame]))
-        return resolve({ kind: "busy" });
+      if (!shares.canCharge(owner, 1)) return resolve({ kind: "busy" });
       const complete = (result: RequestResult, recordBytes = 0): void => {
         if (recordBytes > 0) onDeclined?.(recordBytes);
         if (pending.delete(id)) shares.charge(owner, -1);
@@ -163,10 +165,27 @@ export class PeerRequests implements PeerSink {
       };
       const cancel = (): void => this.#cancel(node, id, "canceled");
       shares.charge(owner, 1);
-      pending.set(id, { api, version, complete });
+      const entry: PendingRequest = { api, version, complete, cancelSend: null };
+      pending.set(id, entry);
       signal?.addEventListener("abort", cancel);
-      this.#transport.flush();
+      if (!unsentRequests.isWaiting(owner) && this.#transmit(node, frame)) return;
+      // Only the request is charged, so its frame is not kept while it waits.
+      const bytes = frame.byteLength;
+      entry.cancelSend = unsentRequests.add(owner, bytes, () => {
+        if (request.caller.identity?.isValid() === false) complete({ kind: "revoked" });
+        else if (!this.#transport.hasRoom(node, bytes) || !this.#transmit(node, encodeFrame()))
+          return false;
+        entry.cancelSend = null;
+        return true;
+      });
     });
+  }
+
+  /** Returns false if the send buffer is full. */
+  #transmit(node: NodeId, frame: Uint8Array): boolean {
+    const isQueued = this.#transport.send(node, [frame]);
+    this.#transport.flush();
+    return isQueued;
   }
 
   /**
@@ -201,7 +220,7 @@ export class PeerRequests implements PeerSink {
     return this.#peers.values().some(({ isConfirming }) => isConfirming);
   }
 
-  /** Fails every pending request to the node as `lost`. */
+  /** Fails every pending request to the node as `lost`, or as `unreachable` if it was not sent. */
   onDisconnect(node: NodeId): void {
     const state = this.#stateOf(node);
     state.missedPings = 0;
@@ -244,7 +263,7 @@ export class PeerRequests implements PeerSink {
     const body = decodeMessage(api.request, version, envelope.body);
     const { handler } = this;
     if (isRejected(body) || handler === null) return this.#fail(from, id, "unreachable");
-    const { serving } = this.#stateOf(from);
+    const { serving, unsentResponses } = this.#stateOf(from);
     const controller = new AbortController();
     serving.set(id, controller);
     const caller = { principal, clientAddress, traceparent: envelope.traceparent };
@@ -303,13 +322,24 @@ export class PeerRequests implements PeerSink {
       : measure(responseFrameOf, api, version, id, result, recordBytes);
     // Another user's responses may have filled the buffer. A restarted peer reuses IDs, so a result
     // for a closed connection must not be sent.
-    while (!controller.signal.aborted && !this.#transport.reply(from, frame)) {
+    const reply = (): boolean => this.#transport.reply(from, frame);
+    if (!controller.signal.aborted && (unsentResponses.isWaiting(owner) || !reply())) {
       if (chargedBytes === 0) {
         if (isRead && !this.#responses.makeRoom(owner, frame.byteLength))
           [result, frame] = [{ kind: "busy" }, failureFrameOf(id, "busy")];
         this.#responses.charge(owner, (chargedBytes = frame.buffer.byteLength));
       }
-      await Bun.sleep(sendRetryMs);
+      const { promise, resolve } = Promise.withResolvers<void>();
+      const cancelSend = unsentResponses.add(owner, frame.byteLength, () => {
+        const isSent = reply();
+        if (isSent) resolve();
+        return isSent;
+      });
+      controller.signal.addEventListener("abort", () => {
+        cancelSend();
+        resolve();
+      });
+      await promise;
     }
     if (serving.get(id) === controller) serving.delete(id);
     this.#responses.charge(owner, -chargedBytes);
@@ -347,9 +377,13 @@ export class PeerRequests implements PeerSink {
   }
 
   #cancel(node: NodeId, id: number, reason: FailureReason): void {
-    this.#stateOf(node).pending.get(id)?.complete({ kind: reason });
-    this.#transport.send(node, [frameOf(Kind.cancel, id)]);
-    this.#transport.flush();
+    const request = this.#stateOf(node).pending.get(id);
+    if (request?.cancelSend) {
+      request.cancelSend();
+      return request.complete({ kind: reason === "lost" ? "unreachable" : reason });
+    }
+    request?.complete({ kind: reason });
+    this.#transmit(node, frameOf(Kind.cancel, id));
   }
 
   #stateOf(node: NodeId): PeerState {

@@ -1,0 +1,55 @@
+// Frames that wait for room in the send buffer of one peer connection. Their owners take turns, so an
+// owner that keeps the buffer full does not keep out the frames of the others. An owner's frames stay
+// in order. The callers bound their number.
+
+import { FairQueue } from "../../base/fair_queue.ts";
+
+/** How often the first frame is offered to a full send buffer. */
+const retryMs = 5;
+/** A turn lasts for this many bytes, so that small frames do not each wait for a large one. */
+const turnBytes = 1024 * 1024;
+
+interface Waiting {
+  readonly bytes: number;
+  /** Returns false if the frame must wait longer. */
+  readonly trySend: () => boolean;
+}
+
+export class SendQueue {
+  readonly #queue = new FairQueue<string, Waiting>();
+  #turnBytesLeft = turnBytes;
+  #isScheduled = false;
+
+  /** If so, the owner's next frame must wait too. */
+  isWaiting(owner: string): boolean {
+    return this.#queue.sizeOf(owner) > 0;
+  }
+
+  /** Calls `trySend` in the owner's turns until it succeeds. Returns a function that cancels that. */
+  add(owner: string, bytes: number, trySend: () => boolean): () => void {
+    const waiting = { bytes, trySend };
+    this.#queue.add(owner, waiting);
+    this.#schedule();
+    return () => this.#queue.cancel(waiting);
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled || this.#queue.size === 0) return;
+    this.#isScheduled = true;
+    setTimeout(() => this.#drain(), retryMs);
+  }
+
+  #drain(): void {
+    const queue = this.#queue;
+    for (let next = queue.first; next?.trySend() === true; next = queue.first) {
+      this.#turnBytesLeft -= next.bytes;
+      if (this.#turnBytesLeft > 0) queue.cancel(next);
+      else {
+        queue.take(next);
+        this.#turnBytesLeft = turnBytes;
+      }
+    }
+    this.#isScheduled = false;
+    this.#schedule();
+  }
+}
