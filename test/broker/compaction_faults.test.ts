@@ -4,9 +4,10 @@ import { describe, expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { run } from "../../src/base/steps.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { fetchPartition } from "./data_requests.ts";
-import { slot, Table, filesOf, steppedTable } from "./compaction_fixture.ts";
+import { slot, Table, filesOf, mediumValue, steppedTable } from "./compaction_fixture.ts";
 
 describe("compaction: faults", () => {
   for (const strategy of copysetStrategies)
@@ -154,4 +155,34 @@ describe("compaction: faults", () => {
       { dirtyBytes: 0, uncleanablePartitions: 0 },
     ]);
   });
+});
+
+test.each([
+  [3500, "ok"],
+  [6000, "failed"],
+])("compaction: a chunk read waits for a send buffer that is full for %d ms", (fullMs, status) => {
+  const table = new Table({}, 3);
+  table.write(`a=${mediumValue}`);
+  table.wait();
+  const [source, reader] = [table.leader, elementAt(table.followers, 0)];
+  const transmit = source.transmit.bind(source);
+  const full = [
+    spyOn(source, "canTransmit").mockReturnValue(false),
+    spyOn(source, "transmit").mockImplementation((to, head, payload) => {
+      if (payload.byteLength < mediumValue.length) transmit(to, head, payload);
+    }),
+  ];
+  const { broker } = reader.node;
+  const query = { kind: "batches", from: 0, bytesMax: 100_000 } as const;
+  const chunk = elementAt(table.prefix.chunks, 0);
+  const statuses: string[] = [];
+  broker.begin(reader);
+  run(broker.partitions.chunks.io.read(source.machine.id, slot, chunk, query), (read) =>
+    statuses.push(read.status),
+  );
+  broker.end();
+  table.wait(fullMs);
+  for (const spy of full) spy.mockRestore();
+  table.wait(200);
+  expect(statuses).toEqual([status]);
 });

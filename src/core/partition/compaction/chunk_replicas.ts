@@ -9,6 +9,7 @@ import { assert } from "../../../base/assert.ts";
 import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
 import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
+import { peerRequestMsMax } from "../../../base/limits.ts";
 import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../contracts/log/prefix.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { MessageOf } from "../peer_messages.ts";
@@ -16,7 +17,8 @@ import { type Environment, isOnline, isResponsive, logPartition } from "../envir
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { IsrReporter } from "../isr_reporter.ts";
 import type { PeerChannel } from "../peer_channel.ts";
-import { ChunkIo, type ChunkRead } from "./chunk_io.ts";
+import { SendWaits } from "../send_waits.ts";
+import { ChunkIo, type ChunkRead, failedRead } from "./chunk_io.ts";
 import type { ReadLease } from "./read_lease.ts";
 import { run, Signal, type Steps } from "../../../base/steps.ts";
 
@@ -56,7 +58,7 @@ export class ChunkReplicas implements PartitionFeature {
   readonly messages: MessageHandlers = {
     "chunk-offer": (from, message) => this.#onOffer(from, message),
     "chunk-request": (from, message) =>
-      this.#peers.requests.serve(from, message, this.#serve(message)),
+      this.#peers.requests.serve(from, message, this.#serve(from, message)),
   };
   readonly inputs: InputHandlers = {
     "chunk-task-done": ({ request, result }) => this.io.local.complete(request, result),
@@ -73,6 +75,7 @@ export class ChunkReplicas implements PartitionFeature {
   readonly #files = new Map<Slot, Map<string, ChunkFile>>();
   /** Partitions whose files may differ from the metadata, in the order of their next visit. */
   readonly #unsettled = new Set<Slot>();
+  readonly #sendWaits: SendWaits;
   readonly #ticked = new Signal();
   #isListed = false;
   /** Running pulls and deletions. */
@@ -87,6 +90,7 @@ export class ChunkReplicas implements PartitionFeature {
     this.#lease = lease;
     this.#env = env;
     this.#peers = peers;
+    this.#sendWaits = new SendWaits(env);
     this.io = new ChunkIo(env, peers, (slot, id) => this.#lossReporter(slot, id));
   }
 
@@ -197,9 +201,18 @@ export class ChunkReplicas implements PartitionFeature {
     else acknowledge();
   }
 
-  *#serve(message: MessageOf<"chunk-request">): Steps<MessageOf<"chunk-response">> {
+  /** The requester backs off, so a response that the send buffer dropped could cost it seconds. */
+  *#serve(from: NodeId, message: MessageOf<"chunk-request">): Steps<MessageOf<"chunk-response">> {
     const { slot, request } = message;
-    return { kind: "chunk-response", slot, request, ...(yield* this.#readForPeer(message)) };
+    const deadline = this.#env.now + peerRequestMsMax;
+    let read = yield* this.#readForPeer(message);
+    while (!this.#sendWaits.canSend(from, read.bytes.byteLength)) {
+      const { byteLength } = read.bytes;
+      read = failedRead;
+      if (yield* this.#sendWaits.wait(from, slot, byteLength, deadline))
+        read = yield* this.#readForPeer(message);
+    }
+    return { kind: "chunk-response", slot, request, ...read };
   }
 
   /** Copies of committed files are repair traffic. Consumer reads and offered chunks are not. */
@@ -220,6 +233,7 @@ export class ChunkReplicas implements PartitionFeature {
 
   tick(): void {
     this.#ticked.notify();
+    this.#sendWaits.tick();
     if (this.#unsettled.size === 0 || !this.#isListed || this.#env.image.isLoadingSnapshot) return;
     for (const slot of this.#unsettled.values().take(partitionsPerTick).toArray())
       this.#visit(slot);
