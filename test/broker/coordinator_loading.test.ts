@@ -142,3 +142,19 @@ test.each([
   expect(served.length).toBeWithin(1, count + 1);
   expect(node.responseTo<DescribeGroupsResponse>(other)?.groups.some(isRejected)).toBe(false);
 });
+
+test("coordinator loading: an owner that fills the limit does not keep another from waiting", () => {
+  const before = startCluster().node(1);
+  commit(before, 9, 1);
+  const node = before.powerCut();
+  node.heldReads = [];
+  const beat = { groupId: "g", generationId: 1, memberId: "m", groupInstanceId: null };
+  for (let i = 0; i < coordinatorRequestsParkedMax; i += 1) node.send("Heartbeat", 4, beat);
+  const other = node.send("OffsetFetch", 7, fetchRequest);
+  Object.assign(other, { principal: "User:other" });
+  node.runUntilIdle();
+  node.releaseReads();
+  expect(node.responseTo(other)).toMatchObject({
+    topics: [{ partitions: [{ committedOffset: 1 }] }],
+  });
+});

@@ -44,6 +44,16 @@ test("background work: waiting requests are bounded, and get a response when the
   expect([steps.length, rejected.length]).toEqual([1, 34]);
 });
 
+test("background work: clients that fill the limit lose a request to a client with fewer", () => {
+  const { work, steps, rejected, run } = setUp();
+  for (let i = 0; i < 32; i += 1) run(`mallory${i % 8}`, i);
+  run("alice", 100, 2);
+  run("mallory7", 101);
+  expect(rejected).toEqual(["mallory7", "mallory7"]);
+  for (let tick = 0; tick < 20; tick += 1) work.tick();
+  expect(steps.filter((client) => client === "alice")).toHaveLength(2);
+});
+
 test("background work: owners take turns, however many jobs each has", () => {
   const { work, steps, job } = setUp();
   const shard = work.ofShard(slot(0));

@@ -2,6 +2,7 @@
 // turns within one budget per tick, so that they can neither stall the data thread nor starve each
 // other. An owner's jobs run in order, so it has few of them in progress. Kafka uses a thread pool.
 
+import { elementAt } from "../../../base/arrays.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { NameMap } from "../../../base/name_map.ts";
 
@@ -100,7 +101,7 @@ export class BackgroundWork {
 
   /**
    * Runs a request's job at once if this tick has work to spare, and continues it in the background.
-   * Rejects the request if too many jobs are waiting.
+   * If too many jobs are waiting, it rejects the newest request of the client that has the most.
    */
   runRequest(requester: Requester, job: Job): void {
     const own = [...this.#requesters.values()].filter(({ client }) => client === requester.client);
@@ -110,8 +111,11 @@ export class BackgroundWork {
     if (!this.#has(entry)) return;
     this.#requesters.set(entry, requester);
     if (this.#requesters.size <= requestJobsMax) return;
-    this.#remove(entry);
-    requester.reject();
+    const byClient = NameMap.groupBy([...this.#requesters].reverse(), ([, each]) => each.client);
+    const most = byClient.values().reduce((a, b) => (b.length > a.length ? b : a));
+    const [newest, loser] = elementAt(most, 0);
+    this.#remove(newest);
+    loser.reject();
   }
 
   onConnectionClosed(closed: number): void {

@@ -105,6 +105,8 @@ const batchesPerOwnerMax = parkedBatchesMax / 2;
  */
 const resumedBytesMax = 256 * 1024;
 const resumedRequestBytes = 4096;
+/** An owner may park this many requests in a reserve, once other owners have reached the limit. */
+const parkedPerOwnerMin = resumedBytesMax / resumedRequestBytes;
 /** Backoff before a failed load is retried in the background. */
 const loadRetryMs = 5_000;
 
@@ -137,6 +139,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #shard: S | null = null;
   /** Requests that arrived during the load. Empty in the other states. */
   #parked: ParkedRequest<S, R, E>[] = [];
+  /** The length of `#parked` by owner. */
+  readonly #parkedCounts = new NameMap<string | null, number>();
   /** Every request that has no response yet. */
   readonly #waiting = new Set<Reply>();
   /** In log order. The first `#staged` have been appended to the partition. */
@@ -205,8 +209,11 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       this.#waiting.add(waiter);
       return this.#admit(this.#shard, request);
     }
-    if (this.#parked.length >= coordinatorRequestsParkedMax)
+    const [, owner] = partsOf(request.sender);
+    const count = this.#parkedCounts.get(owner) ?? 0;
+    if (this.#parked.length >= coordinatorRequestsParkedMax * (count < parkedPerOwnerMin ? 2 : 1))
       return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    this.#parkedCounts.set(owner, count + 1);
     this.#waiting.add(waiter);
     this.#parked.push({ ...request, accessVersion: this.#accessVersion });
     if (this.#state === "closed") this.#load();
@@ -456,6 +463,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#waitingSince = Infinity;
     this.#awaitsCommit = false;
     this.#parked = [];
+    this.#parkedCounts.clear();
     this.#retryAt = this.#host.now + loadRetryMs;
     const waiting = [...this.#waiting];
     this.#waiting.clear();
@@ -559,6 +567,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#execute(shard, (_, operation) => shard.finishLoading(operation));
     const parked = this.#parked;
     this.#parked = [];
+    this.#parkedCounts.clear();
     this.#resume(shard, parked);
   }
 
