@@ -4,10 +4,12 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { inlineBatchBytesMax } from "../../src/base/limits.ts";
+import { clusterResource } from "../../src/contracts/access/acls.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { DeadLetterHeader } from "../../src/contracts/log/share.ts";
 import { redrive } from "../../src/server/gateway/groups/redrive.ts";
 import { Session } from "../../src/server/gateway/session.ts";
+import { createApi } from "../../src/server/listeners/http/api.ts";
 import { Connection } from "../../src/server/listeners/http/routes/websocket.ts";
 import { respondInSlices } from "../../src/server/listeners/http/sliced_json.ts";
 import { WorkerPool } from "../../src/server/process/worker_pool.ts";
@@ -111,6 +113,22 @@ test.each(["application/octet-stream", "application/json"])(
 test("registry: a lookup by ID checks the login after its wait", async () => {
   using _isValid = spyOn(writer.identity, "isValid").mockReturnValue(false);
   expect((await handle(`/registry/schemas/ids/${id}?format=plain`)).status).toBe(401);
+});
+
+test("http: /metrics checks the login and the ACL after its wait", async () => {
+  const statusAfter = async (revoke: () => void) => {
+    const metrics = () =>
+      Promise.resolve()
+        .then(revoke)
+        .then(() => "");
+    const api = createApi(gateway, { metrics } as never, () => {});
+    return (await api.handle(new Request("http://localhost/metrics"))).status;
+  };
+  using isValid = spyOn(writer.identity, "isValid");
+  expect(await statusAfter(() => {})).toBe(200);
+  expect(await statusAfter(() => (revoked = clusterResource))).toBe(403);
+  revoked = null;
+  expect(await statusAfter(() => isValid.mockReturnValue(false))).toBe(401);
 });
 
 test("http: a WebSocket sends no further record of a page after its ACL is removed", async () => {

@@ -113,6 +113,7 @@ export function monitoringRoutes(monitoring: Monitoring, logins: Budget) {
           .finally(() => (rendering = null));
         const text = await waitCharged(logins, request, server, rendering);
         const session = findSession(request);
+        session?.checkAccess();
         return session === undefined ? new Response(text, init) : respond(session, text, init);
       },
       {
