@@ -129,6 +129,25 @@ test("revocation: a response that is replaced by a denial releases its result", 
   expect(errorOf(node.responseTo(next))).toBe(NONE);
 });
 
+test.each([
+  ["topic", TOPIC_AUTHORIZATION_FAILED],
+  ["unrelated", NONE],
+] as const)("revocation: ListOffsets is checked again after its lookup (%s ACL)", (acl, code) => {
+  const { node } = start();
+  roundTrip(node, "Produce", 9, produceRequest(batchOf(["a"])));
+  const lookup = node.lookup.bind(node);
+  const queued: Parameters<typeof lookup>[] = [];
+  spyOn(node, "lookup").mockImplementation((...args) => void queued.push(args));
+  const partitions = [{ partitionIndex: 0, timestamp: 0 }];
+  const call = send(node, "ListOffsets", 7, { topics: [{ name: "t", partitions }] });
+  node.runUntilIdle();
+  expect(queued).toHaveLength(1);
+  remove(node, acls[acl]);
+  for (const args of queued) lookup(...args);
+  node.runUntilIdle();
+  expect(errorOf(node.responseTo(call))).toBe(code);
+});
+
 const revocations = {
   ACL: remove,
   user: (node: ScriptedNode) => node.image.users.set({ name: "tenant", credentials: [] }),
