@@ -90,3 +90,12 @@ test("msgpack: well-formed values reach validation", () => {
     }),
   );
 });
+
+test("msgpack: a body with more values than valid records can have is rejected before decoding", () => {
+  const parse = (body: object) => () => parseMsgpackRecords(packr.pack(body), 0);
+  for (const empty of [[], [[]], Buffer.alloc(0)])
+    expect(parse({ value: null, headers: Array(20_000).fill(empty) })).toThrow("not records");
+  const densest = `82a576616c7565c0a768656164657273dc03e8${"81a36b6579a0".repeat(1000)}`;
+  const body = Buffer.from(`81a77265636f726473dc0014${densest.repeat(20)}`, "hex");
+  expect(parseMsgpackRecords(body, 0)).toHaveLength(20);
+});

@@ -41,6 +41,10 @@ const fieldNames = [listSchema, binaryRecordSchema].flatMap(({ properties }) =>
 );
 /** Up to this many are left to validation, which explains them better. */
 const unknownFieldsMax = 16;
+/** Valid records are never denser: the shortest header, `{ key: "" }`, has two values in six bytes. */
+const bytesPerValueMin = 3;
+/** Like `unknownFieldsMax`, for values beyond that density. */
+const extraValuesMax = 1000;
 
 type Kind = "scalar" | "bin" | "str" | "array" | "map";
 
@@ -79,10 +83,12 @@ function isFieldName(body: Buffer, start: number, end: number): boolean {
 
 /**
  * Throws unless the body is exactly one value that is cheap to decode. An unknown map key is not: an
- * integer takes kilobytes, and names can be chosen to collide.
+ * integer takes kilobytes, and names can be chosen to collide. Nor is a long run of empty arrays or
+ * maps, each of which takes about 70 times its one byte.
  */
 function checkTokens(body: Buffer): void {
   let unknownCount = 0;
+  let valuesLeft = body.length / bytesPerValueMin + extraValuesMax;
   let at = 0;
   const skip = (depth: number, isKey: boolean): void => {
     const byte = body[at];
@@ -101,6 +107,8 @@ function checkTokens(body: Buffer): void {
       const name = abbreviate(body.toString("utf8", start, at));
       throw new Problem("validation", `unknown field "${name}" in the body. See /docs.`);
     }
+    if (!isKey && (valuesLeft -= 1) < 0)
+      throw new Problem("validation", "the body has values that are not records. See /docs.");
     if (kind === "array") for (let i = 0; i < length; i += 1) skip(depth + 1, false);
     if (kind === "map") for (let i = 0; i < 2 * length; i += 1) skip(depth + 1, i % 2 === 0);
   };
