@@ -64,6 +64,12 @@ type Candidate = SchemaRequest & {
   readonly unresolved: WeakSet<SchemaVersion>;
 };
 
+export interface Registration {
+  readonly stored: SchemaVersion;
+  /** The soft-deleted versions with the same schema, which are deleted permanently. */
+  readonly replacedVersions: readonly number[];
+}
+
 function notPermitted(message: string): RegistryError {
   return new RegistryError(RegistryCode.notPermitted, message);
 }
@@ -128,7 +134,7 @@ export class SchemaRegistry {
   }
 
   /** Returns the subject's version with this schema, and creates it if there is none. */
-  async register(request: SchemaRequest, writer?: Writer<SchemaVersion>): Promise<SchemaVersion> {
+  async register(request: SchemaRequest, writer?: Writer<Registration>): Promise<SchemaVersion> {
     const current = await this.current();
     checkSubjectName(current, request.subject);
     const candidate = await this.#parse(current, request);
@@ -136,9 +142,17 @@ export class SchemaRegistry {
     const existing =
       request.id === null && (await this.#findVersion(this.store.state, candidate, false));
     if (existing) return existing;
-    const plan = (state: RegistryState, lineage: Lineage) =>
-      this.#planRegister(state, lineage, candidate);
-    return this.store.write(plan, true, writer);
+    let replacedVersions: readonly number[] = [];
+    const plan = async (state: RegistryState, lineage: Lineage): Promise<Plan<Registration>> => {
+      const { changes, result } = await this.#planRegister(state, lineage, candidate);
+      // After an append whose response was lost, the next plan finds nothing left to change.
+      if (changes.length > 0)
+        replacedVersions = changes.flatMap((each) =>
+          each.kind === "schema" && each.value === null ? [each.version] : [],
+        );
+      return { changes, result: { stored: result, replacedVersions } };
+    };
+    return (await this.store.write(plan, true, writer)).stored;
   }
 
   async lookUp(request: SchemaRequest, includeDeleted: boolean): Promise<SchemaVersion> {

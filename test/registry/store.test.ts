@@ -287,6 +287,23 @@ test("registry: a write is authorized after its plan, and recorded if its outcom
   expect(audit).toEqual(["bob false"]);
 });
 
+test.each([false, true])(
+  "registry: a registration is recorded with the versions that it deletes (response lost: %p)",
+  async (losesResponses) => {
+    const registry = new SchemaRegistry(Object.assign(new MemoryLog(), { losesResponses }), run);
+    const request = requestOf("s", source("AVRO", '"int"'));
+    const audit: unknown[] = [];
+    const writer = { ...writerOf("eve"), record: (result: unknown) => void audit.push(result) };
+    await registry.register(request, writer);
+    await registry.deleteSubject("s", false);
+    await registry.register(request, writer);
+    expect(audit).toMatchObject([
+      { stored: { version: 1 }, replacedVersions: [] },
+      { stored: { version: 2 }, replacedVersions: [1] },
+    ]);
+  },
+);
+
 test("registry: an owner's schemas and settings stop at its share, and stored ones always load", async () => {
   const [log, memory] = [new MemoryLog(), new Budget(100_000)];
   const registry = new SchemaRegistry(new RegistryStore(log, memory), run);

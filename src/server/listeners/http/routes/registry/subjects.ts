@@ -8,8 +8,8 @@ import {
   guidOf,
   RegistryCode,
   RegistryError,
-  type SchemaVersion,
 } from "../../../../../registry/contract.ts";
+import type { Registration } from "../../../../../registry/registry.ts";
 import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import { canRead, writerOf } from "../../../../registry/access.ts";
@@ -181,7 +181,12 @@ export function subjectRoutes(gateway: Gateway) {
           session,
           [["Write", subject], ...(request.id === null ? [] : [["AlterConfigs", null] as const])],
           "RegisterSchema",
-          ({ version, id }: SchemaVersion) => ({ subject, version, id }),
+          ({ stored: { version, id }, replacedVersions }: Registration) => ({
+            subject,
+            version,
+            id,
+            ...(replacedVersions.length > 0 && { replacedVersions }),
+          }),
         );
         const stored = await (await registryOf(session)).register(request, writer);
         // Clients cache a schema in this response as theirs, so it is sent only if it adds something.
