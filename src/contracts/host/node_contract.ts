@@ -42,6 +42,8 @@ export interface BatchTracer {
   onAppend(call: Call, slot: Slot, base: Offset): void;
   /** The next message to this follower is that batch. */
   onSend(to: NodeId, slot: Slot, base: Offset): void;
+  /** The message that a follower is handling has this batch, which it may stage in a later step. */
+  onReceive(slot: Slot, base: Offset): void;
   onAcknowledged(from: NodeId, slot: Slot, base: Offset, lastBase: Offset): void;
 }
 

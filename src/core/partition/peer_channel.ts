@@ -80,6 +80,7 @@ export class PeerChannel {
     const slot: Slot | undefined = topic?.slotOf(view.getUint32(envelope.partition, true));
     if (slot === undefined) return null;
     const message = decodeFrame({ header: view, payload }, slot);
+    if (message?.kind === "store") this.#env.effects.tracer?.onReceive(slot, message.base);
     if (message?.kind === "stored")
       this.#env.effects.tracer?.onAcknowledged(from, slot, message.base, message.lastBase);
     if (message === null) return this.#reject("peer-message-malformed", from);

@@ -136,13 +136,17 @@ export class Tracer implements BatchTracer {
     )
       return;
     request.batches += 1;
+    this.#addBatch(slot, base, request.span.spanContext());
+  }
+
+  onReceive(slot: Slot, base: Offset): void {
+    if (this.#frameParent !== undefined && this.#batchCount < openMax)
+      this.#addBatch(slot, base, this.#frameParent);
+  }
+
+  #addBatch(slot: Slot, base: Offset, parent: SpanContext): void {
     this.#batchCount += 1;
-    const batch = {
-      parent: request.span.spanContext(),
-      replicating: new Map(),
-      isStarted: false,
-      ageSeconds: 0,
-    };
+    const batch = { parent, replicating: new Map(), isStarted: false, ageSeconds: 0 };
     this.#batches.set(
       slot,
       (this.#batches.get(slot) ?? new Map<Offset, TracedBatch>()).set(base, batch),
@@ -188,10 +192,11 @@ export class Tracer implements BatchTracer {
 
   onStaged(slot: Slot, base: Offset, position: LogPosition, sync: boolean): void {
     const batch = this.#batches.get(slot)?.get(base);
-    if (batch !== undefined) batch.isStarted = true;
-    const parent = batch?.parent ?? this.#frameParent;
-    if (parent === undefined || this.#writes.size >= openMax) return;
-    const kind = batch === undefined ? SpanKind.SERVER : SpanKind.INTERNAL;
+    if (batch === undefined) return;
+    batch.isStarted = true;
+    if (this.#writes.size >= openMax) return;
+    const { parent } = batch;
+    const kind = parent.isRemote ? SpanKind.SERVER : SpanKind.INTERNAL;
     this.#writes.add({
       span: this.#startSpan(sync ? "fsync" : "write", kind, parent, this.#describe(slot, base)),
       position,
