@@ -4,8 +4,12 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { partitionIndex } from "../../src/base/ids.ts";
 import { Client } from "../../src/client/client.ts";
+import { Connection } from "../../src/client/connection.ts";
 import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
+import { apis } from "../../src/wire/apis.ts";
 import { freePort, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Screen } from "../harness/process/screen.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
@@ -43,6 +47,7 @@ async function restartWith(
   ratio: number,
   endpoint: string,
   protocolOf: (id: number) => string = () => "auto",
+  exportTimeoutMs = 30_000,
 ): Promise<void> {
   await stopAll();
   for (const [id, server] of cluster.servers) {
@@ -55,13 +60,29 @@ async function restartWith(
     server.executable = [
       "/usr/bin/env",
       `OTEL_SERVICE_NAME=node-${id}`,
-      "OTEL_EXPORTER_OTLP_TIMEOUT=3000",
+      `OTEL_EXPORTER_OTLP_TIMEOUT=${exportTimeoutMs}`,
       ...variables,
       ...nodeCommand(),
     ];
     await server.launch();
   }
   await cluster.whenReady();
+  await electPreferredLeader();
+}
+
+/** Otherwise the controller does it about a second after the restart, possibly during a trace. */
+async function electPreferredLeader(): Promise<void> {
+  const options = { clientId: "t", connectTimeoutMs: 30_000, requestTimeoutMs: 30_000, tls: false };
+  const connection = await Connection.open(cluster.server(1).address, options);
+  await until("the preferred replica leads", async () => {
+    const { replicaElectionResults } = await connection.request(apis.ElectLeaders, 1, {
+      electionType: 0,
+      topicPartitions: [{ topic: "t", partitions: [partitionIndex(0)] }],
+      timeoutMs: 10_000,
+    });
+    const code = replicaElectionResults[0]?.partitionResult[0]?.errorCode;
+    return code === ErrorCode.ELECTION_NOT_NEEDED;
+  }).finally(() => connection.close());
 }
 
 /** Sends an untraced record first, which waits for the partition to open on every node. */
@@ -164,9 +185,8 @@ test("tracing: produce, fetch and admin requests continue the client's trace, th
 
 test("tracing: a collector that hangs and then dies does not affect clients", async () => {
   using collector = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data() {} } });
-  await restartWith(1, `http://127.0.0.1:${collector.port}`, (id) =>
-    id === 1 ? "http/protobuf" : "grpc",
-  );
+  const protocolOf = (id: number) => (id === 1 ? "http/protobuf" : "grpc");
+  await restartWith(1, `http://127.0.0.1:${collector.port}`, protocolOf, 3000);
   const records = Array<string>(150).fill("");
   await produce(...records);
   await until("every node reports the failure", () =>
