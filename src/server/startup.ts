@@ -93,6 +93,7 @@ export function open(options: StartOptions, config: Config, control: ControlThre
     loopStats: loopStats?.control ?? null,
     dataActivity: activity,
     dataListeners: acceptGate.shared.memory,
+    memoryLimit: config.memory.limit,
     peers: peersOf(config),
     electionTimeoutMs: config.raft.election_timeout_ms,
     heartbeatMs: config.raft.heartbeat_interval_ms,

@@ -12,6 +12,7 @@ const signatures = {
   setsockopt: { args: ["i32", "i32", "i32", "buffer", "u32"], returns: "i32" },
   fcntl: { args: ["i32", "i32", "i32"], returns: "i32" },
   ioctl: { args: ["i32", "u64", "buffer"], returns: "i32" },
+  poll: { args: ["buffer", "u64", "i32"], returns: "i32" },
   socket: { args: ["i32", "i32", "i32"], returns: "i32" },
   dup3: { args: ["i32", "i32", "i32"], returns: "i32" },
   listen: { args: ["i32", "i32"], returns: "i32" },
@@ -32,7 +33,7 @@ const [unixFamily, datagram, closeOnExec, duplicateCloseOnExec] = [1, 2, 0x80000
 const [deferAccept, unsentLowWatermark] = [9, 25];
 /** Source: FIONREAD in tcp(7). */
 const unreadCount = 0x541b;
-const [epollModify, epollReadable] = [3, 1];
+const [epollModify, epollReadable, pollReadable] = [3, 1, 1];
 /** `epoll_event` is packed only on x64. */
 const epollDataAt = process.arch === "x64" ? 4 : 8;
 const countAt = { acknowledged: 120, received: 128 } as const;
@@ -42,9 +43,15 @@ const [listenState, backlogAt] = [10, 24];
 const unspecifiedAddress = new Uint8Array(16);
 const fallbackTableSize = 65_536;
 
+interface Endpoint {
+  readonly address: string;
+  readonly port: number;
+}
+
 /** A listening socket in an event loop. */
 export interface PolledListener {
   readonly descriptor: number;
+  readonly port: number;
   /** Has no effect once the socket is closed. */
   setAccepting(isAccepting: boolean): void;
 }
@@ -101,7 +108,7 @@ export class TcpSockets {
           if (linkOf(descriptor) === link)
             this.#libc.epoll_ctl(epoll, epollModify, descriptor, event);
         };
-        return { descriptor, setAccepting };
+        return { descriptor, port: this.localPortOf(descriptor), setAccepting };
       });
     });
   }
@@ -171,10 +178,19 @@ export class TcpSockets {
   }
 
   /** Returns null if the IP socket is not connected. */
-  peerOf(descriptor: number): { readonly address: string; readonly port: number } | null {
+  peerOf(descriptor: number): Endpoint | null {
+    return this.#endpointOf(descriptor, "getpeername");
+  }
+
+  /** Returns null if the IP socket is closed. */
+  localAddressOf(descriptor: number): string | null {
+    return this.#endpointOf(descriptor, "getsockname")?.address ?? null;
+  }
+
+  #endpointOf(descriptor: number, call: "getpeername" | "getsockname"): Endpoint | null {
     const result = this.#result;
     this.#length[0] = result.length;
-    if (this.#libc.getpeername(descriptor, result, this.#length) !== 0) return null;
+    if (this.#libc[call](descriptor, result, this.#length) !== 0) return null;
     const port = result.readUInt16BE(2);
     if (result.readUInt16LE(0) === ipv4)
       return { address: `${result[4]}.${result[5]}.${result[6]}.${result[7]}`, port };
@@ -199,8 +215,26 @@ export class TcpSockets {
   /** The received bytes that this process has read. Bytes that arrive during the call lower it. */
   readByteCountOf(descriptor: number): number {
     const received = this.byteCountOf(descriptor, "received");
-    if (this.#libc.ioctl(descriptor, unreadCount, this.#result) !== 0) return 0;
-    return Math.max(0, received - this.#result.readInt32LE(0));
+    return Math.max(0, received - this.unreadByteCountOf(descriptor));
+  }
+
+  /** The received bytes that are still in the kernel. */
+  unreadByteCountOf(descriptor: number): number {
+    const status = this.#libc.ioctl(descriptor, unreadCount, this.#result);
+    return status === 0 ? this.#result.readInt32LE(0) : 0;
+  }
+
+  /** The descriptors that have input, which includes all files. Source: poll(2). */
+  readable(): number[] {
+    const count = Math.min(this.tableSize(), this.#libc.getdtablesize());
+    // Each entry has a descriptor, and then 16 bits each of requested and returned events.
+    const entries = new Int32Array(2 * count).fill(pollReadable);
+    for (let each = 0; each < count; each += 1) entries[2 * each] = each;
+    const found: number[] = [];
+    if (this.#libc.poll(entries, count, 0) <= 0) return found;
+    for (let each = 0; each < count; each += 1)
+      if (((entries[2 * each + 1] ?? 0) >> 16) & pollReadable) found.push(each);
+    return found;
   }
 
   /** Whether the kernel has data that the peer does not take. If not, no write is blocked. */
@@ -241,6 +275,17 @@ export class TcpSockets {
     this.#libc.connect(descriptor, unspecifiedAddress, unspecifiedAddress.length);
     // Without an end of input, the event loop can spin on the hangup.
     this.#libc.shutdown(descriptor, bothDirections);
+  }
+
+  /**
+   * Resets the socket with this cookie, if it still has the descriptor. Its own thread may close and
+   * reuse that at any time, so this works on a duplicate. Has no effect unless a descriptor is free.
+   */
+  resetIf(descriptor: number, cookie: number): void {
+    const duplicate = this.#libc.fcntl(descriptor, duplicateCloseOnExec, 0);
+    if (duplicate < 0) return;
+    if (this.cookieOf(duplicate) === cookie) this.reset(duplicate);
+    this.#libc.close(duplicate);
   }
 }
 

@@ -4,6 +4,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
+import { peakRssBytes } from "../harness/process/proc.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { http2Frame, http2Requests, messageHeader, openWebSocket, rpc } from "./attacks.ts";
@@ -88,5 +89,29 @@ test("memory: small WebSocket messages do not hide an unfinished one", async () 
     expect(socket.destroyed).toBe(false);
   } finally {
     socket.destroy();
+  }
+});
+
+test("memory: input that arrives during a pause cannot exceed the limit in one turn", async () => {
+  const ping = http2Frame(6, 0, 0, Buffer.alloc(8));
+  const pings = Buffer.concat([http2Requests(0, {}), Buffer.alloc(50_000 * ping.length, ping)]);
+  // No address has enough of them to get small receive buffers.
+  const sockets = Array.from({ length: 1200 }, (_, index) =>
+    open(target.http, `127.${1 + (index % 4)}.0.${1 + Math.floor(index / 160)}`).pause(),
+  );
+  try {
+    await Promise.all(sockets.map((socket) => once(socket, "connect")));
+    await until("they are found", async () => (await heldBy("logins", "127.1.0.1")) > 150_000);
+    process.kill(server.pid, "SIGSTOP");
+    try {
+      for (const socket of sockets) socket.write(pings);
+    } finally {
+      process.kill(server.pid, "SIGCONT");
+    }
+    await until("most are evicted", () => sockets.filter((each) => each.destroyed).length > 600);
+    await poolsOf(target);
+    expect(peakRssBytes(server.pid)).toBeLessThan(512e6);
+  } finally {
+    for (const socket of sockets) socket.destroy();
   }
 });

@@ -20,7 +20,7 @@ class AcceptGate {
   /** Call whenever one of their ports has been bound. */
   watch(listeners: readonly PolledListener[]): void {
     this.#listeners = listeners;
-    this.shared.set(listeners.map(({ descriptor }) => descriptor));
+    this.shared.set(listeners);
     if (this.#pauseCount > 0) this.#setAccepting(false);
   }
 

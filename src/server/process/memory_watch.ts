@@ -8,7 +8,12 @@ import { existsSync, openSync, readSync } from "node:fs";
 const growthBytesPerMs = 4_000_000;
 const intervalMs = { min: 2, max: 1000 };
 /** Fractions of the limit. Each remedy needs RSS above its level, and a `step` of growth. */
-const levels = { young: 0.6, full: 0.8, shed: 0.85, step: 0.04 };
+export const memoryLevels = { young: 0.6, full: 0.8, shed: 0.85, reset: 0.87, step: 0.04 };
+
+/** The time until the next sample, if RSS may grow by `headroom` bytes without a remedy. */
+export function msUntilGrown(headroom: number): number {
+  return Math.min(intervalMs.max, Math.max(intervalMs.min, headroom / growthBytesPerMs));
+}
 
 /** Stays open, because Bun opens a file for each sample, and a flood can take every descriptor. */
 const status = existsSync("/proc/self/status") ? openSync("/proc/self/status", "r") : null;
@@ -50,13 +55,12 @@ export class MemoryWatch {
   tick(now: number): void {
     if (now < this.#sampleAt) return;
     const used = this.#rss() / this.#limit;
-    const headroom = (levels.young - used) * this.#limit;
-    this.#sampleAt =
-      now + Math.min(intervalMs.max, Math.max(intervalMs.min, headroom / growthBytesPerMs));
+    const headroom = (memoryLevels.young - used) * this.#limit;
+    this.#sampleAt = now + msUntilGrown(headroom);
     this.#lowest = Math.min(this.#lowest, used);
-    if (headroom > 0 || used < this.#lowest + levels.step) return;
-    this.#remedies.collect(used > levels.full);
+    if (headroom > 0 || used < this.#lowest + memoryLevels.step) return;
+    this.#remedies.collect(used > memoryLevels.full);
     this.#lowest = this.#rss() / this.#limit;
-    if (this.#lowest > levels.shed) this.#remedies.shed();
+    if (this.#lowest > memoryLevels.shed) this.#remedies.shed();
   }
 }

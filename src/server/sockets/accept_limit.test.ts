@@ -69,7 +69,7 @@ test.each([
   ["only grows", (check: number) => check, unchangedChecksMax],
 ])("accept watchdog: suspends a listener whose backlog %s in a long turn", (_, lengthAt, at) => {
   const listeners = new SharedListeners();
-  listeners.set([7]);
+  listeners.set([{ descriptor: 7, port: 1 }]);
   const watchdog = new AcceptWatchdog(listeners.memory);
   let check = 0;
   using _count = spyOn(TcpSockets.prototype, "countWaitingConnections").mockImplementation(() =>

@@ -4,7 +4,7 @@
 // thread interrupts the loops of the HTTP and gRPC listeners. Both work only on Linux.
 
 import { acceptsPerTurnMax } from "../../base/limits.ts";
-import { TcpSockets } from "../../storage/storage.ts";
+import { type PolledListener, TcpSockets } from "../../storage/storage.ts";
 import { descriptorOf } from "./descriptor.ts";
 
 let system: TcpSockets | null = null;
@@ -33,6 +33,7 @@ function endTurn(): void {
 /** `SharedListeners.memory` has a lock, whether the data thread waits for it, and the listeners. */
 const [lockAt, isWantedAt, countAt, descriptorsAt] = [0, 1, 2, 3];
 const sharedListenersMax = 1024;
+const portsAt = descriptorsAt + sharedListenersMax;
 /** Ticks of the data thread until a suspension ends. Other clients' requests need several turns. */
 const restTicks = 3;
 /** A flood can keep a backlog at the same length. After this many checks, a listener is suspended anyway. */
@@ -40,13 +41,17 @@ export const unchangedChecksMax = 50;
 
 /** The data thread's listeners that the control thread may interrupt. */
 export class SharedListeners {
-  readonly memory = new Int32Array(new SharedArrayBuffer(4 * (descriptorsAt + sharedListenersMax)));
+  readonly memory = new Int32Array(new SharedArrayBuffer(4 * (portsAt + sharedListenersMax)));
   #isLocked = false;
 
-  set(descriptors: readonly number[]): void {
+  set(listeners: readonly Pick<PolledListener, "descriptor" | "port">[]): void {
     this.withLock(() => {
-      const shared = descriptors.slice(0, sharedListenersMax);
-      this.memory.set([shared.length, ...shared], countAt);
+      const shared = listeners.slice(0, sharedListenersMax);
+      this.memory.set([shared.length, ...shared.map(({ descriptor }) => descriptor)], countAt);
+      this.memory.set(
+        shared.map(({ port }) => port),
+        portsAt,
+      );
     });
   }
 
@@ -65,6 +70,11 @@ export class SharedListeners {
       Atomics.store(this.memory, lockAt, 0);
     }
   }
+}
+
+/** The ports in the memory of a `SharedListeners`. Unlike a descriptor, a port needs no lock. */
+export function portsOf(memory: Int32Array): Int32Array {
+  return memory.slice(portsAt, portsAt + (memory[countAt] ?? 0)).filter((port) => port > 0);
 }
 
 /** Runs on the control thread. */

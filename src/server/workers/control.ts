@@ -46,6 +46,7 @@ import { PeriodicGc } from "../process/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Activity, StallDetector } from "../process/stall_detector.ts";
 import { Ticker } from "../process/ticker.ts";
+import { InputWatchdog } from "../process/input_watchdog.ts";
 import { AcceptWatchdog } from "../sockets/accept_limit.ts";
 import {
   type DisconnectReason,
@@ -140,11 +141,17 @@ class ControlServer implements ControlEffects, PeerSink {
     });
     this.#loopMonitor = new EventLoopMonitor(start.loopStats);
     const watchdog = new AcceptWatchdog(start.dataListeners);
+    const input = new InputWatchdog(start.dataListeners, start.memoryLimit, (count, address) => {
+      const reason = `${address} had the most HTTP or gRPC connections with unread input when memory was short; send less at once, or raise server.memory_limit`;
+      this.log("warn", "memory-evicted", { count, reason });
+    });
     let isWatching = false;
     this.#ticker = new Ticker(
       (now, intervalMs) => {
         this.#tick(now, intervalMs);
-        isWatching = watchdog.check(f64At(start.dataActivity, Activity.ticks));
+        const dataTicks = f64At(start.dataActivity, Activity.ticks);
+        const isMemoryShort = input.check(now, dataTicks);
+        isWatching = watchdog.check(dataTicks) || isMemoryShort;
       },
       () => isWatching || this.#node.hasPeers || !this.#node.isIdle,
     );

@@ -33,6 +33,8 @@ export interface ControlStart {
   readonly dataActivity: Float64Array;
   /** The memory of the data thread's `SharedListeners`. */
   readonly dataListeners: Int32Array;
+  /** server.memory_limit, in bytes. */
+  readonly memoryLimit: number;
   /** Null if the node has no peer listener. */
   readonly peers: PeerConfig | null;
   readonly electionTimeoutMs: number;

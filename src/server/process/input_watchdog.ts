@@ -1,0 +1,94 @@
+// Keeps one turn of the data thread's event loop from exceeding server.memory_limit (ADR 111). Bun
+// buffers parts of WebSocket messages and acknowledgments of HTTP/2 pings without a callback, and a turn
+// lasts for as long as 1,024 sockets have input. The data thread cannot react before it ends, so the
+// control thread resets connections. It knows no principals, and shares by address. Linux only.
+
+import { unmapAddress } from "../../base/address.ts";
+import { AddressBudget } from "../../base/address_budget.ts";
+import { TcpSockets } from "../../storage/storage.ts";
+import { portsOf } from "../sockets/accept_limit.ts";
+import { memoryLevels, msUntilGrown, residentBytes } from "./memory_watch.ts";
+
+/** The most that Bun buffers for a connection with input, which is one WebSocket message. */
+const connectionBytes = 2 * 1024 * 1024;
+/** However full the node is, this many connections with input stay open. */
+const connectionsMin = 8;
+/** Ordinary requests are smaller, and a receive buffer always holds more. */
+const unreadBytesMin = 8 * 1024;
+/** Longer than the tick interval of an idle thread. Input piles up while the data thread is late. */
+const lateMs = 120;
+/** With memory to spare, a turn could last for seconds. After this growth, few enough sockets remain. */
+const [lateGrowthBytesMax, lateConnectionsMax] = [128 * 1024 * 1024, 512];
+
+export class InputWatchdog {
+  readonly #listeners: Int32Array;
+  readonly #limit: number;
+  readonly #onReset: (count: number, address: string) => void;
+  #system: TcpSockets | null = null;
+  #dataTicks = -1;
+  #tickedAt = 0;
+  #sampleAt = 0;
+  /** Fractions of the limit: in use at the last sample, and before the current growth. */
+  #used = 0;
+  #lowest = 0;
+
+  /**
+   * `listeners` is the memory of the data thread's `SharedListeners`, and `limit` is in bytes. `onReset`
+   * receives the number of connections, and the address or network that lost the last one.
+   */
+  constructor(
+    listeners: Int32Array,
+    limit: number,
+    onReset: (count: number, address: string) => void,
+  ) {
+    this.#listeners = listeners;
+    this.#limit = limit;
+    this.#onReset = onReset;
+  }
+
+  /**
+   * Call at each tick, with monotonic ms and the data thread's tick count. Returns true if it needs
+   * frequent ticks.
+   */
+  check(now: number, dataTicks: number): boolean {
+    const hasTicked = dataTicks !== this.#dataTicks;
+    this.#dataTicks = dataTicks;
+    if (hasTicked) this.#tickedAt = now;
+    const isLate = now - this.#tickedAt > lateMs;
+    if (isLate || now >= this.#sampleAt) this.#sample(now, hasTicked, isLate);
+    return isLate || this.#used > memoryLevels.young;
+  }
+
+  #sample(now: number, hasTicked: boolean, isLate: boolean): void {
+    const { reset, step } = memoryLevels;
+    const used = residentBytes() / this.#limit;
+    this.#used = used;
+    this.#sampleAt = now + msUntilGrown((reset - used) * this.#limit);
+    this.#lowest = isLate || used > reset ? Math.min(this.#lowest, used) : used;
+    if (hasTicked) return;
+    const growth = used - this.#lowest;
+    if (used > reset && growth > step / 4) {
+      const freeBytes = (1 - step - used) * this.#limit;
+      this.#resetExcess(Math.max(connectionsMin, freeBytes / connectionBytes));
+    } else if (growth * this.#limit > lateGrowthBytesMax) this.#resetExcess(lateConnectionsMax);
+  }
+
+  /** Leaves at most `countMax` connections with input, and takes from the addresses with the most. */
+  #resetExcess(countMax: number): void {
+    this.#lowest = this.#used;
+    const ports = portsOf(this.#listeners);
+    const system = ports.length === 0 ? null : (this.#system ??= TcpSockets.open());
+    if (system === null) return;
+    const budget = new AddressBudget(countMax);
+    for (const descriptor of system.readable()) {
+      const cookie = system.cookieOf(descriptor);
+      if (system.unreadByteCountOf(descriptor) < unreadBytesMin) continue;
+      const peer = ports.includes(system.localPortOf(descriptor)) && system.peerOf(descriptor);
+      if (peer)
+        budget
+          .claim(unmapAddress(peer.address), () => system.resetIf(descriptor, cookie))
+          .resize(1);
+    }
+    if (budget.evictions > 0) this.#onReset(budget.evictions, budget.lastEvicted);
+  }
+}
