@@ -66,6 +66,18 @@ test("server: connections from one port to several local addresses do not share 
   expect(output).toBe("");
 });
 
+test("server: a Kafka connection is not taken for one of an HTTP listener with the same port", () => {
+  const output = run(`
+    table.watch(port, { otherHosts: ["127.0.0.2"], requiresLogin: true, connectionBytes: 0 });
+    await open("127.0.0.2");
+    table.scanNow(0);
+    console.log(held.total);
+    await open("127.0.0.1");
+    table.scanNow(0);
+    console.log(held.total, openCount);`);
+  expect(output).toBe("0\n1 2\n");
+});
+
 test("server: the start of a mutual TLS connection stays charged as a chain until it ends", () => {
   const output = run(`
     table.watch(port, { requiresLogin: true, requiresCertificate: true, connectionBytes: 0 });

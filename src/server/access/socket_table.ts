@@ -41,6 +41,8 @@ const controlFrameBytesMax = 1024 * 1024;
 const backlogCount = 4096;
 
 interface Port {
+  /** The IP addresses on which a Kafka or peer listener has the same port. */
+  readonly otherHosts?: readonly string[];
   readonly requiresLogin: boolean;
   readonly requiresCertificate: boolean;
   /** Whether Bun's HTTP server accepts HTTP/2 on it. */
@@ -282,7 +284,8 @@ export class SocketTable {
     if (localPort === 0 && this.#unused.length < burstCount && !system.isOpen(descriptor))
       this.#unused.push(descriptor);
     const port = this.#ports.get(localPort);
-    const peer = port === undefined ? null : system.peerOf(descriptor);
+    const isOther = port?.otherHosts?.some((host) => host === system.localAddressOf(descriptor));
+    const peer = port === undefined || isOther ? null : system.peerOf(descriptor);
     const address = unmapAddress(peer?.address ?? "");
     const key = peer === null ? "" : `${localPort} ${address} ${peer.port}`;
     const previous = this.#byDescriptor.get(descriptor);
