@@ -3,6 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
+import { MarkerSender } from "../../src/core/coordinator/transaction/marker_sender.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
 import {
@@ -293,4 +294,27 @@ test("transaction floods: the markers of inherited transactions do not delay tho
   expect(other.end("abort")).toBe(ErrorCode.NONE);
   cluster.tick(30, 10);
   expect(other.state).toBe("CompleteAbort");
+});
+
+test("transaction floods: prepared transactions of different clients take turns after a failover", () => {
+  const cluster = startCluster(1, { "transaction.state.log.num.partitions": "1" });
+  const node = cluster.node(1);
+  cluster.createTopic("wide", 250);
+  const topics = [{ name: "wide", partitions: Array.from({ length: 250 }, (_, i) => i) }];
+  const producers = Array.from({ length: 16 }, (_, i) => new TestProducer(cluster, 1, `w${i}`));
+  for (const { identity } of producers)
+    begin(node, "AddPartitionsToTxn", 5, { transactions: [{ ...identity, topics }] })();
+  const start = spyOn(MarkerSender.prototype, "start").mockImplementation(() => {});
+  for (const producer of producers) producer.end("abort");
+  const createCall = node.createCall.bind(node);
+  node.createCall = (...call) => ({ ...createCall(...call), principal: "User:other" });
+  const other = new TestProducer(cluster, 1, "other");
+  other.add(0);
+  other.end("abort");
+  start.mockRestore();
+
+  node.node.broker.transactions.resignAll();
+  expect(other.state).toBeDefined();
+  cluster.tick(30, 10);
+  expect([other.state, producers.at(-1)?.state]).toEqual(["CompleteAbort", "PrepareAbort"]);
 });

@@ -15,6 +15,7 @@ const value: Transaction = {
   startedAt: none,
   updatedAt: 5,
   version: 2,
+  ownerHash: -0x12345678,
 };
 const record = encodeTransactionRecord({ id: "tx", value }, 0);
 
@@ -23,11 +24,11 @@ function decode(changes: Partial<NewRecord>) {
   return decodeTransactionRecord(stored);
 }
 
-test("transaction records: the last epoch is stored in a header, which Kafka does not write", () => {
+test("transaction records: the last epoch and the owner are stored in headers, which Kafka does not write", () => {
   expect(decode({})).toEqual({ id: "tx", value });
   expect(decode({ headers: [] })).toEqual({
     id: "tx",
-    value: { ...value, lastProducerEpoch: none },
+    value: { ...value, lastProducerEpoch: none, ownerHash: 0 },
   });
 });
 

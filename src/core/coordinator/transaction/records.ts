@@ -38,6 +38,8 @@ export interface Transaction {
   readonly updatedAt: number;
   /** 2 if the last transaction ended with an epoch bump (KIP-890), otherwise 0. */
   readonly version: number;
+  /** Tells the clients of loaded transactions apart. 0 if the client is unknown. */
+  readonly ownerHash: number;
 }
 
 export interface TransactionRecord {
@@ -51,6 +53,8 @@ export interface TransactionRecord {
  * header keeps the value readable by Kafka's tools.
  */
 const lastEpochHeader = "lastProducerEpoch";
+/** An int32, which is omitted if it is 0. */
+const ownerHeader = "ownerHash";
 
 /** The memory of a transactional id without partitions. */
 export function idBytes(id: string): number {
@@ -103,7 +107,14 @@ export function encodeTransactionRecord(
     clientTransactionVersion: value.version,
   });
   const lastEpoch = Uint8Array.of(value.lastProducerEpoch >> 8, value.lastProducerEpoch);
-  return { key, value: bytes, timestamp, headers: [{ key: lastEpochHeader, value: lastEpoch }] };
+  const headers = [{ key: lastEpochHeader, value: lastEpoch }];
+  const { ownerHash: hash } = value;
+  if (hash !== 0)
+    headers.push({
+      key: ownerHeader,
+      value: Uint8Array.of(hash >> 24, hash >> 16, hash >> 8, hash),
+    });
+  return { key, value: bytes, timestamp, headers };
 }
 
 /** Rejects a malformed record or a future version, because skipping it would lose state. */
@@ -117,6 +128,7 @@ export function decodeTransactionRecord(record: StoredRecord): TransactionRecord
   const state = transactionStates[stored.transactionStatus];
   if (state === undefined || stored.producerId === none) return rejection("version");
   const lastEpoch = record.headers.find((header) => header.key === lastEpochHeader)?.value;
+  const owner = record.headers.find((header) => header.key === ownerHeader)?.value;
   const value: Transaction = {
     state,
     producerId: stored.producerId,
@@ -133,6 +145,7 @@ export function decodeTransactionRecord(record: StoredRecord): TransactionRecord
     startedAt: stored.transactionStartTimestampMs,
     updatedAt: stored.transactionLastUpdateTimestampMs,
     version: stored.clientTransactionVersion,
+    ownerHash: owner?.byteLength === 4 ? viewOf(owner).getInt32(0) : 0,
   };
   return { id: key.transactionalId, value };
 }

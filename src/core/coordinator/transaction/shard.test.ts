@@ -38,7 +38,7 @@ test("transactions: an ongoing or prepared transaction keeps no second copy of i
   const [count, idChars] = [200, 32_000];
   const kept: string[] = [];
   const keep = (id: string) => void kept.push(id);
-  const memory = { admit: () => true, resize: keep, ownerOf: () => "" } as never;
+  const memory = { admit: () => true, resize: keep, writerOf: () => "" } as never;
   const shard = new TransactionShard({ expirationMs: 1, memory, writeMarkers: keep });
   const heapAfter = (run: (operation: Operation, producer: never) => void): number => {
     for (let i = 0; i < count; i += 1) {

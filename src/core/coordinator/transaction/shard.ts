@@ -17,6 +17,7 @@ import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type ProducerId } from "../../../base/ids.ts";
 import { transactionBytesMax } from "../../../base/limits.ts";
+import { crc32c } from "../../../wire/crc32c.ts";
 import type { Producer, ShardOperation } from "../runtime/state_machine.ts";
 import {
   idBytes,
@@ -68,6 +69,7 @@ const sweepIdsPerTick = 1000;
 /** A client can make all its transactions time out at once. This is about 1,000 small ones. */
 const timeoutBytesPerTick = 256 * 1024;
 const rejectionLogIntervalMs = 1000;
+const encoder = new TextEncoder();
 const noPartitions: Transaction["partitions"] = new NameMap();
 
 type State = Transaction["state"];
@@ -223,6 +225,7 @@ export class TransactionShard {
       partitions: noPartitions,
       startedAt: none,
       version: 0,
+      ownerHash: 0,
     });
   }
 
@@ -394,7 +397,10 @@ export class TransactionShard {
 
   #writeMarkers(operation: Operation, id: string, transaction: Transaction): void {
     // Inherited IDs all belong to the node, so one client's markers would delay those of the others.
-    const owner = operation.owner ?? this.#host.memory.ownerOf(id);
+    const owner =
+      operation.owner ??
+      this.#host.memory.writerOf(id) ??
+      `inherited from ${transaction.ownerHash}`;
     operation.afterCommit.push(() => this.#host.writeMarkers(id, transaction, owner));
   }
 
@@ -409,7 +415,9 @@ export class TransactionShard {
   }
 
   #store(operation: Operation, id: string, fields: Omit<Transaction, "updatedAt">): Transaction {
-    const value = { ...fields, updatedAt: operation.wall };
+    const { owner, wall } = operation;
+    const ownerHash = owner === null ? fields.ownerHash : crc32c(encoder.encode(owner)) | 0;
+    const value = { ...fields, ownerHash, updatedAt: wall };
     assertTransition(this.#transactions.get(id), value);
     assert(
       this.#timeouts.has(id) === (value.state === "Ongoing"),
