@@ -15,6 +15,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, ProducerId, Slot } from "../../base/ids.ts";
 import { waiterBytes } from "../../base/limits.ts";
 import { isRejected } from "../../wire/rejection.ts";
+import { transactionOwnerLevel } from "../metadata/metadata.ts";
 import type { Groups } from "./groups.ts";
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
 import { coordinatorCode, type CoordinatorHost } from "./runtime/shard_log.ts";
@@ -103,6 +104,7 @@ export class Transactions extends CoordinatorRuntime<
         new TransactionShard({
           expirationMs: host.image.configs.brokerNumber("transactional.id.expiration.ms"),
           memory,
+          canStoreOwner: () => host.image.featureLevel >= transactionOwnerLevel,
           writeMarkers: (id, transaction, owner) =>
             this.#writeMarkers(slot, id, transaction, owner),
         }),

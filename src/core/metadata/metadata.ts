@@ -97,6 +97,7 @@ export {
   splitCommandLevel,
   shareGroupLevel,
   stripingLevel,
+  transactionOwnerLevel,
 } from "./plan/plan_features.ts";
 export { findIdConflict, validateUnregister } from "./plan/plan_nodes.ts";
 export {

@@ -58,6 +58,8 @@ interface ShardHost {
   /** Kafka: transactional.id.expiration.ms. */
   readonly expirationMs: number;
   readonly memory: ShardMemory;
+  /** Whether the feature level allows `ownerHash` in records. */
+  readonly canStoreOwner?: () => boolean;
   /** Called once a Prepare record is committed. The host calls `complete` when it is done. */
   writeMarkers(id: string, transaction: Transaction, owner: string): void;
 }
@@ -416,7 +418,8 @@ export class TransactionShard {
 
   #store(operation: Operation, id: string, fields: Omit<Transaction, "updatedAt">): Transaction {
     const { owner, wall } = operation;
-    const ownerHash = owner === null ? fields.ownerHash : crc32c(encoder.encode(owner)) | 0;
+    const isStored = owner !== null && this.#host.canStoreOwner?.() === true;
+    const ownerHash = isStored ? crc32c(encoder.encode(owner)) | 0 : fields.ownerHash;
     const value = { ...fields, ownerHash, updatedAt: wall };
     assertTransition(this.#transactions.get(id), value);
     assert(

@@ -46,6 +46,8 @@ export const stripingLevel = 3;
 export const sendWindowLevel = 3;
 /** From this level, all nodes split bulk commands, so the controller rejects one that is far too large. */
 export const splitCommandLevel = 3;
+/** From this level, a record of `__transaction_state` has a header with a hash of its owner. */
+export const transactionOwnerLevel = 3;
 
 export function planFeatures(
   image: MetadataView,
