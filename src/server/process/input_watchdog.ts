@@ -17,8 +17,8 @@ const connectionsMin = 8;
 const unreadBytesMin = 8 * 1024;
 /** Longer than the tick interval of an idle thread. Input piles up while the data thread is late. */
 const lateMs = 120;
-/** With memory to spare, a turn could last for seconds. After this growth, few enough sockets remain. */
-const [lateGrowthBytesMax, lateConnectionsMax] = [128 * 1024 * 1024, 512];
+/** This growth of a late turn starts the resets at the `young` level. So few sockets end the turn. */
+const [lateGrowthBytesMax, lateConnectionsMin] = [128 * 1024 * 1024, 512];
 
 export class InputWatchdog {
   readonly #listeners: Int32Array;
@@ -60,17 +60,19 @@ export class InputWatchdog {
   }
 
   #sample(now: number, hasTicked: boolean, isLate: boolean): void {
-    const { reset, step } = memoryLevels;
+    const { young, reset, step } = memoryLevels;
     const used = residentBytes() / this.#limit;
     this.#used = used;
     this.#sampleAt = now + msUntilGrown((reset - used) * this.#limit);
     this.#lowest = isLate || used > reset ? Math.min(this.#lowest, used) : used;
-    if (hasTicked) return;
+    // A burst of ordinary uploads also makes a long turn, which is harmless with memory to spare.
+    if (hasTicked || used <= young) return;
     const growth = used - this.#lowest;
-    if (used > reset && growth > step / 4) {
-      const freeBytes = (1 - step - used) * this.#limit;
-      this.#resetExcess(Math.max(connectionsMin, freeBytes / connectionBytes));
-    } else if (growth * this.#limit > lateGrowthBytesMax) this.#resetExcess(lateConnectionsMax);
+    const fittingCount = ((1 - step - used) * this.#limit) / connectionBytes;
+    if (used > reset && growth > step / 4)
+      this.#resetExcess(Math.max(connectionsMin, fittingCount));
+    else if (growth * this.#limit > lateGrowthBytesMax)
+      this.#resetExcess(Math.max(lateConnectionsMin, fittingCount));
   }
 
   /** Leaves at most `countMax` connections with input, and takes from the addresses with the most. */
