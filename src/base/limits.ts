@@ -570,6 +570,8 @@ export const peerHandshakeBytesMax = 4 * 1024 * 1024;
 export const acceptsPerTurnMax = 64;
 /** One frame between two nodes: the largest batch, or many smaller messages. */
 export const peerFrameBytesMax = batchBytesMax + 1024 * 1024;
+/** Acknowledgments, pings and cancellations of up to this size can use a send buffer's reserve. */
+export const peerSmallFrameBytesMax = 1024;
 /** Encoded size of a node's groups, and of its transactional ids, because a listing has no pages. */
 export const listingBytesMax = 64 * 1024 * 1024;
 /** Bytes queued for one peer. Further frames are dropped. */

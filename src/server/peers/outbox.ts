@@ -6,7 +6,11 @@
 
 import type { Socket } from "bun";
 import { assert } from "../../base/assert.ts";
-import { peerBacklogBytesMax, peerFrameBytesMax } from "../../base/limits.ts";
+import {
+  peerBacklogBytesMax,
+  peerFrameBytesMax,
+  peerSmallFrameBytesMax,
+} from "../../base/limits.ts";
 import { sendTo } from "../../storage/storage.ts";
 import type { Budget } from "../../base/budget.ts";
 import type { TransportShared } from "./contract.ts";
@@ -19,8 +23,7 @@ const retainedBytesMax = 4 * 1024 * 1024;
 const directWriteBytesMin = 64 * 1024;
 /** A connection may always queue this much. */
 const unchargedBytesMax = 256 * 1024;
-/** Acknowledgments, pings and cancellations can use a reserve once batches have filled the share. */
-const smallFrameBytesMax = 1024;
+/** For small frames, once batches have filled the share. */
 const reserveBytes = 256 * 1024;
 const empty = new Uint8Array(0);
 
@@ -81,7 +84,8 @@ export class Outbox {
         this.#overdraft = { bytes, laterBytes: 0, reserveUsedBytes: 0 };
         return true;
       }
-      if (length > smallFrameBytesMax || overdraft.reserveUsedBytes >= reserveBytes) return false;
+      if (length > peerSmallFrameBytesMax || overdraft.reserveUsedBytes >= reserveBytes)
+        return false;
       overdraft.reserveUsedBytes += bytes;
     }
     overdraft.laterBytes += bytes;

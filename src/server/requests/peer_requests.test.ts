@@ -289,6 +289,34 @@ test("server: responses take turns for a full send buffer", async () => {
   expect([order.indexOf(bob.principal), server.responses.used]).toEqual([1, 0]);
 });
 
+/** Like a full send buffer, whose reserve takes only small frames. */
+function rejectLargeFrames(transport: PeerTransport, method: "send" | "reply"): void {
+  const original = transport[method].bind(transport);
+  spyOn(transport, method).mockImplementation(
+    (to: NodeId, frame: Uint8Array | readonly Uint8Array[]) =>
+      [frame].flat().every(({ length }) => length < 1000) && original(to, frame as never),
+  );
+}
+
+test("server: a small request other than Produce passes its owner's waiting requests", async () => {
+  rejectLargeFrames(client.data.ownerOf("request"), "send");
+  for (const size of [100_000, 1]) void send(produce(new Uint8Array(size)));
+  void client.requests.send(target, { api: "Fetch", caller, body: fetchRequest });
+  await arrived(1);
+  expect(server.received[0]?.request.api).toBe("Fetch");
+});
+
+test("server: an acknowledgment passes its owner's waiting responses", async () => {
+  void client.requests.send(target, { api: "Fetch", caller, body: fetchRequest });
+  const produced = send();
+  await arrived(2);
+  rejectLargeFrames(server.data.ownerOf("request"), "reply");
+  const body = fetchResponseOf(new Uint8Array(100_000));
+  server.received[0]?.complete({ kind: "response", body });
+  server.received[1]?.complete(response(1));
+  expect(await produced).toEqual(response(1));
+});
+
 test("server: other requests take time slices, and their unsent responses are charged", async () => {
   const body = { statesFilter: [], typesFilter: [] };
   const groups = new Array(100).fill({ groupId: "g".repeat(20_000) });

@@ -168,9 +168,10 @@ export class PeerRequests implements PeerSink {
       const entry: PendingRequest = { api, version, complete, cancelSend: null };
       pending.set(id, entry);
       signal?.addEventListener("abort", cancel);
-      if (!unsentRequests.isWaiting(owner) && this.#transmit(node, frame)) return;
-      // Only the request is charged, so its frame is not kept while it waits.
       const bytes = frame.byteLength;
+      const canSkip = unsentRequests.canSkip(owner, bytes, request.api === "Produce");
+      if (canSkip && this.#transmit(node, frame)) return;
+      // Only the request is charged, so its frame is not kept while it waits.
       entry.cancelSend = unsentRequests.add(owner, bytes, () => {
         if (request.caller.identity?.isValid() === false) complete({ kind: "revoked" });
         else if (!this.#transport.hasRoom(node, bytes) || !this.#transmit(node, encodeFrame()))
@@ -323,7 +324,8 @@ export class PeerRequests implements PeerSink {
     // Another user's responses may have filled the buffer. A restarted peer reuses IDs, so a result
     // for a closed connection must not be sent.
     const reply = (): boolean => this.#transport.reply(from, frame);
-    if (!controller.signal.aborted && (unsentResponses.isWaiting(owner) || !reply())) {
+    const canSkip = unsentResponses.canSkip(owner, frame.byteLength);
+    if (!controller.signal.aborted && !(canSkip && reply())) {
       if (chargedBytes === 0) {
         if (isRead && !this.#responses.makeRoom(owner, frame.byteLength))
           [result, frame] = [{ kind: "busy" }, failureFrameOf(id, "busy")];

@@ -1,8 +1,9 @@
 // Frames that wait for room in the send buffer of one peer connection. Their owners take turns, so an
-// owner that keeps the buffer full does not keep out the frames of the others. An owner's frames stay
-// in order. The callers bound their number.
+// owner that keeps the buffer full does not keep out the frames of the others. An owner's waiting
+// frames stay in order. The callers bound their number.
 
 import { FairQueue } from "../../base/fair_queue.ts";
+import { peerSmallFrameBytesMax } from "../../base/limits.ts";
 
 /** How often the first frame is offered to a full send buffer. */
 const retryMs = 5;
@@ -20,9 +21,12 @@ export class SendQueue {
   #turnBytesLeft = turnBytes;
   #isScheduled = false;
 
-  /** If so, the owner's next frame must wait too. */
-  isWaiting(owner: string): boolean {
-    return this.#queue.sizeOf(owner) > 0;
+  /**
+   * Whether a new frame may be offered to the send buffer at once. A small one may pass the owner's
+   * backlog, so that acknowledgments and heartbeats do not wait for megabytes of records.
+   */
+  canSkip(owner: string, bytes: number, isOrdered = false): boolean {
+    return this.#queue.sizeOf(owner) === 0 || (!isOrdered && bytes <= peerSmallFrameBytesMax);
   }
 
   /** Calls `trySend` in the owner's turns until it succeeds. Returns a function that cancels that. */
