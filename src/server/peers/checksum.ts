@@ -1,6 +1,6 @@
 // A CRC-32 at the end of a frame. TCP's own checksum misses too many errors to protect a Raft log.
 
-const checksumBytes = 4;
+export const checksumBytes = 4;
 
 export function appendChecksum(parts: readonly Uint8Array[]): readonly Uint8Array[] {
   const trailer = Buffer.alloc(checksumBytes);

@@ -9,18 +9,25 @@ import type { TCPSocketListener } from "bun";
 import { unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Budget, type Claim } from "../../base/budget.ts";
-import { peerHandshakeBytesMax, peerUnauthenticatedMax } from "../../base/limits.ts";
+import {
+  peerFrameBytesMax,
+  peerHandshakeBytesMax,
+  peerUnauthenticatedMax,
+} from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../sockets/frame_decoder.ts";
 import { listen } from "../sockets/listen.ts";
 import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
-import { appendChecksum, stripChecksum } from "./checksum.ts";
+import { appendChecksum, checksumBytes, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
 import { incompatibility, type Channel, type Identity } from "./handshake.ts";
 import { OutboundConnection, type OutboundOwner } from "./outbound.ts";
 import type { PeerCredentials } from "../config/security.ts";
 
 export type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
+
+/** `send` and `reply` never accept more, so a caller must not wait for room for it. */
+export const payloadBytesMax = peerFrameBytesMax - checksumBytes;
 
 export class PeerTransport implements OutboundOwner, InboundOwner {
   readonly channel: Channel;

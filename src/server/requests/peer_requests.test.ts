@@ -5,7 +5,12 @@ import { complete } from "../../../test/differential/session.ts";
 import { until } from "../../../test/harness/until.ts";
 import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
 import { Budget } from "../../base/budget.ts";
-import { peerBacklogBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
+import {
+  peerBacklogBytesMax,
+  peerFrameBytesMax,
+  peerPingsMissedMax,
+  peerRequestsMax,
+} from "../../base/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
 import { apis } from "../../wire/apis.ts";
 import { defaultOf } from "../../wire/layout.ts";
@@ -131,6 +136,17 @@ test("server: an overlong string fails only its forwarded request or response", 
     kind: "response",
     body: { topics: [], throttleTimeMs: 0, nodeEndpoints },
   });
+  expect(await result).toEqual({ kind: "too-large" });
+});
+
+test("server: a frame that is too large only with its checksum does not block the queue", async () => {
+  const transmit = spyOn(client.data.ownerOf("request"), "send").mockReturnValue(true);
+  // From this size on, the length of the records always takes four bytes.
+  const size = 2 ** 21;
+  void send(produce(new Uint8Array(size)));
+  const headerBytes = Number(transmit.mock.calls[0]?.[1][0]?.length) - size;
+  transmit.mockRestore();
+  const result = send(produce(new Uint8Array(peerFrameBytesMax - headerBytes)));
   expect(await result).toEqual({ kind: "too-large" });
 });
 

@@ -14,7 +14,6 @@ import { assert } from "../../base/assert.ts";
 import { type NodeId, none } from "../../base/ids.ts";
 import {
   gatewayRequestBytes,
-  peerFrameBytesMax,
   peerPingsMissedMax,
   peerRequestsMax,
   retryIntervalMs,
@@ -25,7 +24,7 @@ import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { tryEncode, Writer } from "../../wire/writer.ts";
 import type { TimeSlices } from "../access/time_slices.ts";
-import type { PeerTransport, PeerSink } from "../peers/peers.ts";
+import { payloadBytesMax, type PeerSink, type PeerTransport } from "../peers/peers.ts";
 import { type AcquiredRecords, ForwardedRecords } from "./acquired_records.ts";
 import {
   admitResult,
@@ -154,7 +153,7 @@ export class PeerRequests implements PeerSink {
           recordBytes: request.acquired?.reservedBytes ?? 0,
         });
       const frame = tryEncode(encodeFrame);
-      if (frame === null || frame.byteLength > peerFrameBytesMax)
+      if (frame === null || frame.byteLength > payloadBytesMax)
         return resolve({ kind: "too-large" });
       if (!shares.canCharge(owner, 1)) return resolve({ kind: "busy" });
       const complete = (result: RequestResult, recordBytes = 0): void => {
@@ -429,7 +428,7 @@ function responseFrameOf(
       body: encode(api.response, version, result.body, recordBytes),
     }),
   );
-  return frame === null || frame.byteLength > peerFrameBytesMax
+  return frame === null || frame.byteLength > payloadBytesMax
     ? failureFrameOf(id, "too-large")
     : frame;
 }
