@@ -1,8 +1,11 @@
-// The control thread's decisions, for a data thread that does not tick while its memory grows.
+// The control thread's decisions, for a data thread that does not tick.
 
 import { expect, spyOn, test } from "bun:test";
+import { readSync } from "node:fs";
+import type { Socket } from "bun";
 import { TcpSockets } from "../../storage/storage.ts";
 import { SharedListeners } from "../sockets/accept_limit.ts";
+import { descriptorOf } from "../sockets/descriptor.ts";
 import { InputWatchdog } from "./input_watchdog.ts";
 
 const mebibyte = 1024 * 1024;
@@ -32,3 +35,54 @@ test.each([
     expect(1500 - resets.mock.calls.length).toBe(leftCount);
   },
 );
+
+const input = new Uint8Array(10_000);
+
+/** Returns a listener with 80 connections that have unread input. */
+async function listenWithBacklog() {
+  const accepted: Socket[] = [];
+  const allAccepted = Promise.withResolvers<void>();
+  const open = (socket: Socket): void => {
+    if (accepted.push(socket) === 80) allAccepted.resolve();
+  };
+  const [hostname, socket] = ["127.0.0.1", { data() {} }];
+  const listener = Bun.listen({ hostname, port: 0, socket: { ...socket, open } });
+  const clients = await Promise.all(
+    Array.from({ length: 80 }, () => Bun.connect({ hostname, port: listener.port, socket })),
+  );
+  await allAccepted.promise;
+  return {
+    port: listener.port,
+    fill: () => clients.map((client) => client.write(input)),
+    read(count: number): void {
+      for (const each of accepted.splice(0, count)) readSync(descriptorOf(each), input);
+    },
+    [Symbol.dispose]: () => listener.stop(true),
+  };
+}
+
+test.each([
+  ["reads HTTP input slowly", { http: 4, kafka: 0, isRunning: true }, 44],
+  ["reads HTTP input fast", { http: 12, kafka: 0, isRunning: true }, 0],
+  ["reads mostly Kafka input", { http: 2, kafka: 12, isRunning: true }, 0],
+  ["reads nothing", { http: 0, kafka: 0, isRunning: true }, 0],
+  ["gets no CPU time", { http: 4, kafka: 0, isRunning: false }, 0],
+])("input watchdog: resets in a long turn that %s", async (_, reads, expected) => {
+  using http = await listenWithBacklog();
+  using kafka = await listenWithBacklog();
+  const shared = new SharedListeners();
+  shared.set([{ descriptor: -1, port: http.port }]);
+  let resetCount = 0;
+  const watchdog = new InputWatchdog(shared.memory, 2 ** 40, (count) => (resetCount += count));
+  using usage = spyOn(process, "cpuUsage");
+  http.fill();
+  kafka.fill();
+  watchdog.check(0, 0);
+  for (let now = 200; now <= 500; now += 100) {
+    usage.mockReturnValue({ user: reads.isRunning ? 1000 * now : 0, system: 0 });
+    http.read(reads.http);
+    kafka.read(reads.kafka);
+    watchdog.check(now, 0);
+  }
+  expect(resetCount).toBe(expected);
+});

@@ -1,20 +1,20 @@
 // Keeps one turn of the data thread's event loop from exceeding server.memory_limit (ADR 111). Bun
 // buffers parts of WebSocket messages and acknowledgments of HTTP/2 pings without a callback, and a turn
 // lasts for as long as 1,024 sockets have input. The data thread cannot react before it ends, so the
-// control thread resets connections. It knows no principals, and shares by address. Linux only.
+// control thread resets connections. It does the same if parsing the input takes too long. It knows no
+// principals, and shares by address. Linux only.
 
 import { unmapAddress } from "../../base/address.ts";
 import { AddressBudget } from "../../base/address_budget.ts";
 import { TcpSockets } from "../../storage/storage.ts";
 import { portsOf } from "../sockets/accept_limit.ts";
 import { memoryLevels, msUntilGrown, residentBytes } from "./memory_watch.ts";
+import { ReadMeter, unreadBytesMin } from "./read_meter.ts";
 
 /** The most that Bun buffers for a connection with input, which is one WebSocket message. */
 const connectionBytes = 2 * 1024 * 1024;
 /** However full the node is, this many connections with input stay open. */
 const connectionsMin = 8;
-/** Ordinary requests are smaller, and a receive buffer always holds more. */
-const unreadBytesMin = 8 * 1024;
 /** Longer than the tick interval of an idle thread. Input piles up while the data thread is late. */
 const lateMs = 120;
 /** This growth of a late turn starts the resets at the `young` level. So few sockets end the turn. */
@@ -31,6 +31,8 @@ export class InputWatchdog {
   /** Fractions of the limit: in use at the last sample, and before the current growth. */
   #used = 0;
   #lowest = 0;
+  /** Set while the data thread is late. */
+  #meter: ReadMeter | null = null;
 
   /**
    * `listeners` is the memory of the data thread's `SharedListeners`, and `limit` is in bytes. `onReset`
@@ -56,6 +58,8 @@ export class InputWatchdog {
     if (hasTicked) this.#tickedAt = now;
     const isLate = now - this.#tickedAt > lateMs;
     if (isLate || now >= this.#sampleAt) this.#sample(now, hasTicked, isLate);
+    if (isLate) this.#limitReading(now);
+    else this.#meter = null;
     return isLate || this.#used > memoryLevels.young;
   }
 
@@ -75,11 +79,30 @@ export class InputWatchdog {
       this.#resetExcess(Math.max(lateConnectionsMin, fittingCount));
   }
 
+  #limitReading(now: number): void {
+    if (this.#meter === null) {
+      const ports = portsOf(this.#listeners);
+      const system = this.#systemFor(ports);
+      if (system === null) return;
+      this.#meter = new ReadMeter(system, ports);
+    }
+    const { user, system } = process.cpuUsage();
+    const countMax = this.#meter.check(now, (user + system) / 1000);
+    if (countMax === null) return;
+    // A turn that has outlasted two estimates is being refilled.
+    const readyMax = this.#meter.limitCount > 2 ? lateConnectionsMax : Infinity;
+    this.#resetExcess(Math.max(connectionsMin, Math.min(countMax, readyMax)));
+  }
+
+  #systemFor(ports: Int32Array): TcpSockets | null {
+    return ports.length === 0 ? null : (this.#system ??= TcpSockets.open());
+  }
+
   /** Leaves at most `countMax` connections with input, and takes from the addresses with the most. */
   #resetExcess(countMax: number): void {
     this.#lowest = this.#used;
     const ports = portsOf(this.#listeners);
-    const system = ports.length === 0 ? null : (this.#system ??= TcpSockets.open());
+    const system = this.#systemFor(ports);
     if (system === null) return;
     const budget = new AddressBudget(countMax);
     for (const descriptor of system.readable()) {
@@ -91,6 +114,8 @@ export class InputWatchdog {
           .claim(unmapAddress(peer.address), () => system.resetIf(descriptor, cookie))
           .resize(1);
     }
-    if (budget.evictions > 0) this.#onReset(budget.evictions, budget.lastEvicted);
+    if (budget.evictions === 0) return;
+    this.#meter?.forgetBacklogs();
+    this.#onReset(budget.evictions, budget.lastEvicted);
   }
 }

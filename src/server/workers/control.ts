@@ -142,7 +142,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#loopMonitor = new EventLoopMonitor(start.loopStats);
     const watchdog = new AcceptWatchdog(start.dataListeners);
     const input = new InputWatchdog(start.dataListeners, start.memoryLimit, (count, address) => {
-      const reason = `${address} had the most HTTP or gRPC connections with unread input when memory was short; send less at once, or raise server.memory_limit`;
+      const reason = `${address} had the most HTTP or gRPC connections with unread input when memory was short or reading took too long; send less at once, or raise server.memory_limit`;
       this.log("warn", "memory-evicted", { count, reason });
     });
     let isWatching = false;
