@@ -51,11 +51,7 @@ export class TimeSlices {
    * sliced even for a single owner, because it would also delay replication.
    */
   tryStart(owner: string, isExpensive = false): boolean {
-    if (
-      this.#isTickLate() ||
-      isExpensive ||
-      (owner !== this.#lastOwner && this.#lastOwner !== null)
-    )
+    if (this.isTickLate() || isExpensive || (owner !== this.#lastOwner && this.#lastOwner !== null))
       this.#sharedUntil = this.#host.now() + activeMs;
     this.#lastOwner = owner;
     if (this.#waiting.size === 0 && this.#host.now() >= this.#sharedUntil) return true;
@@ -116,7 +112,8 @@ export class TimeSlices {
     this.#host.defer(endRest, Math.min(ms, restMs.max));
   }
 
-  #isTickLate(): boolean {
+  /** Whether requests have kept the thread from ticking. */
+  isTickLate(): boolean {
     const [tick, now] = [this.#tick, this.#host.now()];
     if (now === tick.now) return this.#clock() - tick.seenAt > lateTickMs;
     tick.now = now;

@@ -8,8 +8,8 @@
 // rest. A client that keeps it up is throttled to one request per millisecond.
 //
 // Reading pauses while the next request has to wait, the connection is at its in-flight limit, the
-// client is not reading responses, the disk is behind, or its owner has used its share of the
-// request memory.
+// client is not reading responses, the disk is behind, its owner has used its share of the request
+// memory, or its owner's reads have made the turn long.
 
 import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
@@ -126,6 +126,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #hasStartedThisTurn = false;
   #isYielding = false;
   #cancelSliceWait: (() => void) | null = null;
+  #cancelReadWait: (() => void) | null = null;
   /** Yields in the current throttling window, and the window's start in monotonic ms. */
   #yieldCount = 0;
   #windowStart = 0;
@@ -342,11 +343,26 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     }, delayMs);
   }
 
+  /** Stops reading until `queue` has a time slice. Bun then skips the socket even in this turn. */
+  deferReading(queue: string): void {
+    if (this.#isClosed || this.#isPaused || this.isHandshaking) return;
+    const { slices } = this.#host;
+    // This schedules the turn that ends the wait.
+    slices.tryStart(queue, true);
+    this.#cancelReadWait = slices.wait(queue, () => {
+      this.#cancelReadWait = null;
+      this.updateReading();
+    });
+    this.#isPaused = true;
+    this.#socket.pause();
+  }
+
   onClose(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.throttle.cancel();
     this.#cancelSliceWait?.();
+    this.#cancelReadWait?.();
     this.#decoder.release();
     this.#chainMemory.resize(0);
     this.#releaseBudgets();
@@ -633,7 +649,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (!this.#isAdmitted) this.#requestMemory.resize(charged);
     else if (charged > 0 || this.#requestMemory.amount > 0)
       hasRoom = this.#budget.update(this, this.#requestMemory, charged, hasFinished);
-    const mustPause = this.#decoder.isPaused || !hasRoom;
+    const mustPause = this.#decoder.isPaused || !hasRoom || this.#cancelReadWait !== null;
     if (this.#isClosed || mustPause === this.#isPaused) return;
     this.#isPaused = mustPause;
     if (this.#isPaused) this.#socket.pause();

@@ -9,6 +9,7 @@ import {
   readBytesMin,
   requestBytesMax,
 } from "../../../base/limits.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import {
   certificateIdentity,
   type PrincipalSource,
@@ -52,6 +53,9 @@ export interface BoundEndpoint {
 
 type ListenSocket = TCPSocketListener<unknown>;
 
+/** How many TLS reads of an owner may follow once a turn is long. */
+const lateReadsMax = 8;
+
 export class KafkaListener {
   readonly #host: Host;
   readonly #pool: AssemblyPool;
@@ -67,6 +71,8 @@ export class KafkaListener {
   #tooLarge: (Fields & { readonly count: number }) | null = null;
   /** By endpoint: one socket per address family. */
   readonly #listeners: ListenSocket[][] = [];
+  /** By `readerOf`, the TLS reads since this turn of the event loop became long. */
+  readonly #lateReads = new NameMap<string, number>();
 
   constructor(host: Host, limits: KafkaLimits) {
     this.#host = host;
@@ -145,6 +151,7 @@ export class KafkaListener {
           const connection = socket.data;
           if (connection === undefined) return;
           connection.onData(chunk);
+          if (tls !== null && host.slices.isTickLate()) this.#countLateRead(connection);
           host.flush();
         },
         drain: (socket) => {
@@ -161,6 +168,21 @@ export class KafkaListener {
         },
       },
     });
+  }
+
+  /** Decrypting one read of tiny TLS records takes about 10 ms, before any time slice applies. */
+  #countLateRead(connection: KafkaConnection): void {
+    if (this.#lateReads.size === 0) this.#host.defer(() => this.#lateReads.clear(), 0);
+    const reader = readerOf(connection);
+    const count = (this.#lateReads.get(reader) ?? 0) + 1;
+    this.#lateReads.set(reader, count);
+    if (count !== lateReadsMax) return;
+    const { logins } = this.#host.budgets;
+    for (const each of this.#connections)
+      if (readerOf(each) === reader)
+        each.deferReading(
+          `reads of ${each.isEstablished ? each.owner : logins.ownerOf(each.peer)}`,
+        );
   }
 
   #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, tls: ServerTls | null): void {
@@ -299,4 +321,9 @@ export class KafkaListener {
     this.#connections.delete(connection);
     this.#host.flush();
   }
+}
+
+/** Connections without a login count together, because each may have another address. */
+function readerOf({ isEstablished, owner }: KafkaConnection): string {
+  return isEstablished ? owner : "";
 }
