@@ -43,6 +43,8 @@ const longTurnMs = 100;
 const burstMax = 8;
 /** How many requests of an owner may start without a time slice once a turn is long. */
 const skippedSlicesMax = 16;
+/** How many WebSockets of an owner may overflow their queues once a turn is long. */
+const overflowsMax = 16;
 /** Work on more bytes than this can take many time slices. */
 const largeWorkBytes = 64 * 1024;
 
@@ -78,6 +80,8 @@ export class Gateway {
   #burstSize = 0;
   /** By owner, the requests that have started without a time slice since this turn became long. */
   readonly #skippedSlices = new NameMap<string, number>();
+  /** By owner, the WebSockets that have overflowed since then. */
+  readonly #overflows = new NameMap<string, number>();
   /** When this turn started its first request, in monotonic ms, and the end of the turn. */
   #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
 
@@ -169,6 +173,18 @@ export class Gateway {
     const count = (this.#skippedSlices.get(owner) ?? 0) + 1;
     this.#skippedSlices.set(owner, count);
     return count <= skippedSlicesMax;
+  }
+
+  /** Call when a WebSocket is closed for its waiting messages. */
+  countOverflow(owner: string): void {
+    if (!this.isTurnLong) return;
+    if (this.#overflows.size === 0) void this.endOfTurn.then(() => this.#overflows.clear());
+    this.#overflows.set(owner, (this.#overflows.get(owner) ?? 0) + 1);
+  }
+
+  /** If so, queueing the owner's messages in this turn would only prolong it and evict others. */
+  isOverflowing(owner: string): boolean {
+    return this.#overflows.size > 0 && (this.#overflows.get(owner) ?? 0) >= overflowsMax;
   }
 
   /**

@@ -73,6 +73,8 @@ const scanner = new JsonScanner(["record"]);
 const messageBytesMax = 2 * jsonBytesMax;
 /** Messages that may wait for a time slice. Bun cannot pause a WebSocket, so one more closes it. */
 const waitingMax = socketProducesMax + 2 * socketSubscriptionsMax;
+/** Replaces it while many sockets of the owner overflow, because filling each queue takes over 1 ms. */
+const waitingInOverflowMax = 32;
 const waitingMessageBytes = 512;
 /** Of a client's frame, with its mask. Source: RFC 6455, 5.2. */
 const frameHeaderBytesMin = 6;
@@ -137,7 +139,7 @@ export class Connection implements Stream {
   constructor(session: Session) {
     this.#session = session;
     this.#input = session.hold("requests", () => this.expire());
-    this.#waiting = session.hold("requests", () => this.expire());
+    this.#waiting = session.hold("requests", () => this.#overflow());
     this.#output = session.hold("responses", () => this.expire());
   }
 
@@ -198,14 +200,22 @@ export class Connection implements Stream {
   onMessage(bytes: Uint8Array): void {
     const end = this.#consumedBytes + frameHeaderBytesMin + bytes.byteLength;
     this.#consumedBytes = Math.max(end, this.#scannedBytes);
-    if (this.#socket === null) return this.#session.gateway.checkMemory();
-    if (this.#waitingMessages.length >= waitingMax) return this.expire();
-    const isFirst = this.#waitingMessages.length === 0;
+    const { gateway, owner } = this.#session;
+    if (this.#socket === null) return gateway.checkMemory();
+    const waitingCount = this.#waitingMessages.length;
+    if (waitingCount >= (gateway.isOverflowing(owner) ? waitingInOverflowMax : waitingMax))
+      return this.#overflow();
+    const isFirst = waitingCount === 0;
     const slice = isFirst ? this.#nextSlice() : null;
     if (isFirst && slice === null) this.#handle(bytes);
     else this.#enqueue(bytes);
     if (slice !== null) void this.#handleWaiting(slice);
     this.#retain(bytes.byteLength);
+  }
+
+  #overflow(): void {
+    this.#session.gateway.countOverflow(this.#session.owner);
+    this.expire();
   }
 
   /** Bun has queued the pong for a ping, whether or not the client reads. */
