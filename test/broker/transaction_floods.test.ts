@@ -231,6 +231,54 @@ test("transaction floods: a request waits for only one transaction to complete",
   expect(responses.filter(([ended]) => ended().errorCode === 0)).toHaveLength(2);
 });
 
+/** Ends a transaction, which stays prepared until the test sets `autoSync` again. */
+function holdPrepared(cluster: ScriptedCluster): TestProducer {
+  const producer = new TestProducer(cluster, 1);
+  expect(producer.commitOffset(1)).toBe(0);
+  producer.coordinator.autoSync = false;
+  begin(producer.coordinator, "EndTxn", 4, { ...producer.identity, committed: false });
+  return producer;
+}
+
+test("transaction floods: requests that resume together copy a limited amount of their transaction", () => {
+  const cluster = startCluster();
+  const names = Array.from({ length: 400 }, (_, i) => `t${i}`);
+  for (const name of names) cluster.createTopic(name, 1);
+  const { coordinator, identity } = holdPrepared(cluster);
+  const add = (added: readonly string[]) => {
+    const topics = added.map((name) => ({ name, partitions: [0] }));
+    const transactions = [{ ...identity, topics }];
+    const response = begin(coordinator, "AddPartitionsToTxn", 5, { transactions });
+    return () =>
+      response().resultsByTransaction[0]?.topicResults[0]?.resultsByPartition[0]
+        ?.partitionErrorCode;
+  };
+  const responses = [add(names.slice(150)), ...names.slice(0, 150).map((name) => add([name]))];
+  coordinator.autoSync = true;
+  expect([...new Set(responses.map((code) => code()))]).toEqual([
+    ErrorCode.NONE,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+  ]);
+  expect(add(names)()).toBe(ErrorCode.NONE);
+});
+
+test("transaction floods: requests that resume together commit a limited number of offsets", () => {
+  const { coordinator, identity } = holdPrepared(startCluster());
+  const partitions = new Array(1000).fill({ committedMetadata: "m".repeat(100) });
+  const commit = () => {
+    const request = { ...identity, groupId: "g", topics: [{ name: "t", partitions }] };
+    const response = begin(coordinator, "TxnOffsetCommit", 5, request);
+    return () => response().topics[0]?.partitions[0]?.errorCode;
+  };
+  const responses = Array.from({ length: 25 }, commit);
+  coordinator.autoSync = true;
+  expect([...new Set(responses.map((code) => code()))]).toEqual([
+    ErrorCode.NONE,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+  ]);
+  expect(commit()()).toBe(ErrorCode.NONE);
+});
+
 test("transaction floods: transactions that time out together are aborted over several ticks", () => {
   const cluster = startCluster();
   const ids = Array.from({ length: 9 }, (_, i) => `${i}`.repeat(30_000));

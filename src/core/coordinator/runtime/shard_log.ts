@@ -67,6 +67,8 @@ interface Append {
   /** Null once it is staged. Until then it is charged to the replication pool here. */
   batch: Uint8Array | null;
   readonly owner: string;
+  /** What it counts for in the backlog. */
+  readonly backlogBytes: number;
   readonly count: number;
   readonly isTransactional: boolean;
   readonly replies: Reply[];
@@ -347,21 +349,23 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   /** Splits the records into batches and queues them. */
-  #append({ records, wall, producer }: ShardOperation<R, E>, owner: string): void {
+  #append({ records, wall, producer, builtBytes }: ShardOperation<R, E>, owner: string): void {
     const isTransactional = producer !== null;
     const options = isTransactional
       ? { ...producer, baseSequence: 0, attributes: Attribute.transactional }
       : {};
     let batch: NewRecord[] = [];
     let bytes = 0;
-    const close = (): void => {
+    const close = (extraBytes = 0): void => {
       const built = buildBatch(batch, options);
-      this.#backlog.add(owner, built.byteLength);
+      const backlogBytes = built.byteLength + extraBytes;
+      this.#backlog.add(owner, backlogBytes);
       this.#countAppends(owner, 1);
       this.#host.budgets.replication.charge(owner, built.byteLength);
       this.#appends.push({
         batch: built,
         owner,
+        backlogBytes,
         count: batch.length,
         isTransactional,
         replies: [],
@@ -376,7 +380,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       batch.push(encoded);
       bytes += size;
     }
-    if (batch.length > 0) close();
+    if (batch.length > 0) close(builtBytes);
   }
 
   #countAppends(owner: string, delta: 1 | -1): void {
@@ -390,13 +394,13 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     while (this.#staged < this.#appends.length) {
       const next = this.#appends[this.#staged];
       assert(next !== undefined && next.batch !== null, "an unstaged batch is queued");
-      const { batch, count, owner } = next;
+      const { batch, count, owner, backlogBytes } = next;
       const { partitions, budgets } = this.#host;
       if (partitions.checkAppend(this.slot, batch.byteLength) !== ErrorCode.NONE)
         return this.#onBlocked();
       next.batch = null;
       budgets.replication.charge(owner, -batch.byteLength);
-      const waiter = this.#waiterOf(owner, batch.byteLength);
+      const waiter = this.#waiterOf(owner, backlogBytes);
       if (next.isTransactional)
         partitions.transactions.append(this.slot, batch, count, waiter, owner);
       else partitions.append(this.slot, batch, count, -1, waiter, count, owner);
@@ -452,9 +456,9 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#state = "closed";
     this.#shard = null;
     this.#memory.clear();
-    for (const { batch, owner } of this.#appends) {
+    for (const { batch, owner, backlogBytes } of this.#appends) {
       if (batch === null) continue;
-      this.#backlog.remove(owner, batch.byteLength);
+      this.#backlog.remove(owner, backlogBytes);
       this.#host.budgets.replication.charge(owner, -batch.byteLength);
     }
     this.#appends = [];

@@ -79,6 +79,11 @@ export class ShardOperation<R, E extends ShardEvent> {
   producer: Producer | null = null;
   /** Who is charged for the memory that the operation adds. Null for the coordinator itself. */
   owner: string | null = null;
+  /**
+   * The memory of state that takes far longer to build than its records suggest. It counts toward the
+   * owner's backlog, which is the only limit on requests that resume together, outside the time slices.
+   */
+  builtBytes = 0;
 
   constructor(now: number, wall: number) {
     this.now = now;

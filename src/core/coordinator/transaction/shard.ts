@@ -272,6 +272,7 @@ export class TransactionShard {
       this.#logRejection(operation, id, remedy);
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     }
+    operation.builtBytes = transactionBytes(id, current) - idBytes(id);
     const partitions = new NameMap(current.partitions);
     for (const { topic, ids } of missing)
       partitions.set(topic, new NameSet([...(partitions.get(topic) ?? []), ...ids]));
