@@ -3,6 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
+import { resumedPerTickMax } from "../../src/core/broker/transactional_batches.ts";
 import { MarkerSender } from "../../src/core/coordinator/transaction/marker_sender.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
@@ -37,6 +38,25 @@ test("transaction floods: batches behind a failed verification share its result"
   expect(flood(producer, 11, 20_000)).toEqual([ErrorCode.TRANSACTION_ABORTABLE]);
   expect(verify).toHaveBeenCalledTimes(2);
   expect(budgets.replication.used).toBe(0);
+});
+
+test("transaction floods: batches behind a verification are appended over several ticks", () => {
+  const producer = new TestProducer(startCluster(), 2);
+  const { coordinator, identity } = producer;
+  const count = resumedPerTickMax + 1000;
+  const partitions = Array.from({ length: count }, (_, i) => ({
+    index: i % 3,
+    records: batchOf(["v"], {
+      ...identity,
+      baseSequence: Math.floor(i / 3),
+      attributes: Attribute.transactional,
+    }),
+  }));
+  const append = spyOn(coordinator.node.broker.partitions, "append");
+  const request = { ...identity, acks: -1, timeoutMs: 30_000, topics: [{ name: "t", partitions }] };
+  const response = begin(coordinator, "Produce", 12, request);
+  expect(append.mock.calls.length).toBeWithin(resumedPerTickMax, resumedPerTickMax + 10);
+  expect(response().topics[0]?.partitions.filter(({ errorCode }) => errorCode !== 0)).toEqual([]);
 });
 
 test("transaction floods: batches that wait for a verification are charged", () => {

@@ -253,6 +253,7 @@ export class Broker implements Environment, PartitionListener {
     this.fetches.tick(now);
     this.groups.tick(now);
     this.transactions.tick(now);
+    this.transactionalBatches.tick();
   }
 
   #applyMetadata(batches: Uint8Array): void {

@@ -6,6 +6,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
 import { NameMap } from "../../base/name_map.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
+import type { ClusterImage, Topic } from "../metadata/metadata.ts";
 import type { Partitions } from "../partition/partition.ts";
 
 interface Producer {
@@ -24,9 +25,13 @@ type Admission = [
 ];
 
 interface AdmissionHost {
+  readonly image: ClusterImage;
   readonly partitions: Partitions;
   readonly transactions: { verify(...admission: Admission): void };
 }
+
+/** One verification can resume the batches of many requests, outside their owner's time slices. */
+export const resumedPerTickMax = 5000;
 
 export class TransactionalBatches {
   readonly #host: AdmissionHost;
@@ -35,6 +40,8 @@ export class TransactionalBatches {
    * `keyOf`. The first batch of a queue is being checked.
    */
   readonly #queues = new NameMap<string, Map<string, Admission[]>>();
+  /** By owner: the batches that have resumed in this tick, and the queues that wait for a later one. */
+  readonly #turns = new NameMap<string, { count: number; readonly waiting: (() => void)[] }>();
 
   constructor(host: AdmissionHost) {
     this.#host = host;
@@ -57,14 +64,33 @@ export class TransactionalBatches {
     if (queue !== undefined) return void queue.push(admission);
     const created = [admission];
     this.#queues.set(transactionalId, queues.set(key, created));
-    run(this.#drain(created), () => {
+    run(this.#drain(created, this.#host.image.slotTopic(slot)), () => {
       queues.delete(key);
       if (queues.size === 0) this.#queues.delete(transactionalId);
     });
   }
 
-  *#drain(queue: Admission[]): Steps {
+  tick(): void {
+    for (const [owner, turn] of this.#turns) {
+      turn.count = 0;
+      if (turn.waiting.length === 0) this.#turns.delete(owner);
+      while (turn.count < resumedPerTickMax && turn.waiting.length > 0) turn.waiting.shift()?.();
+    }
+  }
+
+  /** Counts a batch that has waited behind another. Returns true if it has waited for a tick too. */
+  *#awaitTurn(owner: string): Steps<boolean> {
+    const turn = this.#turns.get(owner) ?? { count: 0, waiting: [] };
+    this.#turns.set(owner, turn);
+    const mustWait = turn.count >= resumedPerTickMax;
+    if (mustWait) yield (resume) => void turn.waiting.push(resume);
+    turn.count += 1;
+    return mustWait;
+  }
+
+  *#drain(queue: Admission[], topic: Topic | undefined): Steps {
     const { transactions } = this.#host.partitions;
+    let isFirst = true;
     while (queue.length > 0) {
       /**
        * Holds for every batch that was queued before it was requested, which saves their round trips. A
@@ -75,6 +101,18 @@ export class TransactionalBatches {
         | undefined;
       for (const [slot, producer, mode, then] of queue.splice(0)) {
         const { producerId, producerEpoch: epoch } = producer;
+        if (
+          !isFirst &&
+          (yield* this.#awaitTurn(producer.owner)) &&
+          verified?.code === ErrorCode.NONE
+        )
+          verified = undefined;
+        isFirst = false;
+        // Another topic can get the slot while the batch waits.
+        if (this.#host.image.slotTopic(slot) !== topic) {
+          then(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+          continue;
+        }
         let code: number = ErrorCode.NONE;
         if (verified?.code !== ErrorCode.NONE || !transactions.isReady(slot)) {
           if (verified?.code === ErrorCode.NONE) verified = undefined;
