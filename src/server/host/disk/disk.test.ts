@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
+import { until } from "../../../../test/harness/until.ts";
 import { Budget } from "../../../base/budget.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import {
@@ -23,6 +24,8 @@ import type { Input, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { Directory, resolveLibrary } from "../../../storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../../wire/batch.ts";
 import { buildBatch, readBatch } from "../../../wire/records.ts";
+import { executeTask } from "../../validation/batch_tasks.ts";
+import * as scheduler from "../../validation/task_scheduler.ts";
 import { Disk, type Reader } from "./disk.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "pyralog-disk-"));
@@ -155,6 +158,29 @@ test("server: a lookup returns only the matching record of a compressed batch", 
   expect(new Set(found.map((input) => input.request)).size).toBe(lookupCount);
   for (const { outcome } of found)
     expect(readBatch(outcome.records)).toMatchObject([{ offset: 5, timestamp: 5 }]);
+});
+
+test("server: an owner's large batches wait for a worker one at a time", async () => {
+  const slot = openPartition(42);
+  const batch = buildBatch([{ key: null, value: new Uint8Array(15_000_000), timestamp: 5 }]);
+  const append = () =>
+    disk.replicas.append(slot, leaderEpoch(0), offset(0), 1, offset(0), false, batch);
+  await until("the batch is staged", () => append() !== null);
+  const worker = Promise.withResolvers<void>();
+  using tasks = spyOn(scheduler, "runOnWorker").mockImplementation((task) =>
+    worker.promise.then(() => executeTask(task, Infinity)),
+  );
+  using reads = spyOn(directory.log, "takeSlot");
+  inputs = [];
+  const owners = ["flood", "flood", "flood", "other"];
+  for (const [request, owner] of owners.entries())
+    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(1), owner);
+  await until("each lookup has found the batch", () => reads.mock.calls.length >= owners.length);
+  const waiting = tasks.mock.calls.map(([, owner]) => owner);
+  worker.resolve();
+  await until("the lookups have ended", () => countOutcomes("ok") === owners.length);
+  expect(waiting).toBeArrayOfSize(2);
+  expect(waiting).toContain("other");
 });
 
 test("server: pages of headers shrink with the number of reads in flight", async () => {

@@ -2,6 +2,7 @@
 // into inputs. Data that is still in the staging ring is read synchronously. All other reads go to
 // the reader threads and complete in a later `poll`.
 
+import { freeBuffer } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { Budget } from "../../../base/budget.ts";
 import { FairQueue } from "../../../base/fair_queue.ts";
@@ -46,6 +47,10 @@ const readBufferBytes = 2 * 1024 * 1024;
 const largeBufferMs = 10_000;
 /** The other slots are released at once, so that a read with many parts always makes progress. */
 const heldSlotsFraction = 13 / 16;
+/** A lookup can keep its slot for many steps, so an owner leaves half of them to the others. */
+const lookupShare = concurrentLookupsMax / 2;
+/** A lookup counts once for this much of its batch, up to `lookupShare`. */
+const bytesPerLookup = 2 * 1024 * 1024;
 
 /** The client that a read is for. */
 export interface Reader {
@@ -95,7 +100,11 @@ type RequestQueue = FairQueue<string | undefined, QueuedRequest>;
 type PendingLookup = Omit<LookupTask, "batch"> & {
   readonly slot: Slot;
   readonly request: number;
+  readonly from: Offset;
+  readonly limit: Offset;
   readonly owner: string | undefined;
+  /** Its charge in `#lookupsInFlight`. It is 1 until a read has shown the size of the batch. */
+  readonly weight: number;
 };
 
 export interface DiskSink {
@@ -281,8 +290,13 @@ export class Disk {
     limit: Offset,
     owner?: string,
   ): void {
+    this.#submitLookup({ kind: "lookup", slot, request, by, value, from, limit, owner, weight: 1 });
+  }
+
+  #submitLookup(lookup: PendingLookup): void {
+    const { slot, by, value, from, limit } = lookup;
     const stream = this.#streams.of(slot);
-    this.#submit({ kind: "lookup", slot, request, by, value, from, owner }, (id) =>
+    this.#submit(lookup, (id) =>
       this.#store.lookupAsync(id, stream, by === "timestamp" ? 0 : 1, value, from, limit),
     );
   }
@@ -456,11 +470,7 @@ export class Disk {
   /** Returns false if all reader slots are busy or a lookup limit is reached. */
   #trySubmit(pending: PendingRequest, submit: (request: number) => number): boolean {
     const isLookup = pending.kind === "lookup";
-    if (
-      isLookup &&
-      (this.#lookupsInFlight.used >= concurrentLookupsMax || this.#isAtLookupShare(pending.owner))
-    )
-      return false;
+    if (isLookup && !this.#canStartLookup(pending.owner)) return false;
     const id = this.#nextRequest;
     const status = submit(id);
     if (status === Status.busy) return false;
@@ -468,14 +478,18 @@ export class Disk {
     if (status !== Status.ok) this.#finish(pending, readStatus(status), noBytes, null);
     else {
       this.#pending.set(id, pending);
-      if (isLookup) this.#lookupsInFlight.charge(pending.owner ?? nodeOwner, 1);
+      if (isLookup) this.#lookupsInFlight.charge(pending.owner ?? nodeOwner, pending.weight);
     }
     return true;
   }
 
-  /** A lookup can keep its slot for many steps, so an owner leaves half of them to the others. */
+  /** Ignores the lookup's own weight, so that a large one does not wait for all others to end. */
+  #canStartLookup(owner: string | undefined): boolean {
+    return this.#lookupsInFlight.used < concurrentLookupsMax && !this.#isAtLookupShare(owner);
+  }
+
   #isAtLookupShare(owner: string | undefined): boolean {
-    return this.#lookupsInFlight.heldBy(owner ?? nodeOwner) >= concurrentLookupsMax / 2;
+    return this.#lookupsInFlight.heldBy(owner ?? nodeOwner) >= lookupShare;
   }
 
   /** The request whose turn it is. Lookups of an owner that is at its share let the others pass. */
@@ -550,6 +564,10 @@ export class Disk {
     this.#pending.delete(completion.request);
     const isStale = this.#streams.slotOf(completion.stream) !== pending.slot;
     const status = isStale ? "failed" : readStatus(completion.status);
+    if (pending.kind === "lookup") {
+      this.#lookupsInFlight.charge(pending.owner ?? nodeOwner, -pending.weight);
+      if (status === "ok" && completion.bytes > 0) return this.#onBatchFound(pending, completion);
+    }
     // Records stay in their slot until the whole read is consumed, which saves a copy.
     const canHold =
       this.#heldSlotCount < this.#store.readSlots * heldSlotsFraction &&
@@ -562,18 +580,29 @@ export class Disk {
     const data = this.#store.takeSlot(completion.slot, completion.bytes);
     const bytes = status === "ok" ? data : noBytes;
     if (pending.kind === "read") pending.job.charge(bytes.byteLength);
-    if (pending.kind === "lookup") {
-      if (bytes.byteLength > 0) return void this.#searchBatch(pending, bytes);
-      this.#lookupsInFlight.charge(pending.owner ?? nodeOwner, -1);
-    }
     this.#finish(pending, status, bytes, completion);
+  }
+
+  /**
+   * A batch can wait long for a worker. If a large one could not start now, it stays on disk, and the
+   * lookup queues again with its weight.
+   */
+  #onBatchFound(pending: PendingLookup, { slot, bytes }: Completion): void {
+    const weight = Math.min(lookupShare, Math.ceil(bytes / bytesPerLookup));
+    const lookup = { ...pending, weight };
+    if (weight <= pending.weight || this.#canStartLookup(pending.owner))
+      return void this.#searchBatch(lookup, this.#store.takeSlot(slot, bytes));
+    this.#store.takeSlot(slot, 0);
+    this.#submitLookup(lookup);
   }
 
   /** Finishes a lookup with only the matching record, since the batch may decompress to megabytes. */
   async #searchBatch(lookup: PendingLookup, batch: Uint8Array): Promise<void> {
     const task = { ...lookup, batch };
+    this.#lookupsInFlight.charge(lookup.owner ?? nodeOwner, lookup.weight);
     const result = await (tryInline(task) ?? runOnWorker(task, lookup.owner));
-    this.#lookupsInFlight.charge(lookup.owner ?? nodeOwner, -1);
+    freeBuffer(batch);
+    this.#lookupsInFlight.charge(lookup.owner ?? nodeOwner, -lookup.weight);
     if (result === "malformed") this.#finish(lookup, "corrupt", noBytes, null);
     else if (result === "too-large") this.#finish(lookup, "failed", noBytes, null);
     else this.#finish(lookup, "ok", result.batch, null);
