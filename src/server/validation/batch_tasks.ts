@@ -12,7 +12,12 @@ import { type RecordRules, validateRecords } from "../../wire/record_validation.
 import { findRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { collectSchemaIds, type SchemaIds } from "../../wire/schema_ids.ts";
-import { convertRecords, type DecompressError, decompressRecords } from "./compression.ts";
+import {
+  convertRecords,
+  type DecompressError,
+  decompressRecords,
+  freeOutput,
+} from "./compression.ts";
 
 /** Validates a produced batch and converts it to `codec`. */
 export interface ValidateTask {
@@ -77,8 +82,11 @@ export function executeTask(task: BatchTask, bytesMax: number): TaskResult {
   switch (task.kind) {
     case "validate":
       return validate(task, records);
-    case "lookup":
-      return lookUp(task, records);
+    case "lookup": {
+      const result = lookUp(task, records);
+      freeOutput(records, task.batch);
+      return result;
+    }
     case "page":
       return readPage(task, records);
   }

@@ -9,6 +9,7 @@ import {
   zstdCompressSync,
   zstdDecompressSync,
 } from "node:zlib";
+import { freeBuffer } from "../../base/arrays.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { inlineBatchBytesMax } from "../../base/limits.ts";
 import { nativeCompress, nativeDecompress } from "../../storage/storage.ts";
@@ -74,14 +75,18 @@ export function compressRecords(
   level: number,
   zlibOptions: { readonly maxOutputLength?: number } = {},
 ): Uint8Array {
+  // Many small chunks would stay as garbage beside their copy. Unused pages take no memory.
+  const isLarge = records.length > inlineBatchBytesMax;
+  const chunkSize = isLarge ? Math.ceil(1.25 * records.length) : constants.Z_DEFAULT_CHUNK;
+  const options = { ...zlibOptions, chunkSize };
   switch (codec) {
     case Codec.none:
       return records;
     case Codec.gzip:
-      return gzipSync(records, { ...zlibOptions, level: Math.min(level, levelsMax.gzip) });
+      return gzipSync(records, { ...options, level: Math.min(level, levelsMax.gzip) });
     case Codec.zstd:
       return zstdCompressSync(records, {
-        ...zlibOptions,
+        ...options,
         params: { [constants.ZSTD_c_compressionLevel]: Math.min(level, levelsMax.zstd) },
       });
     default:
@@ -117,6 +122,14 @@ export function decompressRecords(
   if (typeof records === "string") garbageBytes += bytesMax;
   else if (records.buffer !== scratch?.buffer) garbageBytes += records.length;
   return records;
+}
+
+/**
+ * Frees a large result of `decompressRecords` or `compressRecords`, unless it is part of their `input`.
+ * Several threads work on large batches, and none of them should hold a copy that it no longer needs.
+ */
+export function freeOutput(output: Uint8Array, input: Uint8Array): void {
+  if (output.length > inlineBatchBytesMax && output.buffer !== input.buffer) freeBuffer(output);
 }
 
 function decompress(batch: Uint8Array, bytesMax: number): Uint8Array | DecompressError {

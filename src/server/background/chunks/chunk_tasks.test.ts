@@ -29,6 +29,7 @@ import {
   readRecords,
   type StoredRecord,
 } from "../../../wire/records.ts";
+import * as compression from "../../validation/compression.ts";
 import { compressRecords, decompressRecords } from "../../validation/compression.ts";
 import { ChunkDirectory } from "./chunk_files.ts";
 import { chunkFileName, ChunkWriter } from "./chunk_format.ts";
@@ -580,6 +581,22 @@ test("chunk tasks: large buffers are freed, not left to the garbage collector", 
   ].map(({ buffer }) => buffer as ArrayBuffer);
   expect(buffers.filter(({ byteLength }) => byteLength > 1e6)).toHaveLength(0);
   expect(buffers.filter(({ detached }) => detached)).toHaveLength(5);
+});
+
+test("chunk tasks: a pass and a lookup free the large records that they decompress and compress", () => {
+  const value = randomBytes(2e6).toString("base64");
+  const plain = buildBatch([record("a", "v"), record("b", value)]);
+  const section = zstdCompressSync(plain.subarray(batchHeaderBytes));
+  using decompressed = spyOn(compression, "decompressRecords");
+  using compressed = spyOn(compression, "compressRecords");
+  const { output } = clean([replaceRecords(plain, section, Codec.zstd), single(2, "a", "v")]);
+  expect(baseOffsets(read({ kind: "timestamp", from: 0, value: 1 }))).toEqual([0]);
+  const buffers = [...decompressed.mock.results, ...compressed.mock.results].map(
+    (result) => (result.value as Uint8Array).buffer as ArrayBuffer,
+  );
+  // Those of the map, the filter, its compression, the check of that, and the lookup.
+  expect(buffers.filter(({ detached }) => detached)).toHaveLength(5);
+  expect(decode(output).map(({ offset }) => offset)).toEqual([1, 2]);
 });
 
 test("chunk workers: the batches of a task are freed when it ends", async () => {

@@ -29,6 +29,7 @@ import {
   decompressReasons,
   decompressRecords,
   fastLevelOf,
+  freeOutput,
 } from "../../validation/compression.ts";
 import { ChunkFailure } from "./chunk_format.ts";
 import { KeyMap, keyMapCapacity } from "./key_map.ts";
@@ -122,6 +123,7 @@ export class RecordFilter {
       const offset = base + i32At(found, at + 2);
       this.#superseded.add(this.#keys.set(records, i32At(found, at), i32At(found, at + 1), offset));
     }
+    freeOutput(records, batch);
     return "mapped";
   }
 
@@ -216,6 +218,7 @@ export class RecordFilter {
       fields.lastOffsetDelta = cursor.offsetDelta;
       fields.maxTimestamp = Math.max(fields.maxTimestamp, cursor.timestamp);
     }
+    freeOutput(records, batch);
     if (cursor.isMalformed || !Number.isSafeInteger(fields.maxTimestamp)) return "malformed";
     if (fields.count === 0) return null;
     if (fields.count === cursor.count) return { batch, isReadable: true };
@@ -228,6 +231,7 @@ export class RecordFilter {
         `the batch at offset ${base} would exceed ${batchBytesMax} bytes when it is compressed again; remove it with "pyralog topic trim"`,
       );
     const rebuilt = replaceRecords(batch, section, codec, { ...fields, checksum: nativeCrc32c });
+    freeOutput(section, survivors);
     if (codec !== Codec.none) verifyRoundTrip(rebuilt, survivors);
     return { batch: rebuilt, isReadable: true };
   }
@@ -322,4 +326,5 @@ function verifyRoundTrip(batch: Uint8Array, records: Uint8Array): void {
       "failed",
       "a compressed batch does not match its input; report this bug",
     );
+  freeOutput(restored, batch);
 }
