@@ -23,7 +23,7 @@ export interface Attack {
 }
 
 const megabyte = 1_000_000;
-const zeros = Buffer.alloc(20 * megabyte);
+const zeros = Buffer.alloc(14 * megabyte);
 const allPartitions = Array.from({ length: partitions }, (_, index) => index);
 
 function once<T>(create: () => T): () => T {

@@ -84,13 +84,16 @@ export function planMemory(
   return { limit, staging, readSlots, activeIndex: Math.floor(limit / 36), pools };
 }
 
-/** A larger request could hold a batch that fits in no owner's share of the response memory. */
+/**
+ * This also bounds a new batch. Storage, lookups, compaction and tiered storage each hold a few copies of
+ * one outside the pools, about 14 in all, which would exceed the memory limit with a larger batch.
+ */
 export function largestRequestOf({
   pools,
 }: {
   readonly pools: Pick<MemoryPlan["pools"], "requests" | "responses">;
 }): number {
-  return Math.floor(0.75 * Math.min(pools.requests, pools.responses));
+  return Math.floor(Math.min(pools.requests, pools.responses) / 2);
 }
 
 /**

@@ -36,5 +36,5 @@ test("request elements: the limit follows the cluster's size and the memory limi
 test("request elements: a Produce request has fewer, above all if its bytes fill the pool", () => {
   expect(limitOf("Produce", 2 ** 33, 0, 0)).toBe(20_000);
   const bytes = largestRequestOf(planMemory(2 ** 29));
-  expect(limitOf("Produce", 2 ** 29, 1, 20_000, bytes)).toBeWithin(6000, 7000);
+  expect(limitOf("Produce", 2 ** 29, 1, 20_000, bytes)).toBeWithin(37_000, 38_000);
 });
