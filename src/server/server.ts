@@ -29,6 +29,7 @@ import { Disk } from "./host/disk/disk.ts";
 import { ExitCode, FatalError } from "./process/exit.ts";
 import { attachSupervisor } from "./process/supervisor.ts";
 import { startFetchThread } from "./process/accept_gate.ts";
+import { largeWork } from "./process/large_work.ts";
 import { MemoryWatch } from "./process/memory_watch.ts";
 import { sizeBatchWorkers } from "./validation/task_scheduler.ts";
 import { PeriodicGc } from "./process/periodic_gc.ts";
@@ -354,6 +355,7 @@ class Node {
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
       onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
     });
+    largeWork.shared.setMemoryLimit(config.memory.limit);
     this.#memoryWatch = new MemoryWatch(config.memory.limit, {
       collect: (isFull) => {
         if (isFull) host.sockets.scanNow(host.now());

@@ -6,6 +6,7 @@ import { heapSize } from "bun:jsc";
 import { FairQueue } from "../../base/fair_queue.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { acceptGate } from "./accept_gate.ts";
+import { LargeWork, largeWork } from "./large_work.ts";
 import { residentBytes } from "./memory_watch.ts";
 import { currentThreadPath, threadGrowth } from "./thread_growth.ts";
 import { type WorkerName, workerUrl } from "./worker_url.ts";
@@ -281,7 +282,11 @@ export class WorkerPool<Task extends object, Result> {
     };
     worker.onerror = ({ message }) => this.#fail(member, message);
     // Untrusted input never reaches native code.
-    worker.postMessage([limits === undefined ? libraryPath() : null, setup]);
+    worker.postMessage([
+      limits === undefined ? libraryPath() : null,
+      setup,
+      largeWork.shared.memory,
+    ]);
   }
 
   /** Loading the worker's code does not count against its first task. */
@@ -381,7 +386,10 @@ declare const self: Worker;
 export function serveTasks<Setup, Task, Result>(
   start: (setup: Setup) => TaskHandler<Task, Result>,
 ): void {
-  self.onmessage = ({ data: [path, setup] }: MessageEvent<[string | null, Setup]>) => {
+  self.onmessage = ({
+    data: [path, setup, turns],
+  }: MessageEvent<[string | null, Setup, Int32Array]>) => {
+    if (path !== null) largeWork.own = new LargeWork(turns);
     if (path !== null) library(path);
     const handle = start(setup);
     const checkHeap = path === null ? watchHeap() : null;

@@ -14,6 +14,7 @@ import { Codec } from "../../contracts/log/batch_summary.ts";
 import { inlineBatchBytesMax } from "../../base/limits.ts";
 import { nativeCompress, nativeDecompress } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes } from "../../wire/batch.ts";
+import { largeWork, largeWorkBytesMin } from "../process/large_work.ts";
 
 export type DecompressError = "malformed" | "too-large";
 
@@ -113,12 +114,13 @@ export function decompressRecords(
   batch: Uint8Array,
   bytesMax: number,
 ): Uint8Array | DecompressError {
-  if (garbageBytes === null || batchCodec(batch) === Codec.none) return decompress(batch, bytesMax);
+  if (batchCodec(batch) === Codec.none) return decompress(batch, bytesMax);
+  if (garbageBytes === null) return decompressInTurn(batch, bytesMax);
   if (garbageBytes >= bytesMax / 2) {
     garbageBytes = 0;
     Bun.gc(true);
   }
-  const records = decompress(batch, bytesMax);
+  const records = decompressInTurn(batch, bytesMax);
   if (typeof records === "string") garbageBytes += bytesMax;
   else if (records.buffer !== scratch?.buffer) garbageBytes += records.length;
   return records;
@@ -130,6 +132,18 @@ export function decompressRecords(
  */
 export function freeOutput(output: Uint8Array, input: Uint8Array): void {
   if (output.length > inlineBatchBytesMax && output.buffer !== input.buffer) freeBuffer(output);
+}
+
+/** Only decompressing shows the size of the records, so a large batch may start twice. */
+function decompressInTurn(batch: Uint8Array, bytesMax: number): Uint8Array | DecompressError {
+  const turns = largeWork.own;
+  if (turns?.needsTurn(bytesMax)) {
+    const isSmall = batch.length < largeWorkBytesMin;
+    const records = isSmall ? decompress(batch, largeWorkBytesMin) : "too-large";
+    if (records !== "too-large") return records;
+    turns.takeTurn(bytesMax);
+  }
+  return decompress(batch, bytesMax);
 }
 
 function decompress(batch: Uint8Array, bytesMax: number): Uint8Array | DecompressError {
