@@ -86,3 +86,24 @@ test.each([
   }
   expect(resetCount).toBe(expected);
 });
+
+test("input watchdog: a turn that outlasts two estimates leaves too few sockets to continue", () => {
+  const system = TcpSockets.prototype;
+  using _readable = spyOn(system, "readable").mockReturnValue([...Array(1500).keys()]);
+  using _unread = spyOn(system, "unreadByteCountOf").mockReturnValue(100_000);
+  using _port = spyOn(system, "localPortOf").mockReturnValue(80);
+  using _peer = spyOn(system, "peerOf").mockReturnValue({ address: "10.0.0.1", port: 1 });
+  using _cookie = spyOn(system, "cookieOf").mockReturnValue(1);
+  using resets = spyOn(system, "resetIf").mockImplementation(() => {});
+  using read = spyOn(system, "readByteCountOf");
+  using usage = spyOn(process, "cpuUsage");
+  const listeners = new SharedListeners();
+  listeners.set([{ descriptor: 7, port: 80 }]);
+  const watchdog = new InputWatchdog(listeners.memory, 2 ** 40, () => {});
+  for (let now = 0; now <= 2000 && resets.mock.calls.length === 0; now += 100) {
+    usage.mockReturnValue({ user: 1000 * now, system: 0 });
+    read.mockReturnValue(1000 * now);
+    watchdog.check(now, 0);
+  }
+  expect(1500 - resets.mock.calls.length).toBe(512);
+});

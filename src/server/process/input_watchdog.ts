@@ -90,7 +90,7 @@ export class InputWatchdog {
     const countMax = this.#meter.check(now, (user + system) / 1000);
     if (countMax === null) return;
     // A turn that has outlasted two estimates is being refilled.
-    const readyMax = this.#meter.limitCount > 2 ? lateConnectionsMax : Infinity;
+    const readyMax = this.#meter.limitCount > 2 ? lateConnectionsMin : Infinity;
     this.#resetExcess(Math.max(connectionsMin, Math.min(countMax, readyMax)));
   }
 
