@@ -16,7 +16,7 @@ import { viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { keyedProducerIdMin, type NodeId, type Offset, type Slot } from "../../../base/ids.ts";
-import { openWaitMsMax } from "../../../base/limits.ts";
+import { openWaitMsMax, retryIntervalMs } from "../../../base/limits.ts";
 import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import { batchProducerId } from "../../../wire/batch.ts";
 import { type Marker, readMarker } from "../../../wire/markers.ts";
@@ -58,6 +58,12 @@ interface Waiter {
   readonly then: OnReady;
 }
 
+/** A follower's request that waits for a scan or a load. The follower resends it at `deadline`. */
+interface HeldRequest {
+  readonly deadline: number;
+  readonly message: MessageOf<"stable-request">;
+}
+
 /** How far a scan for old aborted transactions runs ahead of its consumer. */
 const readAheadOffsets = 10_000;
 
@@ -74,6 +80,8 @@ export class PartitionTransactions implements PartitionFeature {
   readonly #follower: FollowerRanges;
   /** In arrival order. */
   readonly #waiters = new Map<Slot, Waiter[]>();
+  /** The latest of each follower. */
+  readonly #heldRequests = new Map<Slot, Map<NodeId, HeldRequest>>();
 
   /** `wake` makes the partition's waiting fetches run again. */
   constructor(
@@ -86,7 +94,7 @@ export class PartitionTransactions implements PartitionFeature {
     this.#peers = peers;
     this.#logs = logs;
     this.#wake = wake;
-    this.scans = new AbortScans(env, logs, wake);
+    this.scans = new AbortScans(env, logs, (slot) => this.#onProgress(slot));
     this.#follower = new FollowerRanges(env, peers, wake);
   }
 
@@ -163,15 +171,29 @@ export class PartitionTransactions implements PartitionFeature {
   onChange(slot: Slot): void {
     if (!this.#logs.isOpen(slot)) this.scans.cancel(slot);
     this.#release(slot);
-    if (this.isReady(slot)) this.#wake(slot);
+    if (this.isReady(slot)) this.#onProgress(slot);
+  }
+
+  /** Resumes the readers for which `stableRange` returned null. */
+  #onProgress(slot: Slot): void {
+    const held = this.#heldRequests.get(slot);
+    this.#heldRequests.delete(slot);
+    for (const [sender, { message, deadline }] of held ?? [])
+      this.#onRequest(sender, message, deadline);
+    this.#wake(slot);
   }
 
   onRemoved(slot: Slot): void {
+    this.#heldRequests.delete(slot);
     this.#follower.remove(slot);
   }
 
   tick(): void {
     if (this.#waiters.size > 0) for (const slot of [...this.#waiters.keys()]) this.#release(slot);
+    for (const [slot, held] of this.#heldRequests) {
+      for (const [sender, { deadline }] of held) if (this.#env.now >= deadline) held.delete(sender);
+      if (held.size === 0) this.#heldRequests.delete(slot);
+    }
     this.#follower.tick();
   }
 
@@ -285,13 +307,20 @@ export class PartitionTransactions implements PartitionFeature {
     return Math.max(this.#env.image.logStartOf(slot), this.#env.image.tailStartOf(slot));
   }
 
-  #onRequest(sender: NodeId, { slot, from, ownerHash }: MessageOf<"stable-request">): void {
+  #onRequest(
+    sender: NodeId,
+    message: MessageOf<"stable-request">,
+    deadline = this.#env.now + retryIntervalMs,
+  ): void {
+    const { slot, from, ownerHash } = message;
     // A follower with older metadata still has aborted records that this node no longer tracks.
     if (!this.#logs.isOpen(slot) || from < this.#startOf(slot)) return;
     const range = this.stableRange(slot, from, undefined, String(ownerHash));
     const highWatermark = this.#logs.highWatermarkOf(slot);
-    if (range !== null)
-      this.#peers.send(sender, { kind: "stable-response", slot, highWatermark, range });
+    if (range === null) {
+      const held = this.#heldRequests.get(slot) ?? new Map<NodeId, HeldRequest>();
+      this.#heldRequests.set(slot, held.set(sender, { deadline, message }));
+    } else this.#peers.send(sender, { kind: "stable-response", slot, highWatermark, range });
   }
 
   /** The open transaction with the lowest first offset, if the producer state is loaded. */
