@@ -1,6 +1,7 @@
 // The partition side of transactions: admission, the last stable offset and aborted transactions.
 
 import { expect, spyOn, test } from "bun:test";
+import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt, viewOf } from "../../src/base/arrays.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -203,6 +204,38 @@ test("read_committed: open transactions count toward the size of a scan", () => 
     aborted: [{ firstOffset: 0 }],
   });
   expect(readCommitted(node)).toEqual([1, 4, 7]);
+});
+
+/** The leader's index has evicted the first aborts, and a scan from offset 0 ends below the LSO. */
+function startWithEvictedAborts() {
+  const cluster = startCluster(3);
+  const leader = leaderOf(cluster, "t");
+  leader.node.broker.partitions.transactions.scans.limits = { aborted: 2, scans: 1, readBytes: 1 };
+  const producer = new TestProducer(cluster, 2);
+  for (let i = 0; i < 6; i += 1) write(producer, "abort");
+  cluster.tick(100);
+  return { leader, follower: cluster.node((leader.machine.id % 3) + 1) };
+}
+
+/** No time passes, so the result is undefined if the fetch waits for a timer. */
+function fetchAtOnce(node: ScriptedNode, minBytes: number): number | undefined {
+  const request = fetchRequest(0, {
+    isolationLevel: 1,
+    maxWaitMs: 500,
+    rackId: "remote",
+    minBytes,
+  });
+  const response = node.request<FetchResponse>("Fetch", 12, request);
+  return response && baseOffsets(response.responses[0]?.partitions[0]?.records ?? null)[0];
+}
+
+test("read_committed: the leader responds to a follower as soon as its scan has a range", () => {
+  expect(fetchAtOnce(startWithEvictedAborts().follower, 1)).toBe(0);
+});
+
+test("read_committed: a fetch does not wait for min_bytes at the end of a scan", () => {
+  const { leader, follower } = startWithEvictedAborts();
+  expect([fetchAtOnce(leader, 600), fetchAtOnce(follower, 600)]).toEqual([0, 0]);
 });
 
 test("read_committed: a snapshot does not reopen a transaction whose marker was deleted", () => {

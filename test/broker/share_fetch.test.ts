@@ -303,6 +303,20 @@ test("share fetch: read_committed skips aborted records and waits for open trans
   expect(acquiredIn(poll())).toBe("4-4");
 });
 
+test("share fetch: does not wait for min_bytes at the end of a scan for aborted transactions", () => {
+  const cluster = startQueue({ ...earliest, "share.isolation.level": "read_committed" });
+  const { scans } = leaderOf(cluster, "t").node.broker.partitions.transactions;
+  scans.limits = { aborted: 2, scans: 1, readBytes: 1e6 };
+  const producer = new TestProducer(cluster, 2);
+  for (let i = 0; i < 7; i += 1) {
+    producer.produce();
+    producer.end(i === 0 ? "commit" : "abort");
+  }
+  const poll = new Worker(cluster, "a").startFetch({ ...longPoll, minBytes: 600 });
+  cluster.tick(200, 50);
+  expect(acquiredIn(poll())).toBe("0-0");
+});
+
 test("share fetch: the start offset follows a log start inside a batch, but keeps held records", () => {
   const cluster = startQueue();
   enqueue(cluster, 10);

@@ -659,8 +659,8 @@ export class Fetches {
 
 /**
  * Bytes that count toward min_bytes: what each partition has, up to its partition_max_bytes (Kafka's
- * DelayedFetch). A read that stops below its limit does not reveal how much is left, so its
- * partition counts as full.
+ * DelayedFetch). A read that stops below its limit does not reveal how much is left, and neither does
+ * a stable range that ends below the LSO, so its partition counts as full.
  */
 function availableBytes(
   job: FetchJob,
@@ -669,10 +669,13 @@ function availableBytes(
   reads: readonly ReadPart[],
 ): number {
   if (outcomes.every(({ records }) => records.byteLength === 0)) return 0;
-  return parts.reduce((sum, { records, bytesMax, fetchOffset }, i) => {
+  return parts.reduce((sum, part, i) => {
+    const { records, bytesMax, fetchOffset } = part;
     if (!job.skipsUnusedOffsets && mayLackRecords(elementAt(outcomes, i).records, fetchOffset))
       return sum;
-    const isComplete = outcomes[i]?.nextOffset === reads[i]?.limit;
+    const { limit } = elementAt(reads, i);
+    const end = Math.max(limit, job.ranges?.get(part)?.lastStable ?? limit);
+    const isComplete = elementAt(outcomes, i).nextOffset === end;
     return sum + Math.max(records?.byteLength ?? 0, isComplete ? 0 : bytesMax);
   }, 0);
 }

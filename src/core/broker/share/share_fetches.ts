@@ -71,7 +71,12 @@ interface Job {
   readonly roomDeadline: number;
 }
 
-interface Read extends PlannedRead {
+interface Plan extends PlannedRead {
+  /** Where the readable records end. The read's limit is lower if its stable range ends earlier. */
+  readonly end: number;
+}
+
+interface Read extends Plan {
   readonly part: FetchedPartition;
   readonly loaded: LoadedPartition;
 }
@@ -430,7 +435,7 @@ export class ShareFetches {
   }
 
   /** Returns null if the partition has nothing to read now. */
-  #plan(job: Job, loaded: LoadedPartition, wanted: number): PlannedRead | null {
+  #plan(job: Job, loaded: LoadedPartition, wanted: number): Plan | null {
     const { partitions } = this.#host;
     const { state, rules, slot } = loaded;
     if (state === null) return null;
@@ -445,7 +450,7 @@ export class ShareFetches {
     if (from >= highWatermark) return null;
     const range = rules.isReadCommitted
       ? partitions.transactions.stableRange(slot, from, undefined, ownerOf(job.call))
-      : { to: highWatermark, aborted: [] };
+      : { to: highWatermark, lastStable: highWatermark, aborted: [] };
     if (range === null || from >= range.to) return null;
     const estimate = (this.#bytesPerOffset.get(loaded) ?? firstReadBytes / wanted) * wanted;
     const bytes = Math.ceil(Math.max(1.125 * estimate, readBytesMin, job.call.request.minBytes));
@@ -457,7 +462,7 @@ export class ShareFetches {
       canDefer: job.parts.length > 1 && job.call.request.maxWaitMs > 0,
       skipsAborted: rules.isReadCommitted,
     };
-    return { read, aborted: range.aborted };
+    return { read, aborted: range.aborted, end: range.lastStable };
   }
 
   #read(job: Job, reads: readonly Read[], abortedBytes: number): void {
@@ -490,7 +495,7 @@ export class ShareFetches {
     const { now, partitions, topicCounts } = this.#host;
     const { minBytes, maxRecords, shareAcquireMode } = job.call.request;
     const total = outcomes.reduce((sum, { records }) => sum + records.byteLength, 0);
-    const isAll = reads.every(({ read }, i) => elementAt(outcomes, i).nextOffset >= read.limit);
+    const isAll = reads.every(({ end }, i) => elementAt(outcomes, i).nextOffset >= end);
     if (isAll && total < Math.min(minBytes, job.bytesMax) && now < job.deadline) {
       job.missingBytes += Math.min(minBytes, job.bytesMax) - total;
       return this.#continue(job);
