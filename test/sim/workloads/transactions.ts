@@ -13,6 +13,8 @@ import { TransactionalProducer } from "./transactional_producer.ts";
 
 /** Longer than any producer's transaction timeout. */
 const probeIntervalMs = 3000;
+/** During an outage, a scan may hold one transaction for this many offsets of the log. */
+const offsetsPerScannedTransaction = 100;
 
 export function transactions(scenario: Scenario): void {
   scenario.spawn("transactions", run(scenario));
@@ -107,7 +109,8 @@ function* readAll(scenario: Scenario, log: TransactionalLog): Task {
   const client = new Client(scenario);
   const delivered = new Set<string>();
   yield* awaitSettled(scenario, client, log);
-  for (let next = 0; next < log.partition.highWatermark; )
+  for (let next = 0; next < log.partition.highWatermark; ) {
+    if (scenario.faultyNodes.size > 0) widenScans(scenario, log);
     next = yield* fetch(
       scenario,
       client,
@@ -115,7 +118,20 @@ function* readAll(scenario: Scenario, log: TransactionalLog): Task {
       Math.max(next, image.logStartOf(log.slot)),
       delivered,
     );
+  }
   log.verify(delivered);
+}
+
+/**
+ * A fetch ends with its scan, which the simulator scales down to a few offsets. The log grows while
+ * the outage waits to begin, but the time to read it is fixed, so a long log needs longer scans.
+ */
+function widenScans({ cluster }: Scenario, { partition, slot }: TransactionalLog): void {
+  const leader = cluster.node(cluster.image.leaderOf(slot)).process;
+  if (!leader) return;
+  const { limits } = leader.data.node.broker.partitions.transactions.scans;
+  const wanted = Math.floor(partition.highWatermark / offsetsPerScannedTransaction);
+  limits.aborted = Math.max(limits.aborted, wanted);
 }
 
 /** Fetches from the leader or another node, and returns the next offset. */
