@@ -422,9 +422,16 @@ export class ClusterImage extends MetadataView {
     return this.reassignmentTable.update(slot, index, moves, hasNewDesired);
   }
 
+  /**
+   * Does not use `#eachPartition`, which ends a reassignment that has nothing to move. After a `moves`
+   * record, the images that apply the log keep such a reassignment until the partition's next record.
+   */
   #restoreReassignments(record: MetadataRecordOf<"reassignments">, onChange: OnChange): boolean {
     const numbers = this.placementTable.numbersOf(record);
-    return this.#eachPartition([record], onChange, (slot, { since, caughtUp, moves }) => {
+    const topic = this.topicsById.get(record.topicId);
+    for (const { partition, since, caughtUp, moves } of record.partitions) {
+      const slot = topic?.slotOf(partition);
+      if (slot === undefined) continue;
       const pairs = moves.map(
         ({ from, to }) => [elementAt(numbers, from), elementAt(numbers, to)] as const,
       );
@@ -433,8 +440,9 @@ export class ClusterImage extends MetadataView {
         { since, caughtUp },
         moves.length === 0 ? null : new Map(pairs),
       );
-      return true;
-    });
+      onChange({ kind: "epochs-changed", slot });
+    }
+    return topic !== undefined;
   }
 
   #updateReplicationFactor(slot: Slot): void {

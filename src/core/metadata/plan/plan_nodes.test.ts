@@ -539,6 +539,21 @@ describe("metadata: leader and placement changes", () => {
     },
   );
 
+  test("a snapshot keeps a reassignment that a failover has left with nothing to move", () => {
+    const { fixture, slot, before, after, place } = moving();
+    const { image } = fixture;
+    const first = image.leaderOf(slot);
+    place(after);
+    fence(fixture, first);
+    unfence(fixture, first);
+    place(before);
+    // The epoch that is recovering on the new replicas is replaced before it has opened.
+    fence(fixture, image.leaderOf(slot));
+    expect([replicasOf(fixture, slot), image.isReassigning(slot)]).toEqual([before, true]);
+    const snapshot = snapshotOf(image);
+    expect(snapshotOf(buildImage(fixture.settings, snapshot))).toEqual(snapshot);
+  });
+
   test("canceling does not return to the replicas of an old epoch without a reassignment", () => {
     const { fixture, slot, before, place, raiseQuorum, bump } = moving();
     const failed = before.slice(1);
