@@ -303,7 +303,7 @@ function slowDiskMaskedMs({ cluster, faultyNodes }: Scenario): number {
   return isMasked ? diskRecoveryMsMin : 0;
 }
 
-function slotsOf({ cluster }: Scenario): Slot[] {
+export function slotsOf({ cluster }: Scenario): Slot[] {
   return [...cluster.image.topics()].flatMap(({ slots }) => Array.from(slots, slotOf));
 }
 

@@ -32,7 +32,10 @@ export class Scenario {
   readonly counters: Record<string, number> = {};
   /** True until the faults end. A workload then completes its outstanding work and returns. */
   isActive = true;
-  /** When the table's compacted prefix last grew. With a slow disk, a backlog takes many passes. */
+  /**
+   * When the table's compacted prefix last grew, or a pass that it may wait for advanced. With a slow
+   * disk, a backlog takes many passes.
+   */
   compactedAt = 0;
   /** True until the random faults end. Operators change nothing during an outage. */
   areOperatorsActive = true;

@@ -3,11 +3,13 @@
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { minCopysetOverlap, nodesetOf } from "../../../src/contracts/log/copyset.ts";
+import type { Prefix } from "../../../src/contracts/log/prefix.ts";
 import { type Scan, verifyPrefix, verifyScan } from "../checkers/compaction.ts";
 import { awaitConvergence, duringOutage } from "../checkers/convergence.ts";
 import { keyedRecordOf, type PartitionModel, TopicModel } from "../checkers/topic_model.ts";
 import { Client } from "../client.ts";
 import type { SimNode } from "../node/node.ts";
+import { slotsOf } from "../outage.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import { fail } from "../violation.ts";
 import { consume, deleteRecords, fetch } from "./consumers.ts";
@@ -54,6 +56,7 @@ function* run(scenario: Scenario): Task {
   const anyReplica = (): SimNode => (random.chance(700) ? client.anyNode() : leader());
   const scans: Scan[] = [];
   const table: Table = { partition, slot, prefixEnds: [] };
+  watchOtherPasses(scenario, slot);
   let checked = cluster.image.prefixOf(slot);
   cluster.observers.push({
     onCommitted() {
@@ -96,6 +99,31 @@ function* run(scenario: Scenario): Task {
   if (last.offsets.size > keyCount + Number(endsInTombstone))
     fail(`${last.offsets.size} records are left for ${keyCount} keys`);
   partition.verify(last.start, last.end);
+}
+
+/**
+ * The table waits while its leader runs the pass of another large partition (ADR 82), so the steps of
+ * that pass count as progress. Only a step that gets further counts, so repeated work cannot hide a hang.
+ */
+function watchOtherPasses(scenario: Scenario, table: Slot): void {
+  const { cluster } = scenario;
+  const reached = new Map<Slot, Prefix>();
+  cluster.observers.push({
+    onCommitted() {
+      const { image, nodes, clock } = cluster;
+      const leader = nodes.find(({ id }) => id === image.leaderOf(table));
+      const cleaner = leader?.process?.data.node.broker.partitions.cleaner;
+      if (cleaner === undefined || cleaner.isCleaning(table)) return;
+      for (const slot of slotsOf(scenario)) {
+        if (!cleaner.isCleaning(slot) || image.slotTopic(slot)?.compacts !== true) continue;
+        const prefix = image.prefixOf(slot);
+        const { end = 0, cleanedTo = 0 } = reached.get(slot) ?? {};
+        if (prefix.end < end || (prefix.end === end && prefix.cleanedTo <= cleanedTo)) continue;
+        reached.set(slot, prefix);
+        scenario.compactedAt = clock.now;
+      }
+    },
+  });
 }
 
 /** A new chunk needs a write quorum of its epoch's copyset, and every target of a reassignment. */
