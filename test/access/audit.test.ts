@@ -1,8 +1,12 @@
-// The audit log of a node without authentication.
+// The audit log of a node in its own process.
 
-import { test } from "bun:test";
+import { expect, test } from "bun:test";
+import { connect } from "node:net";
 import { cli } from "../harness/process/cli.ts";
+import { basic } from "../harness/servers/secured.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
+import { call, settingsFor, targetOf, userOf } from "../hostile/target.ts";
 import { jsonType, send, startHttp } from "../http/http.ts";
 
 test("audit: changes and offset resets are recorded without authorization", async () => {
@@ -27,3 +31,34 @@ test("audit: changes and offset resets are recorded without authorization", asyn
     await server.dispose();
   }
 });
+
+test("audit: a change has its client's address although the connection was reset", async () => {
+  const server = await Server.start({ node: settingsFor("512MB") });
+  const { http } = targetOf(server);
+  const addresses = () =>
+    Array.from(
+      server.log().matchAll(/"clientAddress":"([^"]*)","api":"DeleteTopics"/g),
+      ([, address]) => address,
+    );
+  try {
+    const acl = { principal: "User:*", operation: "All", resourceType: "Topic", resourceName: "*" };
+    await call(http, "admin", "POST /v1/acls", { acls: [acl] });
+    let count = 0;
+    // The reset must arrive while the new user's password is being hashed.
+    await until("six topics are deleted", async () => {
+      const user = userOf(`u${(count += 1)}`);
+      await call(http, "admin", `PUT /v1/users/${user.username}`, { password: user.password });
+      await call(http, "admin", "POST /v1/topics", { name: user.username, partitions: 1 });
+      const socket = connect(http, "127.0.0.1").on("error", () => {});
+      const head = `host: localhost\r\nauthorization: ${basic(user).authorization}\r\n\r\n`;
+      const request = `DELETE /v1/topics/${user.username} HTTP/1.1\r\n${head}`;
+      await new Promise((resolve) => socket.write(request, resolve));
+      await fetch(`http://127.0.0.1:${http}/healthz`);
+      socket.resetAndDestroy();
+      return addresses().length >= 6;
+    });
+    expect(new Set(addresses())).toEqual(new Set(["127.0.0.1"]));
+  } finally {
+    await server.dispose();
+  }
+}, 30_000);

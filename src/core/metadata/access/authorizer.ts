@@ -119,7 +119,7 @@ export class Authorizer {
     if (acl.operation !== operation && acl.operation !== "All" && !isImplied) return false;
     if (acl.host === "*") return true;
     const address = this.#addressBits(clientAddress);
-    // An HTTP client that has already disconnected has no address, which must not evade a Deny.
+    // A client whose address is unknown must not evade a Deny.
     if (address === null) return acl.permission === "Deny";
     const range = this.#rangeBits(acl.host);
     return range !== null && address.startsWith(range);

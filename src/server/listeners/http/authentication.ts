@@ -1,5 +1,6 @@
 // Requires a login for every path of the HTTP and metrics listeners, except the public ones.
 
+import type { SocketAddress } from "bun";
 import { Elysia } from "elysia";
 import { unmapAddress } from "../../../base/address.ts";
 import type { Budget } from "../../../base/budget.ts";
@@ -47,6 +48,22 @@ function headBytesOf({ url, headers }: Request): number {
   return 2 * chars;
 }
 
+const peers = new WeakMap<Request, SocketAddress>();
+
+/** Remembers the first result, because a connection has no peer once its client has reset it. */
+export function peerOf(
+  request: Request,
+  server: Elysia["server"],
+): SocketAddress | null | undefined {
+  const peer = peers.get(request) ?? server?.requestIP(request);
+  if (peer) peers.set(request, peer);
+  return peer;
+}
+
+export function clientAddressOf(request: Request, server: Elysia["server"]): string {
+  return unmapAddress(peerOf(request, server)?.address ?? "");
+}
+
 /** Charges a request without a charged session to its address while it waits. Throws `busy` if evicted. */
 export async function waitCharged<T>(
   logins: Budget,
@@ -54,7 +71,7 @@ export async function waitCharged<T>(
   server: Elysia["server"],
   event: Promise<T>,
 ): Promise<T> {
-  const address = unmapAddress(server?.requestIP(request)?.address ?? "");
+  const address = clientAddressOf(request, server);
   const amount = gatewayRequestBytes + headBytesOf(request) + bufferedBytesOf(request);
   const result = await holdUntil(event, { budget: logins, address, amount });
   if (result === null) throw busy();
@@ -76,9 +93,10 @@ export function sessionOf(
   const known = sessions.get(request);
   if (known !== undefined) return known;
   const identity = identityOf(request);
-  const peer = server?.requestIP(request) ?? null;
-  const caller = { principal: identity.principal, clientAddress: peer?.address ?? "" };
+  const caller = { principal: identity.principal, clientAddress: clientAddressOf(request, server) };
   const session = new Session(gateway, caller, identity).continueTrace(request);
+  // After a reset, the remembered port may belong to a new connection.
+  const peer = server?.requestIP(request) ?? null;
   session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session);
   if (session.socket !== null) session.socket.credentialsHash = credentialsHashOf(request);
   sessions.set(request, session);
@@ -122,12 +140,12 @@ export function authentication(
   return plugin.onRequest(async ({ request, server }) => {
     const path = URL.parse(request.url, "http://localhost")?.pathname ?? "";
     if (isPublic(path)) return void identities.set(request, null);
-    const address = server?.requestIP(request)?.address ?? "";
+    const address = clientAddressOf(request, server);
     const result = await authenticate(options, request.headers, address, bufferedBytesOf(request));
     if (result instanceof Problem) return respond(result, path);
     // Requests with the same credentials wait for one check, after the slices of their heads.
     if (gateway.joinBurst()) {
-      const owner = ownerOf({ principal: result.principal, clientAddress: unmapAddress(address) });
+      const owner = ownerOf({ principal: result.principal, clientAddress: address });
       const slice = gateway.nextSlice(owner);
       if (slice !== null) await waitCharged(gateway.budgets.logins, request, server, slice);
     }

@@ -11,7 +11,7 @@ import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { hasIntegerName, hasIntegerParameter } from "../../requests/integer_names.ts";
-import { bufferedBytesOf, findSession, presumedOwnerOf } from "./authentication.ts";
+import { bufferedBytesOf, findSession, peerOf, presumedOwnerOf } from "./authentication.ts";
 
 /** Larger responses are streamed in chunks of this size. */
 export const chunkBytes = 32 * 1024;
@@ -229,7 +229,7 @@ export function trackRequests(
     if (chars > lateUrlCharsMax) sockets.closeAllLike(socket, "too many long URLs at once");
   };
   const wrapper = (handle: Handler) => async (request: Request) => {
-    const peer = app.server?.requestIP(request);
+    const peer = peerOf(request, app.server);
     const socket = sockets.identify(app.server?.port ?? 0, peer ?? null, null);
     if (socket?.isClosed === false) limitUrls(socket, request);
     if (socket?.isClosed === false) {

@@ -2,11 +2,10 @@
 // probes and scrapers often add.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { unmapAddress } from "../../../../base/address.ts";
 import { AddressBudget } from "../../../../base/address_budget.ts";
 import type { Budget } from "../../../../base/budget.ts";
 import { holdUntil } from "../../../access/auth/authenticator.ts";
-import { findSession, waitCharged } from "../authentication.ts";
+import { clientAddressOf, findSession, waitCharged } from "../authentication.ts";
 import { respond } from "../responses.ts";
 import { Elysia } from "elysia";
 import { parseIntegers, problems, responseSchema } from "../schemas.ts";
@@ -68,7 +67,7 @@ export function monitoringRoutes(monitoring: Monitoring, logins: Budget) {
       "/restartz",
       async ({ query, request, server, status }) => {
         const deadline = performance.now() + 1000 * (query.waitSeconds ?? 0);
-        const address = unmapAddress(server?.requestIP(request)?.address ?? "");
+        const address = clientAddressOf(request, server);
         const slot = { budget: restartWaiters, address, amount: 1 };
         for (;;) {
           const check = await waitCharged(logins, request, server, monitoring.checkRestart());
