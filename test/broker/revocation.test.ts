@@ -4,11 +4,13 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { Acl } from "../../src/contracts/access/acls.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
+import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
 import { type ApiName, apis } from "../../src/wire/apis.ts";
+import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { allow } from "../access/probes.ts";
 import { complete } from "../differential/session.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { batchOf, produceRequest } from "./data_requests.ts";
+import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
 import {
   commitRequest,
   findCoordinator,
@@ -191,6 +193,32 @@ test.each([
     expect(node.responseTo(call)).toBeUndefined();
     node.autoSync = true;
     node.sync();
+    node.cluster.tick(200);
+    expect(errorOf(node.responseTo(call))).toBe(code);
+  },
+);
+
+test.each([
+  ["cluster", CLUSTER_AUTHORIZATION_FAILED],
+  ["unrelated", NONE],
+] as const)(
+  "revocation: a mirrored batch is checked again after it waits (%s ACL)",
+  (acl, code) => {
+    const { node } = start();
+    createTopic(node, "m", 1, [{ name: mirrorSourceConfig, value: "cluster/topic" }]);
+    node.cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "m")] });
+    node.cluster.tick(200);
+    spyOn(node.node.broker.partitions.producers, "isReady").mockReturnValueOnce(false);
+    const waits = spyOn(node.node.broker.partitions.producers, "whenReady");
+    waits.mockImplementationOnce(() => {});
+    const { batches } = convertBatches({ records: batchOf(["a"]), abortedTransactions: null }, 0);
+    const partitions = batches.map((records) => ({ index: 0, records }));
+    const request = { acks: -1, timeoutMs: 5000, topics: [{ name: "m", partitions }] };
+    const call = send(node, "Produce", 9, request);
+    remove(node, acls[acl]);
+    spyOn(node.node.broker.partitions, "tick").mockImplementationOnce(() =>
+      waits.mock.calls[0]?.[3](NONE),
+    );
     node.cluster.tick(200);
     expect(errorOf(node.responseTo(call))).toBe(code);
   },

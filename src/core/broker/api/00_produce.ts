@@ -32,7 +32,7 @@ import {
   validateBatch,
   revalidateBatch,
 } from "../produce/batch_checks.ts";
-import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
+import { checkMirrorAccess, validateMirroredBatch } from "../produce/mirrored_checks.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 
 /** The first version that identifies topics by ID (KIP-516). */
@@ -182,7 +182,7 @@ function planPartition(
     const denial =
       broker.image.authorizer.version === aclVersion
         ? null
-        : checkAccess(broker, pending.call, topic, transactionalId);
+        : checkAccess(broker, pending.call, topic, transactionalId, isMirroredBatch(summary, 0));
     if (denial !== null) {
       reject(result, denial.code, null);
     } else if (!isLoggedIn()) {
@@ -212,10 +212,20 @@ function planPartition(
   );
 }
 
-function checkAccess({ access }: Broker, call: Call, topic: Topic, transactionalId: string | null) {
+function checkAccess(
+  { access }: Broker,
+  call: Call,
+  topic: Topic,
+  transactionalId: string | null,
+  isMirrored: boolean,
+) {
   const denial =
     transactionalId === null ? null : access.check(call, "TransactionalId", transactionalId);
-  return denial ?? access.check(call, "Topic", topic.name);
+  return (
+    denial ??
+    access.check(call, "Topic", topic.name) ??
+    (isMirrored ? checkMirrorAccess(access, call) : null)
+  );
 }
 
 /** An estimate of what a waiting batch keeps of its request after a disconnect. */

@@ -6,6 +6,7 @@ import { f64At } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { batchRecordsMax, mirroredEndMax } from "../../../base/limits.ts";
 import { type Action, clusterResource } from "../../../contracts/access/acls.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   Attribute,
   BatchError,
@@ -18,6 +19,12 @@ import type { Topic } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
 import { fail, notMirroredMessage } from "./batch_checks.ts";
 import type { PartitionResult, PendingProduce } from "./pending_produce.ts";
+
+/** The records are not validated, so permissions on the topic are not enough. */
+export function checkMirrorAccess(access: Broker["access"], call: Call) {
+  const replicate: Action = ["ClusterAction", "Cluster", clusterResource];
+  return access.isAllowed(call, replicate) ? null : access.deny(call, replicate);
+}
 
 export function validateMirroredBatch(
   { access }: Broker,
@@ -33,12 +40,8 @@ export function validateMirroredBatch(
     return fail(result, ErrorCode.POLICY_VIOLATION, message);
   }
   if (!topic.isMirrored) return fail(result, ErrorCode.POLICY_VIOLATION, notMirroredMessage);
-  // The records are not validated, so permissions on the topic are not enough.
-  const replicate: Action = ["ClusterAction", "Cluster", clusterResource];
-  if (!access.isAllowed(call, replicate)) {
-    const { code, message } = access.deny(call, replicate);
-    return fail(result, code, message);
-  }
+  const denial = checkMirrorAccess(access, call);
+  if (denial !== null) return fail(result, denial.code, denial.message);
   const rejection = validationResults?.get(at);
   if (rejection) return fail(result, rejection.code, rejection.message);
   if (field(BatchSummary.bytes) > topic.maxMessageBytes) {
