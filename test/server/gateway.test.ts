@@ -206,6 +206,20 @@ test("gateway: neither fetched records nor a shared batch outlast a permission",
   expect(() => new Coalescer().add(ended, topic, record)).toThrow("expired");
 });
 
+test.each(["/v1/cluster/traffic", "/v1/topics/narrow/storage"])(
+  "gateway: %s returns nothing if its permission ends while it waits for a node",
+  async (path) => {
+    using isAllowed = spyOn(gateway.authorizer, "isAllowed");
+    using requestAt = spyOn(Session.prototype, "requestAt");
+    requestAt.mockImplementation(() => {
+      isAllowed.mockReturnValue(false);
+      return Promise.reject(shuttingDown());
+    });
+    expect((await handle(path)).status).toBe(403);
+    expect(requestAt).toHaveBeenCalled();
+  },
+);
+
 test("gateway: a receive reserves its lists of partitions", async () => {
   const session = new Session(gateway, caller);
   using reserve = spyOn(session, "reserve");

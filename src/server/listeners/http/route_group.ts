@@ -43,6 +43,8 @@ function serialize(request: Request, result: unknown, set: Context["set"]): Resp
   const value: unknown = hasStatus ? result.response : result;
   const isJson = Array.isArray(value) || value?.constructor === Object;
   if (session === undefined || (!isJson && typeof result !== "string")) return undefined;
+  // A route that queries every node ignores their failures, including those of a revoked caller.
+  if (request.method === "GET") session.checkAccess();
   const type = String(set.headers["content-type"] ?? "application/json");
   const body =
     typeof value === "string"
