@@ -16,6 +16,7 @@ import type { NodeId, ProducerId, Slot } from "../../base/ids.ts";
 import { waiterBytes } from "../../base/limits.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { transactionOwnerLevel } from "../metadata/metadata.ts";
+import { hashOwner } from "../partition/partition.ts";
 import type { Groups } from "./groups.ts";
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
 import { coordinatorCode, type CoordinatorHost } from "./runtime/shard_log.ts";
@@ -104,7 +105,10 @@ export class Transactions extends CoordinatorRuntime<
         new TransactionShard({
           expirationMs: host.image.configs.brokerNumber("transactional.id.expiration.ms"),
           memory,
-          canStoreOwner: () => host.image.featureLevel >= transactionOwnerLevel,
+          hashOwner: (owner) =>
+            host.image.featureLevel < transactionOwnerLevel
+              ? 0
+              : hashOwner(host.effects, owner) | 0,
           writeMarkers: (id, transaction, owner) =>
             this.#writeMarkers(slot, id, transaction, owner),
         }),

@@ -45,7 +45,7 @@ function integer(min: number): Field<number> {
 
 const encoder = new TextEncoder();
 
-/** Names an owner in a lookup-request, chunk-request or stable-request. */
+/** Names an owner in a lookup-request, chunk-request, stable-request or transaction record. */
 export function hashOwner(effects: Pick<Effects, "crc32c">, owner: string): number {
   return effects.crc32c(encoder.encode(owner)) >>> 0;
 }

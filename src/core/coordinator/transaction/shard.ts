@@ -17,7 +17,6 @@ import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type ProducerId } from "../../../base/ids.ts";
 import { transactionBytesMax } from "../../../base/limits.ts";
-import { crc32c } from "../../../wire/crc32c.ts";
 import type { Producer, ShardOperation } from "../runtime/state_machine.ts";
 import {
   idBytes,
@@ -58,8 +57,8 @@ interface ShardHost {
   /** Kafka: transactional.id.expiration.ms. */
   readonly expirationMs: number;
   readonly memory: ShardMemory;
-  /** Whether the feature level allows `ownerHash` in records. */
-  readonly canStoreOwner?: () => boolean;
+  /** Returns the `ownerHash` of a record, or 0 below the feature level that allows one. */
+  readonly hashOwner?: (owner: string) => number;
   /** Called once a Prepare record is committed. The host calls `complete` when it is done. */
   writeMarkers(id: string, transaction: Transaction, owner: string): void;
 }
@@ -71,7 +70,6 @@ const sweepIdsPerTick = 1000;
 /** A client can make all its transactions time out at once. This is about 1,000 small ones. */
 const timeoutBytesPerTick = 256 * 1024;
 const rejectionLogIntervalMs = 1000;
-const encoder = new TextEncoder();
 const noPartitions: Transaction["partitions"] = new NameMap();
 
 type State = Transaction["state"];
@@ -419,8 +417,7 @@ export class TransactionShard {
 
   #store(operation: Operation, id: string, fields: Omit<Transaction, "updatedAt">): Transaction {
     const { owner, wall } = operation;
-    const isStored = owner !== null && this.#host.canStoreOwner?.() === true;
-    const ownerHash = isStored ? crc32c(encoder.encode(owner)) | 0 : fields.ownerHash;
+    const ownerHash = owner === null ? fields.ownerHash : (this.#host.hashOwner?.(owner) ?? 0);
     const value = { ...fields, ownerHash, updatedAt: wall };
     assertTransition(this.#transactions.get(id), value);
     assert(
