@@ -3,7 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
-import { resumedPerTickMax } from "../../src/core/broker/transactional_batches.ts";
+import { resumedPerTickMax } from "../../src/core/broker/produce/resumed_batches.ts";
 import { MarkerSender } from "../../src/core/coordinator/transaction/marker_sender.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";

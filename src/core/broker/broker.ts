@@ -34,6 +34,7 @@ import { PeerProbes } from "./health/peer_probes.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 import { OtherLeaders } from "./other_leaders.ts";
 import { MetadataBarrier } from "./metadata_barrier.ts";
+import { ResumedBatches } from "./produce/resumed_batches.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { Handover } from "./rebalance/handover.ts";
 import { Rebalancer } from "./rebalance/rebalancer.ts";
@@ -84,6 +85,7 @@ export class Broker implements Environment, PartitionListener {
   readonly producerIds: ProducerIds = new ProducerIds(this);
   readonly metadataBarrier: MetadataBarrier = new MetadataBarrier(this);
   readonly topicCounts: TopicCounts;
+  readonly resumedBatches: ResumedBatches = new ResumedBatches(this);
   readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
   readonly leaderProbes: LeaderProbes = this.partitions.features.register(
     new LeaderProbes(this, this.partitions.peers, this.partitions.disk),
@@ -253,7 +255,7 @@ export class Broker implements Environment, PartitionListener {
     this.fetches.tick(now);
     this.groups.tick(now);
     this.transactions.tick(now);
-    this.transactionalBatches.tick();
+    this.resumedBatches.tick();
   }
 
   #applyMetadata(batches: Uint8Array): void {

@@ -8,6 +8,7 @@ import { NameMap } from "../../base/name_map.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import type { ClusterImage, Topic } from "../metadata/metadata.ts";
 import type { Partitions } from "../partition/partition.ts";
+import type { ResumedBatches } from "./produce/resumed_batches.ts";
 
 interface Producer {
   readonly transactionalId: string;
@@ -27,11 +28,18 @@ type Admission = [
 interface AdmissionHost {
   readonly image: ClusterImage;
   readonly partitions: Partitions;
+  readonly resumedBatches: ResumedBatches;
   readonly transactions: { verify(...admission: Admission): void };
 }
 
-/** One verification can resume the batches of many requests, outside their owner's time slices. */
-export const resumedPerTickMax = 5000;
+/**
+ * The last verification of a queue. It holds for every batch that was queued before it was requested,
+ * which saves their round trips. A success holds only until the next wait, during which a marker may be
+ * appended.
+ */
+interface Verified {
+  last?: { readonly epoch: number; readonly mode: string; readonly code: number } | undefined;
+}
 
 export class TransactionalBatches {
   readonly #host: AdmissionHost;
@@ -40,8 +48,6 @@ export class TransactionalBatches {
    * `keyOf`. The first batch of a queue is being checked.
    */
   readonly #queues = new NameMap<string, Map<string, Admission[]>>();
-  /** By owner: the batches that have resumed in this tick, and the queues that wait for a later one. */
-  readonly #turns = new NameMap<string, { count: number; readonly waiting: (() => void)[] }>();
 
   constructor(host: AdmissionHost) {
     this.#host = host;
@@ -70,69 +76,44 @@ export class TransactionalBatches {
     });
   }
 
-  tick(): void {
-    for (const [owner, turn] of this.#turns) {
-      turn.count = 0;
-      if (turn.waiting.length === 0) this.#turns.delete(owner);
-      while (turn.count < resumedPerTickMax && turn.waiting.length > 0) turn.waiting.shift()?.();
-    }
-  }
-
-  /** Counts a batch that has waited behind another. Returns true if it has waited for a tick too. */
-  *#awaitTurn(owner: string): Steps<boolean> {
-    const turn = this.#turns.get(owner) ?? { count: 0, waiting: [] };
-    this.#turns.set(owner, turn);
-    const mustWait = turn.count >= resumedPerTickMax;
-    if (mustWait) yield (resume) => void turn.waiting.push(resume);
-    turn.count += 1;
-    return mustWait;
-  }
-
   *#drain(queue: Admission[], topic: Topic | undefined): Steps {
-    const { transactions } = this.#host.partitions;
-    let isFirst = true;
     while (queue.length > 0) {
-      /**
-       * Holds for every batch that was queued before it was requested, which saves their round trips. A
-       * success holds only until the next wait, during which a marker may be appended.
-       */
-      let verified:
-        | { readonly epoch: number; readonly mode: string; readonly code: number }
-        | undefined;
-      for (const [slot, producer, mode, then] of queue.splice(0)) {
-        const { producerId, producerEpoch: epoch } = producer;
-        if (
-          !isFirst &&
-          (yield* this.#awaitTurn(producer.owner)) &&
-          verified?.code === ErrorCode.NONE
-        )
-          verified = undefined;
-        isFirst = false;
-        // Another topic can get the slot while the batch waits.
-        if (this.#host.image.slotTopic(slot) !== topic) {
-          then(ErrorCode.NOT_LEADER_OR_FOLLOWER);
-          continue;
+      const verified: Verified = {};
+      for (const admission of queue.splice(0)) {
+        const [, { owner }, , then] = admission;
+        let code = yield* this.#check(admission, topic, verified);
+        if (yield* this.#host.resumedBatches.awaitTurn(owner)) {
+          if (verified.last?.code === ErrorCode.NONE) verified.last = undefined;
+          code ||= yield* this.#check(admission, topic, verified);
         }
-        let code: number = ErrorCode.NONE;
-        if (verified?.code !== ErrorCode.NONE || !transactions.isReady(slot)) {
-          if (verified?.code === ErrorCode.NONE) verified = undefined;
-          code = yield* waitFor<number>((done) =>
-            transactions.whenReady(slot, done, producer.owner),
-          );
-        }
-        code ||= transactions.checkEpoch(slot, producerId, epoch);
-        if (code !== ErrorCode.NONE || transactions.hasOpenTransaction(slot, producerId, epoch))
-          then(code);
-        else if (verified?.epoch === epoch && verified.mode === mode) then(verified.code);
-        else {
-          code = yield* waitFor<number>((done) =>
-            this.#host.transactions.verify(slot, producer, mode, done),
-          );
-          verified = { epoch, mode, code };
-          then(code);
-        }
+        then(code);
       }
     }
+  }
+
+  *#check(
+    [slot, producer, mode]: Admission,
+    topic: Topic | undefined,
+    verified: Verified,
+  ): Steps<number> {
+    const { transactions } = this.#host.partitions;
+    const { producerId, producerEpoch: epoch } = producer;
+    // Another topic can get the slot while the batch waits.
+    if (this.#host.image.slotTopic(slot) !== topic) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
+    let code: number = ErrorCode.NONE;
+    if (verified.last?.code !== ErrorCode.NONE || !transactions.isReady(slot)) {
+      if (verified.last?.code === ErrorCode.NONE) verified.last = undefined;
+      code = yield* waitFor<number>((done) => transactions.whenReady(slot, done, producer.owner));
+    }
+    code ||= transactions.checkEpoch(slot, producerId, epoch);
+    if (code !== ErrorCode.NONE || transactions.hasOpenTransaction(slot, producerId, epoch))
+      return code;
+    if (verified.last?.epoch === epoch && verified.last.mode === mode) return verified.last.code;
+    code = yield* waitFor<number>((done) =>
+      this.#host.transactions.verify(slot, producer, mode, done),
+    );
+    verified.last = { epoch, mode, code };
+    return code;
   }
 }
 

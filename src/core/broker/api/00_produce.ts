@@ -150,14 +150,14 @@ function planPartition(
   const producerId = f64At(summaries, at + BatchSummary.producerId);
   const producerEpoch = f64At(summaries, at + BatchSummary.producerEpoch);
   const transactionalId = isTransactional(summaries, at) ? pending.request.transactionalId : null;
+  const { owner } = pending;
   const isReady =
     transactionalId === null
-      ? broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, producerId >= 0)
+      ? broker.resumedBatches.canAppend(slot, producerId >= 0, owner)
       : broker.transactionalBatches.canAppend(slot, transactionalId, producerId, producerEpoch);
   if (isReady) {
     return appendBatch(broker, pending, topic, slot, result, records, summaries, at);
   }
-  const { owner } = pending;
   // A partition that becomes ready on its own sends the ID in a verification of its own.
   const idBytes = 3 * (transactionalId?.length ?? 0);
   const requestBytes = pending.hasWaited ? 0 : waitingRequestBytes;
@@ -202,7 +202,7 @@ function planPartition(
     pending.completeBatch();
   };
   if (transactionalId === null)
-    return broker.partitions.producers.whenReady(slot, producerId >= 0, owner, resume);
+    return broker.resumedBatches.admit(slot, producerId >= 0, owner, resume);
   const mode = pending.version >= addsPartitionSince ? "add" : "verify";
   broker.transactionalBatches.admit(
     slot,

@@ -1,0 +1,82 @@
+// More batches than one tick may append are released by one event.
+
+import { expect, spyOn, test } from "bun:test";
+import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { Attribute } from "../../src/contracts/log/batch_summary.ts";
+import { resumedPerTickMax } from "../../src/core/broker/produce/resumed_batches.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { batchOf } from "./data_requests.ts";
+import { begin, logOf, startCluster, TestProducer } from "./transaction_requests.ts";
+
+const identity = { producerId: 7, producerEpoch: 0 };
+
+function requestOf(partitions: { index: number; records: Uint8Array }[], name = "t") {
+  return { transactionalId: null, acks: -1, timeoutMs: 30_000, topics: [{ name, partitions }] };
+}
+
+/** Produces batches with these sequence numbers to partition 0 of "t". Returns the distinct codes. */
+function produce(node: ScriptedNode, first: number, count: number, principal = "User:flood") {
+  const producerId = principal.length;
+  const partitions = Array.from({ length: count }, (_, i) => ({
+    index: 0,
+    records: batchOf(["v"], { ...identity, producerId, baseSequence: first + i }),
+  }));
+  const call = { ...node.createCall("Produce", 9, requestOf(partitions), 1), principal };
+  node.step({ kind: "request", call });
+  return () => {
+    const results = node.responseTo<ProduceResponse>(call)?.topics[0]?.partitions;
+    return [...new Set(results?.map(({ errorCode }) => errorCode))];
+  };
+}
+
+/** Leaves ten batches waiting for a tick, after a load of producer state. */
+function floodDuringLoad() {
+  const cluster = startCluster();
+  begin(cluster.node(1), "Produce", 9, requestOf([{ index: 0, records: batchOf(["v"]) }]))();
+  const node = cluster.restart(1);
+  cluster.tick(100, 10);
+  const append = spyOn(node.node.broker.partitions, "append");
+  const flood = produce(node, 0, resumedPerTickMax + 10);
+  node.runUntilIdle();
+  expect(append.mock.calls.length).toBe(resumedPerTickMax);
+  return { cluster, node, flood };
+}
+
+test("resumed batches: those behind a load keep their order, and do not delay another owner", () => {
+  const { cluster, node, flood } = floodDuringLoad();
+  const later = produce(node, resumedPerTickMax + 10, 1);
+  const other = produce(node, 0, 1, "User:another");
+  node.runUntilIdle();
+  expect([flood(), later(), other()]).toEqual([[], [], [ErrorCode.NONE]]);
+  cluster.tick(10, 10);
+  expect([flood(), later()]).toEqual([[ErrorCode.NONE], [ErrorCode.NONE]]);
+  expect(node.node.broker.budgets.replication.used).toBe(0);
+});
+
+test("resumed batches: those of a deleted topic do not reach its successor", () => {
+  const { cluster, flood } = floodDuringLoad();
+  cluster.commit({ kind: "delete-topics", topics: [cluster.image.topicByName("t")?.id as never] });
+  cluster.createTopic("t", 3);
+  cluster.tick(10, 10);
+  expect(flood()).toEqual([ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER]);
+  expect(logOf(cluster)).toBe("");
+});
+
+test("resumed batches: a first transactional batch waits for its turn, and is verified again", () => {
+  const cluster = startCluster();
+  const producer = new TestProducer(cluster, 1);
+  const { coordinator } = producer;
+  expect([producer.produce(0), producer.produce(1), producer.end("commit")]).toEqual([0, 0, 0]);
+  cluster.tick(100, 10);
+  expect([producer.add(0), producer.add(1)]).toEqual([0, 0]);
+  // These duplicates use up the tick.
+  const fields = { ...producer.identity, baseSequence: 1, attributes: Attribute.transactional };
+  const partition = { index: 0, records: batchOf(["v"], fields) };
+  const partitions = Array.from({ length: resumedPerTickMax }, () => partition);
+  begin(coordinator, "Produce", 11, { ...requestOf(partitions), ...producer.identity });
+  const result = producer.beginProduce(1);
+  expect(producer.end("abort")).toBe(ErrorCode.NONE);
+  expect(result()).toBe(ErrorCode.TRANSACTION_ABORTABLE);
+  expect(logOf(cluster, 1)).toBe("data commit abort");
+});
