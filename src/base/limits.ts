@@ -312,7 +312,7 @@ assert(
 export const lookupWaitMsMax = 5_000;
 /** Timestamp lookups, or small reads from chunks and peers, that one owner has in flight on a node. */
 export const lookupsPerOwnerMax = 128;
-/** The same in the disk queue of a replica, which still has those that have timed out on the leader. */
+/** The same in the disk queue of a replica, which has the lookups of many leaders. */
 export const queuedLookupsPerOwnerMax = 8192;
 /** A lookup that has waited this long for its turn fails with a retriable error. */
 export const lookupQueueMsMax = 20_000;

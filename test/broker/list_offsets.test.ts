@@ -1,11 +1,13 @@
 // ListOffsets on an in-memory node.
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { lookupWaitMsMax } from "../../src/base/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { listOffset, produceBatch, record, withTopic } from "./data_requests.ts";
+import { leaderOf, startCluster } from "./transaction_requests.ts";
 
 describe("list offsets", () => {
   test("special timestamps and record timestamps", () => {
@@ -85,4 +87,16 @@ describe("list offsets", () => {
       [[ErrorCode.NONE, ErrorCode.INVALID_REQUEST], [ErrorCode.INVALID_REQUEST]],
     );
   });
+});
+
+test("list offsets: other replicas drop a lookup once the leader has stopped waiting for them", () => {
+  const cluster = startCluster(3);
+  const leader = leaderOf(cluster, "t");
+  produceBatch(leader, new Uint8Array(buildBatch([record("a", 1000)])));
+  const lookups = [...cluster.nodes.values()].map((node) => spyOn(node, "lookup"));
+  expect(listOffset(leader, 500)).toMatchObject({ errorCode: 0, offset: 0 });
+  const timeouts = lookups.map(({ mock }) => mock.calls[0]?.at(-1));
+  expect(timeouts).toEqual(
+    [...cluster.nodes.values()].map((node) => (node === leader ? Infinity : lookupWaitMsMax)),
+  );
 });

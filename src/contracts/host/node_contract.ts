@@ -322,7 +322,7 @@ export interface DiskEffects {
   readHeaders(slot: Slot, from: Offset, limit: Offset): void;
   /**
    * Finds one batch in offsets [from, limit); see `LookupBy`. Completed by `looked-up`. The worker
-   * time is charged to `owner`, by default the node.
+   * time is charged to `owner`, by default the node. It fails if it cannot start within `timeoutMs`.
    */
   lookup(
     request: number,
@@ -332,6 +332,7 @@ export interface DiskEffects {
     from: Offset,
     limit: Offset,
     owner?: string,
+    timeoutMs?: number,
   ): void;
   /** Deletes everything below `offset`. */
   trim(slot: Slot, offset: Offset): void;

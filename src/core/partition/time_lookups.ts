@@ -157,6 +157,7 @@ export class TimeLookups implements PartitionFeature {
     message: MessageOf<"lookup-request">,
   ): Steps<MessageOf<"lookup-response">> {
     const { slot, request, by, value, from, limit } = message;
+    const isOwn = sender === this.#env.settings.nodeId;
     const { status, records } = yield* waitFor<ReadOutcome>((done) =>
       this.#env.effects.disk.lookup(
         this.local.add(done, stalledLookup),
@@ -165,9 +166,9 @@ export class TimeLookups implements PartitionFeature {
         value,
         from,
         limit,
-        sender === this.#env.settings.nodeId
-          ? this.#owners.get(request)
-          : String(message.ownerHash),
+        isOwn ? this.#owners.get(request) : String(message.ownerHash),
+        // The sender stops waiting for other replicas, but not for its own disk.
+        isOwn ? Infinity : lookupWaitMsMax,
       ),
     );
     const isConclusive =

@@ -134,6 +134,17 @@ test("server: a lookup starts without waiting for another owner's lookups to fin
   expect(startedCount).toBe(1);
 });
 
+test("server: a queued lookup is dropped after its timeout", async () => {
+  const slot = openPartition(42);
+  inputs = [];
+  for (let request = 1; request <= 100; request += 1)
+    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0), "peer", 0);
+  disk.lookup(101, slot, "timestamp", 5, offset(0), offset(0), "peer", 60_000);
+  while (countOutcomes("ok") + countOutcomes("failed") < 101)
+    await new Promise((resolve) => setImmediate(resolve));
+  expect(countOutcomes("ok")).toBe(concurrentLookupsMax / 2 + 1);
+});
+
 test("server: a producer snapshot that the store has no space for is dropped", () => {
   const slot = openPartition(40);
   const state = new Uint8Array(16 * 1024 * 1024);

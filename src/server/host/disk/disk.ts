@@ -103,6 +103,8 @@ type PendingLookup = Omit<LookupTask, "batch"> & {
   readonly from: Offset;
   readonly limit: Offset;
   readonly owner: string | undefined;
+  /** In monotonic ms. After that, its result is of no use. */
+  readonly deadline: number;
   /** Its charge in `#lookupsInFlight`. It is 1 until a read has shown the size of the batch. */
   readonly weight: number;
 };
@@ -289,8 +291,11 @@ export class Disk {
     from: Offset,
     limit: Offset,
     owner?: string,
+    timeoutMs = Infinity,
   ): void {
-    this.#submitLookup({ kind: "lookup", slot, request, by, value, from, limit, owner, weight: 1 });
+    const query = { slot, request, by, value, from, limit, owner };
+    const deadline = performance.now() + timeoutMs;
+    this.#submitLookup({ kind: "lookup", ...query, deadline, weight: 1 });
   }
 
   #submitLookup(lookup: PendingLookup): void {
@@ -517,6 +522,8 @@ export class Disk {
     // An empty result, because the partition would retry a failure on its other replicas.
     if (pending.kind === "read" && pending.job.reader?.isConnected() === false)
       this.#finish(pending, "ok", noBytes, null);
+    else if (pending.kind === "lookup" && performance.now() >= pending.deadline)
+      this.#finish(pending, "failed", noBytes, null);
     else if (!this.#trySubmit(pending, submit)) return false;
     queue.take(next);
     return true;
