@@ -508,3 +508,22 @@ test.each(["another user", "its own user"])(
     expect([...shares.loaded.all()]).toHaveLength(12);
   },
 );
+
+test("share limits: the offsets of many groups are described over several ticks", () => {
+  const cluster = startQueue();
+  const node = cluster.node(1);
+  const groups = Array.from({ length: 500 }, (_, i) => ({ groupId: `g${i}`, topics: null }));
+  const topics = [{ topicName: "t", partitions: [{ partitionIndex: 0, startOffset: 0 }] }];
+  for (const { groupId } of groups) begin(node, "AlterShareGroupOffsets", 0, { groupId, topics })();
+  const survey = spyOn(node.node.broker.partitions.peers.requests, "open");
+  const describe = () => begin(node, "DescribeShareGroupOffsets", 1, { groups });
+  const response = describe();
+  expect(survey.mock.calls.length).toBeWithin(1, 200);
+  const lags = response().groups.map((group) => group.topics[0]?.partitions[0]?.lag);
+  expect(lags).toEqual(groups.map(() => 0));
+
+  const abandoned = describe();
+  node.disconnect(1);
+  node.runUntilIdle();
+  expect(abandoned().groups.at(-1)?.errorCode).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+});

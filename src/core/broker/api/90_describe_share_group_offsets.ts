@@ -8,9 +8,11 @@ import type {
   DescribeShareGroupOffsetsRequest as Request,
   DescribeShareGroupOffsetsResponse as Response,
 } from "../../../../proto/kafka/90_describe_share_group_offsets.ts";
+import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { NameMap } from "../../../base/name_map.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -18,6 +20,9 @@ import { describeProgress, type PartitionProgress } from "../share/progress.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 type Group = Response["groups"][number];
+
+/** The job costs of a survey, which continues on other nodes and outside the request's time slice. */
+const surveyCost = { group: 1000, partition: 100 } as const;
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const requested = [
@@ -27,16 +32,34 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const finishOne = countdown(groups.length, () =>
     broker.reply(call, { throttleTimeMs: 0, groups }),
   );
-  for (const [at, [groupId, wanted]] of requested.entries()) {
+  let startedCount = 0;
+  /** Starts the next group, or fails it with `failure`. Returns the number of its partitions. */
+  const startNext = (failure?: number): number => {
+    const at = startedCount++;
+    const [groupId, wanted] = elementAt(requested, at);
     const finish = (code: number, progress: readonly PartitionProgress[] | null): void => {
       const topics = code === ErrorCode.NONE ? topicsOf(broker, call, wanted, progress ?? []) : [];
       groups[at] = { groupId, topics, ...groupErrorOf(groupId, code) };
       finishOne();
     };
-    const code = broker.access.check(call, "Group", groupId)?.code ?? checkGroupId(broker, groupId);
-    if (code === ErrorCode.NONE) describeProgress(broker, call, groupId, finish);
-    else finish(code, null);
+    const code =
+      failure ?? broker.access.check(call, "Group", groupId)?.code ?? checkGroupId(broker, groupId);
+    if (code === ErrorCode.NONE) return describeProgress(broker, call, groupId, finish);
+    finish(code, null);
+    return 0;
+  };
+  if (requested.length === 1) return void startNext();
+  function* startAll() {
+    while (startedCount < requested.length)
+      yield surveyCost.group + surveyCost.partition * startNext();
   }
+  const reject = (): void => {
+    while (startedCount < requested.length) startNext(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+  };
+  broker.groups.background.runRequest(
+    { client: ownerOf(call), connection: call.connection, reject },
+    startAll(),
+  );
 }
 
 function topicsOf(

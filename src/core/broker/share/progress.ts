@@ -37,13 +37,17 @@ const surveyResendMs = 500;
 const surveyTimeoutMs = 2000;
 const unknown: Surveyed = { end: -1, inFlight: 0 };
 
-/** Calls `done` with a coordinator error, or with NONE and null if this is not a share group. */
+/**
+ * Calls `done` with a coordinator error, or with NONE and null if this is not a share group. Returns the
+ * number of partitions to survey, or 0 if the coordinator is still loading.
+ */
 export function describeProgress(
   host: ShareHost,
   call: Call,
   group: string,
   done: (code: number, partitions: PartitionProgress[] | null) => void,
-): void {
+): number {
+  let count = 0;
   host.groups.execute(
     group,
     ({ shares }) => {
@@ -51,6 +55,7 @@ export function describeProgress(
       if (topics === undefined) return null;
       return [...topics].flatMap(([topicId, partitions]) =>
         Array.from(partitions, ([partition, state]) => {
+          count += 1;
           host.pendingResults.addScan(call, state.runs.length);
           return { topicId, partition, stateOf: () => state };
         }),
@@ -62,6 +67,7 @@ export function describeProgress(
     },
     call,
   );
+  return count;
 }
 
 function survey(
