@@ -1,4 +1,5 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { JoinResult, JoinRequest } from "../coordinator.ts";
 import { bytesOf, subscription, textOf, ShardFixture } from "./fixture.ts";
@@ -437,6 +438,20 @@ test("coordinator: if only static members remain and none rejoins, the group wai
   expect(fixture.members()).toEqual([first]);
   fixture.advance(40_000);
   expect(fixture.state()).toBe("Empty");
+});
+
+test("coordinator: a group that waits for static members does not check them in every tick", () => {
+  const fixture = new ShardFixture({ initialRebalanceDelayMs: 0 });
+  const options = { sessionTimeoutMs: 60_000, rebalanceTimeoutMs: 0 };
+  const one = { instanceId: "one", ...options };
+  const memberId = fixture.join(one).result?.memberId ?? "";
+  const two = fixture.join({ instanceId: "two", ...options });
+  fixture.join({ ...one, memberId });
+  expect(fixture.leave({ memberId: two.result?.memberId ?? "" })).toEqual([0]);
+  using set = spyOn(Deadlines.prototype, "set");
+  fixture.advance(10_000);
+  expect(set.mock.calls.length).toBeWithin(1, 12);
+  expect(fixture.join({ ...one, memberId }).result?.code).toBe(ErrorCode.NONE);
 });
 
 test("coordinator: a join whose metadata cannot be stored leaves the group unchanged", () => {

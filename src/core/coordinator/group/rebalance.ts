@@ -22,6 +22,9 @@ import type { Operation } from "./operation.ts";
 /** A new member is removed if its first join has not completed within this time. */
 export const newMemberJoinTimeoutMs = 5 * 60 * 1000;
 
+/** A rebalance timeout can be 0, and the wait for static members can repeat for a whole session. */
+const rejoinWaitMsMin = 1000;
+
 const generationMax = 0x7fffffff;
 
 export function joinError(code: number, memberId: string): JoinResult {
@@ -175,7 +178,8 @@ function completeJoin(state: ShardState, operation: Operation, group: Group): vo
   if (!group.chooseJoinedLeader() && group.members.size > 0) {
     // Only static members remain and none has rejoined, so wait for their sessions to expire.
     group.delayMs = 0;
-    state.timers.set(group.joinTimer, operation.now + group.rebalanceTimeoutMs());
+    const waitMs = Math.max(group.rebalanceTimeoutMs(), rejoinWaitMsMin);
+    state.timers.set(group.joinTimer, operation.now + waitMs);
     return;
   }
   group.generation = group.generation === generationMax ? 1 : group.generation + 1;
