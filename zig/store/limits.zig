@@ -50,6 +50,9 @@ pub const readers_max: u32 = 16;
 pub const read_slots_max: u32 = 4096;
 /// Log bytes that one headers or digest request scans before it yields its thread.
 pub const headers_page_bytes: u64 = 16 << 20;
+/// Searches of sealed indexes after which a request for batches, headers or a digest returns what it
+/// has found. A search takes 10 to 50 µs if the index is in the page cache.
+pub const request_searches_max: u32 = 1024;
 /// Entries of a sealed index that a timestamp lookup skips before it yields its thread.
 pub const lookup_step_entries: u32 = 4096;
 /// Unpolled events per store, not counting read completions.

@@ -985,7 +985,7 @@ pub const Model = struct {
 
     /// Checks one page of a header scan: the header of every batch and marker that
     /// starts at or after `from`, and the offset of the next page.
-    fn check_headers(model: *Model, stream: *Stream, from: i64) !void {
+    fn check_headers(model: *Model, stream: *Stream, from: i64) anyerror!void {
         var bytes: [20 << 10]u8 = undefined;
         const completion = try model.read_async(.headers, .{
             .stream = stream.id,
@@ -999,7 +999,6 @@ pub const Model = struct {
         try testing.expectEqual(.ok, status);
         const next: i64 = @trunc(completion.next_offset);
         const is_full = completion.bytes + 78 > bytes.len;
-        if (!model.allow_read_errors and !is_full) try testing.expectEqual(stream.end, next);
         var at: usize = 0;
         var offset = from;
         while (model.expected_frame(stream, offset)) |frame| {
@@ -1014,6 +1013,10 @@ pub const Model = struct {
             at += size;
         }
         try testing.expectEqual(at, completion.bytes);
+        if (model.allow_read_errors or is_full or next == stream.end) return;
+        // A page also ends at `request_searches_max`.
+        try testing.expect(from < next and next < stream.end);
+        return model.check_headers(stream, next);
     }
 
     /// Checks a lookup by timestamp or by maximum timestamp.

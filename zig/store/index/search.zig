@@ -205,18 +205,24 @@ pub fn SearchType(comptime Store: type) type {
             return true;
         }
 
-        /// Searches newest first, to find the latest frame that contains the offset.
+        /// Searches newest first, to find the latest frame that contains the offset. With a hint, it
+        /// first goes forward from there, because most of a backfilled stream is still in order.
         fn search_backward(scan: *Scan, hint: ?u32) bool {
             const cursor = scan.cursor;
             const any_time = cursor.minimum_timestamp == timestamp_any;
             if (any_time and scan.best_key == cursor.next_offset) return true;
+            var generation: u32 = std.math.maxInt(u32);
             if (any_time and hint != null) {
                 // The hint may lead to an older duplicate. If that is corrupt, the cursor retries
                 // without the hint.
-                if (pin_from(scan, hint.?)) |file_id| if (!search_segment(scan, file_id)) return false;
-                if (scan.best_key == cursor.next_offset) return true;
+                generation = hint.?;
+                var from = generation;
+                while (pin_from(scan, from)) |file_id| {
+                    from = cursor.store.segments.segments[file_id].generation + 1;
+                    if (!search_segment(scan, file_id)) return false;
+                    if (scan.best_key == cursor.next_offset) return true;
+                }
             }
-            var generation: u32 = std.math.maxInt(u32);
             while (pin_below(scan, generation)) |file_id| {
                 const segment = &cursor.store.segments.segments[file_id];
                 generation = segment.generation;
@@ -268,6 +274,7 @@ pub fn SearchType(comptime Store: type) type {
             const cursor = scan.cursor;
             const store = cursor.store;
             const segment = &store.segments.segments[file_id];
+            if (cursor.next_offset > cursor.query.offset) cursor.search_count += 1;
             const result = Store.SealedIndex.find(store, file_id, segment.generation, .{
                 .stream = cursor.query.stream,
                 .offset = cursor.next_offset,

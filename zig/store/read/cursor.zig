@@ -69,6 +69,9 @@ pub fn CursorType(comptime Store: type) type {
         suspect_position: ?u64 = null,
         /// In the last sealed index searched, all the stream's runs were below `next_offset`.
         all_below: bool = false,
+        /// Searches of sealed indexes. Those for the first batch do not count, because the next
+        /// request might have to repeat them.
+        search_count: u32 = 0,
         /// The chunk's bytes, and how many have been consumed.
         bytes: []align(8) const u8 = &.{},
         at: u32 = 0,
@@ -103,6 +106,11 @@ pub fn CursorType(comptime Store: type) type {
 
         pub fn is_at_chunk_end(cursor: *const Cursor) bool {
             return cursor.at == cursor.bytes.len;
+        }
+
+        /// Whether the request should end here, to leave the thread to other requests.
+        pub fn is_turn_over(cursor: *const Cursor) bool {
+            return cursor.search_count >= limits.request_searches_max and cursor.is_at_chunk_end();
         }
 
         /// Returns the next batch, valid until the next call. On null, `outcome` gives the reason.

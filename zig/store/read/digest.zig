@@ -49,6 +49,7 @@ pub fn DigestType(comptime Store: type) type {
             var scanned_bytes: u64 = 0;
             result.first = query.offset;
             while (rest.len >= @sizeOf(Entry) and scanned_bytes < limits.headers_page_bytes) {
+                if (cursor.is_turn_over()) break;
                 const found = cursor.next() orelse switch (cursor.outcome) {
                     // The batches may be intact. If the page skipped them, a reassignment would too.
                     .io_error => return .io,

@@ -332,7 +332,7 @@ pub fn ReaderType(comptime Store: type) type {
             cursor.output = @alignCast(target);
             // A stream's batches tend to be of similar size, so stop when another is unlikely to
             // fit.
-            while (remaining >= last_batch_bytes) {
+            while (remaining >= last_batch_bytes and !cursor.is_turn_over()) {
                 const found = cursor.next() orelse return final_status(cursor, result);
                 // Stop at a gap. Another replica may have the missing offsets.
                 if (found.header.base > result.next) return if (result.batches > 0) .ok else .absent;
@@ -383,6 +383,7 @@ pub fn ReaderType(comptime Store: type) type {
             var scanned_bytes: u64 = 0;
             result.first = cursor.query.offset;
             while (rest.len >= frame.Batch.marker_bytes and scanned_bytes < limits.headers_page_bytes) {
+                if (cursor.is_turn_over()) break;
                 const found = cursor.next() orelse {
                     const is_complete = cursor.outcome == .empty or cursor.outcome == .absent;
                     // Return the headers before a corrupt range. The next page reports the error.

@@ -271,7 +271,14 @@ pub const Node = struct {
         }, by, value));
     }
 
-    const Served = struct { offset: ?i64 = null, steps: u32 = 0, bytes: u64 = 0, step_bytes_max: u64 = 0 };
+    const Served = struct {
+        offset: ?i64 = null,
+        next_offset: i64 = 0,
+        batch_count: u32 = 0,
+        steps: u32 = 0,
+        bytes: u64 = 0,
+        step_bytes_max: u64 = 0,
+    };
 
     /// Serves the submitted request, and counts the steps and the bytes that they read from files.
     pub fn serve(node: *Node) !Served {
@@ -288,6 +295,8 @@ pub const Node = struct {
         try testing.expectEqual(@backingInt(Status.ok), done[0].status);
         try testing.expectEqual(.ok, Store.Reader.take_slot(node.log(), done[0].slot, &.{}));
         if (done[0].batches > 0) served.offset = @trunc(done[0].first_offset);
+        served.next_offset = @trunc(done[0].next_offset);
+        served.batch_count = done[0].batches;
         return served;
     }
 

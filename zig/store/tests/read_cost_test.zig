@@ -4,6 +4,7 @@ const std = @import("std");
 const testing = std.testing;
 const abi = @import("../../abi/abi_types.zig");
 const batches = @import("../../testing/batches.zig");
+const Kind = @import("../read/reader.zig").Kind;
 const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
 const Node = @import("node.zig").Node;
@@ -200,4 +201,45 @@ test "read cost: a search reads no runs of the epochs after its match" {
     try node.append_all(try node.open_stream(1), 100, 1500, 1);
     try node.restart();
     try testing.expect(try node.replay(id) < 30 * epochs);
+}
+
+/// Appends `count` batches, each followed by `filler_count` of another stream, and then one below
+/// them, as a repair does. Moves them all to sealed indexes.
+fn append_backfilled(node: *Node, count: u32, filler_count: u32, filler_body: u32) !u32 {
+    const id = try node.open_stream(0);
+    const filler = try node.open_stream(1);
+    node.next[id] = 1;
+    for (1..count) |_| {
+        while (node.append(id, 8, 1) == .full) node.run_background();
+        for (0..filler_count) |_| while (node.append(filler, filler_body, 1) == .full) node.run_background();
+    }
+    node.next[id] = 0;
+    try node.append_all(id, 1, 8, 1);
+    node.next[id] = count;
+    try node.append_all(filler, 20, 15_000, 1);
+    try node.restart();
+    return id;
+}
+
+test "read cost: a read of a backfilled stream searches each segment only a few times" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    const segment_count = 60;
+    const id = try append_backfilled(node, segment_count, 4, 15_000);
+    try testing.expect(try node.replay(id) < 25 * segment_count);
+}
+
+test "read cost: a request ends after a limited number of index searches (batches, headers, digest)" {
+    const node = try Node.start(.{ .read_slot_bytes = 256 << 10 });
+    defer node.destroy();
+
+    const count = limits.request_searches_max + 500;
+    const id = try append_backfilled(node, count, 1, 8);
+    for ([_]Kind{ .read, .headers, .digest }) |kind| {
+        try node.submit(kind, id, count, .timestamp, 0);
+        const served = try node.serve();
+        try testing.expectEqual(served.batch_count, served.next_offset);
+        try testing.expect(served.batch_count > count / 2 and served.batch_count <= limits.request_searches_max + 1);
+    }
 }
