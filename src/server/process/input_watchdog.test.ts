@@ -6,9 +6,16 @@ import type { Socket } from "bun";
 import { TcpSockets } from "../../storage/storage.ts";
 import { SharedListeners } from "../sockets/accept_limit.ts";
 import { descriptorOf } from "../sockets/descriptor.ts";
-import { InputWatchdog } from "./input_watchdog.ts";
+import { type InputHost, InputWatchdog } from "./input_watchdog.ts";
 
 const mebibyte = 1024 * 1024;
+
+function watchdogOn(port: number, host: Partial<InputHost>): InputWatchdog {
+  const listeners = new SharedListeners();
+  listeners.set([{ descriptor: -1, port }]);
+  const defaults = { limit: 2 ** 40, cpuMs: () => 0, stalledMs: () => 0, onReset() {} };
+  return new InputWatchdog({ listeners: listeners.memory, ...defaults, ...host });
+}
 
 test.each([
   [12_000, 1500, 1500],
@@ -26,9 +33,7 @@ test.each([
     using _peer = spyOn(system, "peerOf").mockReturnValue({ address: "10.0.0.1", port: 1 });
     using resets = spyOn(system, "resetIf").mockImplementation(() => {});
     using rss = spyOn(process.memoryUsage, "rss").mockReturnValue(300 * mebibyte);
-    const listeners = new SharedListeners();
-    listeners.set([{ descriptor: 7, port: 80 }]);
-    const watchdog = new InputWatchdog(listeners.memory, limit * mebibyte, () => {});
+    const watchdog = watchdogOn(80, { limit: limit * mebibyte });
     watchdog.check(0, 0);
     rss.mockReturnValue(used * mebibyte);
     watchdog.check(500, 0);
@@ -70,16 +75,15 @@ test.each([
 ])("input watchdog: resets in a long turn that %s", async (_, reads, expected) => {
   using http = await listenWithBacklog();
   using kafka = await listenWithBacklog();
-  const shared = new SharedListeners();
-  shared.set([{ descriptor: -1, port: http.port }]);
-  let resetCount = 0;
-  const watchdog = new InputWatchdog(shared.memory, 2 ** 40, (count) => (resetCount += count));
-  using usage = spyOn(process, "cpuUsage");
+  let [resetCount, cpuMs] = [0, 0];
+  const onReset = (count: number) => (resetCount += count);
+  const watchdog = watchdogOn(http.port, { cpuMs: () => cpuMs, onReset });
+  using _rss = spyOn(process.memoryUsage, "rss").mockReturnValue(300 * mebibyte);
   http.fill();
   kafka.fill();
   watchdog.check(0, 0);
   for (let now = 200; now <= 500; now += 100) {
-    usage.mockReturnValue({ user: reads.isRunning ? 1000 * now : 0, system: 0 });
+    if (reads.isRunning) cpuMs = now;
     http.read(reads.http);
     kafka.read(reads.kafka);
     watchdog.check(now, 0);
@@ -87,23 +91,49 @@ test.each([
   expect(resetCount).toBe(expected);
 });
 
-test("input watchdog: a turn that outlasts two estimates leaves too few sockets to continue", () => {
+interface Turn {
+  /** The sockets that Bun reads in 100 ms, of 1,500 that always have `bytes` of input. */
+  readonly readCount: number;
+  readonly bytes: number;
+  /** The part of the input that stays in memory. */
+  readonly kept: number;
+  readonly host?: Partial<InputHost>;
+}
+
+/** Returns the time of the first resets in a turn of 4 s, and how many connections they leave. */
+function firstResetOf({ readCount, bytes, kept, host }: Turn) {
   const system = TcpSockets.prototype;
+  let now = 0;
+  const totalReads = () => (readCount * now) / 100;
   using _readable = spyOn(system, "readable").mockReturnValue([...Array(1500).keys()]);
-  using _unread = spyOn(system, "unreadByteCountOf").mockReturnValue(100_000);
+  using _unread = spyOn(system, "unreadByteCountOf").mockReturnValue(bytes);
   using _port = spyOn(system, "localPortOf").mockReturnValue(80);
   using _peer = spyOn(system, "peerOf").mockReturnValue({ address: "10.0.0.1", port: 1 });
-  using _cookie = spyOn(system, "cookieOf").mockReturnValue(1);
+  using _cookie = spyOn(system, "cookieOf").mockImplementation((descriptor) => descriptor + 1);
   using resets = spyOn(system, "resetIf").mockImplementation(() => {});
-  using read = spyOn(system, "readByteCountOf");
-  using usage = spyOn(process, "cpuUsage");
-  const listeners = new SharedListeners();
-  listeners.set([{ descriptor: 7, port: 80 }]);
-  const watchdog = new InputWatchdog(listeners.memory, 2 ** 40, () => {});
-  for (let now = 0; now <= 2000 && resets.mock.calls.length === 0; now += 100) {
-    usage.mockReturnValue({ user: 1000 * now, system: 0 });
-    read.mockReturnValue(1000 * now);
+  using _read = spyOn(system, "readByteCountOf").mockImplementation(
+    (descriptor) => bytes * Math.ceil((totalReads() - descriptor) / 1500),
+  );
+  using _rss = spyOn(process.memoryUsage, "rss").mockImplementation(
+    () => 300 * mebibyte + kept * bytes * totalReads(),
+  );
+  const watchdog = watchdogOn(80, { cpuMs: () => now, ...host });
+  for (; now <= 4000; now += 100) {
     watchdog.check(now, 0);
+    if (resets.mock.calls.length > 0) return [now, 1500 - resets.mock.calls.length];
   }
-  expect(1500 - resets.mock.calls.length).toBe(512);
-});
+  return null;
+}
+
+const uploads = { readCount: 80, bytes: 250_000, kept: 1 };
+
+test.each([
+  ["uploads that stay in memory", uploads, [2500, 400]],
+  ["input that is discarded", { ...uploads, kept: 0 }, [500, 400]],
+  ["input that is slow to parse", { ...uploads, readCount: 10 }, [600, 50]],
+  ["input that starts no request", { ...uploads, host: { stalledMs: (now) => now } }, [800, 400]],
+  ["sockets that are refilled", { readCount: 1500, bytes: 100_000, kept: 0 }, [1100, 512]],
+] satisfies [string, Turn, unknown][])(
+  "input watchdog: the first resets in a turn that reads %s",
+  (_, turn, expected) => expect(firstResetOf(turn)).toEqual(expected),
+);

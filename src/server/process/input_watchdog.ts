@@ -20,10 +20,21 @@ const lateMs = 120;
 /** This growth of a late turn starts the resets at the `young` level. So few sockets end the turn. */
 const [lateGrowthBytesMax, lateConnectionsMin] = [128 * 1024 * 1024, 512];
 
+export interface InputHost {
+  /** The memory of the data thread's `SharedListeners`. */
+  readonly listeners: Int32Array;
+  /** server.memory_limit, in bytes. */
+  readonly limit: number;
+  /** The CPU time of the data thread. */
+  cpuMs(): number;
+  /** See `StallDetector`. */
+  stalledMs(now: number): number;
+  /** Receives the number of connections, and the address or network that lost the last one. */
+  onReset(count: number, address: string): void;
+}
+
 export class InputWatchdog {
-  readonly #listeners: Int32Array;
-  readonly #limit: number;
-  readonly #onReset: (count: number, address: string) => void;
+  readonly #host: InputHost;
   #system: TcpSockets | null = null;
   #dataTicks = -1;
   #tickedAt = 0;
@@ -34,18 +45,8 @@ export class InputWatchdog {
   /** Set while the data thread is late. */
   #meter: ReadMeter | null = null;
 
-  /**
-   * `listeners` is the memory of the data thread's `SharedListeners`, and `limit` is in bytes. `onReset`
-   * receives the number of connections, and the address or network that lost the last one.
-   */
-  constructor(
-    listeners: Int32Array,
-    limit: number,
-    onReset: (count: number, address: string) => void,
-  ) {
-    this.#listeners = listeners;
-    this.#limit = limit;
-    this.#onReset = onReset;
+  constructor(host: InputHost) {
+    this.#host = host;
   }
 
   /**
@@ -65,29 +66,32 @@ export class InputWatchdog {
 
   #sample(now: number, hasTicked: boolean, isLate: boolean): void {
     const { young, reset, step } = memoryLevels;
-    const used = residentBytes() / this.#limit;
+    const used = residentBytes() / this.#host.limit;
     this.#used = used;
-    this.#sampleAt = now + msUntilGrown((reset - used) * this.#limit);
+    this.#sampleAt = now + msUntilGrown((reset - used) * this.#host.limit);
     this.#lowest = isLate || used > reset ? Math.min(this.#lowest, used) : used;
     // A burst of ordinary uploads also makes a long turn, which is harmless with memory to spare.
     if (hasTicked || used <= young) return;
     const growth = used - this.#lowest;
-    const fittingCount = ((1 - step - used) * this.#limit) / connectionBytes;
+    const fittingCount = ((1 - step - used) * this.#host.limit) / connectionBytes;
     if (used > reset && growth > step / 4)
       this.#resetExcess(Math.max(connectionsMin, fittingCount));
-    else if (growth * this.#limit > lateGrowthBytesMax)
+    else if (growth * this.#host.limit > lateGrowthBytesMax)
       this.#resetExcess(Math.max(lateConnectionsMin, fittingCount));
   }
 
   #limitReading(now: number): void {
     if (this.#meter === null) {
-      const ports = portsOf(this.#listeners);
+      const ports = portsOf(this.#host.listeners);
       const system = this.#systemFor(ports);
       if (system === null) return;
       this.#meter = new ReadMeter(system, ports);
     }
-    const { user, system } = process.cpuUsage();
-    const countMax = this.#meter.check(now, (user + system) / 1000);
+    const countMax = this.#meter.check(now, {
+      cpuMs: this.#host.cpuMs(),
+      stalledMs: this.#host.stalledMs(now),
+      residentBytes: this.#used * this.#host.limit,
+    });
     if (countMax === null) return;
     // A turn that has outlasted two estimates is being refilled.
     const readyMax = this.#meter.limitCount > 2 ? lateConnectionsMin : Infinity;
@@ -101,7 +105,7 @@ export class InputWatchdog {
   /** Leaves at most `countMax` connections with input, and takes from the addresses with the most. */
   #resetExcess(countMax: number): void {
     this.#lowest = this.#used;
-    const ports = portsOf(this.#listeners);
+    const ports = portsOf(this.#host.listeners);
     const system = this.#systemFor(ports);
     if (system === null) return;
     const budget = new AddressBudget(countMax);
@@ -116,6 +120,6 @@ export class InputWatchdog {
     }
     if (budget.evictions === 0) return;
     this.#meter?.forgetBacklogs();
-    this.#onReset(budget.evictions, budget.lastEvicted);
+    this.#host.onReset(budget.evictions, budget.lastEvicted);
   }
 }

@@ -1,7 +1,9 @@
 // Measures, from the control thread, how long one turn of the data thread spends on HTTP and gRPC
 // input. Bun parses tiny TLS records, HTTP chunks and WebSocket fragments without a callback, and one
-// read of them takes up to 10 ms, but no memory.
+// read of them takes up to 10 ms, but no memory. Ordinary uploads are the opposite: they stay in memory,
+// which has its own rules, so most of their time does not count.
 
+import { dataThreadHangMs } from "../../base/limits.ts";
 import type { TcpSockets } from "../../storage/storage.ts";
 
 /** Ordinary requests are smaller, and a receive buffer always holds more. */
@@ -9,6 +11,10 @@ export const unreadBytesMin = 8 * 1024;
 const sampleMs = 100;
 /** After this much reading, the connections remain that take `remainingMs` at the same rate. */
 const [readingMsMax, remainingMs] = [250, 500];
+/** The time that does not count, for each byte that stays in memory and for a whole turn. */
+const [uploadMsPerByte, uploadMsMax] = [8e-6, 2000];
+/** Uploads start requests. Other input that stays in memory must end before the node is fenced. */
+const uploadStalledMsMax = dataThreadHangMs / 4;
 
 type Sockets = Pick<
   TcpSockets,
@@ -23,6 +29,16 @@ interface Backlog {
   readonly unreadBytes: number;
 }
 
+/** The state of the data thread. */
+export interface Progress {
+  /** Its CPU time, so that neither a pause nor other threads count. */
+  readonly cpuMs: number;
+  /** See `StallDetector`. */
+  readonly stalledMs: number;
+  /** Of the process. */
+  readonly residentBytes: number;
+}
+
 /** Lasts for one turn. */
 export class ReadMeter {
   /** How often `check` has returned a limit. */
@@ -31,6 +47,9 @@ export class ReadMeter {
   readonly #ports: Int32Array;
   #backlogs: Backlog[] = [];
   #sampled = { now: -Infinity, cpuMs: -Infinity };
+  /** The resident memory at the first sample, plus the bytes that have counted as uploads. */
+  #explainedBytes: number | null = null;
+  #uploadMs = 0;
   /** The time spent on connections of the watched ports, and their number, since the last limit. */
   #readingMs = 0;
   #readCount = 0;
@@ -42,12 +61,13 @@ export class ReadMeter {
 
   /**
    * Returns how many connections with input may remain, or null if the turn may continue. `now` is in
-   * monotonic ms. `cpuMs` is the CPU time of the process, so that a pause does not count.
+   * monotonic ms.
    */
-  check(now: number, cpuMs: number): number | null {
+  check(now: number, progress: Progress): number | null {
+    const { cpuMs } = progress;
     if (Math.min(now - this.#sampled.now, cpuMs - this.#sampled.cpuMs) < sampleMs) return null;
     this.#sampled = { now, cpuMs };
-    this.#countReads();
+    this.#countReads(progress);
     this.#backlogs = this.#findBacklogs();
     if (this.#readingMs < readingMsMax) return null;
     const countMax = (this.#readCount * remainingMs) / this.#readingMs;
@@ -62,8 +82,9 @@ export class ReadMeter {
   }
 
   /** Divides the time by bytes, so that a backlog of Kafka or peer input costs no upload its connection. */
-  #countReads(): void {
-    let [allBytes, watchedBytes] = [0, 0];
+  #countReads(progress: Progress): void {
+    this.#explainedBytes ??= progress.residentBytes;
+    let [allBytes, watchedBytes, watchedCount] = [0, 0, 0];
     for (const { descriptor, cookie, isWatched, readBytes, unreadBytes } of this.#backlogs) {
       const isOpen = this.#system.cookieOf(descriptor) === cookie;
       const bytes = isOpen ? this.#system.readByteCountOf(descriptor) - readBytes : unreadBytes;
@@ -72,9 +93,22 @@ export class ReadMeter {
       allBytes += bytes;
       if (!isWatched) continue;
       watchedBytes += bytes;
-      this.#readCount += 1;
+      watchedCount += 1;
     }
-    if (watchedBytes > 0) this.#readingMs += (sampleMs * watchedBytes) / allBytes;
+    if (watchedBytes === 0) return;
+    const watchedMs = (sampleMs * watchedBytes) / allBytes;
+    const growthBytes = Math.max(0, progress.residentBytes - this.#explainedBytes);
+    const uploadBytes =
+      progress.stalledMs > uploadStalledMsMax ? 0 : Math.min(watchedBytes, growthBytes);
+    const uploadMs = Math.min(
+      watchedMs,
+      uploadBytes * uploadMsPerByte,
+      uploadMsMax - this.#uploadMs,
+    );
+    this.#explainedBytes += uploadBytes;
+    this.#uploadMs += uploadMs;
+    this.#readingMs += watchedMs - uploadMs;
+    this.#readCount += watchedCount * (1 - uploadMs / watchedMs);
   }
 
   #findBacklogs(): Backlog[] {

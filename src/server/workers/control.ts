@@ -45,6 +45,7 @@ import { deferJit } from "../process/jit.ts";
 import { PeriodicGc } from "../process/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Activity, StallDetector } from "../process/stall_detector.ts";
+import { openMainThreadClock } from "../process/thread_cpu.ts";
 import { Ticker } from "../process/ticker.ts";
 import { InputWatchdog } from "../process/input_watchdog.ts";
 import { AcceptWatchdog } from "../sockets/accept_limit.ts";
@@ -141,9 +142,15 @@ class ControlServer implements ControlEffects, PeerSink {
     });
     this.#loopMonitor = new EventLoopMonitor(start.loopStats);
     const watchdog = new AcceptWatchdog(start.dataListeners);
-    const input = new InputWatchdog(start.dataListeners, start.memoryLimit, (count, address) => {
-      const reason = `${address} had the most HTTP or gRPC connections with unread input when memory was short or reading took too long; send less at once, or raise server.memory_limit`;
-      this.log("warn", "memory-evicted", { count, reason });
+    const input = new InputWatchdog({
+      listeners: start.dataListeners,
+      limit: start.memoryLimit,
+      cpuMs: openMainThreadClock(),
+      stalledMs: (now) => stalls.stalledMs(now),
+      onReset: (count, address) => {
+        const reason = `${address} had the most HTTP or gRPC connections with unread input when memory was short or reading took too long; send less at once, or raise server.memory_limit`;
+        this.log("warn", "memory-evicted", { count, reason });
+      },
     });
     let isWatching = false;
     this.#ticker = new Ticker(
