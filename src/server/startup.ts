@@ -10,7 +10,12 @@ import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../contracts/host/settings.ts";
 import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
-import { type Config, isFirstOnMachine, loadConfig } from "./config/config.ts";
+import {
+  type Config,
+  isFirstOnMachine,
+  kafkaAndPeerAddresses,
+  loadConfig,
+} from "./config/config.ts";
 import { positionVariable } from "./config/machine.ts";
 import type { PeerConfig } from "./host/control/control_messages.ts";
 import type { ControlThread } from "./host/control/control_thread.ts";
@@ -93,6 +98,7 @@ export function open(options: StartOptions, config: Config, control: ControlThre
     loopStats: loopStats?.control ?? null,
     dataActivity: activity,
     dataListeners: acceptGate.shared.memory,
+    otherListeners: kafkaAndPeerAddresses(config),
     memoryLimit: config.memory.limit,
     peers: peersOf(config),
     electionTimeoutMs: config.raft.election_timeout_ms,

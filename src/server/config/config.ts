@@ -635,3 +635,13 @@ export function explainConfig(input: ConfigInput): {
   };
   return { config, origins: rawPath.origins };
 }
+
+/** Where the Kafka and peer listeners bind. */
+export function kafkaAndPeerAddresses({ clientListeners, server }: Config): Address[] {
+  const kafka = clientListeners.filter(({ protocol }) => protocol === "kafka");
+  return [
+    ...kafka.map(({ address }) => address),
+    server.peer_addr,
+    replicationAddress(server),
+  ].flatMap((address) => (address === null ? [] : parseAddress(address)));
+}

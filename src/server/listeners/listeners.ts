@@ -9,7 +9,7 @@ import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.t
 import type { Login } from "../access/auth/identity.ts";
 import { type SaslOptions, SaslSession } from "../access/auth/sasl_session.ts";
 import { tlsOptions } from "../config/certificates.ts";
-import { type Config, replicationAddress } from "../config/config.ts";
+import { type Config, kafkaAndPeerAddresses } from "../config/config.ts";
 import { isExposed, type ListenerConfig, securityProtocolOf } from "../config/listeners.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import type { Host } from "../host/host.ts";
@@ -74,14 +74,6 @@ export class Listeners {
     return server.http2 ?? !isExposed(listener, security.insecure_listeners);
   }
 
-  #otherHostsOn(port: number): string[] {
-    const { clientListeners, server } = this.#config;
-    const kafka = clientListeners.filter(({ protocol }) => protocol === "kafka");
-    return [...kafka.map(({ address }) => address), server.peer_addr, replicationAddress(server)]
-      .flatMap((address) => (address === null ? [] : parseAddress(address)))
-      .flatMap((address) => (address.port === port ? address.host : []));
-  }
-
   async #bindAll(
     protocol: ListenerConfig["protocol"],
     bind: (listener: ListenerConfig) => Promise<BoundEndpoint>,
@@ -94,7 +86,9 @@ export class Listeners {
         if (protocol === "kafka") continue;
         const { port } = parseAddress(bound.address);
         this.#host.sockets.watch(port, {
-          otherHosts: this.#otherHostsOn(port),
+          otherHosts: kafkaAndPeerAddresses(this.#config).flatMap((other) =>
+            other.port === port ? other.host : [],
+          ),
           requiresLogin: listener.mechanisms.length > 0,
           requiresCertificate: listener.tls === "mutual",
           hasHttp2: protocol === "http" && this.#hasHttp2(listener),

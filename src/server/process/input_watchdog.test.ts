@@ -14,7 +14,12 @@ function watchdogOn(port: number, host: Partial<InputHost>): InputWatchdog {
   const listeners = new SharedListeners();
   listeners.set([{ descriptor: -1, port }]);
   const defaults = { limit: 2 ** 40, cpuMs: () => 0, stalledMs: () => 0, onReset() {} };
-  return new InputWatchdog({ listeners: listeners.memory, ...defaults, ...host });
+  return new InputWatchdog({
+    listeners: listeners.memory,
+    otherListeners: [],
+    ...defaults,
+    ...host,
+  });
 }
 
 test.each([
@@ -91,6 +96,21 @@ test.each([
   expect(resetCount).toBe(expected);
 });
 
+test("input watchdog: a reset spares the socket that has taken over a descriptor", () => {
+  const system = TcpSockets.open();
+  using resets = spyOn(TcpSockets.prototype, "reset").mockImplementation(() => {});
+  const listen = () => Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data() {} } });
+  const first = listen();
+  const descriptor = descriptorOf(first);
+  const cookie = system?.cookieOf(descriptor) ?? 0;
+  system?.resetIf(descriptor, cookie);
+  first.stop(true);
+  using second = listen();
+  expect(descriptorOf(second)).toBe(descriptor);
+  system?.resetIf(descriptor, cookie);
+  expect(resets).toHaveBeenCalledTimes(1);
+});
+
 interface Turn {
   /** The sockets that Bun reads in 100 ms, of 1,500 that always have `bytes` of input. */
   readonly readCount: number;
@@ -108,6 +128,7 @@ function firstResetOf({ readCount, bytes, kept, host }: Turn) {
   using _readable = spyOn(system, "readable").mockReturnValue([...Array(1500).keys()]);
   using _unread = spyOn(system, "unreadByteCountOf").mockReturnValue(bytes);
   using _port = spyOn(system, "localPortOf").mockReturnValue(80);
+  using _local = spyOn(system, "localAddressOf").mockReturnValue("10.0.0.9");
   using _peer = spyOn(system, "peerOf").mockReturnValue({ address: "10.0.0.1", port: 1 });
   using _cookie = spyOn(system, "cookieOf").mockImplementation((descriptor) => descriptor + 1);
   using resets = spyOn(system, "resetIf").mockImplementation(() => {});
@@ -125,6 +146,7 @@ function firstResetOf({ readCount, bytes, kept, host }: Turn) {
   return null;
 }
 
+const otherListeners = [{ host: "10.0.0.9", port: 80 }];
 const uploads = { readCount: 80, bytes: 250_000, kept: 1 };
 
 test.each([
@@ -133,6 +155,10 @@ test.each([
   ["input that is slow to parse", { ...uploads, readCount: 10 }, [600, 50]],
   ["input that starts no request", { ...uploads, host: { stalledMs: (now) => now } }, [800, 400]],
   ["sockets that are refilled", { readCount: 1500, bytes: 100_000, kept: 0 }, [1100, 512]],
+  ["refills of 7,000 bytes", { readCount: 1500, bytes: 7000, kept: 0 }, [1200, 512]],
+  ["refills of 100 bytes", { readCount: 1500, bytes: 100, kept: 0 }, [1500, 512]],
+  ["small requests once", { readCount: 30, bytes: 3000, kept: 0 }, null],
+  ["Kafka input on the same port", { ...uploads, host: { otherListeners } }, null],
 ] satisfies [string, Turn, unknown][])(
   "input watchdog: the first resets in a turn that reads %s",
   (_, turn, expected) => expect(firstResetOf(turn)).toEqual(expected),

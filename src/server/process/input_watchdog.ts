@@ -4,12 +4,12 @@
 // control thread resets connections. It does the same if parsing the input takes too long. It knows no
 // principals, and shares by address. Linux only.
 
-import { unmapAddress } from "../../base/address.ts";
+import { type Address, unmapAddress } from "../../base/address.ts";
 import { AddressBudget } from "../../base/address_budget.ts";
 import { TcpSockets } from "../../storage/storage.ts";
 import { portsOf } from "../sockets/accept_limit.ts";
 import { memoryLevels, msUntilGrown, residentBytes } from "./memory_watch.ts";
-import { ReadMeter, unreadBytesMin } from "./read_meter.ts";
+import { inputBytesMin, ReadMeter } from "./read_meter.ts";
 
 /** The most that Bun buffers for a connection with input, which is one WebSocket message. */
 const connectionBytes = 2 * 1024 * 1024;
@@ -23,6 +23,8 @@ const [lateGrowthBytesMax, lateConnectionsMin] = [128 * 1024 * 1024, 512];
 export interface InputHost {
   /** The memory of the data thread's `SharedListeners`. */
   readonly listeners: Int32Array;
+  /** The Kafka and peer listeners, which may have the port of an HTTP listener on another IP address. */
+  readonly otherListeners: readonly Address[];
   /** server.memory_limit, in bytes. */
   readonly limit: number;
   /** The CPU time of the data thread. */
@@ -85,7 +87,7 @@ export class InputWatchdog {
       const ports = portsOf(this.#host.listeners);
       const system = this.#systemFor(ports);
       if (system === null) return;
-      this.#meter = new ReadMeter(system, ports);
+      this.#meter = new ReadMeter(system, (each) => this.#isWatched(system, ports, each));
     }
     const countMax = this.#meter.check(now, {
       cpuMs: this.#host.cpuMs(),
@@ -102,6 +104,13 @@ export class InputWatchdog {
     return ports.length === 0 ? null : (this.#system ??= TcpSockets.open());
   }
 
+  #isWatched(system: TcpSockets, ports: Int32Array, descriptor: number): boolean {
+    const localPort = system.localPortOf(descriptor);
+    const isOn = ({ host, port }: Address): boolean =>
+      port === localPort && host === system.localAddressOf(descriptor);
+    return ports.includes(localPort) && !this.#host.otherListeners.some(isOn);
+  }
+
   /** Leaves at most `countMax` connections with input, and takes from the addresses with the most. */
   #resetExcess(countMax: number): void {
     this.#lowest = this.#used;
@@ -111,8 +120,9 @@ export class InputWatchdog {
     const budget = new AddressBudget(countMax);
     for (const descriptor of system.readable()) {
       const cookie = system.cookieOf(descriptor);
-      if (system.unreadByteCountOf(descriptor) < unreadBytesMin) continue;
-      const peer = ports.includes(system.localPortOf(descriptor)) && system.peerOf(descriptor);
+      const bytes = system.unreadByteCountOf(descriptor);
+      if (bytes < inputBytesMin && this.#meter?.hasMuchInput(cookie, bytes) !== true) continue;
+      const peer = this.#isWatched(system, ports, descriptor) && system.peerOf(descriptor);
       if (peer)
         budget
           .claim(unmapAddress(peer.address), () => system.resetIf(descriptor, cookie))

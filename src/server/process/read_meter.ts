@@ -7,7 +7,9 @@ import { dataThreadHangMs } from "../../base/limits.ts";
 import type { TcpSockets } from "../../storage/storage.ts";
 
 /** Ordinary requests are smaller, and a receive buffer always holds more. */
-export const unreadBytesMin = 8 * 1024;
+export const inputBytesMin = 8 * 1024;
+/** A sample in which a socket was read counts as at least this much, so that refills of any size add up. */
+const readBytesMin = 2 * 1024;
 const sampleMs = 100;
 /** After this much reading, the connections remain that take `remainingMs` at the same rate. */
 const [readingMsMax, remainingMs] = [250, 500];
@@ -44,19 +46,21 @@ export class ReadMeter {
   /** How often `check` has returned a limit. */
   limitCount = 0;
   readonly #system: Sockets;
-  readonly #ports: Int32Array;
+  readonly #isWatched: (descriptor: number) => boolean;
+  /** By cookie, what Bun has read of each watched socket in this turn. */
+  readonly #inputBytes = new Map<number, number>();
   #backlogs: Backlog[] = [];
   #sampled = { now: -Infinity, cpuMs: -Infinity };
   /** The resident memory at the first sample, plus the bytes that have counted as uploads. */
   #explainedBytes: number | null = null;
   #uploadMs = 0;
-  /** The time spent on connections of the watched ports, and their number, since the last limit. */
+  /** The time spent on watched connections, and their number, since the last limit. */
   #readingMs = 0;
   #readCount = 0;
 
-  constructor(system: Sockets, ports: Int32Array) {
+  constructor(system: Sockets, isWatched: (descriptor: number) => boolean) {
     this.#system = system;
-    this.#ports = ports;
+    this.#isWatched = isWatched;
   }
 
   /**
@@ -76,6 +80,11 @@ export class ReadMeter {
     return countMax;
   }
 
+  /** Whether a watched socket has had more input in this turn than an ordinary request. */
+  hasMuchInput(cookie: number, unreadBytes: number): boolean {
+    return (this.#inputBytes.get(cookie) ?? 0) + unreadBytes >= inputBytesMin;
+  }
+
   /** Call after resetting connections, whose input would otherwise count as read. */
   forgetBacklogs(): void {
     this.#backlogs = [];
@@ -89,7 +98,14 @@ export class ReadMeter {
       const isOpen = this.#system.cookieOf(descriptor) === cookie;
       const bytes = isOpen ? this.#system.readByteCountOf(descriptor) - readBytes : unreadBytes;
       // Bytes that arrive during `readByteCountOf` lower its result.
-      if (bytes < unreadBytesMin) continue;
+      if (bytes <= 0) continue;
+      const isCounted = this.hasMuchInput(cookie, bytes);
+      if (isWatched)
+        this.#inputBytes.set(
+          cookie,
+          (this.#inputBytes.get(cookie) ?? 0) + Math.max(bytes, readBytesMin),
+        );
+      if (!isCounted) continue;
       allBytes += bytes;
       if (!isWatched) continue;
       watchedBytes += bytes;
@@ -115,10 +131,11 @@ export class ReadMeter {
     const system = this.#system;
     return system.readable().flatMap((descriptor) => {
       const unreadBytes = system.unreadByteCountOf(descriptor);
-      const port = unreadBytes < unreadBytesMin ? 0 : system.localPortOf(descriptor);
-      if (port === 0) return [];
+      const isWatched = this.#isWatched(descriptor);
+      if (!isWatched && (unreadBytes < inputBytesMin || system.localPortOf(descriptor) === 0))
+        return [];
       const [cookie, readBytes] = [system.cookieOf(descriptor), system.readByteCountOf(descriptor)];
-      return { descriptor, cookie, isWatched: this.#ports.includes(port), readBytes, unreadBytes };
+      return { descriptor, cookie, isWatched, readBytes, unreadBytes };
     });
   }
 }

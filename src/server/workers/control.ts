@@ -144,6 +144,7 @@ class ControlServer implements ControlEffects, PeerSink {
     const watchdog = new AcceptWatchdog(start.dataListeners);
     const input = new InputWatchdog({
       listeners: start.dataListeners,
+      otherListeners: start.otherListeners,
       limit: start.memoryLimit,
       cpuMs: openMainThreadClock(),
       stalledMs: (now) => stalls.stalledMs(now),
