@@ -3,6 +3,7 @@
 import { afterAll, expect, onTestFinished, test } from "bun:test";
 import { existsSync, mkdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
+import { Connection } from "../harness/kafka/connection.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cleanEnvironment, cli } from "../harness/process/cli.ts";
 import { raftTimeoutsEnv } from "../harness/servers/cluster.ts";
@@ -65,6 +66,9 @@ test("[system] cli: a dev node keeps its records across kill, start and pause", 
   expect(await run(["cluster"])).toMatchObject({ code: 0, err: found.err });
   const named = { cwd: folder, env: { PYRALOG_BOOTSTRAP: "127.0.0.1:1" } };
   expect((await cli(["topic", "list"], named)).code).toBe(5);
+  const connection = await Connection.open(kafka);
+  connection.raw(Buffer.from("7fffffff", "hex"));
+  await screen.waitFor("node 1: request-too-large");
   const second = await dev();
   expect(second.code).toBe(1);
   expect(second.err).toContain("a dev cluster is already running in ./pyralog-dev");

@@ -9,12 +9,14 @@ import { serveControl } from "./control.ts";
 import { clean, DevNodes, nodesMax } from "./nodes.ts";
 import { serveProxy } from "./proxy.ts";
 import { sendControl, devDirectory, directoryError, socketPath } from "./socket.ts";
+import { followWarnings } from "./warnings.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { milliseconds } from "../format.ts";
 import { confirm, colorize, printMessage } from "../terminal.ts";
 
 const readyTimeoutMs = 60_000;
 const pollIntervalMs = 10;
+const logIntervalMs = 500;
 /** How long to wait for a node that does not join, such as one that was removed. */
 const joinTimeoutMs = 10_000;
 /** The smallest cluster that survives a failure. */
@@ -60,6 +62,7 @@ export async function dev(
     if (isReady) return printMessage(`node ${node} ${message}\n  next: pyralog dev start ${node}`);
     fail(new CommandError(CommandExit.failed, `node ${node} ${message}`));
   };
+  const warningTimer = printWarnings(nodes);
   try {
     for (const { node } of nodes.ports) nodes.start(node);
     const unreadyNodes = await Promise.race([stopped, awaitNodes(nodes, shutdown.signal)]);
@@ -76,6 +79,7 @@ export async function dev(
     await stopped;
   } finally {
     isReady = true;
+    clearInterval(warningTimer);
     shutdown.abort();
     await Promise.race([demoDone, sleep(demoStopMs, undefined, { ref: false })]);
     await proxy.stop(true);
@@ -85,6 +89,14 @@ export async function dev(
   }
   // If the cluster was down, the demo's clients are still retrying.
   if (demo) process.exit(0);
+}
+
+function printWarnings(nodes: DevNodes): Timer {
+  const logs = nodes.view().map(({ node, log }) => ({ node, take: followWarnings(log) }));
+  return setInterval(() => {
+    for (const { node, take } of logs)
+      for (const warning of take()) printMessage(`node ${node}: ${warning}`);
+  }, logIntervalMs);
 }
 
 function openNodes(

@@ -1,0 +1,34 @@
+// Finds the warnings in a node's log that explain why a client was disconnected. The client itself sees
+// only a closed connection.
+
+import { closeSync, openSync, readSync, statSync } from "node:fs";
+
+const events = ["request-too-large", "connections-rejected", "memory-evicted"];
+/** If the log has grown by more since the last call, the older lines are skipped. */
+const readBytesMax = 1024 * 1024;
+
+/** Returns a function that gives the warnings that were added since its last call, one line each. */
+export function followWarnings(path: string): () => string[] {
+  const sizeOf = (): number => statSync(path, { throwIfNoEntry: false })?.size ?? 0;
+  let position = sizeOf();
+  return () => {
+    const size = sizeOf();
+    position = Math.min(size, Math.max(position, size - readBytesMax));
+    if (position === size) return [];
+    const [file, bytes] = [openSync(path, "r"), Buffer.alloc(size - position)];
+    readSync(file, bytes, 0, bytes.length, position);
+    closeSync(file);
+    const end = bytes.lastIndexOf("\n") + 1;
+    position += end;
+    return bytes.toString("utf8", 0, end).split("\n").flatMap(describe);
+  };
+}
+
+function describe(line: string): string[] {
+  const event = events.find((each) => line.endsWith(`"event":"${each}"}`));
+  if (event === undefined || !line.startsWith('{"level":"warn"')) return [];
+  const fields = Object.entries(JSON.parse(line))
+    .filter(([name]) => !["level", "time", "logger", "event"].includes(name))
+    .map(([name, value]) => `${name}=${JSON.stringify(value)}`);
+  return [`${event} ${fields.join(" ")}`];
+}
