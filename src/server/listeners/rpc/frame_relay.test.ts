@@ -98,3 +98,16 @@ test.each([
   end(started);
   expect([relay.destroyed, state.resume, budget.used]).toEqual([true, null, 0]);
 });
+
+test("frame relay: a large header block is charged until it ends or the connection closes", () => {
+  const { receive, relay, budget } = start();
+  budget.capacity = 1_000_000;
+  const unfinished = Buffer.concat([frame(1, 200), ...Array(199).fill(frame(9, 200))]);
+  receive(Buffer.concat([preface, unfinished]));
+  expect(budget.used).toBe(80_000);
+  receive(Buffer.from(continuation).fill(4, 4, 5));
+  expect(budget.used).toBe(0);
+  receive(unfinished);
+  relay.destroy();
+  expect(budget.used).toBe(0);
+});

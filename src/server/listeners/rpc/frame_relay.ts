@@ -3,7 +3,7 @@
 // has been destroyed. That can be thousands of header objects of 1 MB each (see integer_names.ts).
 // A call takes 0.1 ms before any handler can limit it, so the pieces also wait for time slices.
 // node:http2 writes acknowledgments and small messages whether or not the client reads, so the relay
-// also charges the connection's unsent output.
+// also charges the connection's unsent output, and a header block that the parser is still collecting.
 
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
@@ -14,6 +14,9 @@ import { grpcCallsMax, smallRequestBytesMax } from "../../../base/limits.ts";
 const prefaceBytes = 24;
 const frameHeaderBytes = 9;
 const FrameType = { headers: 1, continuation: 9 } as const;
+const endHeadersFlag = 4;
+/** Measured with unfinished header blocks of 64 KB. */
+const memoryPerBlockByte = 2;
 /** A client cannot start more than `grpcCallsMax` calls before it reads a response or cancels one. */
 export const headerFramesPerReadMax = 4 * grpcCallsMax;
 /** No method takes a stream of messages, so a call has few frames. A read has room for 50,000. */
@@ -26,7 +29,7 @@ const chunkOverheadBytes = 256;
 export interface RelayHost {
   /** Called before each piece. See `Gateway.nextSlice`. */
   nextSlice(hold: (endWait: () => void) => Claim, bytes: number): Promise<void> | null;
-  /** Returns an empty claim for the reads or the writes that wait. */
+  /** Returns an empty claim for input or output that waits. */
   claim(pool: "requests" | "responses", onEvict: () => void): Claim;
   /** Called after the parser has read a frame with headers. */
   onHeaders(): void;
@@ -42,6 +45,11 @@ export class FrameRelay extends Duplex {
   /** What is left of the preface or of the current frame's payload. */
   #payloadLeft = prefaceBytes;
   #hasHeaders = false;
+  /** Whether the current frame is the last of a header block. */
+  #endsBlock = false;
+  /** What the parser has received of an unfinished header block. */
+  #blockBytes = 0;
+  #block: Claim | null = null;
   /** What the socket has delivered and the parser has not, from `#readAt` in the first read. */
   readonly #reads: Buffer[] = [];
   #readAt = 0;
@@ -114,11 +122,23 @@ export class FrameRelay extends Duplex {
     }
     // `push` may queue the bytes, and the session must see them before the loop continues.
     this.emit("data", read.subarray(start, end));
+    if (endsHeaders && this.#endsBlock) this.#blockBytes = 0;
+    this.#chargeBlock();
     if (!endsHeaders) return;
     this.#hasHeaders = false;
     this.#host.onHeaders();
     this.#headersInRead += 1;
     if (this.#headersInRead > headerFramesPerReadMax) this.#closeFlooded();
+  }
+
+  #chargeBlock(): void {
+    // The connection's own charge covers one frame.
+    if (this.#blockBytes > smallRequestBytesMax && !this.destroyed) {
+      this.#block ??= this.#host.claim("requests", () => this.destroy());
+      return this.#block.resize(memoryPerBlockByte * this.#blockBytes);
+    }
+    this.#block?.resize(0);
+    this.#block = null;
   }
 
   #closeFlooded(): void {
@@ -131,6 +151,7 @@ export class FrameRelay extends Duplex {
     if (this.#payloadLeft > 0) {
       const length = Math.min(this.#payloadLeft, chunk.length - at);
       this.#payloadLeft -= length;
+      if (this.#hasHeaders) this.#blockBytes += length;
       return at + length;
     }
     const length = chunk.copy(this.#header, this.#headerLength, at);
@@ -140,6 +161,7 @@ export class FrameRelay extends Duplex {
       const type = this.#header.readUInt8(3);
       this.#payloadLeft = this.#header.readUIntBE(0, 3);
       this.#hasHeaders = type === FrameType.headers || type === FrameType.continuation;
+      this.#endsBlock = (this.#header.readUInt8(4) & endHeadersFlag) !== 0;
     }
     return at + length;
   }
@@ -179,6 +201,7 @@ export class FrameRelay extends Duplex {
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     this.endWait();
     this.#output?.resize(0);
+    this.#block?.resize(0);
     this.#socket.destroy();
     done(error);
   }
