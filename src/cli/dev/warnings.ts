@@ -4,6 +4,8 @@
 import { closeSync, openSync, readSync, statSync } from "node:fs";
 
 const events = ["request-too-large", "connections-rejected", "memory-evicted"];
+/** A killed node can leave part of a line, so lines are not parsed as JSON. */
+const warningPattern = /^\{"level":"warn","time":"[^"]*",(.*),"event":"([^"]*)"\}$/;
 /** If the log has grown by more since the last call, the older lines are skipped. */
 const readBytesMax = 1024 * 1024;
 
@@ -25,10 +27,6 @@ export function followWarnings(path: string): () => string[] {
 }
 
 function describe(line: string): string[] {
-  const event = events.find((each) => line.endsWith(`"event":"${each}"}`));
-  if (event === undefined || !line.startsWith('{"level":"warn"')) return [];
-  const fields = Object.entries(JSON.parse(line))
-    .filter(([name]) => !["level", "time", "logger", "event"].includes(name))
-    .map(([name, value]) => `${name}=${JSON.stringify(value)}`);
-  return [`${event} ${fields.join(" ")}`];
+  const [, fields, event = ""] = warningPattern.exec(line) ?? [];
+  return events.includes(event) ? [`${event} {${fields}}`] : [];
 }
