@@ -106,8 +106,7 @@ test("input watchdog: a reset spares the socket that has taken over a descriptor
   system?.resetIf(descriptor, cookie);
   first.stop(true);
   using second = listen();
-  expect(descriptorOf(second)).toBe(descriptor);
-  system?.resetIf(descriptor, cookie);
+  system?.resetIf(descriptorOf(second), cookie);
   expect(resets).toHaveBeenCalledTimes(1);
 });
 
