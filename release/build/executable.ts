@@ -10,6 +10,7 @@ const entries = [
   "src/server/workers/batch.ts",
   "src/server/workers/chunk.ts",
   "src/server/workers/control.ts",
+  "src/server/workers/monitor.ts",
   "src/server/workers/record.ts",
   "src/server/workers/remote.ts",
   "src/server/workers/schema.ts",

@@ -2,15 +2,16 @@ import { expect, spyOn, test } from "bun:test";
 import embedded from "#native" with { type: "file" };
 import { library, libraryPath } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
+import { MonitoredWorker } from "./monitored_worker.ts";
 import { replacementDelayMs, WorkerPool } from "./worker_pool.ts";
 
 test("worker pool: a terminated worker counts against its owner until its thread ends", async () => {
   // As in a long native call, no task finishes and termination has no effect.
-  const stuck: Worker[] = [];
-  const post = Reflect.get(Worker.prototype, "postMessage");
-  const end = Reflect.get(Worker.prototype, "terminate");
-  const terminate = spyOn(Worker.prototype, "terminate").mockImplementation(function (
-    this: Worker,
+  const stuck: MonitoredWorker[] = [];
+  const post = Reflect.get(MonitoredWorker.prototype, "postMessage");
+  const end = Reflect.get(MonitoredWorker.prototype, "terminate");
+  const terminate = spyOn(MonitoredWorker.prototype, "terminate").mockImplementation(function (
+    this: MonitoredWorker,
   ) {
     if (!stuck.includes(this)) end.call(this);
   });
@@ -21,8 +22,8 @@ test("worker pool: a terminated worker counts against its owner until its thread
     idleMsMax: 60_000,
   };
   const pool = new WorkerPool("schema", { limits });
-  const postMessage = spyOn(Worker.prototype, "postMessage").mockImplementation(function (
-    this: Worker,
+  const postMessage = spyOn(MonitoredWorker.prototype, "postMessage").mockImplementation(function (
+    this: MonitoredWorker,
     message: unknown[],
   ) {
     if (stuck.includes(this)) return;
@@ -62,11 +63,11 @@ test("worker pool: an owner whose task has cost a worker waits, and other owners
   };
   const pool = new WorkerPool("schema", { limits });
   const task = { name: "digest", args: [{ schemaType: "AVRO", text: '"int"', dependencies: [] }] };
-  using postMessage = spyOn(Worker.prototype, "postMessage");
+  using postMessage = spyOn(MonitoredWorker.prototype, "postMessage");
   await pool.run(task, "a");
   const crashed = pool.run(task, "a").catch(String);
   using timers = spyOn(globalThis, "setTimeout");
-  const worker = postMessage.mock.contexts[0] as Worker;
+  const worker = postMessage.mock.contexts[0] as MonitoredWorker;
   worker.onerror?.(new ErrorEvent("error", { message: "crashed" }));
   const index = timers.mock.calls.findIndex(([, ms]) => ms === replacementDelayMs);
   clearTimeout(timers.mock.results[index]?.value as Timer);
@@ -110,7 +111,7 @@ test("worker pool: a worker that retains memory between tasks is replaced, and n
   library(embedded);
   const setup = { libraryPath: libraryPath(), memoryLimit };
   const pool = new WorkerPool("record", { limits, setup });
-  using terminate = spyOn(Worker.prototype, "terminate");
+  using terminate = spyOn(MonitoredWorker.prototype, "terminate");
   // The expression library keeps each of these map types.
   let typeCount = 0;
   const newMap = (): string => {

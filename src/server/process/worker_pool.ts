@@ -7,8 +7,12 @@ import { FairQueue } from "../../base/fair_queue.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { acceptGate } from "./accept_gate.ts";
 import { LargeWork, largeWork } from "./large_work.ts";
-import { residentBytes } from "./memory_watch.ts";
-import { currentThreadPath, threadGrowth } from "./thread_growth.ts";
+import {
+  checkIntervalMs,
+  MonitoredWorker,
+  type MonitorLink,
+  taskReporter,
+} from "./monitored_worker.ts";
 import { type WorkerName, workerUrl } from "./worker_url.ts";
 
 export interface PoolOptions<Task> {
@@ -65,23 +69,20 @@ interface Job<Result> extends PromiseWithResolvers<Result> {
 type Queued<Task, Result> = readonly [Task, Job<Result>];
 
 interface Member<Result> {
-  readonly worker: Worker;
+  readonly worker: Worker | MonitoredWorker;
   readonly running: Map<number, Job<Result>>;
   hasStarted: boolean;
   /** The HTTP listeners are paused until the worker has started. */
   readonly resumeListeners: () => void;
-  threadPath: string | null;
-  /** Checks the limits of the running task, or ends the idle worker. */
+  /** Checks the time limit of the running task, or ends the idle worker. */
   timer?: Timer;
 }
 
-/** Only the response to the setup has `threadPath`. */
-type Message<Result> = [id: number, result: Result, isBloated: boolean, threadPath?: string];
+type Message<Result> = [id: number, result: Result, isBloated: boolean];
+type SetupMessage<Setup> = [libraryPath: string | null, setup: Setup, turns: Int32Array];
 
 /** The ID of the message that starts a worker, and of its response. */
 const setupId = 0;
-const checkIntervalMs = 10;
-const lateCheckMs = 5 * checkIntervalMs;
 /** Worker time that an owner has used counts half after this long. */
 const halfLifeMs = 10_000;
 const startPauseMsMax = 5000;
@@ -93,19 +94,6 @@ const spareThreadsMax = 4;
 export const replacementDelayMs = 1000;
 /** A library can cache what it derives from untrusted input. This leaves room for the schema cache. */
 const retainedBytesMax = 40 * 1024 * 1024;
-
-/** The workers of all pools with `limits`, whose tasks count on the same free memory. */
-const limitedMembers = new Set<{
-  readonly running: ReadonlyMap<number, { readonly owner: string }>;
-}>();
-
-/** An owner's concurrent tasks share half of the free memory, because each can overshoot its part. */
-function partOfRoom(owner: string | undefined): number {
-  let count = 0;
-  for (const { running } of limitedMembers)
-    for (const job of running.values()) if (job.owner === owner) count += 1;
-  return count > 1 ? 1 / (2 * count) : 1;
-}
 
 export class WorkerPool<Task extends object, Result> {
   readonly #name: WorkerName;
@@ -181,7 +169,7 @@ export class WorkerPool<Task extends object, Result> {
       job.startedAt = performance.now();
       const task = prepare?.(queued) ?? queued;
       member.running.set(++this.#lastId, job);
-      member.worker.postMessage([this.#lastId, task], transferList(task));
+      member.worker.postMessage([this.#lastId, task, job.owner], transferList(task));
       this.#enforceLimits(member);
     }
     if (this.#members.size < Math.min(workersMax, threadsMax - this.#terminated.size)) this.#grow();
@@ -250,21 +238,21 @@ export class WorkerPool<Task extends object, Result> {
 
   #start(resumeListeners: () => void): void {
     const { limits, setup } = this.#options;
-    const worker = new Worker(workerUrl(this.#name), { smol: limits !== undefined });
+    const worker =
+      limits === undefined
+        ? new Worker(workerUrl(this.#name))
+        : new MonitoredWorker(this.#name, limits);
     const member: Member<Result> = {
       worker,
       running: new Map(),
       hasStarted: false,
       resumeListeners,
-      threadPath: null,
     };
     this.#members.add(member);
-    if (limits !== undefined) limitedMembers.add(member);
     // A worker that hangs while it loads must not keep the listeners paused.
     setTimeout(resumeListeners, startPauseMsMax).unref();
-    worker.onmessage = ({ data: [id, result, isBloated, path] }: MessageEvent<Message<Result>>) => {
+    worker.onmessage = ({ data: [id, result, isBloated] }: MessageEvent<Message<Result>>) => {
       if (!this.#members.has(member)) return;
-      member.threadPath ??= path ?? null;
       member.hasStarted = true;
       resumeListeners();
       const job = member.running.get(id);
@@ -280,7 +268,14 @@ export class WorkerPool<Task extends object, Result> {
         setImmediate(() => this.#dispatch());
       else this.#dispatch();
     };
-    worker.onerror = ({ message }) => this.#fail(member, message);
+    worker.onerror = ({ message }: { readonly message: string }) => this.#fail(member, message);
+    if (worker instanceof MonitoredWorker)
+      worker.onExceeded = (message) => {
+        if (!this.#members.has(member)) return;
+        // This can arrive before the response to the setup.
+        member.hasStarted = true;
+        this.#abort(member, message);
+      };
     // Untrusted input never reaches native code.
     worker.postMessage([
       limits === undefined ? libraryPath() : null,
@@ -293,37 +288,18 @@ export class WorkerPool<Task extends object, Result> {
   #enforceLimits(member: Member<Result>): void {
     const { limits } = this.#options;
     if (limits === undefined || !member.hasStarted) return;
-    const { taskMsMax, growthBytesMax, memoryLimit, idleMsMax } = limits;
+    const { taskMsMax, idleMsMax } = limits;
     clearTimeout(member.timer);
     if (member.running.size === 0) {
       member.timer = setTimeout(() => this.#remove(member), idleMsMax).unref();
       return;
     }
-    let rss = residentBytes();
-    const room = 0.9 * memoryLimit - rss;
-    const [job] = member.running.values();
-    const ownPartOf = threadGrowth(member.threadPath);
     // Counts ticks instead of reading the clock, so that a paused process does not fail the task.
     let elapsedMs = 0;
-    let checkedAt = performance.now();
-    let isExcused = false;
     member.timer = setInterval(() => {
       elapsedMs += checkIntervalMs;
       if (elapsedMs > taskMsMax)
-        return this.#abort(member, `processing it takes more than ${taskMsMax} ms`);
-      const isLate = performance.now() - checkedAt > lateCheckMs;
-      checkedAt = performance.now();
-      const used = residentBytes();
-      const ownRoom = Math.max(room * partOfRoom(job?.owner), growthBytesMax / 4);
-      const growthBytes = Math.floor(Math.min(growthBytesMax, ownRoom));
-      if (used <= rss + growthBytes) return;
-      // Another user's task must not end this one, unless the node is about to exceed its limit.
-      if (used < 0.95 * memoryLimit && ownPartOf(used - rss) <= growthBytes) return;
-      if (!isLate || isExcused)
-        return this.#abort(member, `processing it takes more than ${growthBytes} bytes of memory`);
-      // This thread was busy, so other clients may have caused the growth, and the result may be here.
-      isExcused = true;
-      rss = Math.max(rss, Math.min(used, 0.9 * memoryLimit - growthBytes));
+        this.#abort(member, `processing it takes more than ${taskMsMax} ms`);
     }, checkIntervalMs);
   }
 
@@ -369,7 +345,6 @@ export class WorkerPool<Task extends object, Result> {
     clearTimeout(member.timer);
     member.worker.terminate();
     member.resumeListeners();
-    limitedMembers.delete(member);
     return this.#members.delete(member);
   }
 }
@@ -386,18 +361,29 @@ declare const self: Worker;
 export function serveTasks<Setup, Task, Result>(
   start: (setup: Setup) => TaskHandler<Task, Result>,
 ): void {
-  self.onmessage = ({
-    data: [path, setup, turns],
-  }: MessageEvent<[string | null, Setup, Int32Array]>) => {
+  const serve = (
+    port: Worker | MessagePort,
+    [path, setup, turns]: SetupMessage<Setup>,
+    link?: MonitorLink,
+  ): void => {
     if (path !== null) largeWork.own = new LargeWork(turns);
     if (path !== null) library(path);
     const handle = start(setup);
-    const checkHeap = path === null ? watchHeap() : null;
-    self.postMessage([setupId, null, false, currentThreadPath()]);
-    self.onmessage = ({ data: [id, task] }: MessageEvent<[number, Task]>) => {
+    const checkHeap = link && watchHeap();
+    const reportTask = link && taskReporter(link);
+    port.postMessage([setupId, null, false]);
+    port.onmessage = ({ data: [id, task, owner] }: MessageEvent<[number, Task, string]>) => {
       const isBloated = checkHeap?.() ?? false;
-      handle(task, (result, transfer = []) => self.postMessage([id, result, isBloated], transfer));
+      const tryEnd = reportTask?.(owner);
+      handle(task, (result, transfer = []) => {
+        if (tryEnd?.() !== false) port.postMessage([id, result, isBloated], transfer);
+      });
     };
+  };
+  self.onmessage = ({ data: first }: MessageEvent<SetupMessage<Setup> | MonitorLink>) => {
+    if (Array.isArray(first)) return serve(self, first);
+    first.port.onmessage = ({ data }: MessageEvent<SetupMessage<Setup>>) =>
+      serve(first.port, data, first);
   };
 }
 
