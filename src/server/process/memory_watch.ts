@@ -2,7 +2,7 @@
 // not know the limit, and lets large buffers pile up. Charges are also estimates, so as a last resort
 // the largest clients lose their connections.
 
-import { existsSync, openSync, readSync } from "node:fs";
+import { closeSync, existsSync, openSync, readSync } from "node:fs";
 
 /** Assumed growth when the next sample is scheduled: 4 GB per second. */
 const growthBytesPerMs = 4_000_000;
@@ -16,8 +16,14 @@ export function msUntilGrown(headroom: number): number {
 }
 
 /** Stays open, because Bun opens a file for each sample, and a flood can take every descriptor. */
-const status = existsSync("/proc/self/status") ? openSync("/proc/self/status", "r") : null;
+let status = existsSync("/proc/self/status") ? openSync("/proc/self/status", "r") : null;
 const statusText = Buffer.alloc(16 * 1024);
+
+/** Call in a thread that will be terminated, because its files stay open until the process ends. */
+export function closeStatusFile(): void {
+  if (status !== null) closeSync(status);
+  status = null;
+}
 
 /** The resident memory of the process. Source: VmRSS in proc_pid_status(5). */
 export function residentBytes(): number {

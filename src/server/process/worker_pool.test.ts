@@ -1,5 +1,7 @@
 import { expect, spyOn, test } from "bun:test";
+import { readdirSync } from "node:fs";
 import embedded from "#native" with { type: "file" };
+import { until } from "../../../test/harness/until.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
 import { MonitoredWorker } from "./monitored_worker.ts";
@@ -80,6 +82,25 @@ test("worker pool: an owner whose task has cost a worker waits, and other owners
   expect(postMessage).toHaveBeenCalledTimes(1);
   expect(await delayed).toMatchObject({ kind: "ok" });
   pool.stop();
+}, 60_000);
+
+test("worker pool: a terminated worker leaves no descriptor open", async () => {
+  const memoryLimit = Infinity;
+  const limits = { taskMsMax: 60_000, growthBytesMax: Infinity, memoryLimit, idleMsMax: 60_000 };
+  const pool = new WorkerPool("schema", { limits });
+  const task = { name: "digest", args: [{ schemaType: "AVRO", text: '"int"', dependencies: [] }] };
+  using terminate = spyOn(MonitoredWorker.prototype, "terminate");
+  const countAfterWorker = async (): Promise<number> => {
+    await pool.run(task, "a");
+    pool.stop();
+    const worker = terminate.mock.contexts.at(-1) as MonitoredWorker;
+    await new Promise((resolve) => worker.addEventListener("close", resolve));
+    return readdirSync("/dev/fd").length;
+  };
+  const before = await countAfterWorker();
+  // Bun can close a thread's event loop after the event.
+  await countAfterWorker();
+  await until("the descriptors are closed", () => readdirSync("/dev/fd").length <= before);
 }, 60_000);
 
 test("worker pool: consecutive tasks of an owner do not each wait for one that has used more time", async () => {

@@ -7,6 +7,7 @@ import { FairQueue } from "../../base/fair_queue.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { acceptGate } from "./accept_gate.ts";
 import { LargeWork, largeWork } from "./large_work.ts";
+import { closeStatusFile } from "./memory_watch.ts";
 import {
   checkIntervalMs,
   MonitoredWorker,
@@ -382,6 +383,7 @@ export function serveTasks<Setup, Task, Result>(
   };
   self.onmessage = ({ data: first }: MessageEvent<SetupMessage<Setup> | MonitorLink>) => {
     if (Array.isArray(first)) return serve(self, first);
+    closeStatusFile();
     first.port.onmessage = ({ data }: MessageEvent<SetupMessage<Setup>>) =>
       serve(first.port, data, first);
   };
