@@ -8,6 +8,7 @@ import type { Source } from "../../src/registry/contract.ts";
 import { SchemaWorker } from "../../src/server/registry/schema_worker.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { Server } from "../harness/servers/server.ts";
+import { until } from "../harness/until.ts";
 import { send } from "../http/http.ts";
 import { baseOf, register } from "./http.ts";
 import { record, source } from "./sources.ts";
@@ -232,6 +233,23 @@ test("registry: a task is stopped at its memory limit while the data thread is b
   }
   expect(await failure).toContain("bytes of memory");
 }, 60_000);
+
+test("registry: a terminated task stops allocating Protobuf maps", async () => {
+  const text = 'syntax = "proto3"; message M { repeated M m = 1; map<int32, int32> n = 2; }';
+  // Each element has a map with the key 999.
+  const payload = Buffer.from(`00${"0a05120308e707".repeat(100_000)}`, "hex");
+  for (let i = 0; i < 2; i += 1) {
+    const worker = new SchemaWorker({ growthBytesMax: 64e6, taskMsMax: 60_000 });
+    const running = worker.runnerFor("a")("decode", source("PROTOBUF", text), [payload], 1);
+    expect(await running.catch(String)).toContain("bytes of memory");
+    const before = process.memoryUsage.rss();
+    await until("the worker's memory is freed", () => {
+      const growth = process.memoryUsage.rss() - before;
+      expect(growth).toBeLessThan(16e6);
+      return growth < -32e6;
+    });
+  }
+}, 120_000);
 
 test("registry: none of the schemas above ran code or caused a request", () => {
   expect([requestCount, server.running]).toEqual([0, true]);

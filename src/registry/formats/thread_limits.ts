@@ -1,6 +1,7 @@
 // Bounds the native calls of a worker that handles untrusted schemas, records and expressions, because
 // terminating the worker does not interrupt such a call.
 
+import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { registryLimits } from "../contract.ts";
 
 /** Below this server.memory_limit, the limits fall in proportion. */
@@ -47,4 +48,23 @@ export function limitThread(memoryLimit: number): void {
   }
   for (const { prototype } of [Array, Uint8Array])
     Object.defineProperty(prototype, "join", { value: join });
+  makeReaderInterruptible();
+}
+
+const tagsPerCheck = 256;
+
+/**
+ * Termination reaches optimized code only if a signal happens to find the thread in that code, or when a
+ * built-in function checks for it. A Protobuf map with the key 999 takes 8 KB, so a loop over such maps
+ * spends nearly all its time in the allocator, and could take 200 MB more after it was terminated.
+ */
+function makeReaderInterruptible(): void {
+  const readTag = Reflect.get(BinaryReader.prototype, "tag");
+  let count = 0;
+  BinaryReader.prototype.tag = function (this: BinaryReader) {
+    count = (count + 1) % tagsPerCheck;
+    // This call checks for termination.
+    if (count === 0) JSON.parse("0", () => 0);
+    return readTag.call(this);
+  };
 }
