@@ -46,6 +46,7 @@ pub fn RetentionType(comptime Store: type) type {
         const Retention = @This();
 
         accounts: []Account = &.{},
+        started_ns: u64 = 0,
         next_ns: u64 = 0,
         now_ms: i64 = 0,
         /// When the segment being scanned was sealed, or `now_ms` if that is unknown.
@@ -77,6 +78,7 @@ pub fn RetentionType(comptime Store: type) type {
             if (scan.generation == 0) {
                 const now = store.io.now_ns();
                 if (now < scan.next_ns) return report(store);
+                scan.started_ns = now;
                 scan.next_ns = now + store.options.retention_check_ns;
                 if (!begin(store)) return false;
             }
@@ -87,6 +89,9 @@ pub fn RetentionType(comptime Store: type) type {
                 store.lock.unlock();
                 finish(store);
                 scan.generation = 0;
+                // A pass blocks recycling and all lower priorities, so they get at least as much time.
+                const now = store.io.now_ns();
+                scan.next_ns = @max(scan.next_ns, now + (now - scan.started_ns));
                 return true;
             }
             const file_id = table.live[nth];

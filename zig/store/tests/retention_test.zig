@@ -161,3 +161,26 @@ test "retention: continuous trims of another stream stop neither retention nor m
     try testing.expect((try node.poll(&completions)).completions > 0);
     try testing.expect(node.log().counters.merges.load(.monotonic) > merges);
 }
+
+test "retention: passes that outlast the check interval stop neither recycling nor merges" {
+    const node = try Node.start(.{ .merge_bytes_per_s = 64 << 20, .retention_check_ms = 20 });
+    defer node.destroy();
+
+    try node.open_streams(3);
+    try node.append_all(3, 100, 1500, 1);
+    for (0..20) |_| {
+        try node.append_all(1, 3, 1500, 1);
+        try node.append_all(2, 10, 1500, 1);
+    }
+    node.idle();
+    const before = try node.stats();
+    try testing.expectEqual(.ok, node.log().stream_configure(1, std.time.ms_per_day, -1));
+    for (0..500) |step| {
+        if (step == 100) for (2..4) |id| try node.delete_stream(@intCast(id));
+        while (Store.Writer.step(node.log()) == .worked) {}
+        _ = Store.Maintenance.step(node.log());
+        node.disk.clock_ns += 10 * std.time.ns_per_ms;
+    }
+    try testing.expect((try node.stats()).merges > before.merges);
+    try testing.expect((try node.stats()).segments_recycled > before.segments_recycled);
+}
