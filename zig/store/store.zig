@@ -185,8 +185,6 @@ pub fn StoreType(comptime IO: type) type {
         reserve_file: *Reserve,
         /// Counts trims, truncations and deletions. The recycler rescans when it changes.
         changes: std.atomic.Value(u64),
-        /// Log position after the latest such change. Guarded by `lock`.
-        change_position: u64,
         /// The log tail that recovery found.
         recovered_end: u64,
         fd_cache: FdCache,
@@ -314,7 +312,6 @@ pub fn StoreType(comptime IO: type) type {
             store.erasure = .{};
             store.prezero = .{};
             store.changes = .init(0);
-            store.change_position = 0;
             store.recovered_end = 0;
             store.snapshots = .{};
         }

@@ -5,7 +5,8 @@
 //! Recycling takes these steps:
 //! 1. Deduct the segment's bytes from its streams.
 //! 2. Wait for a checkpoint. It replaces the segment's state frames and persists the deduction,
-//!    without which retention would delete live batches after a restart.
+//!    without which retention would delete live batches after a restart. It also makes the trims
+//!    and deletions durable, so step 1 does not wait for the log, where some may always be unsynced.
 //! 3. Once no reader has the segment pinned, mark its header free and sync it.
 //! 4. Delete the index file. The segment file can now be reused.
 //!
@@ -48,10 +49,6 @@ pub fn RecycleType(comptime Store: type) type {
                 if (recycle.changes_seen == changes and recycle.checkpoints_seen == checkpoints) {
                     return false;
                 }
-                store.lock.lock();
-                const position = store.change_position;
-                store.lock.unlock();
-                if (store.durable.load(.seq_cst) < position) return false;
                 recycle.changes_seen = changes;
                 recycle.checkpoints_seen = checkpoints;
                 recycle.is_scanning = true;
@@ -69,7 +66,6 @@ pub fn RecycleType(comptime Store: type) type {
             if (!try is_dead(store, file_id)) return true;
             const segment = &store.segments.segments[file_id];
             if (!segment.deducted) {
-                if (!are_changes_durable(store)) return true;
                 // An inaccurate stream size is no reason to keep a dead segment.
                 deduct_bytes(store, file_id) catch {};
                 segment.deducted = true;
@@ -86,16 +82,6 @@ pub fn RecycleType(comptime Store: type) type {
 
         pub fn request_pass(store: *Store) void {
             store.recycle.changes_seen = std.math.maxInt(u64);
-        }
-
-        /// Whether all trims and deletions are durable. A power loss could otherwise undo one.
-        fn are_changes_durable(store: *Store) bool {
-            store.lock.lock();
-            defer store.lock.unlock();
-
-            if (store.durable.load(.seq_cst) >= store.change_position) return true;
-            request_pass(store);
-            return false;
         }
 
         /// Deducts the segment's bytes from its streams, except those that retention already

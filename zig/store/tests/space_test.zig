@@ -122,3 +122,20 @@ test "space: the first sync of a segment also covers its unsynced header" {
     const entry = try node.describe(id);
     try testing.expectEqual(@as(f64, @floatFromInt(ends)), entry.end);
 }
+
+test "space: dead segments are recycled although a trim of another stream always waits for its sync" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    try node.open_streams(2);
+    try node.append_all(1, 200, 1500, 1);
+    node.idle();
+    try node.delete_stream(1);
+    for (1..300) |offset| {
+        while (Store.Writer.step(node.log()) == .worked) {}
+        try node.trim(2, @intCast(offset));
+        _ = Store.Maintenance.step(node.log());
+        node.disk.clock_ns += 10 * std.time.ns_per_ms;
+    }
+    try testing.expect((try node.stats()).segments_recycled >= 4);
+}

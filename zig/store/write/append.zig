@@ -304,7 +304,6 @@ pub fn AppendType(comptime Store: type) type {
                 if (store.streams.get(header.stream)) |stream| stream.producer_snapshot = position;
                 return; // frees no data, so the recycler need not rescan
             }
-            store.change_position = position + header.frame_bytes();
             _ = store.changes.fetchAdd(1, .release);
             switch (header.kind) {
                 .fence => if (store.streams.get(header.stream)) |stream| {
