@@ -207,3 +207,29 @@ test "full disk: startup reports an I/O error, not a full disk, if it cannot del
     try testing.expectEqual(0, node.disk.scheduled_count);
     try testing.expectEqual(.ok, node.open());
 }
+
+test "full disk: a trim or deletion frees space after any number of trims, fences and new streams" {
+    for ([_]bool{ false, true }) |is_deletion| {
+        const node = try Node.start(.{ .capacity = 4 << 20 });
+        defer node.destroy();
+
+        try node.open_streams(2);
+        try node.append_until_full(1);
+        node.run_background();
+        var appended: abi.AppendResult = undefined;
+        var entry: abi.StreamEntry = undefined;
+        for (1..200) |nth| {
+            _ = Store.Append.trim(node.log(), 2, @intCast(nth), &appended);
+            _ = Store.Append.fence(node.log(), 2, @intCast(nth), &appended);
+            _ = Store.Append.open_stream(node.log(), &@splat(2), @intCast(nth), &entry);
+            _ = Store.Writer.step(node.log());
+        }
+        node.idle();
+        try testing.expectEqual(.disk_full, node.append(2, 1500, 1));
+        if (is_deletion) try node.delete_stream(1) else try node.trim(1, node.next[1]);
+        node.idle();
+        try testing.expectEqual(.ok, node.append(2, 1500, 1));
+        try node.restart();
+        if (!is_deletion) try testing.expectEqual(@as(f64, @floatFromInt(node.next[1])), (try node.describe(1)).log_start);
+    }
+}

@@ -152,6 +152,7 @@ pub fn AppendType(comptime Store: type) type {
             }
             if (check_writable(store)) |status| return status;
             if (store.streams.is_full()) return .too_many_streams;
+            if (!can_use_reserve(store, .stream)) return .disk_full;
             const name: frame.StreamName = .init(topic_id, partition, store.seed);
             const bytes = frame.bytes_of(@sizeOf(frame.StreamName));
             const claim = claim_frame(store, bytes, .state) catch |failure|
@@ -187,6 +188,8 @@ pub fn AppendType(comptime Store: type) type {
             };
         }
 
+        /// On a full disk, the trim may get no frame. It is then durable only with the next
+        /// checkpoint, which precedes the removal of any batch.
         pub fn trim(store: *Store, id: u32, offset: i64, out: *abi.AppendResult) Status {
             return append_change(store, .{ .kind = .trim, .stream = id, .base = offset }, out);
         }
@@ -230,6 +233,13 @@ pub fn AppendType(comptime Store: type) type {
                 }
                 if (store.truncations.is_full()) return .full;
             }
+            if (!can_use_reserve(store, request.kind)) {
+                if (request.kind != .trim) return .disk_full;
+                stream.apply_trim(request.base);
+                _ = store.changes.fetchAdd(1, .release);
+                out.* = result_of(store, store.staged.load(.monotonic));
+                return .ok;
+            }
             const bytes = frame.bytes_of(@sizeOf(frame.StateCopy));
             const claim = claim_frame(store, bytes, .state) catch |failure|
                 return status_of(failure);
@@ -252,6 +262,7 @@ pub fn AppendType(comptime Store: type) type {
             store.lock.lock();
             defer store.lock.unlock();
 
+            if (!can_use_reserve(store, .mark)) return null;
             const claim = claim_frame(store, frame.header_bytes, .state) catch return null;
             var appended: abi.AppendResult = undefined;
             stage_state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
@@ -444,6 +455,18 @@ pub fn AppendType(comptime Store: type) type {
 
         fn state_reserve(store: *const Store) u32 {
             return @min(limits.state_reserve_bytes, store.options.segment_bytes / 8);
+        }
+
+        /// Clients can cause any number of state frames, and a full disk would stay full if they used
+        /// up the reserve. So trims leave three quarters of it, and only deletions get the last one.
+        fn can_use_reserve(store: *const Store, kind: frame.Kind) bool {
+            if (!store.out_of_space or store.options.which == .meta) return true;
+            const quarters: u32 = switch (kind) {
+                .delete => 0,
+                .trim => 3,
+                else => 1,
+            };
+            return store.segments.segments[store.open_file_id].available() >= state_reserve(store) / 4 * quarters;
         }
 
         fn state_ring_bytes(store: *const Store) u64 {
