@@ -1,8 +1,8 @@
 // Builds librdkafka, its test suite and Confluent's Node add-on from one npm package, into
 // `.cache`.
 
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { appendFileSync, existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, extname, join } from "node:path";
 import { needSystemTier } from "../tier.ts";
 import { cached, installPackages, needTool, run } from "./tools.ts";
 
@@ -18,7 +18,7 @@ export interface ConfluentPackage {
   readonly libraryPath: string;
 }
 
-/** The first call takes about 350 MB and five CPU-minutes. */
+/** The first call takes about 350 MB and two CPU-minutes. */
 export function confluentPackage(): ConfluentPackage {
   needSystemTier("a C compiler");
   const home = cached(`confluent-kafka-javascript-${confluentVersion}`, (scratch) => {
@@ -36,6 +36,7 @@ export function confluentPackage(): ConfluentPackage {
       (name) => `--disable-${name}`,
     );
     run(["./configure", ...without], paths.librdkafka);
+    shortenBuild(paths.librdkafka);
     run(["make", "-j2", "libs"], paths.librdkafka);
     run(["make", "-j2", "-C", "tests", "build"], paths.librdkafka);
     buildAddon(paths);
@@ -111,6 +112,45 @@ function allowOneBroker(tests: string): void {
   if (remaining.size > 0) throw new Error(`librdkafka has no tests ${[...remaining].join(" ")}`);
 }
 
+/** Most of the build would go into parsing the same headers for each file, and optimizing LZ4. */
+function shortenBuild(librdkafka: string): void {
+  appendFileSync(
+    join(librdkafka, "src/Makefile"),
+    `
+$(SRCS_LZ4:.c=.o): CFLAGS += -O0
+${precompile("rdkafka_int.h", "$(CC)", "CFLAGS", "$(filter rdkafka_%,$(OBJS))")}`,
+  );
+  const headers = ["iostream", "map", "testcpp.h"].map((name) => `#include "${name}"\n`);
+  writeFileSync(join(librdkafka, "tests/shared.h"), headers.join(""));
+  // 0078 must include the C API first.
+  const objects = "$(filter-out 0078-%,$(TESTSRCS_CXX:.cpp=.o))";
+  appendFileSync(
+    join(librdkafka, "tests/Makefile"),
+    precompile("shared.h", "$(CXX)", "CXXFLAGS", objects),
+  );
+  mergeSourcesInto(join(librdkafka, "src-cpp/ConfImpl.cpp"));
+}
+
+/** Returns make rules that compile `header` once for all `objects`. `flags` names a variable. */
+function precompile(header: string, compiler: string, flags: string, objects: string): string {
+  return `
+${header}.gch: ; ${compiler} $(CPPFLAGS) $(${flags}) ${header} -o $@
+${objects}: ${header}.gch
+${objects}: private ${flags} += -include ${header}
+`;
+}
+
+/** Appends the other sources of its folder to the file `target`, and leaves them empty. */
+function mergeSourcesInto(target: string): void {
+  const sources = new Bun.Glob(`*${extname(target)}`);
+  for (const name of [...sources.scanSync(dirname(target))].sort()) {
+    const path = join(dirname(target), name);
+    if (path === target) continue;
+    appendFileSync(target, `\n${readFileSync(path, "utf8")}`);
+    writeFileSync(path, "");
+  }
+}
+
 /** Links against the test suite's librdkafka, so that it is built only once. */
 function buildAddon(paths: ConfluentPackage): void {
   const prefix = join(dirname(needTool("node", "nodejs")), "..");
@@ -122,8 +162,8 @@ function buildAddon(paths: ConfluentPackage): void {
     `LDFLAGS=-L${join(librdkafka, "src")} -L${join(librdkafka, "src-cpp")}`,
   ];
   const gyp = join(paths.home, "node_modules/node-gyp/bin/node-gyp.js");
-  run(
-    ["env", ...environment, "node", gyp, "rebuild", "-j", "2", ...headers],
-    join(paths.home, "node_modules/@confluentinc/kafka-javascript"),
-  );
+  const addon = join(paths.home, "node_modules/@confluentinc/kafka-javascript");
+  // It specializes templates that the other files use.
+  mergeSourcesInto(join(addon, "src/common.cc"));
+  run(["env", ...environment, "node", gyp, "rebuild", "-j", "2", ...headers], addon);
 }
