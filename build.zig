@@ -202,6 +202,13 @@ fn add_bench(
         .use_llvm = true,
         .root_module = add_module(b, "zig/bench.zig", target, optimize),
     });
+    bench.root_module.strip = b.option(
+        bool,
+        "strip-bench",
+        "omit the bench's debug information, which shortens its build",
+    );
+    // callgrind finds the measured functions by their exported names.
+    bench.rdynamic = true;
     const run = b.addRunArtifact(bench);
     run.addPassthruArgs();
     b.step("bench", "engine microbenchmarks: zig build bench [-- NAME...]")

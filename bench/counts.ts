@@ -36,7 +36,8 @@ export interface Counts {
 async function countInstructions(): Promise<Figures> {
   needTool("valgrind", "valgrind");
   const zig = await findZig();
-  const text = await output([zig, "build", "bench", "--", "instructions"], { cwd: root });
+  const command = [zig, "build", "bench", "-Dstrip-bench", "--", "instructions"];
+  const text = await output(command, { cwd: root });
   // proof: zig/bench/instructions.zig prints an object; non-numeric fields are filtered below
   const line = JSON.parse(text) as Readonly<Record<string, unknown>>;
   const entries = Object.entries(line).filter(
