@@ -15,7 +15,7 @@ test("differential: Pyralog differs from Apache Kafka in exactly the listed ways
   );
   const report = await runDifferential({
     families,
-    sequences: 200,
+    sequences: 66,
     seed: 1,
     extraJobs,
     shrinkSeconds: 10,

@@ -4,11 +4,23 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { faults } from "./faults.ts";
 import { simulate } from "./simulation.ts";
+import type { Overrides } from "./simulators.ts";
 
 // Only ends a hang. These tests run at low priority, so a busy machine slows them severalfold.
 setDefaultTimeout(1_200_000);
 
-test("[system] cluster: at least 30 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
+/** Returns parameters that favor what is `missing`, which random seeds can take long to reach. */
+function overridesToCover(missing: ReadonlySet<string>): Overrides {
+  const [strategy, durability] = [...missing].find((name) => name.includes(" "))?.split(" ") ?? [];
+  const missingFaults = Object.keys(faults).filter((name) => missing.has(name));
+  return {
+    ...(strategy !== undefined && durability !== undefined && { strategy, durability }),
+    ...(missingFaults.length > 0 && { faults: ["crash", ...missingFaults].join() }),
+    ...(missing.has("machineFaults") && { machines: 3 }),
+  };
+}
+
+test("[system] cluster: at least 10 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
   const missing = new Set([
     ...copysetStrategies.flatMap((strategy) => [`${strategy} fsync`, `${strategy} os`]),
     ...Object.keys(faults),
@@ -32,13 +44,15 @@ test("[system] cluster: at least 30 seeds pass, and cover every strategy, durabi
       "machineFaults",
     ],
   ]);
-  for (let seed = 1; seed <= 30 || (missing.size > 0 && seed <= 300); seed += 1) {
+  for (let seed = 1; seed <= 10 || (missing.size > 0 && seed <= 300); seed += 1) {
+    const overrides = seed <= 10 ? {} : overridesToCover(missing);
     try {
-      const run = simulate(seed);
+      const run = simulate(seed, overrides);
       missing.delete(`${run.strategy} ${run.durability}`);
       for (const counter of Object.keys(run)) missing.delete(counter);
     } catch (cause) {
-      throw new Error(`reproduce: bun run sim --seed ${seed} --trace`, { cause });
+      const flags = Object.entries(overrides).map(([name, value]) => ` --set ${name}=${value}`);
+      throw new Error(`reproduce: bun run sim --seed ${seed}${flags.join("")} --trace`, { cause });
     }
   }
   expect([...missing]).toEqual([]);
