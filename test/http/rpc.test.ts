@@ -8,8 +8,9 @@ import { join } from "node:path";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-node";
 import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
-import { cached, needTool, root, run } from "../harness/tools/tools.ts";
+import { needTool, root, run } from "../harness/tools/tools.ts";
 import { ProblemSchema, PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
+import { pythonPath as pythonPackagesPath } from "../registry/tools.ts";
 import { createCertificate } from "../harness/tools/certificates.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { until } from "../harness/until.ts";
@@ -29,19 +30,10 @@ afterAll(async () => {
   removeScratchDir(folder);
 });
 
-const grpcio = "1.85.5";
-
 /** A PYTHONPATH with grpcio and the stubs generated from our .proto file. */
 function pythonPath(): string {
   const python = needTool("python3", "python3-pip");
-  const packages = cached(`grpcio-${grpcio}`, (scratch) => {
-    const expected = [`grpcio==${grpcio}`, `grpcio-tools==${grpcio}`];
-    run(
-      [python, "-m", "pip", "install", "-q", "--no-compile", "--target", scratch, ...expected],
-      root,
-    );
-    return scratch;
-  });
+  const packages = pythonPackagesPath();
   const stubs = join(folder, "stubs");
   mkdirSync(stubs, { recursive: true });
   const outputs = [`--python_out=${stubs}`, `--grpc_python_out=${stubs}`];

@@ -7,6 +7,7 @@ import { cached, needTool, run } from "../harness/tools/tools.ts";
 
 const pythonPackages = [
   "confluent-kafka[schemaregistry,avro,json,protobuf]==2.16.2",
+  "grpcio==1.86.1",
   "grpcio-tools==1.86.0",
   "jsonschema==4.26.0",
   "jsonsubschema==0.0.8",
@@ -22,7 +23,7 @@ function pipInstall(packages: readonly string[]): string {
   });
 }
 
-/** The value of PYTHONPATH. */
+/** The value of PYTHONPATH. The gRPC tests share it, because pip is slow to resolve grpcio. */
 export function pythonPath(): string {
   return pipInstall(pythonPackages);
 }

@@ -85,6 +85,8 @@ export async function runJob(
     env: {
       OXLINT_TSGOLINT_PATH: join(root, tsgolint),
       PYRALOG_ZIG: tools.zig,
+      // Container images often set this, and each run of a Python tool then compiles its packages.
+      PYTHONDONTWRITEBYTECODE: "",
       // Without this, the first `zig build` spends minutes optimizing its own build runner.
       ZIG_DEBUG_CMD: "1",
       // The top JIT tier costs more CPU than it saves in a short test. The nodes of the plain and long
