@@ -8,6 +8,7 @@ import { replay } from "../component/replication/run.ts";
 import type { SavedRun } from "../component/replication/shrink.ts";
 import { type CatalogEntry, plantedBugs } from "./catalog.ts";
 import { findBug, runWithBug, searchTimeoutMs } from "./find.ts";
+import type { ScriptedBug } from "./plant.ts";
 import { scriptedBugs } from "./scripted.ts";
 
 setDefaultTimeout(searchTimeoutMs);
@@ -29,8 +30,13 @@ for (const bug of plantedBugs)
     expect((await findBug(bug)).violation).toMatch(bug.violation);
   });
 
+/** Each bug takes a process that loads and warms up the core, so CI runs one for each test file. */
+function scriptedTierTagOf(bug: ScriptedBug): string {
+  return bug === scriptedBugs.find((each) => each.test[0] === bug.test[0]) ? "[system]" : "[long]";
+}
+
 for (const bug of scriptedBugs)
-  test(`[system] scripted cluster: finds ${bug.name} (${bug.description})`, async () => {
+  test(`${scriptedTierTagOf(bug)} scripted cluster: finds ${bug.name} (${bug.description})`, async () => {
     const [file, name] = bug.test;
     const { stderr } = await runWithBug(bug.name, ["test", `./${file}`, "-t", name]);
     expect(Bun.stripANSI(stderr)).toMatch(bug.violation);
