@@ -1,15 +1,17 @@
 // The writes that need no parsing. Each validates a request against the state and returns the records
 // to append, or throws a `RegistryError`.
 
+import { elementAt } from "../base/arrays.ts";
 import { NameSet } from "../base/name_map.ts";
 import {
   type Mode,
   RegistryCode,
   RegistryError,
+  registryLimits,
   type SchemaVersion,
   type SubjectConfig,
 } from "./contract.ts";
-import type { Change } from "./records.ts";
+import { type Change, encodeChange } from "./records.ts";
 import type { RegistryState } from "./state.ts";
 
 export interface Plan<T> {
@@ -19,6 +21,8 @@ export interface Plan<T> {
 }
 
 const subjectCharsMax = 1000;
+/** A tombstone in a batch, without its key. */
+const tombstoneOverheadBytes = 16;
 
 export function checkSubjectName(state: RegistryState, subject: string | null): void {
   if (subject === null) return;
@@ -129,11 +133,18 @@ export function planDeleteVersion(
   };
 }
 
+/** How many tombstones of this version or older ones fit in a batch. Each repeats the subject. */
+function tombstonesPerBatch(newest: SchemaVersion): number {
+  const bytes = Buffer.byteLength(encodeChange(tombstoneOf(newest)).key) + tombstoneOverheadBytes;
+  return Math.ceil(registryLimits.schemaBytesMax / bytes);
+}
+
+/** A partial plan deletes only the newest versions, because they may reference the older ones. */
 export function planDeleteSubject(
   state: RegistryState,
   subject: string,
   isPermanent: boolean,
-): Plan<number[]> {
+): Plan<number[]> & { readonly isPartial: boolean } {
   checkWritable(state, subject);
   const all = state.requireSubject(subject, true);
   const live = state.versionsOf(subject);
@@ -150,12 +161,17 @@ export function planDeleteSubject(
     );
   const targets = isPermanent ? all : live;
   checkUnreferenced(state, targets, isPermanent);
+  const part = all.slice(-tombstonesPerBatch(elementAt(all, all.length - 1)));
+  if (isPermanent && part.length < all.length) {
+    const result = part.map((each) => each.version);
+    return { changes: part.map(tombstoneOf), result, isPartial: true };
+  }
   // This record replaces any earlier one in compaction, so it covers the deleted versions too.
   const version = all.reduce((max, each) => Math.max(max, each.version), 0);
   const changes: Change[] = isPermanent
     ? purge(state, subject, all)
     : [{ kind: "delete-subject", subject, version }, ...clearSettings(state, subject)];
-  return { changes, result: targets.map((each) => each.version) };
+  return { changes, result: targets.map((each) => each.version), isPartial: false };
 }
 
 /** Merges `update` into the configuration, or removes it if null. The result is the previous one. */

@@ -200,16 +200,21 @@ export class SchemaRegistry {
     );
   }
 
-  deleteSubject(
+  /** A permanent deletion that exceeds a batch takes several writes. A retry deletes what is left. */
+  async deleteSubject(
     subject: string,
     isPermanent: boolean,
     writer?: Writer<number[]>,
   ): Promise<number[]> {
-    return this.store.write(
-      (state) => planDeleteSubject(state, subject, isPermanent),
-      false,
-      writer,
-    );
+    let hasMore = true;
+    const plan = (state: RegistryState): Plan<number[]> => {
+      const planned = planDeleteSubject(state, subject, isPermanent);
+      hasMore = planned.isPartial;
+      return planned;
+    };
+    const parts: number[][] = [];
+    while (hasMore) parts.unshift(await this.store.write(plan, false, writer));
+    return parts.flat();
   }
 
   setConfig(subject: string | null, update: SubjectConfig | null, writer?: Writer<SubjectConfig>) {

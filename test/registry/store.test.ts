@@ -271,6 +271,29 @@ test("registry: a write that keeps losing does not block the other owners of its
   expect(audit).toEqual(["bob true", "eve true"]);
 });
 
+test("registry: a permanent deletion that exceeds a batch removes the newest versions first", async () => {
+  const log = new MemoryLog();
+  const subject = "€".repeat(1000);
+  const versions = Array.from({ length: 400 }, (_, i) => i + 1);
+  for (const version of versions) {
+    const value = JSON.stringify({ id: version, schema: '"int"', deleted: true });
+    log.records.push({ key: JSON.stringify({ keytype: "SCHEMA", subject, version }), value });
+  }
+  const leftCounts: number[] = [];
+  const check = (records: readonly LogRecord[]): void => {
+    expect(Buffer.byteLength(records.map(({ key }) => key).join(""))).toBeLessThan(2 ** 20);
+    const left = registry.store.state.versionsOf(subject, true);
+    expect(left.at(-1)?.version).toBe(left.length);
+    leftCounts.push(left.length);
+  };
+  const registry = new SchemaRegistry(distant(log, check), run);
+  using _ = spyOn(Bun, "sleep").mockResolvedValue();
+  const audit: string[] = [];
+  expect(await registry.deleteSubject(subject, true, writerOf("eve", audit))).toEqual(versions);
+  expect([leftCounts.length, audit]).toEqual([2, ["eve true", "eve true"]]);
+  expect(registry.store.state.subjects()).toEqual([]);
+});
+
 test("registry: a write is authorized after its plan, and recorded if its outcome is unknown", async () => {
   const log = Object.assign(new MemoryLog(), { losesResponses: true });
   const registry = new SchemaRegistry(log, run);
