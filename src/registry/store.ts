@@ -7,7 +7,8 @@
 //
 // A busy node next to the leader would win every race. A write that keeps losing therefore appends a
 // no-op, whose timestamp is the start of that write. Younger writes on all nodes then wait for the next
-// change. Clock skew affects only this order.
+// change. If the write then makes none, or plans for long, it appends an ID mark instead. Clock skew
+// affects only this order.
 
 import { Budget } from "../base/budget.ts";
 import { NameMap } from "../base/name_map.ts";
@@ -62,8 +63,10 @@ const nodeWriter: Writer<unknown> = { owner: nodeOwner, authorize() {}, record()
 const writeTimeoutMs = 30_000;
 const queuedWritesMax = 1024;
 const conflictsBeforeNoop = 2;
-/** How long writes wait after a no-op, whose write may have failed since. */
+/** How long writes wait after a no-op, whose node may have failed since. */
 const priorityMsMax = 2000;
+/** How long a write keeps its priority while its plan waits. An ordinary comparison takes less. */
+const priorityPlanMsMax = 200;
 const backoffMsMax = 20;
 /**
  * A replaced record is no longer charged, but every load reads it until compaction has removed it. So
@@ -149,6 +152,16 @@ export class RegistryStore {
       this.#priority = { startMs, expiresAt: performance.now() + priorityMsMax };
   }
 
+  /** Lets younger writes continue if they wait for the one that started at `startMs`. */
+  async #releasePriority(startMs: number): Promise<void> {
+    for (;;) {
+      const log = await this.sync();
+      if (this.#priorityStartMs !== startMs) return;
+      const outcome = await log.append(recordsOf([], this.state, log.lineage), this.state.end);
+      if (outcome !== "conflict") return;
+    }
+  }
+
   /** Waits until the log has grown beyond `end`, or the priority has expired. */
   async #awaitChange(end: number): Promise<void> {
     while (this.#priorityStartMs < Infinity && this.state.end === end) {
@@ -215,6 +228,11 @@ export class RegistryStore {
     };
     let conflictCount = 0;
     let needsPriority = false;
+    let hasAppendedNoop = false;
+    const releasePriority = (): void => {
+      // If this fails, the priority expires.
+      if (hasAppendedNoop) void Promise.allSettled([this.#releasePriority(startMs)]);
+    };
     /** The plan of an append that may have committed, or may still commit. */
     let uncertain: Plan<T> | null = null;
     let appending: Plan<T> | null = null;
@@ -234,7 +252,8 @@ export class RegistryStore {
         const planned = await Promise.race([planning, nextTurn]);
         if (planned === null) {
           const leftAt = performance.now();
-          await requeueAfter(Promise.resolve(planning));
+          const timer = setTimeout(releasePriority, priorityPlanMsMax);
+          await requeueAfter(Promise.resolve(planning).finally(() => clearTimeout(timer)));
           deadline += performance.now() - leftAt;
           continue;
         }
@@ -249,6 +268,7 @@ export class RegistryStore {
           writer.authorize();
           if (needsPriority && startMs < this.#priorityStartMs) {
             needsPriority = false;
+            hasAppendedNoop = true;
             await log.append([{ ...encodeChange({ kind: "noop" }), timestamp: startMs }], null);
             continue;
           }
@@ -278,6 +298,7 @@ export class RegistryStore {
       }
     } finally {
       leaveQueue();
+      releasePriority();
       writer.pendingAudits?.delete(recordInDoubt);
       recordInDoubt();
     }

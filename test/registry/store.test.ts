@@ -271,6 +271,34 @@ test("registry: a write that keeps losing does not block the other owners of its
   expect(audit).toEqual(["bob true", "eve true"]);
 });
 
+test.each(["fails", "has nothing to change", "waits"])(
+  "registry: a write gives up its priority if it then %s",
+  async (outcome) => {
+    // The priority cannot expire.
+    using _ = spyOn(performance, "now").mockReturnValue(performance.now());
+    const log = new MemoryLog();
+    const noop = encodeChange({ kind: "noop" });
+    const changes = [{ kind: "mode", subject: "e", value: null } as const];
+    const overtake = ([first]: readonly LogRecord[]): void => {
+      if (first?.key.includes('"e"')) log.records.push(...changes.map(encodeChange));
+    };
+    const [hasPriority, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const plan = async () => {
+      if (!log.records.some(({ key }) => key === noop.key)) return { changes, result: null };
+      hasPriority.resolve();
+      if (outcome === "fails") throw new Error("incompatible");
+      if (outcome === "waits") await ended.promise;
+      return { changes: [], result: null };
+    };
+    const write = Promise.allSettled([new RegistryStore(distant(log, overtake)).write(plan, true)]);
+    await hasPriority.promise;
+    using _later = spyOn(Date, "now").mockReturnValue(Date.now() + 1);
+    await new SchemaRegistry(log, run).setMode("b", "READONLY");
+    ended.resolve();
+    await write;
+  },
+);
+
 test("registry: a permanent deletion that exceeds a batch removes the newest versions first", async () => {
   const log = new MemoryLog();
   const subject = "€".repeat(1000);
