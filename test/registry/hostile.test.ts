@@ -1,7 +1,8 @@
 // Schemas and records that try to run code, fetch URLs, or exhaust time and memory.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { create, toBinary } from "@bufbuild/protobuf";
+import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { FieldDescriptorProto_Type, FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
 import { Client } from "../../src/client/client.ts";
 import type { Source } from "../../src/registry/contract.ts";
@@ -11,6 +12,7 @@ import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { send } from "../http/http.ts";
 import { baseOf, register } from "./http.ts";
+import { run } from "./memory.ts";
 import { record, source } from "./sources.ts";
 
 let server: Server;
@@ -234,22 +236,23 @@ test("registry: a task is stopped at its memory limit while the data thread is b
   expect(await failure).toContain("bytes of memory");
 }, 60_000);
 
-test("registry: a terminated task stops allocating Protobuf maps", async () => {
-  const text = 'syntax = "proto3"; message M { repeated M m = 1; map<int32, int32> n = 2; }';
-  // Each element has a map with the key 999.
-  const payload = Buffer.from(`00${"0a05120308e707".repeat(100_000)}`, "hex");
-  for (let i = 0; i < 2; i += 1) {
-    const worker = new SchemaWorker({ growthBytesMax: 64e6, taskMsMax: 60_000 });
-    const running = worker.runnerFor("a")("decode", source("PROTOBUF", text), [payload], 1);
-    expect(await running.catch(String)).toContain("bytes of memory");
-    const before = process.memoryUsage.rss();
-    await until("the worker's memory is freed", () => {
-      const growth = process.memoryUsage.rss() - before;
-      expect(growth).toBeLessThan(16e6);
-      return growth < -32e6;
-    });
-  }
-}, 120_000);
+test("registry: termination interrupts the decoding of Protobuf in optimized code", async () => {
+  using tag = spyOn(BinaryReader.prototype, "tag");
+  const schema = proto("message M { int32 n = 1; }");
+  await run("decode", schema, [Buffer.from(`00${"0801".repeat(5000)}`, "hex")], 100);
+  expect(tag.mock.calls.length).toBeGreaterThanOrEqual(5000);
+
+  const shared = new Int32Array(new SharedArrayBuffer(8));
+  const worker = new Worker(new URL("./termination_worker.ts", import.meta.url).href);
+  worker.postMessage(shared);
+  // A request that arrives before the worker waits would stop it even without the check.
+  await until("the worker waits", () => Atomics.load(shared, 1) === -1);
+  const closed = new Promise((resolve) => worker.addEventListener("close", resolve));
+  worker.terminate();
+  Atomics.store(shared, 0, 1);
+  await closed;
+  expect(Atomics.load(shared, 1)).toBeLessThan(500);
+}, 60_000);
 
 test("registry: none of the schemas above ran code or caused a request", () => {
   expect([requestCount, server.running]).toEqual([0, true]);
