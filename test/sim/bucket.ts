@@ -20,6 +20,7 @@ export class SimBucket {
   isDown = false;
   latencyMs: () => number = () => 0;
   onChange: () => void = () => {};
+  onList: (prefix: string, cursor: string | null) => void = () => {};
   requestCount = 0;
   readBytes = 0;
   writtenBytes = 0;
@@ -91,6 +92,7 @@ export class SimBucket {
   }
 
   #list(prefix: string, cursor: string | null) {
+    this.onList(prefix, cursor);
     const keys = this.keys(prefix).filter((key) => key > (cursor ?? "") && !this.#isFaulty());
     const objects = keys
       .slice(0, keysPerPage)

@@ -155,17 +155,17 @@ export function runOutage(scenario: Scenario): void {
 }
 
 /**
- * A node that is cut off from the controller may hold a request, which then extends the bound. So does
- * each compaction pass that advances, if nothing else is left.
+ * A node that is cut off from the controller may hold a request, which then extends the bound. A task
+ * that reports progress extends only its own.
  */
 function awaitTasks(scenario: Scenario, isPromised: (task: string) => boolean): void {
   const { clock } = scenario.cluster;
   let deadline = clock.now + progressTimeoutMs;
   const deadlineMax = deadline + 2 * proposalWaitMs;
   scenario.runUntil(Infinity, () => {
-    const stuck = scenario.tasks
-      .filter(({ name, status }) => isPromised(name) && !status.includes(duringOutage))
-      .map(({ name, status }) => name + status);
+    const stuck = scenario.tasks.filter(
+      ({ name, status }) => isPromised(name) && !status.includes(duringOutage),
+    );
     if (stuck.length === 0) return null;
     for (const [{ process }, fault] of scenario.faultyNodes) {
       if (!process) continue;
@@ -177,11 +177,10 @@ function awaitTasks(scenario: Scenario, isPromised: (task: string) => boolean): 
         if (connection instanceof Connection && connection.isWaiting)
           deadline = Math.max(deadline, clock.now + remainingMs);
     }
-    const problem = `no progress during the outage: ${stuck.join(", ")}`;
-    const isCompacting =
-      stuck.every((task) => task.startsWith("compaction")) &&
-      clock.now < scenario.compactedAt + progressTimeoutMs;
-    return clock.now < Math.min(deadline, deadlineMax) || isCompacting
+    const names = stuck.map(({ name, status }) => name + status);
+    const problem = `no progress during the outage: ${names.join(", ")}`;
+    const isAdvancing = clock.now < scenario.progressAtOf(stuck) + progressTimeoutMs;
+    return clock.now < Math.min(deadline, deadlineMax) || isAdvancing
       ? problem
       : fail(`liveness: ${problem}`);
   });

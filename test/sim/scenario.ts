@@ -32,11 +32,6 @@ export class Scenario {
   readonly counters: Record<string, number> = {};
   /** True until the faults end. A workload then completes its outstanding work and returns. */
   isActive = true;
-  /**
-   * When the table's compacted prefix last grew, or a pass that it may wait for advanced. With a slow
-   * disk, a backlog takes many passes.
-   */
-  compactedAt = 0;
   /** True until the random faults end. Operators change nothing during an outage. */
   areOperatorsActive = true;
   /** The nodes that stay faulty during an outage (outage.ts), and their faults. */
@@ -50,6 +45,8 @@ export class Scenario {
   /** The running tasks, each with what it is waiting for. */
   readonly #tasks = new Set<{ readonly name: string; status: string }>();
   #current = { name: "", status: "" };
+  /** By task name; see `onProgress`. */
+  readonly #progressAt = new Map<string, number>();
 
   constructor(parameters: RunParameters, random: SimRandom, trace: Trace) {
     this.parameters = parameters;
@@ -120,14 +117,27 @@ export class Scenario {
     }
   }
 
-  /** Runs the clock until every task has finished. Compaction may take longer while it advances. */
+  /**
+   * Restarts the liveness bound of the tasks with this name, because the scaled-down sizes can turn a
+   * backlog into many steps. Report only a step that gets further in a finite job, so that repeated
+   * work cannot hide a hang.
+   */
+  onProgress(name: string): void {
+    this.#progressAt.set(name, this.cluster.clock.now);
+  }
+
+  /** The time since which every one of `tasks` has reported progress. */
+  progressAtOf(tasks: readonly { readonly name: string }[]): number {
+    return Math.min(...tasks.map(({ name }) => this.#progressAt.get(name) ?? -Infinity));
+  }
+
+  /** Runs the clock until every task has finished. A task may take longer while it advances. */
   finishTasks(): void {
     const { clock } = this.cluster;
     const deadline = clock.now + livenessTimeoutMs;
     while (this.#tasks.size > 0) {
       if (clock.step(deadline)) continue;
-      const isCompacting = this.tasks.every(({ name }) => name === "compaction");
-      if (isCompacting && clock.step(this.compactedAt + livenessTimeoutMs)) continue;
+      if (clock.step(this.progressAtOf(this.tasks) + livenessTimeoutMs)) continue;
       fail(
         `liveness: stuck: ${[...this.#tasks].map(({ name, status }) => name + status).join(", ")}`,
       );

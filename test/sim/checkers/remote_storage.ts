@@ -14,6 +14,7 @@ import { objectKey, objectOf } from "../../../src/contracts/host/remote_tasks.ts
 import { IsolationLevel } from "../../../src/wire/markers.ts";
 import { readMetadata } from "../../../src/wire/metadata_records.ts";
 import { Client } from "../client.ts";
+import { slotsOf } from "../outage.ts";
 import { remoteSettings } from "../parameters.ts";
 import { Scenario, type Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
@@ -48,6 +49,7 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
   };
 
   function* verify(): Task {
+    watchProgress(scenario);
     yield* scenario.waitFor(() =>
       indexOf(newest.key) === image.index
         ? findUnfinishedWork(scenario)
@@ -76,6 +78,33 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
     restored.finishTasks();
   }
   return { verify: () => scenario.spawn("remote storage", verify()) };
+}
+
+/**
+ * Each compaction pass over a backlog replaces the uploaded prefix, which makes new garbage. And a
+ * cleanup is slow, because it walks a partition's manifests again for each scaled-down window of keys.
+ * The first cleanup that starts after a pass may rely on an older snapshot, so two count as progress.
+ */
+function watchProgress(scenario: Scenario): void {
+  const { image, bucket, observers } = scenario.cluster;
+  const reached = new Map<Slot, number>();
+  let cleanupCount = 0;
+  observers.push({
+    onCommitted() {
+      for (const slot of slotsOf(scenario)) {
+        const { end } = image.prefixOf(slot);
+        if (image.slotTopic(slot)?.compacts !== true || end <= (reached.get(slot) ?? 0)) continue;
+        reached.set(slot, end);
+        cleanupCount = 0;
+        scenario.onProgress("remote storage");
+      }
+    },
+  });
+  bucket.onList = (prefix, cursor) => {
+    if (!prefix.startsWith("chunks/")) return;
+    if (cursor === null) cleanupCount += 1;
+    if (cleanupCount <= 2) scenario.onProgress("remote storage");
+  };
 }
 
 /** Shares only the decoder with the code under test. A missing manifest is listed without contents. */

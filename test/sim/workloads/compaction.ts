@@ -62,7 +62,7 @@ function* run(scenario: Scenario): Task {
     onCommitted() {
       const prefix = cluster.image.prefixOf(slot);
       if (prefix === checked) return;
-      if (prefix.end > checked.end) scenario.compactedAt = cluster.clock.now;
+      if (prefix.end > checked.end) scenario.onProgress("compaction");
       checked = prefix;
       // A tombstone ages from the end of its pass.
       const end = prefix.dirtyStart < 0 ? prefix.end : prefix.dirtyStart;
@@ -110,7 +110,7 @@ function watchOtherPasses(scenario: Scenario, table: Slot): void {
   const reached = new Map<Slot, Prefix>();
   cluster.observers.push({
     onCommitted() {
-      const { image, nodes, clock } = cluster;
+      const { image, nodes } = cluster;
       const leader = nodes.find(({ id }) => id === image.leaderOf(table));
       const cleaner = leader?.process?.data.node.broker.partitions.cleaner;
       if (cleaner === undefined || cleaner.isCleaning(table)) return;
@@ -120,7 +120,7 @@ function watchOtherPasses(scenario: Scenario, table: Slot): void {
         const { end = 0, cleanedTo = 0 } = reached.get(slot) ?? {};
         if (prefix.end < end || (prefix.end === end && prefix.cleanedTo <= cleanedTo)) continue;
         reached.set(slot, prefix);
-        scenario.compactedAt = clock.now;
+        scenario.onProgress("compaction");
       }
     },
   });

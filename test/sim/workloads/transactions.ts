@@ -111,13 +111,11 @@ function* readAll(scenario: Scenario, log: TransactionalLog): Task {
   yield* awaitSettled(scenario, client, log);
   for (let next = 0; next < log.partition.highWatermark; ) {
     if (scenario.faultyNodes.size > 0) widenScans(scenario, log);
-    next = yield* fetch(
-      scenario,
-      client,
-      log,
-      Math.max(next, image.logStartOf(log.slot)),
-      delivered,
-    );
+    const from = Math.max(next, image.logStartOf(log.slot));
+    next = yield* fetch(scenario, client, log, from, delivered);
+    // A fetch from the bucket returns one chunk of a few offsets, and the scaled-down cache cannot keep
+    // the manifests above it. Reads from the nodes, which an outage can delay, get no more time.
+    if (next > from && from < image.localStartOf(log.slot)) scenario.onProgress("transactions");
   }
   log.verify(delivered);
 }
