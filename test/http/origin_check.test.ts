@@ -63,3 +63,11 @@ test("[system] http: unknown host names are rejected on loopback (HTTP/1.1 and H
   }
   expect((await curl(["--http1.0", "-H", "host:", `${base}/healthz`]))[1]).toBe("200");
 });
+
+test("[system] http: routes that parse their URL work without a Host header", async () => {
+  const flags = ["--http1.0", "-H", "host:"];
+  const produce = [...json, "-d", "{}", `${base}/pyralog.v1.PyralogService/Produce`];
+  const metadata = [`${base}/registry/subjects/s/metadata?key=a&value=b`];
+  for (const request of [produce, metadata])
+    expect((await curl([...flags, ...request]))[0]).toMatch(/does not exist|'s' not found/);
+});
