@@ -96,13 +96,14 @@ const offsetsSchema = Type.Object({
 
 /** Polls once and then stops the poll. A client disconnect cancels the wait. */
 export async function fetchPage(
-  poll: Poll,
+  poll: Pick<Poll, "next" | "stop">,
   { signal }: Request,
   limit: number,
   waitMs: number,
 ): Promise<Page> {
   const stop = (): void => poll.stop();
-  signal.addEventListener("abort", stop);
+  if (signal.aborted) stop();
+  else signal.addEventListener("abort", stop);
   try {
     return await poll.next(limit, Math.min(waitMs, httpWaitMsMax));
   } finally {
