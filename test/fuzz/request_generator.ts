@@ -50,6 +50,7 @@ const candidates: Readonly<Record<string, readonly unknown[]>> = {
   topic: topicNames,
   topicName: topicNames,
   topicNames,
+  subscribedTopicNames: topicNames,
   resourceName: [...topicNames, "1", "1", "", "2", "g1"],
   key: [...groups, "tx"],
   coordinatorKeys: [...groups, "tx"],
