@@ -159,6 +159,16 @@ test("gateway: only a request that could fit on an idle node gets a retriable er
   first.release();
 });
 
+test("gateway: batches that do not fit beside their own body share an error that is not retriable", async () => {
+  const session = new Session(gateway, caller);
+  session.retain(requests.shareMaxOf(session.owner) - 100_000);
+  const records = [0, 1].map((partition) => ({ ...recordOf(100_000), partition }));
+  const batcher = new RecordBatcher(session, session.topic("wide"), -1);
+  const { problems } = await sendRecords(batcher, records);
+  session.release();
+  expect([...new Set(problems.values())].map(({ slug }) => slug)).toEqual(["too-expensive"]);
+});
+
 test("gateway: one turn renders a limited amount, and huge JSON goes to a worker", async () => {
   const pageOf = (text: string): Page => {
     const page = new Page();

@@ -2,7 +2,7 @@
 
 import type { Budget, Claim } from "../../base/budget.ts";
 import { gatewayRequestBytes, receiveTimeoutMs } from "../../base/limits.ts";
-import { busy, Problem } from "./problems.ts";
+import { busy, exceedsShare, Problem } from "./problems.ts";
 
 /** A client may send one byte per chunk. */
 const chunkOverheadBytes = 128;
@@ -50,12 +50,17 @@ export class PendingBody {
     this.#readerBytes = readerBytes;
   }
 
-  /** Charges a chunk that has arrived. Throws `busy` if the owner has used its share. */
+  /**
+   * Charges a chunk that has arrived. Throws `busy` if the owner has used its share, and
+   * `too-expensive` if this body alone exceeds it.
+   */
   add(chunkBytes: number): void {
     const bytes = chunkBytes + chunkOverheadBytes;
     const { gateway, owner } = this.#session;
     if (this.#isReleased) return;
     gateway.checkMemory();
+    const bytesMax = gateway.budgets.requests.shareMaxOf(owner);
+    if (this.#claim.amount + bytes > bytesMax) throw exceedsShare(bytesMax);
     if (!gateway.budgets.requests.makeRoom(owner, bytes)) throw busy();
     this.#claim.resize(this.#claim.amount + bytes);
   }

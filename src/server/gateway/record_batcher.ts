@@ -51,7 +51,8 @@ export class ProduceResults {
   fail(indexes: readonly number[], problem: Problem): void {
     // Every batch beyond the owner's share gets the same problem, and there is no room for copies.
     const last = this.#lastProblem;
-    const isRepeated = last?.slug === "busy" && last.message === problem.message;
+    const isBeyondShare = last?.slug === "busy" || last?.slug === "too-expensive";
+    const isRepeated = isBeyondShare && last.message === problem.message;
     this.#lastProblem = isRepeated ? last : problem;
     for (const index of indexes) this.problems.set(index, this.#lastProblem);
     this.#charge(

@@ -458,6 +458,8 @@ export class Session implements Endpoint, Cluster {
     acks: number,
     expectedEnd: Offset | None,
   ): Promise<AppendResult> {
+    const excess = this.#findExcess(gatewayRequestBytes + records.byteLength);
+    if (excess !== null) throw excess;
     const { topics } = await this.#run(records.byteLength, (router) => {
       const isIdempotent =
         records.byteLength >= batchHeaderBytes &&

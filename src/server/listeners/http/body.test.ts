@@ -94,6 +94,13 @@ test("http: an owner over its share is rejected, and gives way to a smaller one"
   expect(await first).toBe("busy");
 });
 
+test("http: a body that cannot fit on an idle node gets an error that is not retriable", async () => {
+  const session = sessionsOf(1e6)("a");
+  const body = post("x".repeat(800_000));
+  expect(await slugOf(withBody(session, body, 10e6, () => {}))).toBe("too-expensive");
+  expect(session.gateway.budgets.requests.used).toBe(0);
+});
+
 test("http: an evicted stream fails instead of ending (unencoded)", async () => {
   const session = sessionsOf(1e6)("a");
   const reading = new BodyReader(session, post(new ReadableStream())).read();

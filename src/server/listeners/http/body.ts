@@ -205,7 +205,7 @@ export class BodyReader {
 
 /**
  * Calls `use` with the whole decoded body. Throws a problem if the body exceeds `bytesMax` (413),
- * arrives too slowly (408), cannot be decoded (400, 415) or does not fit its owner's share (503).
+ * arrives too slowly (408), cannot be decoded (400, 415) or does not fit its owner's share (422, 503).
  */
 export async function withBody<T>(
   session: BodyOwner,
