@@ -586,7 +586,7 @@ export class Producer {
         ? "whether they were appended is unknown"
         : "they were not appended";
       const lastError = batch.lastError === 0 ? null : codeName(batch.lastError);
-      const suffix = lastError === null ? "" : `; the last error was ${lastError}`;
+      const suffix = lastError === null ? sizeHintOf(batch) : `; the last error was ${lastError}`;
       const timeout = `${batch.records.length} records not delivered in time; ${message}${suffix}`;
       this.#fail(batch, new UnreachableError(location, timeout, lastError));
     }
@@ -656,4 +656,10 @@ export class Producer {
     }
     return { producerId: response.producerId, producerEpoch: response.producerEpoch };
   }
+}
+
+/** A broker sends no error for a request above its limit, but closes the connection. */
+function sizeHintOf({ isInDoubt, bytes }: Batch): string {
+  if (!isInDoubt || bytes.length <= requestBytesMax) return "";
+  return `; the batch has ${bytes.length} bytes, so if the leader logs request-too-large, send smaller records or raise the setting that it names`;
 }

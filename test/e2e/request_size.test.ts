@@ -1,6 +1,7 @@
 // A low server.memory_limit lowers the largest Kafka request, and the user must learn of that.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Client } from "../../src/client/client.ts";
 import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Server } from "../harness/servers/server.ts";
@@ -50,4 +51,14 @@ test("cli: a batch size above the largest request is accepted with a warning", a
   expect(await messagesOf("topic", "config", "t", "--set", "max.message.bytes=10MB")).not.toMatch(
     warning,
   );
+});
+
+test("client: the timeout of a batch above the largest request names the likely cause", async () => {
+  await using client = new Client({ bootstrap: [server.address] });
+  const producer = client.producer({ compression: "none", deliveryTimeoutMs: 1000 });
+  await cli(["topic", "create", "large", "-b", server.address]);
+  const isStored = () => producer.send({ topic: "large", value: "x" }).then(Boolean, () => false);
+  await until("the producer is connected to the leader", isStored);
+  const sent = producer.send({ topic: "large", value: new Uint8Array(15_000_000) });
+  expect(await sent.catch(String)).toMatch(/has 1500\d{4} bytes.*request-too-large/);
 });
