@@ -10,7 +10,8 @@ import { until } from "../harness/until.ts";
 let server: Server;
 
 beforeAll(async () => {
-  server = await Server.start({ node: { "server.memory_limit": "512MB" } });
+  const node = { "server.memory_limit": "512MB", "server.http_addr": "127.0.0.1:0" };
+  server = await Server.start({ node });
 });
 
 afterAll(async () => {
@@ -61,4 +62,18 @@ test("client: the timeout of a batch above the largest request names the likely 
   await until("the producer is connected to the leader", isStored);
   const sent = producer.send({ topic: "large", value: new Uint8Array(15_000_000) });
   expect(await sent.catch(String)).toMatch(/has 1500\d{4} bytes.*request-too-large/);
+});
+
+test("http: a raw body above the largest request is too large, whatever its topic allows", async () => {
+  await cli(["topic", "create", "raw", "-c", "max.message.bytes=50MB", "-b", server.address]);
+  const [, base] = /HTTP\s+(http:\S+)/.exec(server.log()) ?? [];
+  for (const type of ["application/octet-stream", "application/vnd.pyralog.batch"]) {
+    const response = await fetch(`${base}/v1/topics/raw/records?partition=0`, {
+      method: "POST",
+      headers: { "content-type": type },
+      body: new Uint8Array(15_000_000),
+    });
+    expect(response.status).toBe(413);
+    expect(await response.text()).toContain("server.memory_limit");
+  }
 });
