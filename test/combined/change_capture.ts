@@ -43,7 +43,8 @@ function workerProperties({ access }: Fixture): Record<string, string | number |
     "worker.sync.timeout.ms": deadlineMs,
     "default.api.timeout.ms": deadlineMs,
     "admin.default.api.timeout.ms": deadlineMs,
-    "producer.transaction.timeout.ms": deadlineMs,
+    // A restarted worker reads its offsets only after the transaction of a killed task has timed out.
+    "producer.transaction.timeout.ms": (2 * deadlineMs) / 3,
     // Java's admin client notices that a request to a lost machine has timed out only when it next
     // wakes up. The metadata refresh does that, by default after five minutes.
     "metadata.max.age.ms": 10_000,
