@@ -41,6 +41,13 @@ groups:
         annotations:
           summary: "a node of {{ $labels.job }} reports that some requests fail"
           runbook: docs/operations/runbook.md#pyralogrequestsfailing
+      - alert: PyralogConnectionsRejected
+        expr: increase(pyralog_rejections_total{reason="too many connections"}[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps rejecting the connections of a client that has used its share"
+          runbook: docs/operations/runbook.md#pyralogconnectionsrejected
       - alert: PyralogUnderReplicated
         expr: max by (job) (pyralog_partitions{state="under_replicated"}) > 0
         for: 15m

@@ -60,6 +60,16 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogRequestsFailing"}', value: 1 }]
   - interval: 1m
     input_series:
+      # A single burst does not fire.
+      - series: 'pyralog_rejections_total{job="a",instance="n",reason="too many connections"}'
+        values: 0x10 50x19 51+1x90
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 22m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples: [{ labels: '{alertname="PyralogConnectionsRejected"}', value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'pyralog_partitions{state="under_replicated",job="a",instance="n"}'
         values: 0x30 3x90
     promql_expr_test:
