@@ -1,23 +1,28 @@
 // Runs a changing mix of hostile clients against every listener of one node of a cluster.
 //
 //   bun bench/endurance/hostile.ts [--minutes 10] [--limit 512MB] [--nodes 3] [--no-quorum] [--seed 1]
-//     [--nice 0]
+//     [--nice 0] [--partitions 0] [--producers 0]
 //
 // A well-behaved user and the administrator use every listener, first alone and then during the
 // attack. With --no-quorum, the other nodes are killed after a quarter of the attack. Prints a JSON
 // summary, which includes the user's produce latency. Exits with 0 if every node stays below
 // server.memory_limit, none exits, and no request of those two fails while there is a quorum. The
 // first failure ends the run. To compare latencies on a small machine, give the attackers a low
-// priority with --nice 19.
+// priority with --nice 19. --partitions first adds that many idle topics of one partition, and
+// --producers has that many idempotent producers write one record to each that the node leads.
 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { produce } from "../../test/harness/kafka/apis.ts";
+import { encodeBatch } from "../../test/harness/kafka/batch.ts";
+import { BodyWriter, Connection } from "../../test/harness/kafka/connection.ts";
 import { Child, exitOnSignals } from "../../test/harness/process/child.ts";
 import { describeMachine } from "../../test/harness/process/machine.ts";
 import { peakRssBytes } from "../../test/harness/process/proc.ts";
 import { Cluster } from "../../test/harness/servers/cluster.ts";
+import { login } from "../../test/harness/servers/secured.ts";
 import {
   batchOf,
   call,
@@ -27,6 +32,7 @@ import {
   settingsFor,
   type Target,
   targetOf,
+  userOf,
   wellBehaved,
 } from "../../test/hostile/target.ts";
 import { rounded } from "../harness/stats.ts";
@@ -37,6 +43,8 @@ const { values: options } = parseArgs({
     limit: { type: "string", default: "512MB" },
     nodes: { type: "string", default: "3" },
     nice: { type: "string", default: "0" },
+    partitions: { type: "string", default: "0" },
+    producers: { type: "string", default: "0" },
     seed: { type: "string", default: "1" },
     "no-quorum": { type: "boolean", default: false },
   },
@@ -44,6 +52,7 @@ const { values: options } = parseArgs({
 
 /** The log lines that explain a failed request. */
 const clusterEvents = /^\{(?!.*"logger":"audit").*/gm;
+const topicsPerRequest = 200;
 const failures: string[] = [];
 let requests = 0;
 
@@ -78,11 +87,57 @@ async function work(target: Target, ms: number) {
   return { p50: at(0.5), p99: at(0.99) };
 }
 
+async function createTopics(connection: Connection, names: readonly string[]): Promise<void> {
+  const body = new BodyWriter().int32(names.length);
+  for (const name of names) body.string(name).int32(1).int16(-1).int32(0).int32(0);
+  const response = await connection.request(19, 4, body.int32(30_000).int8(0));
+  response.int32();
+  response.array(() => {
+    const [name, error, message] = [response.string(), response.int16(), response.nullableString()];
+    if (error !== ErrorCode.NONE)
+      throw new Error(`CreateTopics ${name}: error ${error}, ${message}`);
+  });
+}
+
+async function writeToTopics(connection: Connection, names: readonly string[], id: number) {
+  const record = { key: null, value: Buffer.alloc(10), timestamp: Date.now() };
+  const batch = encodeBatch([record], { producer: { id, epoch: 0, sequence: 0 } });
+  const body = new BodyWriter().string(null).int16(-1).int32(30_000).int32(names.length);
+  for (const name of names) body.string(name).int32(1).int32(0).bytes(batch);
+  const response = await connection.request(0, 3, body);
+  response.array(() => {
+    const [name, , , error] = [
+      response.string(),
+      response.int32(),
+      response.int32(),
+      response.int16(),
+    ];
+    response.int64(); // base offset
+    response.int64(); // log append time
+    if (error !== ErrorCode.NONE && error !== ErrorCode.NOT_LEADER_OR_FOLLOWER)
+      throw new Error(`Produce to ${name}: error ${error}`);
+  });
+}
+
+/** Throws if the topics exceed the metadata limit. */
+async function addIdleTopics(target: Target, count: number, producerCount: number): Promise<void> {
+  const connection = await Connection.open(`127.0.0.1:${target.kafka}`);
+  await login(connection, userOf("tenant"));
+  const names = Array.from({ length: count }, (_, index) => `t${index}`);
+  for (let first = 0; first < count; first += topicsPerRequest) {
+    const part = names.slice(first, first + topicsPerRequest);
+    await createTopics(connection, part);
+    for (let id = 0; id < producerCount; id += 1) await writeToTopics(connection, part, id);
+  }
+  connection.close();
+}
+
 async function run(cluster: Cluster): Promise<boolean> {
   const attacked = cluster.server(1);
   const target = targetOf(attacked);
   const ms = Number(options.minutes) * 60_000;
   await provision(target);
+  await addIdleTopics(target, Number(options.partitions), Number(options.producers));
   const metrics: string = await call(target.metrics, "admin", "GET /metrics");
   const limit = Number(/^pyralog_memory_limit_bytes (\S+)/m.exec(metrics)?.[1]);
   const usual = await work(target, Math.min(ms / 4, 30_000));
