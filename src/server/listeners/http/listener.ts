@@ -1,12 +1,12 @@
 // The HTTP listener: serves the API over HTTP/1.1 and HTTP/2 on one port, reloads certificates, and
 // drains requests on shutdown.
 
-import type { Elysia } from "elysia";
 import { formatAddress } from "../../../base/address.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { shuttingDown } from "../../gateway/problems.ts";
 import { createApi, createRegistryApi } from "./api.ts";
+import { listen, type Server } from "./listen.ts";
 import { OriginCheck } from "./origin_check.ts";
 import type { Monitoring } from "./routes/monitoring.ts";
 import { rawMessages } from "./routes/websocket.ts";
@@ -31,8 +31,6 @@ export interface HttpListenerOptions {
 
 /** Long polls and streams disable this timeout for their request. */
 const idleTimeoutSeconds = 60;
-
-type Server = NonNullable<Elysia["server"]>;
 
 export class HttpListener {
   readonly #options: HttpListenerOptions;
@@ -60,7 +58,7 @@ export class HttpListener {
     const app = isRegistry
       ? createRegistryApi(gateway, admit, sasl)
       : createApi(gateway, monitoring, admit, sasl);
-    const { server } = app.listen({
+    const server = listen(app, {
       hostname,
       port,
       http2,
@@ -73,7 +71,6 @@ export class HttpListener {
       websocket: rawMessages,
       ...(tls !== null && { tls }),
     });
-    if (server === null) throw new Error("the HTTP server did not start");
     this.#servers.add(server);
     return server;
   }

@@ -7,6 +7,7 @@ import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { authentication } from "./authentication.ts";
+import { listen } from "./listen.ts";
 import { trackRequests } from "./responses.ts";
 import { metricsGuard } from "./route_group.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
@@ -26,7 +27,7 @@ export function startMetricsListener(
   gateway: Gateway,
   sasl: SaslOptions | null,
 ): MetricsListener {
-  const listen = (port: number, tls: ServerTls | null) => {
+  const start = (port: number, tls: ServerTls | null) => {
     const routes = monitoringRoutes(monitoring, gateway.budgets.logins);
     // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
     // a certificate reload needs it.
@@ -36,22 +37,20 @@ export function startMetricsListener(
       .use(metricsGuard(gateway, sasl !== null).use(routes));
     addSchemaChecks(app.routes, gateway.log);
     trackRequests(app, gateway);
-    const { server } = app.listen({
+    return listen(app, {
       hostname: address.host,
       port,
       reusePort: tls !== null,
       ...(tls !== null && { tls }),
     });
-    if (server === null) throw new Error("the metrics server did not start");
-    return server;
   };
-  let current = listen(address.port, initialTls);
+  let current = start(address.port, initialTls);
   const port = current.port ?? 0;
   return {
     address: formatAddress({ ...address, port }),
     renew(tls) {
       const old = current;
-      current = listen(port, tls);
+      current = start(port, tls);
       void old.stop(false);
     },
     stop: () => void current.stop(true),
