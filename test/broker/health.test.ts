@@ -341,7 +341,7 @@ test("health: metadata at 85% of its limit is reported", () => {
   const { cluster, leader } = start();
   const { settings, image, health } = cluster.node(leader).node.broker;
   const codesAt = (ratio: number) => {
-    const limit = totalMetadataWeightOf(image) / ratio / 0.4;
+    const limit = totalMetadataWeightOf(image) / ratio / 0.2;
     Object.assign(settings, { memory: { ...settings.memory, limit } });
     return Array.from(health.reasons(), ({ code }) => code);
   };

@@ -68,7 +68,7 @@ describe("metadata", () => {
 
   test("an automatic creation that fails is audited with its reason", () => {
     const node = withTopics();
-    Object.assign(node.node.broker.image.settings, { memory: { limit: 100_000 } });
+    Object.assign(node.node.broker.image.settings, { memory: { limit: 200_000 } });
     const audit = spyOn(node, "recordAudit");
     const [topic] = metadata(node, 9, { topics: byName("new") }).topics;
     expect(topic?.errorCode).toBe(ErrorCode.POLICY_VIOLATION);

@@ -453,7 +453,7 @@ test("configs: a client cannot start epochs without a limit", () => {
 });
 
 function limitTo100Partitions(node: ScriptedNode): ScriptedNode {
-  const memory = { ...planMemory(2 ** 30), limit: 2_500_000 };
+  const memory = { ...planMemory(2 ** 30), limit: 5_000_000 };
   Object.assign(node.node.broker.image.settings, { memory });
   return node;
 }

@@ -424,7 +424,7 @@ test("dead letters: a failed creation of the topic is reported with its reason",
   enqueue(cluster, 1);
   const worker = new Worker(cluster, "a");
   worker.take();
-  Object.assign(worker.node.node.broker.image.settings, { memory: { limit: 100_000 } });
+  Object.assign(worker.node.node.broker.image.settings, { memory: { limit: 200_000 } });
   worker.settle(0, 0, "reject");
   cluster.tick(1500, 250);
   const [failure] = worker.node.node.broker.shares.deadLetters.failures.values();

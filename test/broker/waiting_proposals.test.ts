@@ -140,7 +140,7 @@ test("topics: creations that were queued before the churn began count toward its
   const node = startNode();
   const { image } = node.node.broker;
   // Allows 10,000 partitions.
-  Object.assign(image.settings, { memory: { ...planMemory(2 ** 30), limit: 250_000_000 } });
+  Object.assign(image.settings, { memory: { ...planMemory(2 ** 30), limit: 500_000_000 } });
   const held: Parameters<ScriptedNode["propose"]>[] = [];
   node.propose = (...args) => void held.push(args);
   const topics = [

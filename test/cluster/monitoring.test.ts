@@ -66,7 +66,7 @@ test("metrics: a node reports the weight of the metadata and its limit", async (
   expect(metrics.get('pyralog_metadata_weight_bytes{kind="topics"}')).toBeGreaterThan(30_000);
   expect(metrics.get('pyralog_metadata_weight_bytes{kind="acls"}')).toBe(0);
   expect(metrics.get("pyralog_metadata_weight_limit_bytes")).toBe(
-    Math.floor(0.4 * (metrics.get("pyralog_memory_limit_bytes") ?? 0)),
+    Math.floor(0.2 * (metrics.get("pyralog_memory_limit_bytes") ?? 0)),
   );
 });
 

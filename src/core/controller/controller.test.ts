@@ -557,7 +557,7 @@ describe("controller", () => {
   });
 
   test("a snapshot is due once as many partitions came and went as the cluster may have", () => {
-    const memory = { ...planMemory(2 ** 30), limit: 2_500_000 };
+    const memory = { ...planMemory(2 ** 30), limit: 5_000_000 };
     const fixture = new ControllerFixture(options.limits, { ...settings, memory }).start();
     fixture.churn(50);
     expect(fixture.snapshots.length).toBe(0);

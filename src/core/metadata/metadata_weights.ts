@@ -6,11 +6,12 @@ import type { Settings } from "../../contracts/host/settings.ts";
 import type { Prefix } from "../../contracts/log/prefix.ts";
 
 /**
- * The part of `server.memory_limit` that the weights may add up to. The pools need the rest. With a
- * bucket, the remote worker has a further image, and loads another for each cleanup.
+ * The part of `server.memory_limit` that the weights may add up to. The pools do not shrink for it, so it
+ * must fit beside them under attack (`bench/endurance/hostile.ts --partitions`). With a bucket, the remote
+ * worker has a further image, and loads another for each cleanup.
  */
 export function metadataShareOf({ remote }: Pick<Settings, "remote">): number {
-  return remote === undefined ? 0.4 : 0.25;
+  return remote === undefined ? 0.2 : 0.125;
 }
 
 export function metadataWeightMaxOf(settings: Pick<Settings, "memory" | "remote">): number {

@@ -93,7 +93,7 @@ test("metadata space: the error gives the use and the limit", () => {
   expect(cluster.create("u", 20)).toMatchObject({
     code: POLICY_VIOLATION,
     message: expect.stringContaining(
-      "uses 0.8 MB and would exceed 1.0 MB, 40% of server.memory_limit",
+      "uses 0.8 MB and would exceed 1.0 MB, 20% of server.memory_limit",
     ),
   });
 });
