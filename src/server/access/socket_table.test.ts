@@ -98,3 +98,17 @@ test("server: the start of a mutual TLS connection stays charged as a chain unti
     identify(null).close("");`);
   expect(output).toBe("127.0.0.1 50000\nreleased\nUser:a 50000\nreleased\n");
 });
+
+test("server: without logins, a mutual TLS connection gets a share only once it is trusted", () => {
+  const output = run(`
+    table.watch(port, { requiresLogin: false, requiresCertificate: true, connectionBytes: 0 });
+    slots.claimHandshake = slots.claimChain = () => ({ resize() {} });
+    slots.admitBeforeLogin = () => (console.log("untrusted"), () => console.log("released"));
+    slots.admit = (owner) => (console.log("admitted", owner), () => {});
+    await open("127.0.0.1");
+    table.scanNow(0);
+    console.log(identify(null).owner);
+    table.scanNow(60_000);
+    console.log(identify(null).isClosed);`);
+  expect(output).toBe("untrusted\nreleased\nadmitted 127.0.0.1\n127.0.0.1\nfalse\n");
+});

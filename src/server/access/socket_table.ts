@@ -63,7 +63,7 @@ interface Login {
 
 export interface ClientSocket {
   readonly address: string;
-  /** Null until a request has logged in, and after that login has ended. */
+  /** Null until the client has the trusted certificate or login that it needs, and after a login has ended. */
   readonly owner: string | null;
   /** Identifies the Authorization header that set `owner`. A proxy sends those of many users. */
   credentialsHash: number;
@@ -188,13 +188,18 @@ export class SocketTable {
       releaseHandshake(entry);
       entry.isUntrusted = false;
       this.#chargeChain(entry);
+      if (!port.requiresLogin) this.#setOwner(entry, address);
     }
     if (login === null) return entry;
     entry.identity = login.identity;
-    if (login.owner === entry.owner) return entry;
-    entry.owner = login.owner;
-    if (entry.descriptor >= 0 && !entry.isClosed) this.#admit(entry);
+    this.#setOwner(entry, login.owner);
     return entry;
+  }
+
+  #setOwner(entry: Entry, owner: string): void {
+    if (owner === entry.owner) return;
+    entry.owner = owner;
+    if (entry.descriptor >= 0 && !entry.isClosed) this.#admit(entry);
   }
 
   /**
@@ -344,7 +349,7 @@ export class SocketTable {
       key,
       address,
       port,
-      owner: port.requiresLogin ? null : address,
+      owner: port.requiresLogin || port.requiresCertificate ? null : address,
       identity: null,
       credentialsHash: 0,
       isUntrusted: port.requiresCertificate,
