@@ -1,6 +1,7 @@
 import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { partitionIndex } from "../../base/ids.ts";
+import { createBudgets } from "../../contracts/host/memory_plan.ts";
 import { RecordBatcher } from "./record_batcher.ts";
 import { Session } from "./session.ts";
 
@@ -16,6 +17,7 @@ test("gateway: a batch that waits for its append holds only what is charged", as
   };
   let chargedBytes = 0;
   const gateway = {
+    budgets: createBudgets({}),
     quotas: { throttleMs: () => 0 },
     nextRoundRobin: () => 0,
     admit(_: string, bytes: number, run: (router: unknown) => unknown) {
