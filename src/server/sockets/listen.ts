@@ -6,12 +6,13 @@
 
 import type { Socket, SocketHandler, TCPSocketListener } from "bun";
 import { unmapAddress } from "../../base/address.ts";
-import { freeBuffer } from "../../base/arrays.ts";
+import { freeBuffer, viewOf } from "../../base/arrays.ts";
 import type { Budget, Claim } from "../../base/budget.ts";
 import { tlsHandshakeBytesMax } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import { countAccept } from "./accept_limit.ts";
 import { memoryOfHandshake } from "./handshake_memory.ts";
+import { type Verification, VerificationTime } from "./verification_time.ts";
 
 export interface ListenOptions<Data> {
   readonly hostname: string;
@@ -36,14 +37,18 @@ interface HandshakeLimits<Data> {
 
 interface Handshake<Data> {
   readonly socket: Socket<Data>;
-  readonly address: string;
+  readonly verification: Verification;
   readonly claim: Claim;
   bytes: number;
+  /** Of the first TLS record. BoringSSL rejects one that has another message after the ClientHello. */
+  helloBytes: number;
 }
 
 /** Its data is null once the client's certificate is trusted. */
 type RawSocket<Data> = Socket<Handshake<Data> | null | undefined>;
 
+/** Type, version and a 16-bit length. Source: RFC 8446, section 5.1. */
+const recordHeaderBytes = 5;
 const suspectsMax = 4;
 const suspectMs = 3_600_000;
 
@@ -88,6 +93,7 @@ function listenWithMutualTls<Data>(
   tls: ServerTls,
 ): TCPSocketListener<unknown> {
   const { memory, largeReads } = handshakes;
+  const time = new VerificationTime();
   const reject = (socket: Socket<Data>, reason: string): void => {
     handshakes.onExceeded(socket, reason);
     socket.terminate();
@@ -98,11 +104,13 @@ function listenWithMutualTls<Data>(
     if (!accepted.remoteAddress) return accepted.terminate();
     const address = unmapAddress(accepted.remoteAddress);
     const handshake: SocketHandler<Data>["handshake"] = (secure, success, error) => {
+      time.endRead();
       // Bun reports success even for an untrusted certificate, together with an error.
       if (success && error === null && secure.authorized && raw.data) {
         if (raw.data.bytes > tlsHandshakeBytesMax) largeReads?.onTrusted(address);
         handshakes.onTrusted?.(secure, raw.data.bytes);
         raw.data.claim.resize(0);
+        time.refund(raw.data.verification);
         raw.data = null;
       }
       handlers.handshake?.(secure, success, error);
@@ -111,17 +119,22 @@ function listenWithMutualTls<Data>(
     const [tap, socket] = accepted.upgradeTLS<Data>(upgrade);
     const raw = tap as RawSocket<Data>; // proof: it keeps the listener's handlers
     const claim = memory.claim(address, () => reject(socket, "TLS handshake memory exhausted"));
-    raw.data = { socket, address, claim, bytes: 0 };
+    raw.data = { socket, verification: { address, time: null }, claim, bytes: 0, helloBytes: 0 };
   };
   const data = ({ data: handshake }: RawSocket<Data>, chunk: Uint8Array): void => {
     if (!handshake) return freeBuffer(chunk);
+    const { socket, verification } = handshake;
+    if (handshake.bytes === 0 && chunk.length >= recordHeaderBytes)
+      handshake.helloBytes = recordHeaderBytes + viewOf(chunk).getUint16(recordHeaderBytes - 2);
     const wasWithinLimit = handshake.bytes <= tlsHandshakeBytesMax;
     handshake.bytes += chunk.length;
+    if (!time.tryStartRead(verification, handshake.bytes - handshake.helloBytes))
+      return reject(socket, "too many untrusted TLS certificates");
     if (handshake.bytes <= tlsHandshakeBytesMax)
       return handshake.claim.resize(memoryOfHandshake(handshake.bytes));
     // `LargeReads` bounds the number of these, so they need no further charge.
-    if (wasWithinLimit && largeReads?.tryStart(handshake.address, performance.now())) return;
-    reject(handshake.socket, "TLS handshake too large");
+    if (wasWithinLimit && largeReads?.tryStart(verification.address, performance.now())) return;
+    reject(socket, "TLS handshake too large");
   };
   // The charge outlasts `closeSocket`, because a lingering socket keeps its certificates.
   const close = (raw: RawSocket<Data>): void => raw.data?.claim.resize(0);
