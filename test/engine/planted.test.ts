@@ -161,7 +161,7 @@ describe("engine:", () => {
 
   for (const [index, { name, firstSeed = 0 }] of bugs.entries()) {
     test(
-      `${index < 2 ? "[system]" : "[long]"} the model test catches a store that ${name}`,
+      `[long] the model test catches a store that ${name}`,
       async () => {
         let seed = firstSeed;
         while (seed < firstSeed + seeds && (await passes(seed, index))) seed += 1;

@@ -111,12 +111,6 @@ export const suites: readonly Suite[] = [
   plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
   plain.files("engine", "Zig against TypeScript", "test/zig", cpuBound),
   plain.files("wire", "protocol codecs", "test/wire", cpuBound),
-  system.files(
-    "scaling",
-    "work and failure detection in large clusters",
-    "test/sim/scaling",
-    cpuBound,
-  ),
   system.files("fuzz-in-process", "malformed requests and messages", inProcessFuzzers, {
     ...executable,
     ...background,
@@ -200,6 +194,12 @@ export const suites: readonly Suite[] = [
   ),
 
   long.command("long-sim", "2,000 simulator seeds", "bun run sim --seeds 2000", cpuBound),
+  long.files(
+    "scaling",
+    "work and failure detection in large clusters",
+    "test/sim/scaling",
+    cpuBound,
+  ),
   long.command("long-zig", "Zig unit tests with every seed and position", zigTests, background),
   long.command("long-fuzz-zig", "Zig parsers", "bun test/fuzz/zig.ts", zigBuild),
   long.command("long-fuzz-wire", "protocol codecs", "bun run fuzz", library),
