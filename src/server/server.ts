@@ -463,6 +463,7 @@ class Node {
     this.#host.stopReads();
     this.#directory.close(true);
     await this.#host.tracer?.stop();
+    this.#host.audit.reportSuppressed();
     await this.#log.last("stopped");
     // Startup is still waiting for the registration and would never return.
     if (this.#listeners === null) process.exit(ExitCode.ok);

@@ -62,3 +62,16 @@ test("audit: a change has its client's address although the connection was reset
     await server.dispose();
   }
 }, 30_000);
+
+test("audit: a clean shutdown reports the events that it has suppressed", async () => {
+  const server = await Server.start({ node: settingsFor("512MB") });
+  try {
+    const url = `http://127.0.0.1:${targetOf(server).http}/v1/whoami`;
+    const headers = { authorization: "Session invalid" };
+    await Promise.all(Array.from({ length: 60 }, () => fetch(url, { headers })));
+    await server.stop();
+    expect(server.log()).toMatch(/"authentication-failed","count":\d+,"event":"audit-suppressed"/);
+  } finally {
+    await server.dispose();
+  }
+});

@@ -1,4 +1,4 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { createLog, prettyLine } from "./log.ts";
 
 function lines(level: "debug" | "info" | "warn" | "error"): string[] {
@@ -77,4 +77,18 @@ test("server: a full log drops every line but committed changes", () => {
   const command = [process.execPath, "-e", script];
   const { stdout } = Bun.spawnSync(command, { cwd: import.meta.dir, stderr: "ignore" });
   expect(stdout.toString()).toBe("true\ntrue\nfalse\n");
+});
+
+test("server: the final log line waits for earlier audit lines, even after its timeout", async () => {
+  const progress = { queuedBytes: 0, writtenBytes: 0 };
+  const write = (line: string): void => void (progress.queuedBytes += line.length);
+  const log = createLog("info", { progress, write, once() {} });
+  log.info("admin-change", { logger: "audit" });
+  const auditEnd = progress.queuedBytes;
+  let sleepCount = 0;
+  using _sleep = spyOn(Bun, "sleep").mockImplementation(async () => {
+    if ((sleepCount += 1) === 5) progress.writtenBytes = auditEnd;
+  });
+  await log.last("stopped");
+  expect(progress.writtenBytes).toBe(auditEnd);
 });

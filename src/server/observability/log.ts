@@ -31,11 +31,12 @@ export interface NodeLog extends Log {
   /** An event belongs to the logger named by its `logger` field, or to `root`. */
   readonly loggers: Loggers;
   level(minimum: LogLevel): void;
-  /** Logs the final event before exit, and waits briefly for it to be flushed. */
+  /** Logs the final event before exit, and waits briefly for it, but until all audit lines are written. */
   last(event: string): Promise<void>;
 }
 
 const flushTimeoutMs = 1000;
+const flushPollMs = 10;
 /** While the destination is stalled, lines beyond this are dropped. */
 const unwrittenBytesMax = 16 * 1024 * 1024;
 /** Audit lines may use more, so that other lines cannot crowd them out. */
@@ -138,21 +139,26 @@ export function createLog(
   );
   const loggers = new Loggers();
   loggers.setLevel("root", level.toUpperCase());
+  /** The `queuedBytes` of the last audit line. */
+  let auditEnd = 0;
   const writer = (at: LogLevel) => (event: string, fields: Fields) => {
-    if (loggers.isEnabled(String(fields["logger"] ?? "root"), at.toUpperCase()))
-      logger[at](fit(fields), event);
+    const name = String(fields["logger"] ?? "root");
+    if (loggers.isEnabled(name, at.toUpperCase())) logger[at](fit(fields), event);
+    if (name === "audit") auditEnd = sink.progress?.queuedBytes ?? 0;
   };
   return {
     loggers,
     ...(sink.progress && { progress: sink.progress }),
     level: (minimum) => loggers.setLevel("root", minimum.toUpperCase()),
-    last: (event) => {
+    last: async (event) => {
       const flushed = new Promise<void>((resolve) => {
         if (sink.once === undefined) resolve();
         else sink.once("drain", resolve);
       });
       writer("info")(event, {});
-      return Promise.race([flushed, Bun.sleep(flushTimeoutMs)]);
+      await Promise.race([flushed, Bun.sleep(flushTimeoutMs)]);
+      // At exit, pino also waits for the reader without a timeout, but drops the write in progress.
+      while ((sink.progress?.writtenBytes ?? 0) < auditEnd) await Bun.sleep(flushPollMs);
     },
     debug: writer("debug"),
     info: writer("info"),
