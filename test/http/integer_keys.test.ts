@@ -61,6 +61,7 @@ test("integer keys: neither a search nor a JWT header builds too many", () => {
     void new TokenVerifier(config, () => {}).verify(
       `${value.toString("base64url")}.e30.AA`,
       (check) => check(),
+      new AbortController().signal,
     );
   });
   expect(count).toBe(0);

@@ -8,7 +8,7 @@ import { partitionIndex } from "../../src/base/ids.ts";
 import { lagPartitionBytes } from "../../src/base/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { Users } from "../../src/core/metadata/metadata.ts";
-import { Authenticator } from "../../src/server/access/auth/authenticator.ts";
+import { Authenticator, type LoginAttempt } from "../../src/server/access/auth/authenticator.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { newUser } from "../../src/server/access/auth/scram.ts";
 import { busy } from "../../src/server/gateway/problems.ts";
@@ -293,6 +293,21 @@ test("http: a request that waits during a password change starts no session", as
     Promise.resolve().then(() => users.set(changed)),
   );
   expect([await startSession("old"), await startSession("new")]).toEqual([403, 200]);
+});
+
+test("http: a request that waits for its login is charged for its head", async () => {
+  let chargedBytes = 0;
+  const authenticator = {
+    checkPassword({ requestBytes = 0 }: LoginAttempt) {
+      chargedBytes = requestBytes;
+      return { kind: "accepted", identity: anonymousIdentity };
+    },
+  };
+  const sasl = { mechanisms: ["PLAIN"], authenticator } as never;
+  const headers = { authorization: `Basic ${btoa("a:b")}`, padding: "x".repeat(8000) };
+  const request = new Request(`http://localhost/v1/whoami?${"x".repeat(8000)}`, { headers });
+  await new Elysia().use(authentication(gateway, sasl)).handle(request);
+  expect(chargedBytes).toBeGreaterThan(16_000);
 });
 
 test("http: no route leaves a check to Elysia, whose errors print the value", () => {

@@ -16,6 +16,8 @@ import { Users } from "../../../core/metadata/metadata.ts";
 import { Authenticator, invalidCredentials } from "./authenticator.ts";
 import { certificatePrincipal } from "./certificate_principal.ts";
 import { FailureLimiter } from "./failure_limiter.ts";
+import { TokenVerifier } from "./oidc.ts";
+import { SaslSession } from "./sasl_session.ts";
 import * as scram from "./scram.ts";
 
 const { newUser } = scram;
@@ -24,11 +26,14 @@ const users = new Users();
 users.set(await newUser("alice", "right"));
 const alice = { clientAddress: "10.0.0.1", mechanism: "PLAIN", user: "alice" };
 
+function oidcOf(issuer: string) {
+  return { issuer, audience: "a", jwksUrl: null, principalClaim: "sub" };
+}
+
 function create(issuer = "", memory = new Budget(2 ** 30), secrets = ["t"]): Authenticator {
-  const oidc = { issuer, audience: "a", jwksUrl: null, principalClaim: "sub" };
   return new Authenticator({
     users,
-    oidc,
+    oidc: oidcOf(issuer),
     clusterSecrets: () => secrets,
     decoySecret: () => "s",
     memory,
@@ -127,6 +132,33 @@ test("auth: requests that wait for a check or for the delay are charged to their
   expect([memory.used, memory.evictions]).toEqual([memory.capacity, 91 + 90]);
   await Promise.all(delays);
   expect(memory.used).toBe(0);
+});
+
+test.each([
+  ["PLAIN", "\0alice\0"],
+  ["OAUTHBEARER", "n,,\u0001auth=Bearer "],
+] as const)("auth: a waiting %s login is charged for its frame", async (mechanism, prefix) => {
+  const memory = new Budget(2 ** 30);
+  const options = { authenticator: create("", memory), mechanisms: [mechanism], sessionMsMax: 0 };
+  const session = new SaslSession(options, alice.clientAddress);
+  session.handshake(mechanism, 1);
+  const charges = spyOn(memory, "charge");
+  await session.authenticate(Buffer.from(prefix.padEnd(30_000, "x")), 32_000);
+  // During the check, and during the delay after it.
+  expect(charges.mock.calls.map(([, bytes]) => bytes)).toEqual([96_000, -96_000, 96_000, -96_000]);
+});
+
+test("auth: an evicted check does not keep its token until the issuer responds", async () => {
+  const response = Promise.withResolvers<Response>();
+  using issuer = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => response.promise });
+  const verifier = new TokenVerifier(oidcOf(issuer.url.href), () => {});
+  const eviction = new AbortController();
+  const token = `${btoa('{"alg":"RS256"}')}.e30.1000`;
+  const result = verifier.verify(token, (check) => check(), eviction.signal);
+  eviction.abort();
+  await new Promise(setImmediate);
+  expect(Bun.peek.status(result)).toBe("fulfilled");
+  response.resolve(new Response(null, { status: 500 }));
 });
 
 test("auth: the failure table is bounded", () => {

@@ -153,8 +153,8 @@ export class Authenticator {
 
   /** Checks a JWT. If the attempt names a user, the token must belong to that user. */
   checkToken(attempt: LoginAttempt, token: string): Promise<Login> {
-    return this.#check(attempt, token, async (inTurn) => {
-      const result = await (await this.#verifier()).verify(token, inTurn);
+    return this.#check(attempt, token, async (inTurn, eviction) => {
+      const result = await (await this.#verifier()).verify(token, inTurn, eviction);
       if (result.kind !== "verified") return result;
       const { user, expiresAt } = result;
       if (attempt.user !== "" && attempt.user !== user)
@@ -217,7 +217,7 @@ export class Authenticator {
   async #check(
     attempt: LoginAttempt,
     secret: string,
-    verify: (inTurn: InTurn) => Promise<Login>,
+    verify: (inTurn: InTurn, eviction: AbortSignal) => Promise<Login>,
   ): Promise<Login> {
     const key = createHmac("sha256", this.#cacheKey)
       .update(JSON.stringify([attempt.mechanism, attempt.user, secret]))
@@ -240,7 +240,7 @@ export class Authenticator {
           // The attempts before this one may have failed in the meantime.
           this.#isThrottled(attempt, subject) ? throttled : check(),
         );
-      const login = holdUntil(verify(inTurn), claim, () => eviction.abort());
+      const login = holdUntil(verify(inTurn, eviction.signal), claim, () => eviction.abort());
       // A password is not hashed again, because the requests that wait for that can be evicted.
       const until = attempt.mechanism === "Basic" ? Infinity : performance.now() + cacheMs;
       entry = this.#remember(key, login, user, until);

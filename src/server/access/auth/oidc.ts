@@ -19,6 +19,8 @@ const cooldownMs = 5000;
 const clockToleranceSeconds = 30;
 /** Enough for a certificate chain, and too little for keys that collide to matter. */
 const headerBytesMax = 16 * 1024;
+/** Of `alg` and `kid`, which jose keeps until the issuer responds. */
+const keyNameCharsMax = 1024;
 
 export class TokenVerifier {
   readonly #config: OidcConfig;
@@ -37,18 +39,24 @@ export class TokenVerifier {
 
   /**
    * `inTurn` schedules the check of the signature, which runs on Bun's thread pool. The key is found
-   * before that, so that a slow issuer does not delay other logins.
+   * before that, so that a slow issuer does not delay other logins. `signal` ends the wait for the key,
+   * which frees the token.
    */
   async verify(
     token: string,
     inTurn: (check: () => Promise<VerifiedToken>) => Promise<VerifiedToken>,
+    signal: AbortSignal,
   ): Promise<VerifiedToken> {
     // The header is parsed before the signature is checked.
     const header = Buffer.from(token.split(".", 1)[0] ?? "", "base64url");
     if (header.length > headerBytesMax || isInflatingJson(header))
       return invalid("it is not a JWT signed by the issuer");
     try {
-      const key = await this.#findKey(token);
+      const key = await new Promise<CryptoKey>((resolve, reject) => {
+        signal.throwIfAborted();
+        signal.addEventListener("abort", reject);
+        this.#findKey(keyNameOf(token)).then(resolve, reject);
+      });
       return await inTurn(() => this.#check(token, key));
     } catch (error) {
       if (error instanceof IssuerError) return { kind: "unavailable", reason: error.message };
@@ -76,10 +84,7 @@ export class TokenVerifier {
     return { kind: "verified", user, expiresAt };
   }
 
-  async #findKey(token: string): Promise<CryptoKey> {
-    // A token that is not a JWT causes no request to the issuer.
-    const { alg, kid } = decodeProtectedHeader(token);
-    if (typeof alg !== "string") throw new errors.JWSInvalid("the header has no algorithm");
+  async #findKey(name: KeyName): Promise<CryptoKey> {
     if (this.#keys === null) {
       const url = new URL(this.#config.jwksUrl ?? (await this.#discover()));
       this.#keys ??= createRemoteJWKSet(url, {
@@ -87,7 +92,7 @@ export class TokenVerifier {
         [customFetch]: async () => Response.json(await this.#get(url.href)),
       });
     }
-    return this.#keys({ alg, ...(kid !== undefined && { kid }) });
+    return this.#keys(name);
   }
 
   /** Returns null, and logs why, if the issuer is unreachable or offers no secure code flow. */
@@ -136,6 +141,20 @@ export class TokenVerifier {
     this.#requests.set(url, { at: performance.now(), document });
     return document;
   }
+}
+
+type KeyName = Readonly<{ alg: string; kid?: string }>;
+
+/** Throws for a token that is not a JWT, which therefore causes no request to the issuer. */
+function keyNameOf(token: string): KeyName {
+  const { alg, kid } = decodeProtectedHeader(token);
+  if (!isShortString(alg) || !(kid === undefined || isShortString(kid)))
+    throw new errors.JWSInvalid("the header names no key");
+  return { alg, ...(kid !== undefined && { kid }) };
+}
+
+function isShortString(value: unknown): value is string {
+  return typeof value === "string" && value.length <= keyNameCharsMax;
 }
 
 function isTrusted(url: unknown): url is string {

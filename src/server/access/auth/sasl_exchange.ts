@@ -10,8 +10,8 @@ import { type Authenticator, invalidCredentials, type LoginAttempt } from "./aut
 import type { Login } from "./identity.ts";
 import { parseClientFirst, parseGs2Header, ScramChallenge } from "./scram.ts";
 
-/** Processes the client's next message. */
-export type SaslExchange = (message: string) => Promise<SaslStep>;
+/** Processes the client's next message. See `LoginAttempt.requestBytes`. */
+export type SaslExchange = (message: string, requestBytes: number) => Promise<SaslStep>;
 
 type SaslStep =
   | { readonly kind: "challenge"; readonly message: string; readonly next: SaslExchange }
@@ -63,25 +63,24 @@ function scram(
 
 /** Source: RFC 4616. */
 function plain(authenticator: Authenticator, attempt: LoginAttempt): SaslExchange {
-  return async (message) => {
+  return async (message, requestBytes) => {
     const [authorizationId, user, password, extra] = message.split("\0", 4);
     if (!user || !password || extra !== undefined || (authorizationId && authorizationId !== user))
       return malformed(authenticator, attempt);
-    return done(await authenticator.checkPassword({ ...attempt, user }, password));
+    return done(await authenticator.checkPassword({ ...attempt, user, requestBytes }, password));
   };
 }
 
 /** Source: RFC 7628. Extensions (KIP-342) are ignored. */
 function oauthBearer(authenticator: Authenticator, attempt: LoginAttempt): SaslExchange {
   const prefix = "auth=bearer ";
-  return async (message) => {
+  return async (message, requestBytes) => {
     const [header = "", ...pairs] = message.split("\u0001", 64);
     const [flag, id] = header.split(",", 2);
     const user = parseGs2Header(flag, id);
     const pair = pairs.find((each) => each.slice(0, prefix.length).toLowerCase() === prefix);
     if (user === null || pair === undefined) return malformed(authenticator, attempt);
-    return done(
-      await authenticator.checkToken({ ...attempt, user }, pair.slice(prefix.length).trim()),
-    );
+    const token = pair.slice(prefix.length).trim();
+    return done(await authenticator.checkToken({ ...attempt, user, requestBytes }, token));
   };
 }

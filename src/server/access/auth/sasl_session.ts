@@ -85,9 +85,14 @@ export class SaslSession {
    * Resolves to null if the credentials cannot be checked now. The connection then closes without a
    * response, because clients retry after a disconnect but treat a SASL error as fatal.
    */
-  async authenticate(message: Uint8Array): Promise<SaslAuthenticateResponse | null> {
+  async authenticate(
+    message: Uint8Array,
+    frameBytes: number,
+  ): Promise<SaslAuthenticateResponse | null> {
     assert(this.#exchange !== null, "a SASL exchange is in progress");
-    const step = await this.#exchange(Buffer.from(message).toString());
+    // The frame stays in memory as bytes and as text, even after a disconnect.
+    const requestBytes = 3 * frameBytes;
+    const step = await this.#exchange(Buffer.from(message).toString(), requestBytes);
     const authBytes = Buffer.from(step.message);
     const response = {
       errorCode: ErrorCode.NONE,
@@ -102,7 +107,10 @@ export class SaslSession {
     const login = this.#requireSameUser(step.login);
     if (login.kind === "accepted")
       return { ...response, sessionLifetimeMs: this.#begin(login.identity) };
-    await this.#options.authenticator.delayFailure({ clientAddress: this.#clientAddress });
+    await this.#options.authenticator.delayFailure({
+      clientAddress: this.#clientAddress,
+      requestBytes,
+    });
     if (login.kind === "unavailable") return null;
     return {
       errorCode: ErrorCode.SASL_AUTHENTICATION_FAILED,

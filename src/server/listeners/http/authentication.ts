@@ -141,7 +141,8 @@ export function authentication(
     const path = URL.parse(request.url, "http://localhost")?.pathname ?? "";
     if (isPublic(path)) return void identities.set(request, null);
     const address = clientAddressOf(request, server);
-    const result = await authenticate(options, request.headers, address, bufferedBytesOf(request));
+    const heldBytes = headBytesOf(request) + bufferedBytesOf(request);
+    const result = await authenticate(options, request.headers, address, heldBytes);
     if (result instanceof Problem) return respond(result, path);
     // Requests with the same credentials wait for one check, after the slices of their heads.
     if (gateway.joinBurst()) {

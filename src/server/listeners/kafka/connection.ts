@@ -511,7 +511,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       receivedMs,
     };
     if (sasl !== null && (sasl.isExchanging || api.name === "SaslHandshake"))
-      return this.#onSaslRequest(sasl, { ...call, summaries: new Float64Array(0) });
+      return this.#onSaslRequest(sasl, { ...call, summaries: new Float64Array(0) }, end - start);
     this.#host.request(this.throttle.onRequest(call));
   }
 
@@ -527,10 +527,12 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     return order;
   }
 
-  #onSaslRequest(sasl: SaslSession, call: Call): void {
+  #onSaslRequest(sasl: SaslSession, call: Call, frameBytes: number): void {
     if (sasl.isExchanging) {
       const { authBytes } = call.request as SaslAuthenticateRequest; // proof: `admit` allows no other
-      return void this.#authenticate(sasl, authBytes, (response) => this.respond(call, response));
+      return void this.#authenticate(sasl, authBytes, frameBytes, (response) =>
+        this.respond(call, response),
+      );
     }
     const { mechanism } = call.request as SaslHandshakeRequest; // proof: the caller checked the API
     const response = sasl.handshake(mechanism, call.version);
@@ -542,7 +544,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** This format has no error response, so a failure only closes the connection. */
   #onBareSaslMessage(sasl: SaslSession, message: Uint8Array): void {
     this.#startRequest(true, message.byteLength);
-    void this.#authenticate(sasl, message, ({ errorCode, authBytes }) => {
+    void this.#authenticate(sasl, message, message.byteLength, ({ errorCode, authBytes }) => {
       if (errorCode !== ErrorCode.NONE) return;
       const prefix = Buffer.alloc(4);
       prefix.writeInt32BE(authBytes.byteLength);
@@ -555,9 +557,10 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   async #authenticate(
     sasl: SaslSession,
     message: Uint8Array,
+    frameBytes: number,
     send: (response: SaslAuthenticateResponse) => void,
   ): Promise<void> {
-    const response = await sasl.authenticate(message);
+    const response = await sasl.authenticate(message, frameBytes);
     if (this.#isClosed) return;
     if (response !== null) send(response);
     if (response?.errorCode !== ErrorCode.NONE) this.close("authentication failed");
