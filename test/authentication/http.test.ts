@@ -200,12 +200,18 @@ test("authentication: forged tokens are rejected, and their URLs are not fetched
       { typ: "Refresh" },
     ].map((each) => issuer.token(each)),
     issuer.token({}, { typ: "logout+jwt" }),
-    attacker.token(claims, { jku: `${attacker.url}/jwks` }),
-    attacker.token(claims, { jku: bait.url.href, x5u: bait.url.href, kid: "file:///etc/passwd" }),
+    attacker.token(claims, { jku: `${attacker.url}/jwks`, kid: undefined }),
     new SignJWT(claims).setProtectedHeader({ alg: "HS256" }).sign(new Uint8Array(32)),
   ]);
   for (const token of [...tokens, new UnsecuredJWT(claims).encode(), "garbage"])
     expect((await call("GET /v1/whoami", bearer(token))).status).toBe(401);
+  const unknownKeys = await Promise.all([
+    attacker.token(claims, { jku: `${attacker.url}/jwks` }),
+    attacker.token(claims, { jku: bait.url.href, x5u: bait.url.href, kid: "file:///etc/passwd" }),
+  ]);
+  // The status depends on how long ago the node has loaded the issuer's keys.
+  for (const token of unknownKeys)
+    expect((await call("GET /v1/whoami", bearer(token))).status).toBeOneOf([401, 503]);
   expect(fetched).toBe(0);
   expect((await call("GET /v1/whoami", bearer(await issuer.token(claims)))).body).toEqual({
     principal: "User:admin",

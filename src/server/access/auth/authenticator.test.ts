@@ -1,6 +1,7 @@
 import { heapStats } from "bun:jsc";
 import { afterEach, expect, jest, spyOn, test } from "bun:test";
 import { X509Certificate } from "node:crypto";
+import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { startIssuer } from "../../../../test/harness/servers/oidc_issuer.ts";
 import { createAuthority, issueCertificate } from "../../../../test/harness/servers/pki.ts";
 import { Budget } from "../../../base/budget.ts";
@@ -184,6 +185,29 @@ test("auth: a flood of tokens costs a failing issuer one request, whose redirect
   expect(logins.at(-1)).toEqual({ kind: "unavailable", reason: "too many logins are in progress" });
   expect(await check(0)).toEqual({ kind: "unavailable", reason: "the OIDC issuer is unreachable" });
   expect(requests).toBe(1);
+});
+
+test("auth: another client's unknown key does not get the issuer's new key rejected", async () => {
+  const [old, next] = await Promise.all([generateKeyPair("ES256"), generateKeyPair("ES256")]);
+  const keys = [{ ...(await exportJWK(old.publicKey)), kid: "old" }];
+  using issuer = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch: ({ url }) => Response.json({ jwks_uri: new URL("/keys", url), keys }),
+  });
+  const authenticator = create(issuer.url.href);
+  const check = async (kid: string) => {
+    const claims = { iss: issuer.url.href, aud: "a", sub: "alice", exp: 2 ** 32 };
+    const token = new SignJWT(claims).setProtectedHeader({ alg: "ES256", kid });
+    return (await authenticator.checkToken(alice, await token.sign(next.privateKey))).kind;
+  };
+  const [wall, monotonic] = [spyOn(Date, "now"), spyOn(performance, "now")];
+  for (const clock of [wall, monotonic]) clock.mockReturnValue(0);
+  expect(await check("forged")).toBe("rejected");
+  keys.push({ ...(await exportJWK(next.publicKey)), kid: "next" });
+  expect(await check("next")).toBe("unavailable");
+  for (const clock of [wall, monotonic]) clock.mockReturnValue(5000);
+  expect(await check("next")).toBe("accepted");
 });
 
 test("auth: addresses take turns to have a signature or a password checked", async () => {

@@ -92,7 +92,16 @@ export class TokenVerifier {
         [customFetch]: async () => Response.json(await this.#get(url.href)),
       });
     }
-    return this.#keys(name);
+    const { coolingDown } = this.#keys;
+    try {
+      return await this.#keys(name);
+    } catch (error) {
+      // The key may be new. Any client can start a cooldown, and a rejection is fatal for Kafka clients.
+      if (!coolingDown || !(error instanceof errors.JWKSNoMatchingKey)) throw error;
+      throw new IssuerError(
+        "the token's key is unknown, and the OIDC issuer's keys cannot be reloaded yet",
+      );
+    }
   }
 
   /** Returns null, and logs why, if the issuer is unreachable or offers no secure code flow. */
