@@ -271,6 +271,7 @@ test("http: a request that waits during a password change starts no session", as
   const changed = await newUser("alice", "new");
   const authenticator = new Authenticator({
     users,
+    mechanisms: ["PLAIN"],
     oidc: { issuer: "", audience: "", jwksUrl: null, principalClaim: "sub" },
     clusterSecrets: () => ["t"],
     decoySecret: () => "s",

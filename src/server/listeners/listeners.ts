@@ -44,6 +44,7 @@ export class Listeners {
     this.#authenticator = new Authenticator({
       users: host.node.broker.image.users,
       clusterSecrets: () => this.#clusterSecrets,
+      mechanisms: config.clientListeners.flatMap(({ mechanisms }) => mechanisms),
       oidc: config.oidc,
       decoySecret: () => lowestNode(host)?.memberId ?? diskId,
       memory: host.budgets.logins,

@@ -3,13 +3,16 @@
 import { NameMap } from "../../../base/name_map.ts";
 import type { ScramCredential, ScramUser } from "../../../contracts/access/sasl.ts";
 
+const anyMechanism = 0;
+
 export class Users {
   /** Increases when a user is deleted, or may have been. Local to this image. */
   deletionCount = 0;
   readonly #byName = new NameMap<string, ScramUser>();
   /** Users that the loading snapshot has not mentioned yet. They can log in until it ends. */
   #unconfirmed = new NameMap<string, ScramUser>();
-  readonly #incarnations = new NameMap<string, symbol>();
+  /** By name, and then by `anyMechanism` or the code of a mechanism. */
+  readonly #incarnations = new NameMap<string, readonly symbol[]>();
 
   get size(): number {
     return this.#byName.size;
@@ -22,10 +25,11 @@ export class Users {
 
   /**
    * Survives a password change, but differs for a user that was deleted and created again. A snapshot
-   * shows both in the same way, so there any replaced or removed credential counts as a deletion.
+   * shows both in the same way, so there any replaced or removed credential counts as a deletion. With
+   * a `mechanism`, it also ends when that credential is deleted.
    */
-  incarnationOf(name: string): symbol | undefined {
-    return this.#incarnations.get(name);
+  incarnationOf(name: string, mechanism = anyMechanism): symbol | undefined {
+    return this.#incarnations.get(name)?.[mechanism];
   }
 
   sorted(): readonly ScramUser[] {
@@ -44,7 +48,11 @@ export class Users {
     const isKept = (old: ScramCredential): boolean => credentials.some((each) => isSame(each, old));
     const isReplaced = !beforeSnapshot.every(isKept);
     if (isReplaced) this.deletionCount += 1;
-    if (isReplaced || !this.#byName.has(name)) this.#incarnations.set(name, Symbol(name));
+    const kept = isReplaced ? undefined : this.#incarnations.get(name);
+    const incarnations: symbol[] = [];
+    for (const code of [anyMechanism, ...credentials.map(({ mechanism }) => mechanism)])
+      incarnations[code] = kept?.[code] ?? Symbol(name);
+    this.#incarnations.set(name, incarnations);
     this.#byName.set(name, { name, credentials: credentials.map(copy) });
   }
 

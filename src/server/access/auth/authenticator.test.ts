@@ -13,6 +13,7 @@ import {
   loginsCachedMax,
   loginsPendingMax,
 } from "../../../base/limits.ts";
+import { type SaslMechanism, scramMechanisms } from "../../../contracts/access/sasl.ts";
 import { Users } from "../../../core/metadata/metadata.ts";
 import { Authenticator, invalidCredentials } from "./authenticator.ts";
 import { certificatePrincipal } from "./certificate_principal.ts";
@@ -31,9 +32,15 @@ function oidcOf(issuer: string) {
   return { issuer, audience: "a", jwksUrl: null, principalClaim: "sub" };
 }
 
-function create(issuer = "", memory = new Budget(2 ** 30), secrets = ["t"]): Authenticator {
+function create(
+  issuer = "",
+  memory = new Budget(2 ** 30),
+  secrets = ["t"],
+  mechanisms: readonly SaslMechanism[] = ["PLAIN"],
+): Authenticator {
   return new Authenticator({
     users,
+    mechanisms,
     oidc: oidcOf(issuer),
     clusterSecrets: () => secrets,
     decoySecret: () => "s",
@@ -308,6 +315,36 @@ test("auth: a session works on another node, until it expires or the password ch
   users.set(await newUser("carol.x", "second"));
   expect(login.kind === "accepted" && login.identity.isValid()).toBe(false);
   expect((await check(token)).kind).toBe("rejected");
+});
+
+test("auth: the credential of a disabled mechanism keeps no password or session alive", async () => {
+  const authenticator = create("", undefined, undefined, ["SCRAM-SHA-512"]);
+  const [old, changed] = await Promise.all([newUser("erin", "old"), newUser("erin", "new")]);
+  const [unused, attempt] = [old.credentials.slice(0, 1), { ...alice, user: "erin" }];
+  users.set(old);
+  const { token = "" } = authenticator.startSession("erin") ?? {};
+  const accepted = async () => {
+    const logins = await Promise.all([
+      authenticator.checkPassword(attempt, "old"),
+      authenticator.checkPassword(attempt, "new"),
+      authenticator.checkSession({ ...alice, user: "" }, token),
+    ]);
+    return logins.map(({ kind }) => kind === "accepted");
+  };
+  expect(await accepted()).toEqual([true, false, true]);
+  users.set({ name: "erin", credentials: [...unused, ...changed.credentials.slice(1)] });
+  expect(await accepted()).toEqual([false, true, false]);
+  users.set({ name: "erin", credentials: unused });
+  expect(await accepted()).toEqual([false, false, false]);
+});
+
+test("auth: deleting a credential ends its logins for good, and no others", async () => {
+  const user = await newUser("frank", "any");
+  users.set(user);
+  const logins = scramMechanisms.map((each) => create().loginOf({ ...alice, user: "frank" }, each));
+  users.set({ name: "frank", credentials: user.credentials.slice(0, 1) });
+  users.set(user);
+  expect(logins.map(({ identity }) => identity.isValid())).toEqual([true, false]);
 });
 
 test("auth: a session ends as soon as the cluster secret that signed it is removed", async () => {

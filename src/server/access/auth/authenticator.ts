@@ -3,6 +3,7 @@
 
 import { createHmac, randomBytes } from "node:crypto";
 import { AddressBudget } from "../../../base/address_budget.ts";
+import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { Budget, type Claim } from "../../../base/budget.ts";
 import {
@@ -16,7 +17,7 @@ import {
 } from "../../../base/limits.ts";
 import type { SingleSignOn } from "../../../contracts/access/console_login.ts";
 import {
-  findScramMechanism,
+  type SaslMechanism,
   type ScramCredential,
   type ScramMechanism,
   scramMechanisms,
@@ -47,6 +48,8 @@ type InTurn = <T>(check: () => Promise<T>) => Promise<T | LoginFailure>;
 
 export interface AuthenticatorOptions {
   readonly users: Pick<ClusterImage["users"], "get" | "incarnationOf">;
+  /** Of all listeners. */
+  readonly mechanisms: readonly SaslMechanism[];
   readonly oidc: OidcConfig | null;
   /** Determines the salts of unknown users. A client can test guesses offline, so it must be random. */
   readonly decoySecret: () => string;
@@ -91,10 +94,17 @@ export class Authenticator {
   /** Counts the checks in progress by address. */
   readonly #pending = new AddressBudget(loginsPendingMax);
   readonly #hashes = new HashQueue();
+  /**
+   * The credentials that plain passwords are checked against. Kafka's tools change one mechanism at a
+   * time, so that of a disabled one may have an old password.
+   */
+  readonly #passwordMechanisms: readonly ScramMechanism[];
   #tokens: Promise<TokenVerifier> | null = null;
 
   constructor(options: AuthenticatorOptions) {
     this.#options = options;
+    const enabled = scramMechanisms.filter(({ name }) => options.mechanisms.includes(name));
+    this.#passwordMechanisms = enabled.length > 0 ? enabled : scramMechanisms;
   }
 
   /** The random part keeps a user from testing guesses of the secret against its own token. */
@@ -112,11 +122,14 @@ export class Authenticator {
   }
 
   /** The login of a user that has proved its password. Pass it to `conclude`. */
-  loginOf({ user, mechanism }: LoginAttempt): Extract<Login, { kind: "accepted" }> {
+  loginOf(
+    { user, mechanism }: LoginAttempt,
+    { code }: ScramMechanism,
+  ): Extract<Login, { kind: "accepted" }> {
     const { users } = this.#options;
-    const incarnation = users.incarnationOf(user);
+    const incarnation = users.incarnationOf(user, code);
     const isValid = (): boolean =>
-      incarnation !== undefined && users.incarnationOf(user) === incarnation;
+      incarnation !== undefined && users.incarnationOf(user, code) === incarnation;
     const expiresAt = Number.POSITIVE_INFINITY;
     return {
       kind: "accepted",
@@ -128,8 +141,11 @@ export class Authenticator {
   checkPassword(attempt: LoginAttempt, password: string): Promise<Login> {
     return this.#check(attempt, password, (inTurn) =>
       inTurn(async () => {
-        const [first] = this.#options.users.get(attempt.user)?.credentials ?? [];
-        const mechanism = findScramMechanism(first?.mechanism ?? "") ?? scramMechanisms[0];
+        const credentials = this.#options.users.get(attempt.user)?.credentials ?? [];
+        const mechanism =
+          this.#passwordMechanisms.find(({ code }) =>
+            credentials.some((each) => each.mechanism === code),
+          ) ?? elementAt(this.#passwordMechanisms, 0);
         const credential = this.credentialOf(attempt.user, mechanism);
         // The user may be replaced while the password is being hashed.
         const identity = this.#passwordIdentity(attempt, mechanism, credential.storedKey);
@@ -145,7 +161,7 @@ export class Authenticator {
   #passwordIdentity(attempt: LoginAttempt, mechanism: ScramMechanism, storedKey: Uint8Array) {
     const { user } = attempt;
     return {
-      ...this.loginOf(attempt).identity,
+      ...this.loginOf(attempt, mechanism).identity,
       isPasswordCurrent: (): boolean =>
         Bun.deepEquals(this.credentialOf(user, mechanism).storedKey, storedKey),
     };
@@ -182,34 +198,43 @@ export class Authenticator {
 
   /** Returns a token for a user that has proved its password, or null if it no longer exists. */
   startSession(user: string): { token: string; expiresAt: number } | null {
-    const { users } = this.#options;
-    const [credential] = users.get(user)?.credentials ?? [];
-    if (credential === undefined) return null;
+    const credentials = this.#options.users.get(user)?.credentials;
+    if (credentials === undefined) return null;
     const expiresAt = Date.now() + sessionLifetimeMs;
-    return { token: signSession({ user, expiresAt }, credential, this.#sessionKeys[0]), expiresAt };
+    return {
+      token: signSession({ user, expiresAt }, credentials, this.#sessionKeys[0]),
+      expiresAt,
+    };
   }
 
   checkSession(attempt: LoginAttempt, token: string): Promise<Login> {
     return this.#check(attempt, token, () => {
       const { users } = this.#options;
       const { user, expiresAt } = claimsOf(token);
-      const credential = users.get(user)?.credentials[0];
+      const credentials = users.get(user)?.credentials;
       // A decoy takes as long, so the response time does not reveal whether the user exists.
-      const decoy = this.credentialOf(user, scramMechanisms[0]);
-      const key = this.#sessionKeys.find((each) => isSignedWith(token, credential ?? decoy, each));
-      if (key === undefined || credential === undefined)
+      const decoys = scramMechanisms.map((each) => this.credentialOf(user, each));
+      const key = this.#sessionKeys.find((each) =>
+        isSignedWith(token, credentials ?? decoys, each),
+      );
+      if (key === undefined || credentials === undefined)
         return Promise.resolve({ kind: "rejected", reason: "the session has ended" });
-      return Promise.resolve(this.#sessionLogin(user, expiresAt, credential.serverKey, key));
+      return Promise.resolve(this.#sessionLogin(user, expiresAt, credentials, key));
     });
   }
 
   /** A closure inside `checkSession` would keep the token, and the header around it, alive. */
-  #sessionLogin(user: string, expiresAt: number, serverKey: Uint8Array, key: string): Login {
+  #sessionLogin(
+    user: string,
+    expiresAt: number,
+    credentials: readonly ScramCredential[],
+    key: string,
+  ): Login {
     const { users } = this.#options;
     const isValid = (): boolean =>
       Date.now() < expiresAt &&
       this.#sessionKeys.includes(key) &&
-      Bun.deepEquals(users.get(user)?.credentials[0]?.serverKey, serverKey);
+      Bun.deepEquals(users.get(user)?.credentials, credentials);
     const identity = { principal: `User:${user}`, mechanism: "Session", expiresAt, isValid };
     return { kind: "accepted", identity };
   }

@@ -55,7 +55,10 @@ function scram(
     const next: SaslExchange = async (clientFinal) => {
       const serverFinal = challenge.verify(clientFinal, credential());
       if (serverFinal === null) return done(authenticator.conclude(attempt, invalidCredentials));
-      return done(authenticator.conclude(attempt, authenticator.loginOf(attempt)), serverFinal);
+      return done(
+        authenticator.conclude(attempt, authenticator.loginOf(attempt, mechanism)),
+        serverFinal,
+      );
     };
     return { kind: "challenge", message: challenge.serverFirst, next };
   };

@@ -1,5 +1,5 @@
 // Session tokens, which let the console forget a password. The cluster stores nothing: a token is
-// `user.expiresAt.signature`, signed with the user's SCRAM credential, so a new password ends all
+// `user.expiresAt.signature`, signed with the user's SCRAM credentials, so a new password ends all
 // sessions. The cluster secret is part of the key, or a token would allow guessing the password.
 
 import { createHmac, timingSafeEqual } from "node:crypto";
@@ -15,11 +15,12 @@ export interface SessionClaims {
 
 export function signSession(
   { user, expiresAt }: SessionClaims,
-  { serverKey }: ScramCredential,
+  credentials: readonly ScramCredential[],
   secret: string,
 ): string {
   const claims = `${Buffer.from(user).toString("base64url")}.${expiresAt}`;
-  const key = createHmac("sha256", serverKey).update(`session ${secret}`).digest();
+  const serverKeys = Buffer.concat(credentials.map(({ serverKey }) => serverKey));
+  const key = createHmac("sha256", serverKeys).update(`session ${secret}`).digest();
   return `${claims}.${createHmac("sha256", key).update(claims).digest("base64url")}`;
 }
 
@@ -29,8 +30,12 @@ export function claimsOf(token: string): SessionClaims {
   return { user: Buffer.from(user, "base64url").toString(), expiresAt: Number(expiresAt) };
 }
 
-export function isSignedWith(token: string, credential: ScramCredential, secret: string): boolean {
-  const expected = Buffer.from(signSession(claimsOf(token), credential, secret));
+export function isSignedWith(
+  token: string,
+  credentials: readonly ScramCredential[],
+  secret: string,
+): boolean {
+  const expected = Buffer.from(signSession(claimsOf(token), credentials, secret));
   const actual = Buffer.from(token);
   return actual.length === expected.length && timingSafeEqual(actual, expected);
 }
