@@ -253,6 +253,8 @@ export const messageBytesMax = 2 ** 31 - 1;
 export const responseBytesMax = 128 * 1024 * 1024;
 assert(Math.max(fetchBytesMax, batchBytesMax) < responseBytesMax, "a Fetch response must fit");
 assert(partitionsMax * 100 < responseBytesMax, "a response must be able to list every partition");
+/** The log end offset that Produce may reach. The rest is for markers and the store's own use. */
+export const partitionEndMax = 2 ** 53 - 2 ** 40;
 /** Config entries, synonyms or copyset ranges in one response. Each is an object until encoded. */
 export const responseEntriesMax = 500_000;
 /** Reads and lookups queued for a reader thread. Further ones fail with a retriable error. */

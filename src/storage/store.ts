@@ -7,7 +7,7 @@
 
 import { assert } from "../base/assert.ts";
 import type { LeaderEpoch, Offset, PartitionIndex, LogPosition, TopicId } from "../base/ids.ts";
-import { partitionIndex, toLogPosition, topicId } from "../base/ids.ts";
+import { offset, partitionIndex, toLogPosition, topicId } from "../base/ids.ts";
 import type { UnownedRule } from "../contracts/host/node_contract.ts";
 import { JSCallback, type Pointer, toArrayBuffer } from "bun:ffi";
 import { layouts, Status } from "./abi.gen.ts";
@@ -31,6 +31,8 @@ export const corruptIndexFile = 1;
 /** `slot` of a completion that has no bytes. */
 const slotNone = 0xffffffff;
 const completionsPerPoll = 256;
+/** Above `partitionEndMax`, so that no partition is trimmed to it. */
+const deletedLogStart = offset(Number.MAX_SAFE_INTEGER);
 /** Stream ids that one `listStreams` call examines. */
 const streamsPerPage = 256;
 const noBytes = new Uint8Array(0);
@@ -47,6 +49,8 @@ export interface StreamEntry {
   readonly fence: number;
   /** Some of the stream's data is corrupt or lost. */
   readonly isCorrupt: boolean;
+  /** A full disk has kept the deletion from being logged. The other fields are meaningless. */
+  readonly isDeleted: boolean;
 }
 
 export interface StreamName {
@@ -208,7 +212,7 @@ export class Store {
     };
   }
 
-  /** Null when the stream table is full or the store has failed. */
+  /** Null when the stream table or the disk is full, or the store has failed. */
   openStream(topic: TopicId, partition: PartitionIndex): StreamEntry | null {
     const id = bytesOfId(topic);
     const status = this.#library.pyralog_stream_open(
@@ -218,7 +222,10 @@ export class Store {
       u32(partition),
       this.#out,
     );
-    return status === Status.ok ? this.#entry() : null;
+    if (status !== Status.ok) return null;
+    const entry = this.#entry();
+    if (!entry.isDeleted) return entry;
+    return this.deleteStream(entry.stream) ? this.openStream(topic, partition) : null;
   }
 
   streamEntry(stream: number): StreamEntry {
@@ -239,6 +246,7 @@ export class Store {
       maxTimestamp: view.getFloat64(at.max_timestamp, true),
       fence: view.getUint32(at.fence, true),
       isCorrupt: (view.getUint32(at.flags, true) & flagCorrupt) !== 0,
+      isDeleted: view.getFloat64(at.log_start, true) === deletedLogStart,
     };
   }
 
@@ -313,10 +321,15 @@ export class Store {
     this.#check(status, "failed to revoke the stream's rules");
   }
 
-  /** Returns false if there is no space to log the deletion. The caller retries. */
+  /**
+   * Returns false if there is no space to log the deletion. The caller retries. On a full disk, a
+   * trim needs no space, so it frees the stream's batches meanwhile and marks the stream as deleted.
+   */
   deleteStream(stream: number): boolean {
     const status = this.#library.pyralog_stream_delete(this.handle, u32(stream));
     this.#assertWriteStatus(status);
+    if (status === Status.disk_full && !this.streamEntry(stream).isDeleted)
+      this.trim(stream, deletedLogStart);
     return status === Status.ok;
   }
 

@@ -33,7 +33,8 @@ export class OfflineStore {
     do {
       const { streams, next } = store.listStreams(from);
       for (const { topic, partition, stream } of streams)
-        this.#streams.set(`${topic}/${partition}`, stream);
+        if (!store.streamEntry(stream).isDeleted)
+          this.#streams.set(`${topic}/${partition}`, stream);
       from = next;
     } while (from > 0);
   }

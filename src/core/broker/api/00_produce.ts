@@ -11,7 +11,12 @@ import { diskFullMessage, ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, type Offset, type PartitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import { frameOverheadBytes, requestElementBytes, waiterBytes } from "../../../base/limits.ts";
+import {
+  frameOverheadBytes,
+  partitionEndMax,
+  requestElementBytes,
+  waiterBytes,
+} from "../../../base/limits.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { noHint } from "./leader_hints.ts";
 import {
@@ -493,7 +498,7 @@ function validateCapacity(
   batch: Uint8Array,
   count: number,
 ): boolean {
-  if (broker.partitions.endOf(slot) + count > Number.MAX_SAFE_INTEGER)
+  if (broker.partitions.endOf(slot) + count > partitionEndMax)
     return fail(result, ErrorCode.INVALID_RECORD, "the partition has no offsets left");
   if (broker.image.isReplacingTopics)
     return fail(

@@ -350,8 +350,8 @@ export class Disk {
     }
     const page = this.#store.listStreams(this.#sweepFrom);
     for (const { stream, topic, partition } of page.streams) {
-      // The disk is too full to log the deletion, so retry this page later.
-      if (!isOwned(topic, partition) && !this.#store.deleteStream(stream)) return;
+      // A deletion that a full disk rejects still frees space, so the later streams must not wait.
+      if (!isOwned(topic, partition) && !this.#store.deleteStream(stream)) this.#needsSweep = true;
     }
     this.#sweepFrom = page.next;
   }

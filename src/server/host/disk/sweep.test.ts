@@ -1,6 +1,6 @@
 // Removal of orphaned partitions and per-partition size accounting, on a real store.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -14,7 +14,12 @@ import {
   topicId,
 } from "../../../base/ids.ts";
 import type { Input } from "../../../contracts/host/node_contract.ts";
-import { Directory, resolveLibrary } from "../../../storage/storage.ts";
+import {
+  Directory,
+  library as loadLibrary,
+  resolveLibrary,
+  Status,
+} from "../../../storage/storage.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import { Disk } from "./disk.ts";
 
@@ -117,6 +122,35 @@ test("disk: a multi-step sweep deletes exactly the orphaned partitions", async (
   node.disk.remove(slot(5));
   for (let step = 0; step < 10; step += 1) node.disk.sweep(() => false);
   expect(node.directory.log.stats()["streams"]).toBe(0);
+  node.directory.close(true);
+});
+
+test("disk: deletions that a full disk cannot log free their batches, and end once it has space", async () => {
+  let node = open("reserve");
+  const count = 300;
+  for (let index = 0; index < count; index += 1)
+    node.disk.open(slot(index), deletedTopic, partitionIndex(index));
+  append(node, 0, 0);
+  append(node, count - 1, 0);
+  node.directory.close(true);
+  node = open("reserve");
+  const full = spyOn(loadLibrary(library), "pyralog_stream_delete");
+  full.mockReturnValue(Status.disk_full);
+  try {
+    for (let step = 0; step < 2; step += 1) node.disk.sweep(isOwned);
+    for (const stream of [1, count])
+      expect(node.directory.log.streamEntry(stream).logStart).toBeGreaterThan(0);
+    node.directory.close(true);
+    node = open("reserve");
+    // The replica is assigned to this node again.
+    expect(node.directory.log.openStream(deletedTopic, partitionIndex(0))).toBeNull();
+    sweepAll(node, count);
+  } finally {
+    full.mockRestore();
+  }
+  const reopened = node.directory.log.openStream(deletedTopic, partitionIndex(0));
+  expect(reopened).toMatchObject({ logStart: 0, end: 0 });
+  sweepAll(node, 0);
   node.directory.close(true);
 });
 
