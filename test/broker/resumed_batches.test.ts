@@ -63,6 +63,21 @@ test("resumed batches: those of a deleted topic do not reach its successor", () 
   expect(logOf(cluster)).toBe("");
 });
 
+test("resumed batches: those that fail together are rejected over several ticks", () => {
+  const cluster = startCluster();
+  begin(cluster.node(1), "Produce", 9, requestOf([{ index: 0, records: batchOf(["v"]) }]))();
+  const node = cluster.restart(1);
+  cluster.tick(100, 10);
+  const { partitions, budgets } = node.node.broker;
+  const whenReady = spyOn(partitions.producers, "whenReady").mockReturnValue();
+  const onRejected = spyOn(partitions.producers, "onRejected");
+  const flood = produce(node, 0, resumedPerTickMax + 10);
+  for (const [, , , then] of whenReady.mock.calls) then(ErrorCode.KAFKA_STORAGE_ERROR);
+  expect(onRejected.mock.calls.length).toBe(resumedPerTickMax);
+  cluster.tick(10, 10);
+  expect([flood(), budgets.replication.used]).toEqual([[ErrorCode.KAFKA_STORAGE_ERROR], 0]);
+});
+
 test("resumed batches: a first transactional batch waits for its turn, and is verified again", () => {
   const cluster = startCluster();
   const producer = new TestProducer(cluster, 1);

@@ -1,5 +1,5 @@
-// Paces the appends of batches that have waited. One event, such as a load or a verification, can
-// release the batches of many requests, outside their owner's time slices.
+// Paces the appends and rejections of batches that have waited. One event, such as a load or a
+// verification, can release the batches of many requests, outside their owner's time slices.
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
@@ -46,7 +46,6 @@ export class ResumedBatches {
     const { image, partitions } = this.#host;
     const topic = image.slotTopic(slot);
     partitions.producers.whenReady(slot, isIdempotent, owner, (code) => {
-      if (code !== ErrorCode.NONE) return then(code);
       const turn = this.#turnOf(owner);
       const { waiting, waitingCounts } = turn;
       if (turn.count < resumedPerTickMax && !waitingCounts.has(slot)) {
@@ -58,6 +57,7 @@ export class ResumedBatches {
         const left = (waitingCounts.get(slot) ?? 0) - 1;
         if (left > 0) waitingCounts.set(slot, left);
         else waitingCounts.delete(slot);
+        if (code !== ErrorCode.NONE) return then(code);
         // Meanwhile the leadership can end, and another topic can get the slot.
         const isReady =
           image.slotTopic(slot) === topic &&
