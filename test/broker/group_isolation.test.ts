@@ -4,6 +4,7 @@
 import { heapStats } from "bun:jsc";
 import { expect, spyOn, test } from "bun:test";
 import type { JoinGroupResponse } from "../../proto/kafka/11_join_group.ts";
+import type { DescribeGroupsResponse } from "../../proto/kafka/15_describe_groups.ts";
 import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
 import {
   ConsumerProtocolAssignment,
@@ -29,6 +30,7 @@ import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { planShareHeartbeat } from "../../src/core/coordinator/coordinator.ts";
 import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
 import { subscribedTopics } from "../../src/core/coordinator/group_records.ts";
+import { immediateResultBytesMax } from "../../src/core/coordinator/runtime/runtime.ts";
 import type { Topic } from "../../src/core/metadata/metadata.ts";
 import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { assignmentOf } from "../../src/wire/assignment.ts";
@@ -200,6 +202,32 @@ test.each(["OffsetFetch", "DescribeGroups", "SyncGroup"] as const)(
       node.autoSync = true;
       node.cluster.tick(100);
     }
+  },
+);
+
+test.each(["ticks", "a disconnect"])(
+  "group isolation: a request for many large groups continues in later steps (%s)",
+  (end) => {
+    const node = start();
+    const groups = namesOf(12);
+    const assignment = new Uint8Array(immediateResultBytesMax / 4);
+    for (const groupId of groups) {
+      const join = joinRequest({ groupId, groupInstanceId: "i" });
+      const member = roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, join);
+      const { memberId, generationId } = member;
+      const request = syncRequest(memberId, generationId, [{ memberId, assignment }], { groupId });
+      roundTrip(node, "SyncGroup", 5, request);
+    }
+    const request = { groups, includeAuthorizedOperations: false };
+    const call = sendAs(node, "mallory", "DescribeGroups", 3, request);
+    const codes = () =>
+      node.responseTo<DescribeGroupsResponse>(call)?.groups.map(({ errorCode }) => errorCode);
+    expect(codes()).toBeUndefined();
+    if (end === "ticks") node.cluster.tick(200, 10);
+    else node.step({ kind: "closed", connection: call.connection });
+    const last = end === "ticks" ? ErrorCode.NONE : ErrorCode.COORDINATOR_LOAD_IN_PROGRESS;
+    expect([codes()?.[0], codes()?.[11]]).toEqual([ErrorCode.NONE, last]);
+    expect(node.node.broker.pendingResults.bytesOf(call)).toBe(0);
   },
 );
 

@@ -199,7 +199,9 @@ function allOffsets(
 ): TopicResponse[] {
   const { groupId } = group;
   const responses: TopicResponse[] = [];
-  for (const [name, committed] of shard.allCommitted(groupId)) {
+  const all = shard.allCommitted(groupId);
+  broker.pendingResults.addScan(call, all.size);
+  for (const [name, committed] of all) {
     if (!broker.access.isVisible(call, "Topic", name)) continue;
     const topicId = broker.image.topicByName(name)?.id ?? noTopicId;
     if (byId && topicId === noTopicId) continue;

@@ -30,6 +30,10 @@ export class PendingResults {
     return shares.heldBy(owner) < shares.capacity / 64 || shares.roomFor(owner) > 0;
   }
 
+  bytesOf(call: Call): number {
+    return this.#bytes.get(call) ?? 0;
+  }
+
   /** Charges the result until `onResponse`. It must consist of plain objects and arrays. */
   add(call: Call, result: unknown): void {
     this.charge(call, sizeOf(result));
@@ -42,7 +46,7 @@ export class PendingResults {
 
   /** Charges for other memory that the call holds until `onResponse`. */
   charge(call: Call, bytes: number): void {
-    this.#bytes.set(call, (this.#bytes.get(call) ?? 0) + bytes);
+    this.#bytes.set(call, this.bytesOf(call) + bytes);
     this.#shares.charge(ownerOf(call), bytes);
   }
 
@@ -53,7 +57,7 @@ export class PendingResults {
   endStep(): void {
     if (this.#responded.length === 0) return;
     for (const call of this.#responded.splice(0)) {
-      this.#shares.charge(ownerOf(call), -(this.#bytes.get(call) ?? 0));
+      this.#shares.charge(ownerOf(call), -this.bytesOf(call));
       this.#bytes.delete(call);
     }
   }

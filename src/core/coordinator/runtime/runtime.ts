@@ -8,11 +8,12 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { coordinatorSegmentBytes, coordinatorRequestsParkedMax } from "../../../base/limits.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { internalTopicLayout } from "../../metadata/metadata.ts";
 import { Backlog } from "./backlog.ts";
-import { BackgroundWork } from "./background_work.ts";
-import { type CoordinatorHost, type Sender, ShardLog } from "./shard_log.ts";
+import { BackgroundWork, type Job } from "./background_work.ts";
+import { type CoordinatorHost, type Sender, ShardLog, type ShardRequest } from "./shard_log.ts";
 import {
   type CoordinatorSpec,
   type Done,
@@ -22,6 +23,10 @@ import {
   type StateMachine,
   Waiter,
 } from "./state_machine.ts";
+
+/** The results that a call computes before its further keys run as a job: about 30,000 offsets. */
+export const immediateResultBytesMax = 2 * 1024 * 1024;
+const resultBytesPerCost = 4;
 
 /** The partition that stores a key, from the absolute value of Java's String.hashCode. */
 export function shardOf(key: string, partitions: number): number {
@@ -42,6 +47,8 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   readonly #logs: ShardLog<S, R, E>[] = [];
   /** Requests waiting for the topic to be created; null unless that is in progress. */
   #creating: ((code: number) => void)[] | null = null;
+  /** The keys that each call with large results has yet to run. */
+  readonly #postponed = new Map<Call, ShardRequest<S, R, E>[]>();
   /** A Produce request looks up its transactional ID, of up to 32 KB, for each partition. */
   #last = { key: "", partitions: 0, shard: 0 };
 
@@ -117,9 +124,44 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     sender: Sender = null,
     identity?: Call["identity"],
   ): void {
-    const log = this.logOf(key);
-    if (log === undefined || !log.isLeader) return waiter.deliver(ErrorCode.NOT_COORDINATOR);
-    log.run({ waiter, plan, sender, key, identity });
+    const request = { waiter, plan, sender, key, identity };
+    const isCall = sender !== null && typeof sender !== "string";
+    if (isCall && this.#host.pendingResults.bytesOf(sender) > immediateResultBytesMax)
+      this.#postpone(sender, request);
+    else this.#runNow(request);
+  }
+
+  #runNow(request: ShardRequest<S, R, E>): void {
+    const log = this.logOf(request.key);
+    if (log?.isLeader) log.run(request);
+    else request.waiter.deliver(ErrorCode.NOT_COORDINATOR);
+  }
+
+  /**
+   * One call can name every key of the pool. Only repeatable calls name several, and their
+   * permissions are checked again before the response.
+   */
+  #postpone(call: Call, request: ShardRequest<S, R, E>): void {
+    const queue = this.#postponed.get(call) ?? [];
+    queue.push(request);
+    if (this.#postponed.has(call)) return;
+    this.#postponed.set(call, queue);
+    const reject = (): void => {
+      this.#postponed.delete(call);
+      for (const { waiter } of queue) waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    };
+    const requester = { client: ownerOf(call), connection: call.connection, reject };
+    this.background.runRequest(requester, this.#runPostponed(call, queue));
+  }
+
+  *#runPostponed(call: Call, queue: ShardRequest<S, R, E>[]): Job {
+    const { pendingResults } = this.#host;
+    for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
+      const before = pendingResults.bytesOf(call);
+      this.#runNow(next);
+      yield (pendingResults.bytesOf(call) - before) / resultBytesPerCost;
+    }
+    this.#postponed.delete(call);
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */

@@ -80,7 +80,7 @@ interface Append {
  */
 export type Sender = Call | string | null;
 
-interface ShardRequest<S, R, E extends ShardEvent> {
+export interface ShardRequest<S, R, E extends ShardEvent> {
   readonly waiter: Reply;
   readonly plan: Plan<S, R, E>;
   readonly sender: Sender;
