@@ -234,6 +234,12 @@ export class Session implements Endpoint, Cluster {
       if (!this.isAllowed(...grant)) this.authorize(...grant);
   }
 
+  /** Call before a queued worker task starts. Like `checkAccess`, and also throws after a disconnect. */
+  checkTask(): void {
+    this.checkAccess();
+    if (this.socket?.isClosed) throw new Problem("busy", "the connection has closed. Retry.");
+  }
+
   /** For listings. `name` is omitted for the cluster. */
   isAllowed(operation: AclOperation, type: ResourceType, name = clusterResource): boolean {
     return this.gateway.authorizer.isAllowed(this.caller, ...actionOf(operation, type, name));

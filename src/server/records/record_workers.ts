@@ -60,7 +60,7 @@ async function run<Result>(
   session: Session,
   task: QueuedTask,
   remedy: string,
-  authorize = (): void => session.checkAccess(),
+  authorize?: () => void,
 ): Promise<Result> {
   const {
     owner,
@@ -88,8 +88,12 @@ async function run<Result>(
   // The task keeps its request in memory, even after a disconnect.
   const bytes = gatewayRequestBytes + pageBytes + gatewayElementBytes * elementCount;
   budgets.responses.charge(owner, bytes);
+  const check = (): void => {
+    session.checkTask();
+    authorize?.();
+  };
   try {
-    return (await pool.run(task, owner, undefined, authorize)) as Result; // proof: the worker ran that task
+    return (await pool.run(task, owner, undefined, check)) as Result; // proof: the worker ran that task
   } catch (error) {
     if (error instanceof WorkerBusyError)
       throw new Problem("busy", `${error.message}. Retry later.`);

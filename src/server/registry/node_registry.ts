@@ -59,7 +59,7 @@ export class NodeRegistry extends SchemaRegistry {
 
   /** The same registry, with its tasks charged to the session's owner. A task can outlast the login. */
   usedBy(session: Session): SchemaRegistry {
-    const authorize = (): void => session.checkAccess();
+    const authorize = (): void => session.checkTask();
     const run = this.worker.runnerFor(session.owner, this.#advanceGeneration(), authorize);
     return new SchemaRegistry(
       this.store,
@@ -67,7 +67,7 @@ export class NodeRegistry extends SchemaRegistry {
         this.#advanceGeneration();
         const result = await session.gateway
           .admit(session.owner, dependencyBytesOf(args), () => run(name, ...args))
-          .finally(authorize);
+          .finally(() => session.checkAccess());
         // It can be far larger than the request, which keeps it while it waits for further tasks.
         session.reserve(estimateSize(result));
         return result;
