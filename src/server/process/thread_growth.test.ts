@@ -17,3 +17,16 @@ test("thread growth: a thread is charged for its own memory, and not for that of
   worker.terminate();
   expect(threadGrowth("/missing")(bytes)).toBe(bytes);
 });
+
+test("thread growth: a thread is charged for small objects, whose pages a helper touches first", () => {
+  // A new process has no free pages that it could reuse.
+  const code = `
+    import { currentThreadPath, threadGrowth } from "${import.meta.dir}/thread_growth.ts";
+    const ownPartOf = threadGrowth(currentThreadPath());
+    const before = process.memoryUsage.rss();
+    for (let i = 0; i < 2e6; i += 1) globalThis.list = { next: globalThis.list };
+    const growth = process.memoryUsage.rss() - before;
+    console.write(String(ownPartOf(growth) / growth));`;
+  const { stdout } = Bun.spawnSync([process.execPath, "--eval", code]);
+  expect(Number(stdout.toString())).toBeGreaterThan(0.7);
+});
