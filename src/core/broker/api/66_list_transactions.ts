@@ -19,6 +19,9 @@ import { type Broker, defineHandler } from "../broker.ts";
 /** Kafka has two more states, which exist only during a transition. */
 const knownStates = new Set([...transactionStates, "Dead", "PrepareEpochFence"]);
 
+/** About the bytes of a listing that waits for a pattern. */
+const listingWeight = 64;
+
 type Listing = ListTransactionsResponse["transactionStates"][number];
 
 function handle(
@@ -64,8 +67,9 @@ function handle(
       if (!transactionalIdPattern) return reply(code, listings);
       const job = filterByPattern(listings, transactionalIdPattern, reply);
       const reject = () => reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []);
+      const weight = listingWeight * listings.length;
       broker.transactions.background.runRequest(
-        { client: ownerOf(call), connection: call.connection, reject },
+        { client: ownerOf(call), connection: call.connection, weight, reject },
         job,
       );
     },

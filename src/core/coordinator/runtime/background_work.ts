@@ -2,7 +2,7 @@
 // turns within one budget per tick, so that they can neither stall the data thread nor starve each
 // other. An owner's jobs run in order, so it has few of them in progress. Kafka uses a thread pool.
 
-import { elementAt } from "../../../base/arrays.ts";
+import { Budget, type Claim } from "../../../base/budget.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { NameMap } from "../../../base/name_map.ts";
 
@@ -14,14 +14,20 @@ const workPerTick = 100_000;
 const tickMs = 10;
 /** One second. Requests add to a debt without waiting for it. */
 const debtMax = 100 * workPerTick;
-/** Jobs of requests that are waiting, in all and for one client. Each holds its request. */
-const requestJobsMax = 32;
+/**
+ * A waiting request weighs as much as its job has cost, which bounds what the job has built. The
+ * maximum is the cost of the largest regex program. Clients share room for about 32 such requests.
+ */
+const requestWeight = { min: 16_000, max: 500_000 } as const;
+const requestWeightsMax = 32 * requestWeight.max;
 const requestJobsPerClientMax = 4;
 
 /** The sender of a request. `client` is its principal, or its address without a login. */
 interface Requester {
   readonly client: string;
   readonly connection: number;
+  /** The weight of what the job holds before its first step, besides the request. */
+  readonly weight?: number;
   /** Responds to the request if its job cannot run or its connection closes. */
   reject(): void;
 }
@@ -63,7 +69,8 @@ export function runSlice<T>(job: Job<T>): IteratorResult<number, T> {
 export class BackgroundWork {
   /** By owner, in the order of their next turn. No queue is empty. */
   readonly #queues = new NameMap<string, Set<Entry>>();
-  readonly #requesters = new Map<Entry, Requester>();
+  readonly #requesters = new Map<Entry, Requester & { readonly claim: Claim }>();
+  readonly #requestWeights: Budget;
   /** By owner, since the last tick. */
   readonly #reserved = new NameMap<string, number>();
   /** By owner. Each is positive. */
@@ -73,13 +80,17 @@ export class BackgroundWork {
   /** Negative after a step that overran a tick. The following ticks make up for it. */
   #budget = 0;
 
+  constructor(isPrivileged?: (owner: string) => boolean) {
+    this.#requestWeights = new Budget(requestWeightsMax, isPrivileged);
+  }
+
   ofShard(slot: Slot): ShardWork {
     return {
       start: (owner, job) => {
         const entry = this.#add({ owner, job, slot });
         return () => this.#remove(entry);
       },
-      run: (owner, job) => this.#runNow(this.#add({ owner, job, slot })),
+      run: (owner, job) => void this.#runNow(this.#add({ owner, job, slot })),
       hasJobs: (owner) => this.#queues.has(owner),
       reserve: (owner, cost) => this.reserve(owner, cost),
       charge: (owner, cost) => this.#addDebt(owner, cost),
@@ -99,31 +110,36 @@ export class BackgroundWork {
     else this.#debts.delete(owner);
   }
 
-  /**
-   * Runs a request's job at once if this tick has work to spare, and continues it in the background.
-   * If too many jobs are waiting, it rejects the newest request of the client that has the most.
-   */
+  /** Runs a request's job at once if this tick has work to spare, and continues it in the background. */
   runRequest(requester: Requester, job: Job): void {
     const own = [...this.#requesters.values()].filter(({ client }) => client === requester.client);
     if (own.length >= requestJobsPerClientMax) return requester.reject();
     const entry = this.#add({ owner: requester.client, job, slot: null });
-    this.#runNow(entry);
+    const cost = this.#runNow(entry);
     if (!this.#has(entry)) return;
-    this.#requesters.set(entry, requester);
-    if (this.#requesters.size <= requestJobsMax) return;
-    const byClient = NameMap.groupBy([...this.#requesters].reverse(), ([, each]) => each.client);
-    const most = byClient.values().reduce((a, b) => (b.length > a.length ? b : a));
-    const [newest, loser] = elementAt(most, 0);
-    this.#remove(newest);
-    loser.reject();
+    const claim = this.#requestWeights.claim(entry.owner, () => this.#reject(entry));
+    this.#requesters.set(entry, { ...requester, claim });
+    this.#addWeight(entry, requestWeight.min + (requester.weight ?? 0) + cost);
+  }
+
+  /** Without room, a heavier client loses a request. Among equals this one fails, so the others finish. */
+  #addWeight(entry: Entry, weight: number): void {
+    const claim = this.#requesters.get(entry)?.claim;
+    if (claim === undefined || claim.amount === requestWeight.max) return;
+    const amount = Math.min(claim.amount + weight, requestWeight.max);
+    if (this.#requestWeights.makeRoom(entry.owner, amount - claim.amount)) claim.resize(amount);
+    else this.#reject(entry);
+  }
+
+  #reject(entry: Entry): void {
+    const requester = this.#requesters.get(entry);
+    this.#remove(entry);
+    requester?.reject();
   }
 
   onConnectionClosed(closed: number): void {
-    for (const [entry, requester] of this.#requesters) {
-      if (requester.connection !== closed) continue;
-      this.#remove(entry);
-      requester.reject();
-    }
+    for (const [entry, { connection }] of this.#requesters)
+      if (connection === closed) this.#reject(entry);
   }
 
   cancel(slot: Slot): void {
@@ -149,9 +165,10 @@ export class BackgroundWork {
     }
   }
 
-  #runNow(entry: Entry): void {
+  #runNow(entry: Entry): number {
     const cost = this.#advance(entry, this.#immediateBudget);
     this.#immediateBudget -= cost;
+    return cost;
   }
 
   /** Returns the cost of the steps that it ran. */
@@ -163,6 +180,7 @@ export class BackgroundWork {
       if (step.done) this.#remove(entry);
       else cost += step.value;
     }
+    this.#addWeight(entry, cost);
     return cost;
   }
 
@@ -178,6 +196,7 @@ export class BackgroundWork {
   #remove(entry: Entry): void {
     const queue = this.#queues.get(entry.owner);
     if (queue?.delete(entry) && queue.size === 0) this.#queues.delete(entry.owner);
+    this.#requesters.get(entry)?.claim.resize(0);
     this.#requesters.delete(entry);
   }
 }

@@ -39,7 +39,7 @@ export function shardOf(key: string, partitions: number): number {
 
 export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   /** A job belongs to the shard in a slot, or to a request. */
-  readonly background = new BackgroundWork();
+  readonly background: BackgroundWork;
   readonly #backlog: Backlog;
   readonly #host: CoordinatorHost;
   readonly #spec: CoordinatorSpec<S, R>;
@@ -55,6 +55,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   constructor(host: CoordinatorHost, spec: CoordinatorSpec<S, R>) {
     this.#host = host;
     this.#spec = spec;
+    this.background = new BackgroundWork(host.budgets.requests.isPrivileged);
     this.#backlog = new Backlog(host.budgets.replication);
   }
 
