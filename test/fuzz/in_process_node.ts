@@ -95,7 +95,7 @@ class HostedNode extends ScriptedNode implements HostDisk {
   }
 
   override lookup(
-    ...[request, slot, by, value, from, limit]: Parameters<HostDisk["lookup"]>
+    ...[request, { slot, by, value, from, limit }]: Parameters<HostDisk["lookup"]>
   ): void {
     const found = this.store.lookup(slot, by, value, from, limit);
     const task = { kind: "lookup", batch: found.records, by, value, from } as const;

@@ -111,6 +111,19 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
 /** Finds the first batch at or after a timestamp, or the first batch with the highest timestamp. */
 export type LookupBy = "timestamp" | "max-timestamp";
 
+/** Finds one batch in offsets [from, limit). */
+export interface LookupQuery {
+  readonly slot: Slot;
+  readonly by: LookupBy;
+  readonly value: number;
+  readonly from: Offset;
+  readonly limit: Offset;
+  /** Is charged for the worker time. The default is the node. */
+  readonly owner?: string | undefined;
+  /** The lookup fails if it cannot start within this time. */
+  readonly timeoutMs?: number;
+}
+
 export interface ReadPart {
   readonly slot: Slot;
   /** The batch that contains this offset is returned whole. */
@@ -320,20 +333,8 @@ export interface DiskEffects {
    * `headers-read`. At most one per partition may be in flight.
    */
   readHeaders(slot: Slot, from: Offset, limit: Offset): void;
-  /**
-   * Finds one batch in offsets [from, limit); see `LookupBy`. Completed by `looked-up`. The worker
-   * time is charged to `owner`, by default the node. It fails if it cannot start within `timeoutMs`.
-   */
-  lookup(
-    request: number,
-    slot: Slot,
-    by: "timestamp" | "max-timestamp",
-    value: number,
-    from: Offset,
-    limit: Offset,
-    owner?: string,
-    timeoutMs?: number,
-  ): void;
+  /** Completed by `looked-up`. */
+  lookup(request: number, query: LookupQuery): void;
   /** Deletes everything below `offset`. */
   trim(slot: Slot, offset: Offset): void;
   /** Sets the partition's retention limits; -1 means unlimited. `erasureMs` is its erasure interval. */

@@ -159,17 +159,16 @@ export class TimeLookups implements PartitionFeature {
     const { slot, request, by, value, from, limit } = message;
     const isOwn = sender === this.#env.settings.nodeId;
     const { status, records } = yield* waitFor<ReadOutcome>((done) =>
-      this.#env.effects.disk.lookup(
-        this.local.add(done, stalledLookup),
+      this.#env.effects.disk.lookup(this.local.add(done, stalledLookup), {
         slot,
         by,
         value,
         from,
         limit,
-        isOwn ? this.#owners.get(request) : String(message.ownerHash),
+        owner: isOwn ? this.#owners.get(request) : String(message.ownerHash),
         // The sender stops waiting for other replicas, but not for its own disk.
-        isOwn ? Infinity : lookupWaitMsMax,
-      ),
+        timeoutMs: isOwn ? Infinity : lookupWaitMsMax,
+      }),
     );
     const isConclusive =
       (status === "ok" || status === "absent") && !this.#prefix.overlaps(slot, from);

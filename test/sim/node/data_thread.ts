@@ -18,12 +18,13 @@ import {
 import {
   anonymous,
   type Call,
+  type Caller,
   type Effects,
   type Input,
+  type LookupQuery,
   type PageBounds,
   type ReadPart,
   type SegmentUsage,
-  type Caller,
   type UnownedRule,
 } from "../../../src/contracts/host/node_contract.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
@@ -259,8 +260,9 @@ export class DataThread implements Effects {
     }));
   }
 
-  lookup(request: number, ...args: Parameters<LogStore["lookup"]>): void {
-    this.readLater(() => ({ kind: "looked-up", request, outcome: this.store.lookup(...args) }));
+  lookup(request: number, { slot, by, value, from, limit }: LookupQuery): void {
+    const find = () => this.store.lookup(slot, by, value, from, limit);
+    this.readLater(() => ({ kind: "looked-up", request, outcome: find() }));
   }
 
   readDigest(request: number, ...args: Parameters<LogStore["digest"]>): void {

@@ -95,13 +95,15 @@ function countOutcomes(status: string): number {
     .length;
 }
 
+const lookupQuery = { by: "timestamp", value: 5, from: offset(0), limit: offset(0) } as const;
+
 test("server: lookups beyond an owner's limit fail immediately, and owners take turns", async () => {
   const slot = openPartition(0);
   inputs = [];
   const lookupCount = queuedLookupsPerOwnerMax + 1000;
   for (let request = 1; request <= lookupCount; request += 1) {
     const owner = request === lookupCount ? "other" : "flood";
-    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0), owner);
+    disk.lookup(request, { ...lookupQuery, slot, owner });
   }
   const failedCount = countOutcomes("failed");
   expect(failedCount).toBeGreaterThan(0);
@@ -126,9 +128,9 @@ test("server: a lookup starts without waiting for another owner's lookups to fin
   using started = spyOn(directory.log, "lookupAsync");
   const floodCount = 2 * concurrentLookupsMax;
   for (let request = 1; request <= floodCount; request += 1)
-    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0), "flood");
+    disk.lookup(request, { ...lookupQuery, slot, owner: "flood" });
   started.mockClear();
-  disk.lookup(floodCount + 1, slot, "timestamp", 5, offset(0), offset(0), "other");
+  disk.lookup(floodCount + 1, { ...lookupQuery, slot, owner: "other" });
   const startedCount = started.mock.calls.length;
   while (countOutcomes("ok") <= floodCount) await new Promise((resolve) => setImmediate(resolve));
   expect(startedCount).toBe(1);
@@ -138,8 +140,8 @@ test("server: a queued lookup is dropped after its timeout", async () => {
   const slot = openPartition(42);
   inputs = [];
   for (let request = 1; request <= 100; request += 1)
-    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0), "peer", 0);
-  disk.lookup(101, slot, "timestamp", 5, offset(0), offset(0), "peer", 60_000);
+    disk.lookup(request, { ...lookupQuery, slot, owner: "peer", timeoutMs: 0 });
+  disk.lookup(101, { ...lookupQuery, slot, owner: "peer", timeoutMs: 60_000 });
   while (countOutcomes("ok") + countOutcomes("failed") < 101)
     await new Promise((resolve) => setImmediate(resolve));
   expect(countOutcomes("ok")).toBe(concurrentLookupsMax / 2 + 1);
@@ -163,7 +165,7 @@ test("server: a lookup returns only the matching record of a compressed batch", 
   inputs = [];
   const lookupCount = 40;
   for (let request = 1; request <= lookupCount; request += 1)
-    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(100));
+    disk.lookup(request, { ...lookupQuery, slot, limit: offset(100) });
   while (countOutcomes("ok") < lookupCount) await new Promise((resolve) => setImmediate(resolve));
   const found = inputs.flatMap((input) => (input.kind === "looked-up" ? [input] : []));
   expect(new Set(found.map((input) => input.request)).size).toBe(lookupCount);
@@ -185,7 +187,7 @@ test("server: an owner's large batches wait for a worker one at a time", async (
   inputs = [];
   const owners = ["flood", "flood", "flood", "other"];
   for (const [request, owner] of owners.entries())
-    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(1), owner);
+    disk.lookup(request, { ...lookupQuery, slot, limit: offset(1), owner });
   await until("each lookup has found the batch", () => reads.mock.calls.length >= owners.length);
   const waiting = tasks.mock.calls.map(([, owner]) => owner);
   worker.resolve();

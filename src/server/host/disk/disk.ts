@@ -21,6 +21,7 @@ import {
 import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import type {
   Input,
+  LookupQuery,
   ReadOutcome,
   ReadPart,
   ReadStatus,
@@ -283,19 +284,9 @@ export class Disk {
     this.#completePart(job);
   }
 
-  lookup(
-    request: number,
-    slot: Slot,
-    by: "timestamp" | "max-timestamp",
-    value: number,
-    from: Offset,
-    limit: Offset,
-    owner?: string,
-    timeoutMs = Infinity,
-  ): void {
-    const query = { slot, request, by, value, from, limit, owner };
+  lookup(request: number, { owner, timeoutMs = Infinity, ...query }: LookupQuery): void {
     const deadline = performance.now() + timeoutMs;
-    this.#submitLookup({ kind: "lookup", ...query, deadline, weight: 1 });
+    this.#submitLookup({ kind: "lookup", ...query, request, owner, deadline, weight: 1 });
   }
 
   #submitLookup(lookup: PendingLookup): void {

@@ -387,7 +387,7 @@ test("replica store: queued requests for a deleted partition fail if another one
   ).map((name) => spyOn(directory.log, name).mockReturnValue(Status.busy));
   const [from, limit] = [offset(0), offset(1)];
   disk.read(1, [{ slot, offset: from, limit, bytesMax: 1000 }], 1000);
-  disk.lookup(2, slot, "timestamp", 0, from, limit);
+  disk.lookup(2, { slot, by: "timestamp", value: 0, from, limit });
   disk.readHeaders(slot, from, limit);
   disk.readProducerSnapshot(slot);
   replicas.readBatch(3, slot, e1, from);
