@@ -83,6 +83,25 @@ test.each([
   }
 });
 
+test.each(["HTTP/1.0", "HTTP/1.1\r\nHost: a", "HTTP/1.1\r\nHost: a/b"])(
+  "authentication: the path does not depend on the Host header (%j)",
+  async (rest) => {
+    const get = async (path: string, headers = ""): Promise<string> => {
+      const port = Number(new URL(node.http).port);
+      const socket = connect({ host: "127.0.0.1", port, ca: node.pki.ca });
+      socket.write(`GET ${path} ${rest}\r\nConnection: close\r\n${headers}\r\n`);
+      return Buffer.concat(await socket.toArray()).toString();
+    };
+    const login = `Authorization: ${basic(admin).authorization}\r\n`;
+    // A loopback listener rejects these names.
+    const isAllowed = !rest.includes("Host");
+    const whoami = await get("/v1/whoami", login);
+    expect(whoami).toContain(isAllowed ? "User:admin" : "is not allowed on a loopback listener");
+    for (const path of ["/missing/one/v1/whoami", "/x"])
+      expect(await get(path, login)).toContain(`"instance":"${path}"`);
+  },
+);
+
 function metricsBase(): string {
   return /Metrics +(\S+)\/metrics/.exec(node.server.log())?.[1] ?? "";
 }

@@ -138,7 +138,7 @@ export function authentication(
   const plugin = new Elysia();
   if (options === null) return plugin;
   return plugin.onRequest(async ({ request, server }) => {
-    const path = URL.parse(request.url, "http://localhost")?.pathname ?? "";
+    const path = URL.parse(request.url)?.pathname ?? "";
     if (isPublic(path)) return void identities.set(request, null);
     const address = clientAddressOf(request, server);
     const heldBytes = headBytesOf(request) + bufferedBytesOf(request);

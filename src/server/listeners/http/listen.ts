@@ -10,10 +10,11 @@ export type Server = NonNullable<Elysia["server"]>;
  */
 export function listen(
   app: { listen: (options: Parameters<Elysia["listen"]>[0]) => { readonly server: Server | null } },
-  options: Parameters<Elysia["listen"]>[0],
+  options: Exclude<Parameters<Elysia["listen"]>[0], string | number>,
 ): Server {
   const earlier = process.listeners("beforeExit");
-  const { server } = app.listen(options);
+  // In development mode, Bun responds to an uncaught error with its stack and source code.
+  const { server } = app.listen({ ...options, development: false });
   for (const listener of process.listeners("beforeExit"))
     if (!earlier.includes(listener)) process.off("beforeExit", listener);
   if (server === null) throw new Error("the HTTP server did not start");

@@ -3,6 +3,7 @@
 // rebinding) looks same-origin, but gives itself away in `Host`.
 
 import { Problem } from "../../gateway/problems.ts";
+import { placeholderOrigin } from "./request_url.ts";
 
 /** Matches no URL and no origin. */
 const unset = " ";
@@ -31,8 +32,8 @@ export class OriginCheck {
   }
 
   #checkHost({ url, headers }: Request): void {
-    const match = /^https?:\/\/([^/]+)\//.exec(url);
-    // Bun omits an invalid host from the URL. A request without any Host is not from a browser.
+    const match = url.startsWith(placeholderOrigin) ? null : /^https?:\/\/([^/]+)\//.exec(url);
+    // A request without any Host is not from a browser.
     const host = match?.[1] ?? headers.get("host") ?? "";
     if (host !== "" && !this.#isAllowed(host)) {
       throw new Problem(

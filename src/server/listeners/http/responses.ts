@@ -12,6 +12,7 @@ import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { hasIntegerName, hasIntegerParameter } from "../../requests/integer_names.ts";
 import { bufferedBytesOf, findSession, peerOf, presumedOwnerOf } from "./authentication.ts";
+import { completeUrl } from "./request_url.ts";
 
 /** Larger responses are streamed in chunks of this size. */
 export const chunkBytes = 32 * 1024;
@@ -244,6 +245,7 @@ export function trackRequests(
     }
     // No route reads cookies, but Elysia would parse their names and JSON values for a WebSocket.
     request.headers.delete("cookie");
+    completeUrl(request);
     try {
       return finish(request, socket, rejectIntegerNames(request) ?? (await handle(request)));
     } finally {

@@ -99,9 +99,7 @@ export class Rpc {
     disableTimeout: () => void,
   ): Promise<Response | null> {
     session.reserve(fetchCallBytes);
-    const { method, headers: header, signal } = request;
-    // Without a valid Host header, the URL is only a path.
-    const url = new URL(request.url, "http://localhost").href;
+    const { method, url, headers: header, signal } = request;
     // Connect's adapter does not cancel a body that is abandoned, and Bun would go on buffering it.
     const body = request.body ?? new Blob().stream();
     const call = { httpVersion: "", method, url, header, body, signal };

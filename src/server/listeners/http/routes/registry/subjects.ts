@@ -132,7 +132,7 @@ export function subjectRoutes(gateway: Gateway) {
       "/subjects/:subject/metadata",
       async ({ session, request, params, query }) => {
         // Elysia would split a value at its commas.
-        const { searchParams } = new URL(request.url, "http://localhost");
+        const { searchParams } = new URL(request.url);
         const values = searchParams.getAll("value");
         const entries = searchParams.getAll("key").map((key, i) => [key, values[i]] as const);
         const state = await currentState(session);
