@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
 import { peakRssBytes } from "../harness/process/proc.ts";
+import { basic } from "../harness/servers/secured.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { http2Frame, http2Requests, messageHeader, openWebSocket, rpc } from "./attacks.ts";
@@ -89,6 +90,28 @@ test("memory: small WebSocket messages do not hide an unfinished one", async () 
     expect(socket.destroyed).toBe(false);
   } finally {
     socket.destroy();
+  }
+});
+
+test("memory: simultaneous uploads before their user's first login do not fill the logins pool", async () => {
+  const user = userOf("fleet");
+  await call(target.http, "admin", "PUT /v1/users/fleet", { password: user.password });
+  const head = `POST /missing HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${basic(user).authorization}\r\nContent-Length: 100000\r\n\r\n`;
+  const sockets = Array.from({ length: 200 }, () => open(target.http, "127.0.0.4"));
+  try {
+    await until("they are found", async () => (await heldBy("logins", "127.0.0.4")) > 800_000);
+    const statuses = sockets.map(
+      (socket) =>
+        new Promise((resolve) =>
+          socket.on("close", resolve).on("data", (data) => resolve(String(data).split(" ")[1])),
+        ),
+    );
+    process.kill(server.pid, "SIGSTOP");
+    for (const socket of sockets) socket.write(head);
+    process.kill(server.pid, "SIGCONT");
+    expect(new Set(await Promise.all(statuses))).toEqual(new Set(["404"]));
+  } finally {
+    for (const socket of sockets) socket.destroy();
   }
 });
 

@@ -7,38 +7,59 @@ import type { Identity, Login } from "../access/auth/identity.ts";
 import type { SaslOptions } from "../access/auth/sasl_session.ts";
 import { Problem } from "./problems.ts";
 
+/** `identifyNow` runs outside the time slices, and HTTP/2 can repeat a long header in one byte. */
+const immediateHeaderCharsMax = 4096;
+
+function schemesOf({ mechanisms }: SaslOptions): string[] {
+  return [...new NameSet(mechanisms.map((each) => (each === "OAUTHBEARER" ? "Bearer" : "Basic")))];
+}
+
+/** Returns null unless the header has one of the schemes. */
+function credentialsOf(schemes: readonly string[], header: string, address: string, bytes = 0) {
+  const [name = "", value = ""] = header.split(" ", 2);
+  const accepted = [...schemes, ...(schemes.includes("Basic") ? ["Session"] : [])];
+  const mechanism = accepted.find((each) => each.toLowerCase() === name.toLowerCase());
+  if (mechanism === undefined) return null;
+  // The credentials are held as a header, decoded, and split.
+  const requestBytes = bytes + 3 * value.length;
+  const attempt = { clientAddress: unmapAddress(address), mechanism, user: "", requestBytes };
+  if (mechanism !== "Basic") return { attempt, secret: value };
+  const text = Buffer.from(value, "base64").toString();
+  const colon = text.indexOf(":");
+  // Without a colon the text may be a password, which must not be logged as a user name.
+  const user = text.slice(0, Math.max(colon, 0));
+  return { attempt: { ...attempt, user }, secret: text.slice(colon + 1) };
+}
+
+/** See `Authenticator.identifyNow`. */
+export function identifyNow(sasl: SaslOptions, headers: Headers, address: string): Identity | null {
+  const header = headers.get("authorization") ?? "";
+  if (header.length > immediateHeaderCharsMax) return null;
+  const credentials = credentialsOf(schemesOf(sasl), header, address);
+  return credentials && sasl.authenticator.identifyNow(credentials.attempt, credentials.secret);
+}
+
 /**
  * Any password mechanism of the listener enables Basic and Session, and OAUTHBEARER enables Bearer.
  * `overheadBytes` is the memory of the request besides its credentials, if that is more than usual.
  */
 export async function authenticate(
-  { authenticator, mechanisms }: SaslOptions,
+  sasl: SaslOptions,
   headers: Headers,
   address: string,
   overheadBytes = 0,
 ): Promise<Identity | Problem> {
-  const schemes = [
-    ...new NameSet(mechanisms.map((each) => (each === "OAUTHBEARER" ? "Bearer" : "Basic"))),
-  ];
-  const [name = "", value = ""] = (headers.get("authorization") ?? "").split(" ", 2);
-  const accepted = [...schemes, ...(schemes.includes("Basic") ? ["Session"] : [])];
-  const mechanism = accepted.find((each) => each.toLowerCase() === name.toLowerCase());
-  if (mechanism === undefined) return challenge("authentication is required", schemes, headers);
-  // The credentials are held as a header, decoded, and split.
-  const requestBytes = overheadBytes + 3 * value.length;
-  const attempt = { clientAddress: unmapAddress(address), mechanism, user: "", requestBytes };
+  const schemes = schemesOf(sasl);
+  const header = headers.get("authorization") ?? "";
+  const credentials = credentialsOf(schemes, header, address, overheadBytes);
+  if (credentials === null) return challenge("authentication is required", schemes, headers);
+  const { authenticator } = sasl;
+  const { attempt, secret } = credentials;
   let login: Login;
-  if (mechanism === "Bearer") {
-    login = await authenticator.checkToken(attempt, value);
-  } else if (mechanism === "Session") {
-    login = await authenticator.checkSession(attempt, value);
-  } else {
-    const text = Buffer.from(value, "base64").toString();
-    const colon = text.indexOf(":");
-    // Without a colon the text may be a password, which must not be logged as a user name.
-    const user = text.slice(0, Math.max(colon, 0));
-    login = await authenticator.checkPassword({ ...attempt, user }, text.slice(colon + 1));
-  }
+  if (attempt.mechanism === "Bearer") login = await authenticator.checkToken(attempt, secret);
+  else if (attempt.mechanism === "Session")
+    login = await authenticator.checkSession(attempt, secret);
+  else login = await authenticator.checkPassword(attempt, secret);
   if (login.kind === "accepted") return login.identity;
   await authenticator.delayFailure(attempt);
   if (login.kind === "rejected") return challenge(login.reason, schemes, headers);

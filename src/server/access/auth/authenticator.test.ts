@@ -169,6 +169,22 @@ test("auth: an evicted check does not keep its token until the issuer responds",
   response.resolve(new Response(null, { status: 500 }));
 });
 
+test("auth: hashes on the data thread are rare, and count as guesses", async () => {
+  spyOn(performance, "now").mockReturnValue(0);
+  const hashes = spyOn(scram, "isPasswordValidSync");
+  const authenticator = create();
+  const identify = (password: string, clientAddress = alice.clientAddress) =>
+    authenticator.identifyNow({ ...alice, mechanism: "Basic", clientAddress }, password)?.principal;
+  expect([identify("right"), identify("right")]).toEqual(["User:alice", "User:alice"]);
+  expect(hashes).toHaveBeenCalledTimes(1);
+  for (let i = 1; i < loginFailuresPerUser.burst; i += 1)
+    authenticator.conclude(alice, invalidCredentials);
+  expect([identify("wrong"), identify("right")]).toEqual([undefined, undefined]);
+  for (let i = 0; i < 100; i += 1) expect(identify("wrong", `10.0.1.${i}`)).toBeUndefined();
+  expect(hashes).toHaveBeenCalledTimes(8);
+  expect(identify("right", "10.0.0.2")).toBe("User:alice");
+});
+
 test("auth: the failure table is bounded", () => {
   const limiter = new FailureLimiter({ burst: 1, perSecond: 1 });
   for (let i = 0; i <= loginFailureKeysMax; i += 1) limiter.add(`${i}`, 0);

@@ -27,9 +27,9 @@ import type { OidcConfig } from "../../config/security.ts";
 import type { Log } from "../../observability/log.ts";
 import { FailureLimiter } from "./failure_limiter.ts";
 import { HashQueue } from "./hash_queue.ts";
-import { expiringIdentity, type Login, type LoginFailure } from "./identity.ts";
+import { expiringIdentity, type Identity, type Login, type LoginFailure } from "./identity.ts";
 import type { TokenVerifier } from "./oidc.ts";
-import { decoyCredential, isPasswordValid } from "./scram.ts";
+import { decoyCredential, isPasswordValid, isPasswordValidSync } from "./scram.ts";
 import { claimsOf, isSignedWith, sessionLifetimeMs, signSession } from "./session_token.ts";
 
 export interface LoginAttempt {
@@ -69,6 +69,8 @@ const throttled: LoginFailure = { kind: "throttled", reason: "too many failed lo
 const overloaded: LoginFailure = { kind: "unavailable", reason: "too many logins are in progress" };
 /** Bounds how long a token works after the issuer has withdrawn its signing key. */
 const cacheMs = 60_000;
+/** Of all clients together. Each holds the data thread for a few milliseconds. */
+const immediateHashes = { burst: 8, perSecond: 4 } as const;
 
 interface CachedLogin {
   /** A promise while the check is pending. */
@@ -94,6 +96,7 @@ export class Authenticator {
   /** Counts the checks in progress by address. */
   readonly #pending = new AddressBudget(loginsPendingMax);
   readonly #hashes = new HashQueue();
+  readonly #immediateHashes = new FailureLimiter(immediateHashes);
   /**
    * The credentials that plain passwords are checked against. Kafka's tools change one mechanism at a
    * time, so that of a disabled one may have an old password.
@@ -141,11 +144,7 @@ export class Authenticator {
   checkPassword(attempt: LoginAttempt, password: string): Promise<Login> {
     return this.#check(attempt, password, (inTurn) =>
       inTurn(async () => {
-        const credentials = this.#options.users.get(attempt.user)?.credentials ?? [];
-        const mechanism =
-          this.#passwordMechanisms.find(({ code }) =>
-            credentials.some((each) => each.mechanism === code),
-          ) ?? elementAt(this.#passwordMechanisms, 0);
+        const mechanism = this.#mechanismOf(attempt.user);
         const credential = this.credentialOf(attempt.user, mechanism);
         // The user may be replaced while the password is being hashed.
         const identity = this.#passwordIdentity(attempt, mechanism, credential.storedKey);
@@ -155,6 +154,50 @@ export class Authenticator {
           : invalidCredentials;
       }),
     );
+  }
+
+  #mechanismOf(user: string): ScramMechanism {
+    const credentials = this.#options.users.get(user)?.credentials ?? [];
+    return (
+      this.#passwordMechanisms.find(({ code }) =>
+        credentials.some((each) => each.mechanism === code),
+      ) ?? elementAt(this.#passwordMechanisms, 0)
+    );
+  }
+
+  /**
+   * Returns the identity of cached credentials or of a correct Basic password without waiting, or else
+   * null. It tells whom to charge for a request, which must still be checked. A hash on another thread
+   * would return only after this turn of the event loop had read the whole burst of requests.
+   */
+  identifyNow(attempt: LoginAttempt, secret: string): Identity | null {
+    const key = this.#keyOf(attempt, secret);
+    if (this.#isThrottled(attempt, attempt.user || key)) return null;
+    const now = performance.now();
+    const user = this.#options.users.get(attempt.user);
+    const entry = this.#cache.get(key);
+    const cached = entry?.user === user && now <= (entry?.until ?? 0) ? entry?.login : undefined;
+    if (cached !== undefined && !(cached instanceof Promise))
+      return cached.kind === "accepted" && cached.identity.isValid() ? cached.identity : null;
+    if (attempt.mechanism !== "Basic" || this.#immediateHashes.isThrottled("", now)) return null;
+    this.#immediateHashes.add("", now);
+    const mechanism = this.#mechanismOf(attempt.user);
+    const credential = this.credentialOf(attempt.user, mechanism);
+    if (!isPasswordValidSync(mechanism, credential, secret)) {
+      // The request may be evicted before its own check counts the guess.
+      this.conclude(attempt, invalidCredentials, attempt.user || key);
+      return null;
+    }
+    const identity = this.#passwordIdentity(attempt, mechanism, credential.storedKey);
+    const login = { kind: "accepted", identity } as const;
+    this.#forget(key, entry);
+    this.#remember(key, Promise.resolve(login), user, Infinity).login = login;
+    return identity;
+  }
+
+  #keyOf({ mechanism, user }: LoginAttempt, secret: string): string {
+    const text = JSON.stringify([mechanism, user, secret]);
+    return createHmac("sha256", this.#cacheKey).update(text).digest("base64");
   }
 
   /** A closure inside `checkPassword` would keep the password alive. */
@@ -244,9 +287,7 @@ export class Authenticator {
     secret: string,
     verify: (inTurn: InTurn, eviction: AbortSignal) => Promise<Login>,
   ): Promise<Login> {
-    const key = createHmac("sha256", this.#cacheKey)
-      .update(JSON.stringify([attempt.mechanism, attempt.user, secret]))
-      .digest("base64");
+    const key = this.#keyOf(attempt, secret);
     // A token has no claimed user. Its failures count against the token, not against other tokens.
     const subject = attempt.user || key;
     if (this.#isThrottled(attempt, subject)) return this.conclude(attempt, throttled);

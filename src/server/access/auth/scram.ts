@@ -1,6 +1,6 @@
 // SCRAM's key derivation and messages, for the server side (RFC 5802).
 
-import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto";
+import { createHash, createHmac, pbkdf2Sync, randomBytes, timingSafeEqual } from "node:crypto";
 import {
   type ScramCredential,
   type ScramKeys,
@@ -35,6 +35,16 @@ export async function isPasswordValid(
 ): Promise<boolean> {
   const { storedKey } = scramKeys(mechanism, await saltPassword(mechanism, password, credential));
   return timingSafeEqual(storedKey, credential.storedKey);
+}
+
+/** Like `isPasswordValid`, on this thread. It takes a few milliseconds. */
+export function isPasswordValidSync(
+  mechanism: ScramMechanism,
+  { salt, iterations, storedKey }: ScramCredential,
+  password: string,
+): boolean {
+  const salted = pbkdf2Sync(password, salt, iterations, mechanism.keyBytes, mechanism.hash);
+  return timingSafeEqual(scramKeys(mechanism, salted).storedKey, storedKey);
 }
 
 /** Stands in for an unknown user, so that neither the salt nor the timing reveals the difference. */

@@ -123,7 +123,7 @@ export function createApi(
     app.all(path, reject, { parse: "none", detail: { hide: true } });
   }
   addSchemaChecks(app.routes, gateway.log);
-  trackRequests(app, gateway);
+  trackRequests(app, gateway, sasl);
   return app satisfies EveryRouteHasRule<(typeof app)["~Routes"]>;
 }
 
@@ -142,6 +142,6 @@ export function createRegistryApi(
     .onError(({ error }) => respond(error))
     .use(registryRoutes(gateway, ""));
   addSchemaChecks(app.routes, gateway.log);
-  trackRequests(app, gateway);
+  trackRequests(app, gateway, sasl);
   return app;
 }

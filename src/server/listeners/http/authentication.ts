@@ -10,7 +10,7 @@ import { holdUntil } from "../../access/auth/authenticator.ts";
 import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import type { ClientSocket } from "../../access/socket_table.ts";
-import { authenticate } from "../../gateway/login.ts";
+import { authenticate, identifyNow } from "../../gateway/login.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
 import { busy, Problem } from "../../gateway/problems.ts";
@@ -112,6 +112,25 @@ function credentialsHashOf({ headers }: Request): number {
 export function presumedOwnerOf(socket: ClientSocket, request: Request): string | null {
   const { owner, address, credentialsHash } = socket;
   return owner === address || credentialsHash === credentialsHashOf(request) ? owner : null;
+}
+
+/**
+ * Moves a new connection to its user before its request waits. A fleet that connects at once would
+ * overflow the `logins` pool otherwise. While that pool is nearly empty, this is not worth its cost.
+ */
+export function identifyEarly(
+  { budgets, sockets }: Gateway,
+  sasl: SaslOptions,
+  socket: ClientSocket,
+  request: Request,
+  server: Elysia["server"],
+): void {
+  if (socket.owner !== null || budgets.logins.used < budgets.logins.capacity / 16) return;
+  const identity = identifyNow(sasl, request.headers, socket.address);
+  if (identity === null) return;
+  const owner = ownerOf({ principal: identity.principal, clientAddress: socket.address });
+  sockets.identify(server?.port ?? 0, peerOf(request, server) ?? null, { owner, identity });
+  socket.credentialsHash = credentialsHashOf(request);
 }
 
 export function findSession(request: Request): Session | undefined {

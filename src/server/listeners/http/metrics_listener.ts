@@ -36,7 +36,7 @@ export function startMetricsListener(
       .onError(({ error, path }) => (error instanceof Problem ? error.response(path) : undefined))
       .use(metricsGuard(gateway, sasl !== null).use(routes));
     addSchemaChecks(app.routes, gateway.log);
-    trackRequests(app, gateway);
+    trackRequests(app, gateway, sasl);
     return listen(app, {
       hostname: address.host,
       port,

@@ -6,12 +6,19 @@ import type { Elysia } from "elysia";
 import type { Claim } from "../../../base/budget.ts";
 import { gatewayRequestBytes } from "../../../base/limits.ts";
 import { NameMap } from "../../../base/name_map.ts";
+import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import type { ClientSocket } from "../../access/socket_table.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { hasIntegerName, hasIntegerParameter } from "../../requests/integer_names.ts";
-import { bufferedBytesOf, findSession, peerOf, presumedOwnerOf } from "./authentication.ts";
+import {
+  bufferedBytesOf,
+  findSession,
+  identifyEarly,
+  peerOf,
+  presumedOwnerOf,
+} from "./authentication.ts";
 import { completeUrl } from "./request_url.ts";
 
 /** Larger responses are streamed in chunks of this size. */
@@ -169,6 +176,7 @@ export function trackRequests(
     wrap(wrapper: never): unknown;
   },
   gateway: Gateway,
+  sasl: SaslOptions | null,
 ): void {
   const { budgets, sockets } = gateway;
   // Bun reads `port` from the descriptor every time, and so reports 0 while the listener is suspended
@@ -233,6 +241,8 @@ export function trackRequests(
     const peer = peerOf(request, app.server);
     const socket = sockets.identify(app.server?.port ?? 0, peer ?? null, null);
     if (socket?.isClosed === false) limitUrls(socket, request);
+    if (socket?.isClosed === false && sasl !== null)
+      identifyEarly(gateway, sasl, socket, request, app.server);
     if (socket?.isClosed === false) {
       const slice = nextSlice(socket, request);
       if (slice !== null) await slice;
