@@ -93,6 +93,17 @@ test("memory: small WebSocket messages do not hide an unfinished one", async () 
   }
 });
 
+test("memory: an unfinished HTTP head is charged before a login", async () => {
+  const socket = open(target.http, "127.0.0.5");
+  try {
+    socket.write(`GET / HTTP/1.1\r\nx: ${"x".repeat(15_000)}`);
+    await until("it is charged", async () => (await heldBy("logins", "127.0.0.5")) > 20_000);
+  } finally {
+    socket.destroy();
+  }
+  await until("it is released", async () => (await heldBy("logins", "127.0.0.5")) === 0);
+});
+
 test("memory: simultaneous uploads before their user's first login do not fill the logins pool", async () => {
   const user = userOf("fleet");
   await call(target.http, "admin", "PUT /v1/users/fleet", { password: user.password });

@@ -113,6 +113,11 @@ export class ConnectionSlots {
     });
   }
 
+  /** For the HTTP head of a client that has not logged in. */
+  claimHead(address: string, close: (reason: string) => void): Claim {
+    return this.#budgets.logins.claim(address, () => close("request memory exhausted"));
+  }
+
   /** For the certificates of a client that is not yet trusted. */
   claimHandshake(address: string, close: (reason: string) => void): Claim {
     return this.#budgets.logins.claim(address, () => close("TLS handshake memory exhausted"));

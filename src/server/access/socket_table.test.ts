@@ -80,7 +80,7 @@ test("server: a Kafka connection is not taken for one of an HTTP listener with t
 
 test("server: the start of a mutual TLS connection stays charged as a chain until it ends", () => {
   const output = run(`
-    table.watch(port, { requiresLogin: true, requiresCertificate: true, connectionBytes: 0 });
+    table.watch(port, { requiresLogin: true, requiresCertificate: true, connectionBytes: 24_576 });
     slots.claimChain = (owner, bytes) => {
       console.log(owner, bytes);
       return { resize: () => console.log("released") };

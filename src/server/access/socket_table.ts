@@ -37,6 +37,11 @@ const crowdedReceiveBytes = 32 * 1024;
 const unsentBytesMax = 16 * 1024;
 /** Bun closes an HTTP/2 connection once it has buffered this much of its own frames. */
 const controlFrameBytesMax = 1024 * 1024;
+/**
+ * If a head spans two reads, Bun copies up to 16 KiB of it and of the body into a buffer that grows by
+ * doubling, and keeps that until the connection ends. Only the bytes that it has read hint at this.
+ */
+const headBuffer = { bytesMax: 24 * 1024, perReadByte: 1.5 } as const;
 /** The default of net.core.somaxconn. It outlasts a burst of connections during a long turn. */
 const backlogCount = 4096;
 
@@ -115,6 +120,8 @@ interface Entry extends ClientSocket {
   /** What Bun had read at the last scan that found no backlog, and the charge for the input since. */
   answeredBytes: number;
   controlFrames: Claim | null;
+  /** Only before a login. After it, ordinary connections have read as much as those with a buffer. */
+  head: Claim | null;
   isClosed: boolean;
   release: (() => void) | null;
 }
@@ -323,11 +330,22 @@ export class SocketTable {
     else if (entry.owner === null && now - entry.lastActive > receiveTimeoutMs)
       entry.close("login timed out");
     else entry.onScan?.(system.readByteCountOf(descriptor));
+    if (!entry.isClosed && entry.owner === null) this.#chargeHead(system, entry);
     // A WebSocket, which has `onScan`, charges its own output.
     if (port.hasHttp2 && !entry.isClosed && entry.onScan === null)
       this.#chargeControlFrames(system, entry);
     else releaseControlFrames(entry);
     if (entry.output !== null) this.#addOutput(entry, 0);
+  }
+
+  #chargeHead(system: TcpSockets, entry: Entry): void {
+    const { descriptor, port, address, close } = entry;
+    if (port.connectionBytes >= headBuffer.bytesMax) return;
+    const estimate = Math.ceil(headBuffer.perReadByte * system.readByteCountOf(descriptor));
+    const bytes = Math.min(estimate, headBuffer.bytesMax) - port.connectionBytes;
+    if (bytes <= 0) return;
+    entry.head ??= this.#host.slots.claimHead(address, close);
+    entry.head.resize(bytes);
   }
 
   /** Bun acknowledges each PING and SETTINGS frame without a callback, whether or not the client reads. */
@@ -367,6 +385,7 @@ export class SocketTable {
       output: null,
       answeredBytes: 0,
       controlFrames: null,
+      head: null,
       addOutput: (bytes) => this.#addOutput(entry, bytes),
       isClosed: false,
       release: null,
@@ -408,8 +427,7 @@ export class SocketTable {
     const { owner, address, port, close } = entry;
     const { slots } = this.#host;
     // The next response charges the new owner.
-    releaseOutput(entry);
-    releaseControlFrames(entry);
+    releaseBuffers(entry);
     entry.release?.();
     entry.release =
       owner === null
@@ -460,8 +478,7 @@ export class SocketTable {
     entry.isClosed = true;
     entry.release?.();
     entry.chain?.resize(0);
-    releaseOutput(entry);
-    releaseControlFrames(entry);
+    releaseBuffers(entry);
     entry.onEnd?.();
     this.#host.countRejection(reason, entry.address);
     if (entry.descriptor < 0) this.scanSoon();
@@ -472,8 +489,7 @@ export class SocketTable {
     entry.isClosed = true;
     entry.release?.();
     entry.chain?.resize(0);
-    releaseOutput(entry);
-    releaseControlFrames(entry);
+    releaseBuffers(entry);
     this.#byDescriptor.delete(entry.descriptor);
     this.#forget(entry);
   }
@@ -482,6 +498,13 @@ export class SocketTable {
     this.#byKey.delete(entry.key);
     entry.onEnd?.();
   }
+}
+
+function releaseBuffers(entry: Entry): void {
+  releaseOutput(entry);
+  releaseControlFrames(entry);
+  entry.head?.resize(0);
+  entry.head = null;
 }
 
 function releaseOutput(entry: Entry): void {
