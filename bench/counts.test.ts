@@ -2,7 +2,9 @@ import { describe, expect, test } from "bun:test";
 import { type Counts, deviations } from "./counts.ts";
 import { parseCalls, groupsOf } from "./harness/strace.ts";
 
-const table = `% time     seconds  usecs/call     calls    errors syscall
+const table = `7 pwritev2(9, [...], 1, 4096, RWF_DSYNC) = 4096
+7 pwritev2(9, [...], 1, 8192, 0) = 4096
+% time     seconds  usecs/call     calls    errors syscall
 ------ ----------- ----------- --------- --------- ----------------
  61.11    0.000110           5        20         3 futex
  20.00    0.000036           3        10           pwrite64
@@ -17,9 +19,9 @@ describe("strace", () => {
   test("strace: parses rows with and without errors and ignores the total", () => {
     const calls = parseCalls(table);
     expect(Object.fromEntries(calls)).toEqual({
-      ...{ futex: 20, pwrite64: 10, fdatasync: 10, recvfrom: 8, sendto: 12 },
+      ...{ futex: 20, pwrite64: 10, fdatasync: 10, recvfrom: 8, sendto: 12, RWF_DSYNC: 1 },
     });
-    expect(groupsOf(calls)).toEqual({ receive: 8, send: 12, write: 10, sync: 10, other: 20 });
+    expect(groupsOf(calls)).toEqual({ receive: 8, send: 12, write: 10, sync: 11, other: 20 });
   });
 });
 
@@ -39,6 +41,7 @@ describe("counts", () => {
     ]);
     expect(deviations(committed, counts(989, 2))).toHaveLength(1);
     expect(deviations(committed, counts(1000, 2.11))).toHaveLength(1);
+    expect(deviations(committed, counts(1000, 0))).toHaveLength(1);
   });
 
   test("counts: reports a missing, new or previously zero figure", () => {

@@ -92,7 +92,8 @@ export function deviations(committed: Counts, actual: Counts): readonly string[]
         continue;
       }
       const change = before === 0 ? (now === 0 ? 0 : Number.POSITIVE_INFINITY) : now / before - 1;
-      if (change <= tolerance && (!isTwoSided || change >= -tolerance)) continue;
+      // A count that falls to 0 is no longer being measured.
+      if (change <= tolerance && (isTwoSided ? change >= -tolerance : change > -1)) continue;
       problems.push(`${group} of ${name}: ${before} -> ${now} (${(change * 100).toFixed(1)} %)`);
     }
   };

@@ -10,7 +10,7 @@ import {
 } from "../../test/harness/process/child.ts";
 import { needTool } from "../../test/harness/tools/tools.ts";
 
-/** Counts by system call name. */
+/** Counts by system call name. `RWF_DSYNC` counts the writes that also sync. */
 export type Calls = ReadonlyMap<string, number>;
 
 const attachDeadlineMs = 20_000;
@@ -23,7 +23,7 @@ export async function traceCalls<T>(
   const strace = needTool("strace", "strace");
   const folder = scratchDir("strace");
   const table = join(folder, "calls");
-  const command = [strace, "-c", "-f", "-o", table, "-p", String(pid)];
+  const command = [strace, "-C", "-s", "0", "-f", "-o", table, "-p", String(pid)];
   const tracer = new Child({ command, logPath: join(folder, "strace.log") });
   try {
     await waitUntil("strace attaches", tracer, attachDeadlineMs, () =>
@@ -72,9 +72,13 @@ export async function delaySyncs(
   };
 }
 
-/** Rows of `strace -c`: % time, seconds, usecs/call, calls, errors where there were any, name. */
-export function parseCalls(table: string): Calls {
-  const calls = new Map<string, number>();
+/**
+ * `strace -C` prints each call, and then rows of % time, seconds, usecs/call, calls, errors where there
+ * were any, and name.
+ */
+export function parseCalls(output: string): Calls {
+  const [trace = "", table = ""] = output.split("% time");
+  const calls = new Map([["RWF_DSYNC", trace.match(/RWF_DSYNC/g)?.length ?? 0]]);
   for (const line of table.split("\n")) {
     const [, , , count, ...rest] = line.trim().split(/\s+/);
     const name = rest.at(-1);
@@ -87,7 +91,7 @@ export function parseCalls(table: string): Calls {
 const receiving = ["recvfrom", "recvmsg", "read", "readv"];
 const sending = ["sendto", "sendmsg", "write", "writev"];
 const writing = ["pwrite64", "pwritev", "pwritev2"];
-const syncing = ["fdatasync", "fsync", "sync_file_range"];
+const syncing = ["fdatasync", "fsync", "sync_file_range", "RWF_DSYNC"];
 
 export interface CallGroups {
   readonly receive: number;
