@@ -84,6 +84,26 @@ test("worker pool: an owner whose task has cost a worker waits, and other owners
   pool.stop();
 }, 60_000);
 
+test("worker pool: a crash of the monitor ends its workers, and the next task starts another", async () => {
+  const memoryLimit = Infinity;
+  const limits = { taskMsMax: 60_000, growthBytesMax: Infinity, memoryLimit, idleMsMax: 60_000 };
+  const pool = new WorkerPool("schema", { limits });
+  const task = { name: "digest", args: [{ schemaType: "AVRO", text: '"int"', dependencies: [] }] };
+  using toMonitor = spyOn(Worker.prototype, "postMessage");
+  using toWorker = spyOn(MonitoredWorker.prototype, "postMessage");
+  await pool.run(task, "a");
+  const monitor = toMonitor.mock.contexts[0] as Worker;
+  const worker = toWorker.mock.contexts[0] as MonitoredWorker;
+  const closed = new Promise((resolve) => worker.addEventListener("close", resolve));
+  // The task stays in progress, and the monitor throws when it reads the request.
+  toWorker.mockImplementationOnce(() => monitor.postMessage(null));
+  expect(await pool.run(task, "a").catch(String)).toContain("null");
+  await closed;
+  expect(await pool.run(task, "b")).toMatchObject({ kind: "ok" });
+  expect(toMonitor.mock.contexts.at(-1)).not.toBe(monitor);
+  pool.stop();
+}, 60_000);
+
 test("worker pool: a terminated worker leaves no descriptor open", async () => {
   const memoryLimit = Infinity;
   const limits = { taskMsMax: 60_000, growthBytesMax: Infinity, memoryLimit, idleMsMax: 60_000 };
