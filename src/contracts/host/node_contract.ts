@@ -118,7 +118,7 @@ export interface LookupQuery {
   readonly value: number;
   readonly from: Offset;
   readonly limit: Offset;
-  /** Is charged for the worker time. The default is the node. */
+  /** The owner that is charged for the worker time, by default the node. */
   readonly owner?: string | undefined;
   /** The lookup fails if it cannot start within this time. */
   readonly timeoutMs?: number;

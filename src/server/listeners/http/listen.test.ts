@@ -20,7 +20,7 @@ test("listen: apps are collected after their servers have stopped", async () => 
   expect(apps.filter((app) => app.deref() !== undefined).length).toBeLessThan(10);
 });
 
-test("listen: a server is not in development mode", async () => {
-  await using server = listen(new Elysia(), { hostname: "127.0.0.1", port: 0 });
+test("listen: a server is not in development mode", () => {
+  using server = listen(new Elysia(), { hostname: "127.0.0.1", port: 0 });
   expect(server.development).toBe(false);
 });
