@@ -185,6 +185,14 @@ test("auth: hashes on the data thread are rare, and count as guesses", async () 
   expect(identify("right", "10.0.0.2")).toBe("User:alice");
 });
 
+test("auth: the cache does not reveal the right password among parallel guesses", async () => {
+  const authenticator = create();
+  expect(await authenticator.checkPassword(alice, "right")).toMatchObject({ kind: "accepted" });
+  const guesses = [...Array.from({ length: 100 }, (_, i) => `wrong${i}`), "right"];
+  const logins = await Promise.all(guesses.map((each) => authenticator.checkPassword(alice, each)));
+  expect(logins.at(-1)?.kind).toBe("throttled");
+});
+
 test("auth: the failure table is bounded", () => {
   const limiter = new FailureLimiter({ burst: 1, perSecond: 1 });
   for (let i = 0; i <= loginFailureKeysMax; i += 1) limiter.add(`${i}`, 0);

@@ -96,6 +96,8 @@ export class Authenticator {
   /** Counts the checks in progress by address. */
   readonly #pending = new AddressBudget(loginsPendingMax);
   readonly #hashes = new HashQueue();
+  /** Counts the named attempts that were not in the cache, by address and user. See `#isGuessing`. */
+  readonly #cacheMisses = new FailureLimiter(loginFailuresPerUser);
   readonly #immediateHashes = new FailureLimiter(immediateHashes);
   /**
    * The credentials that plain passwords are checked against. Kafka's tools change one mechanism at a
@@ -172,7 +174,7 @@ export class Authenticator {
    */
   identifyNow(attempt: LoginAttempt, secret: string): Identity | null {
     const key = this.#keyOf(attempt, secret);
-    if (this.#isThrottled(attempt, attempt.user || key)) return null;
+    if (this.#isThrottled(attempt, attempt.user || key) || this.#isGuessing(attempt)) return null;
     const now = performance.now();
     const user = this.#options.users.get(attempt.user);
     const entry = this.#cache.get(key);
@@ -293,7 +295,15 @@ export class Authenticator {
     if (this.#isThrottled(attempt, subject)) return this.conclude(attempt, throttled);
     const user = this.#options.users.get(attempt.user);
     let entry = this.#cache.get(key);
-    if (entry === undefined || entry.user !== user || entry.until < performance.now()) {
+    const isGuessing = this.#isGuessing(attempt);
+    if (
+      entry === undefined ||
+      entry.user !== user ||
+      entry.until < performance.now() ||
+      (isGuessing && !(entry.login instanceof Promise))
+    ) {
+      if (attempt.user !== "" && !isGuessing)
+        this.#cacheMisses.add(userKey(attempt, subject), performance.now());
       if (!this.#pending.makeRoom(attempt.clientAddress, 1))
         return this.conclude(attempt, overloaded);
       this.#forget(key, entry);
@@ -320,6 +330,15 @@ export class Authenticator {
       this.#forget(key, entry);
     }
     return this.conclude(attempt, login, subject);
+  }
+
+  /**
+   * A guess that waits for its hash or is evicted has not failed. A quick response from the cache would
+   * therefore reveal the right one among any number of them.
+   */
+  #isGuessing(attempt: LoginAttempt): boolean {
+    const key = userKey(attempt, attempt.user);
+    return attempt.user !== "" && this.#cacheMisses.isThrottled(key, performance.now());
   }
 
   /** Closures inside `#check` would keep the secret alive, which a client can pad. */
