@@ -1,4 +1,5 @@
 import { expect, spyOn, test } from "bun:test";
+import { closeSync, openSync } from "node:fs";
 import { createLog, prettyLine } from "./log.ts";
 
 function lines(level: "debug" | "info" | "warn" | "error"): string[] {
@@ -92,3 +93,46 @@ test("server: the final log line waits for earlier audit lines, even after its t
   await log.last("stopped");
   expect(progress.writtenBytes).toBe(auditEnd);
 });
+
+test("server: a log that cannot be written is kept until it can, and does not prevent an exit", () => {
+  const script = `
+    import fs from "node:fs";
+    import { createLog } from "./log.ts";
+    const write = fs.write;
+    const fail = (...args) => setImmediate(args.at(-1), Object.assign(new Error(), { code: "ENOSPC" }));
+    fs.write = fail;
+    const log = createLog("info");
+    log.info("kept", {});
+    while (!log.progress.isFailing) await Bun.sleep(5);
+    fs.write = write;
+    while (log.progress.isFailing) await Bun.sleep(5);
+    fs.write = fail;
+    fs.writeSync = () => { throw new Error("ENOSPC"); };
+    log.info("admin-change", { logger: "audit" });
+    await log.last("stopped");
+    process.exit(0);`;
+  const options = { cwd: import.meta.dir, timeout: 30_000, killSignal: "SIGKILL" };
+  const { exitCode, stderr } = Bun.spawnSync([process.execPath, "-e", script], options);
+  expect([exitCode, stderr.toString()]).toEqual([0, expect.stringContaining('"event":"kept"')]);
+}, 60_000);
+
+test.if(process.platform === "linux")(
+  "server: a banner on a full disk does not end the process",
+  () => {
+    const script = `
+    import { createLog } from "./log.ts";
+    const log = createLog("info");
+    process.stderr.write("banner");
+    await log.last("stopped");
+    console.log("running");
+    process.exit(0);`;
+    const options = { cwd: import.meta.dir, timeout: 30_000, killSignal: "SIGKILL" };
+    const stderr = openSync(import.meta.path, "r");
+    const { stdout, exitCode } = Bun.spawnSync([process.execPath, "-e", script], {
+      ...options,
+      stderr,
+    });
+    expect([exitCode, stdout.toString()]).toEqual([0, "running\n"]);
+  },
+  60_000,
+);

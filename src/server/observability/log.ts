@@ -4,7 +4,6 @@
 // pino's transports are not used, because they start a Worker from a file that a compiled
 // executable lacks.
 
-import { errorMonitor } from "node:events";
 import pino from "pino";
 import { Loggers } from "../../contracts/operations/loggers.ts";
 import { atomicWriteBytes, fitLine } from "./log_size.ts";
@@ -25,6 +24,8 @@ export interface Log {
 interface Progress {
   readonly queuedBytes: number;
   readonly writtenBytes: number;
+  /** The last write failed, and will be retried. */
+  readonly isFailing?: boolean;
 }
 
 export interface NodeLog extends Log {
@@ -37,6 +38,7 @@ export interface NodeLog extends Log {
 
 const flushTimeoutMs = 1000;
 const flushPollMs = 10;
+const writeRetryMs = 1000;
 /** While the destination is stalled, lines beyond this are dropped. */
 const unwrittenBytesMax = 16 * 1024 * 1024;
 /** Audit lines may use more, so that other lines cannot crowd them out. */
@@ -84,20 +86,35 @@ function quote(text: string): string {
 }
 
 function standardError(isShared: boolean): Sink {
+  // The banner and warnings bypass the log. Losing them must not end the node.
+  process.stderr.on("error", () => {});
   if (!process.stderr.isTTY) {
     const stream = pino.destination({
       dest: 2,
       sync: false,
       ...(isShared && { maxWrite: atomicWriteBytes }),
     });
-    const progress = { queuedBytes: 0, writtenBytes: 0 };
+    const progress = { queuedBytes: 0, writtenBytes: 0, isFailing: false };
     const events: NodeJS.EventEmitter = stream;
-    events.on("write", (bytes: number) => (progress.writtenBytes += bytes));
-    events.on("drop", (line: string) => (progress.queuedBytes -= Buffer.byteLength(line)));
-    // pino discards all lines once the reader has closed the pipe, so nothing may wait for them.
-    events.on(errorMonitor, ({ code }: NodeJS.ErrnoException) => {
-      if (code === "EPIPE") progress.writtenBytes = Infinity;
+    let retry: Timer | null = null;
+    events.on("write", (bytes: number) => {
+      progress.writtenBytes += bytes;
+      progress.isFailing = false;
     });
+    events.on("drop", (line: string) => (progress.queuedBytes -= Buffer.byteLength(line)));
+    events.on("error", ({ code }: NodeJS.ErrnoException) => {
+      // pino discards all lines once the reader has closed the pipe, so nothing may wait for them.
+      if (code === "EPIPE") return void (progress.writtenBytes = Infinity);
+      // A full disk stalls the log like a slow reader.
+      progress.isFailing = true;
+      retry ??= setTimeout(() => {
+        retry = null;
+        Object.assign(stream, { maxLength: 0 }).write("");
+      }, writeRetryMs).unref();
+    });
+    // pino calls this at exit, and would retry a failing write forever.
+    const flushSync = stream.flushSync.bind(stream);
+    stream.flushSync = () => (progress.isFailing ? undefined : flushSync());
     return {
       progress,
       write(line) {
@@ -158,7 +175,9 @@ export function createLog(
       writer("info")(event, {});
       await Promise.race([flushed, Bun.sleep(flushTimeoutMs)]);
       // At exit, pino also waits for the reader without a timeout, but drops the write in progress.
-      while ((sink.progress?.writtenBytes ?? 0) < auditEnd) await Bun.sleep(flushPollMs);
+      const { progress } = sink;
+      while (progress !== undefined && progress.writtenBytes < auditEnd && !progress.isFailing)
+        await Bun.sleep(flushPollMs);
     },
     debug: writer("debug"),
     info: writer("info"),
