@@ -116,23 +116,20 @@ test("server: a log that cannot be written is kept until it can, and does not pr
   expect([exitCode, stderr.toString()]).toEqual([0, expect.stringContaining('"event":"kept"')]);
 }, 60_000);
 
-test.if(process.platform === "linux")(
-  "server: a banner on a full disk does not end the process",
-  () => {
-    const script = `
+test("server: a banner that cannot be written does not end the process", () => {
+  const script = `
     import { createLog } from "./log.ts";
     const log = createLog("info");
     process.stderr.write("banner");
     await log.last("stopped");
     console.log("running");
     process.exit(0);`;
-    const options = { cwd: import.meta.dir, timeout: 30_000, killSignal: "SIGKILL" };
-    const stderr = openSync(import.meta.path, "r");
-    const { stdout, exitCode } = Bun.spawnSync([process.execPath, "-e", script], {
-      ...options,
-      stderr,
-    });
-    expect([exitCode, stdout.toString()]).toEqual([0, "running\n"]);
-  },
-  60_000,
-);
+  const options = { cwd: import.meta.dir, timeout: 30_000, killSignal: "SIGKILL" };
+  const stderr = openSync(import.meta.path, "r");
+  const { stdout, exitCode } = Bun.spawnSync([process.execPath, "-e", script], {
+    ...options,
+    stderr,
+  });
+  closeSync(stderr);
+  expect([exitCode, stdout.toString()]).toEqual([0, "running\n"]);
+}, 60_000);
