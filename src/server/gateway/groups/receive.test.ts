@@ -1,7 +1,8 @@
 // A receive on a session whose leader is a stub.
 
-import { expect, mock, test } from "bun:test";
+import { expect, mock, spyOn, test } from "bun:test";
 import { until } from "../../../../test/harness/until.ts";
+import * as arrays from "../../../base/arrays.ts";
 import { Budget } from "../../../base/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
@@ -72,6 +73,26 @@ test("receive: each further range of a batch waits for a time slice, and stays c
   }
   expect((await received)?.page.count).toBe(rangeCount);
   expect([slices.length, responses.used]).toEqual([rangeCount, 0]);
+});
+
+test("receive: the batches between acquired ranges are visited once", async () => {
+  const batches = Array.from({ length: 3500 }, (_, baseOffset) =>
+    buildBatch([{ key: null, value: null, timestamp: 0 }], { baseOffset }),
+  );
+  const acquiredRecords = Array.from({ length: 500 }, (_, i) => ({
+    firstOffset: 7 * i,
+    lastOffset: 7 * i,
+    deliveryCount: 2,
+  }));
+  const records = Buffer.concat(batches);
+  const partitions = [{ partitionIndex: 0, errorCode: 0, records, acquiredRecords }];
+  const session = sessionOf(new Budget(8_000_000), partitions, () => null);
+  const receive = new Receive(session as never, "g", "t");
+  using viewOf = spyOn(arrays, "viewOf");
+  const received = await receive.next(acquiredRecords.length, 0);
+  receive.stop();
+  expect(received?.page.count).toBe(acquiredRecords.length);
+  expect(viewOf.mock.calls.length).toBeWithin(1, 4 * batches.length);
 });
 
 test("receive: a record that exceeds the pool is released, and the one before it is returned", async () => {

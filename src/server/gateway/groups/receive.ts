@@ -293,11 +293,20 @@ export class Receive {
     const counts = new Map<number, number>();
     const unused: [number, number][] = [];
     const batches = [...batchesOf(fetched.records)];
+    // Thousands of batches can lie between the ranges, so all ranges share one pass over them.
+    const ends = batches.map((batch) => batchEndOffset(viewOf(batch), 0));
+    const indexOf = (at: number, from: number): number => {
+      let index = from;
+      while (index < ends.length && elementAt(ends, index) <= at) index += 1;
+      return index;
+    };
+    let index = 0;
     for (const { firstOffset, lastOffset, deliveryCount } of acquiredRecords) {
+      index = indexOf(firstOffset, index);
       const { found, end, failedEnd } = await this.#decode(
         page,
         partition,
-        batches,
+        batches.slice(index, indexOf(lastOffset, index) + 1),
         firstOffset,
         lastOffset + 1,
       );
