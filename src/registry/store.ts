@@ -52,7 +52,7 @@ export interface Writer<T> {
   readonly owner: string;
   /** Throws if the client may no longer make the change. Called before each plan and append. */
   authorize(): void;
-  /** Called if the change has committed, or if it has failed or is pending and may still commit. */
+  /** Called if the change has committed, and for each append that has failed but may still commit. */
   record(result: T, isCommitted: boolean): void;
   /** The node calls these when it stops, because it does not wait for the writes to end. */
   readonly pendingAudits?: Set<() => void>;
@@ -233,12 +233,10 @@ export class RegistryStore {
       // If this fails, the priority expires.
       if (hasAppendedNoop) void Promise.allSettled([this.#releasePriority(startMs)]);
     };
-    /** The plan of an append that may have committed, or may still commit. */
-    let uncertain: Plan<T> | null = null;
+    let hasUnknownOutcome = false;
     let appending: Plan<T> | null = null;
     const recordInDoubt = (): void => {
-      const pending = appending ?? uncertain;
-      if (pending !== null) writer.record(pending.result, false);
+      if (appending !== null) writer.record(appending.result, false);
     };
     writer.pendingAudits?.add(recordInDoubt);
     try {
@@ -258,7 +256,7 @@ export class RegistryStore {
           continue;
         }
         const { changes, result } = planned;
-        if (changes.length === 0 && uncertain === null) return result;
+        if (changes.length === 0 && !hasUnknownOutcome) return result;
         let outcome: Outcome = "committed";
         if (changes.length > 0) {
           if (this.#priorityStartMs < startMs) {
@@ -276,20 +274,20 @@ export class RegistryStore {
           cost.replacedBytes = this.#holdings.admit(writer.owner, changes);
           appending = planned;
           outcome = await log.append(records, end).catch((error: unknown) => {
-            appending = null;
-            // The leader may have lost its role or its quorum after the append.
-            if (!(error instanceof RegistryError)) uncertain = planned;
+            // After any other error, the leader may have appended before it lost its role or quorum.
+            if (error instanceof RegistryError) appending = null;
             throw error;
           });
+          // The next plan can have another result, which would not account for this append.
+          if (outcome === "unknown") recordInDoubt();
           appending = null;
         }
         if (outcome === "committed") {
-          uncertain = null;
           this.counts.writes += 1;
           writer.record(result, true);
           return result;
         }
-        if (outcome === "unknown") uncertain = planned;
+        hasUnknownOutcome ||= outcome === "unknown";
         if (outcome === "unknown" && !isIdempotent) break;
         this.counts.conflicts += 1;
         conflictCount += 1;

@@ -350,10 +350,28 @@ test.each([false, true])(
     await registry.register(request, writer);
     expect(audit).toMatchObject([
       { stored: { version: 1 }, replacedVersions: [] },
-      { stored: { version: 2 }, replacedVersions: [1] },
+      ...Array(losesResponses ? 2 : 1).fill({ stored: { version: 2 }, replacedVersions: [1] }),
     ]);
   },
 );
+
+test("registry: an append with an unknown outcome is recorded although the next plan differs", async () => {
+  const log = Object.assign(new MemoryLog(), { losesResponses: true });
+  const [a, b] = [new SchemaRegistry(log, run), new SchemaRegistry(log, run)];
+  const request = requestOf("s", source("AVRO", '"int"'));
+  await a.register(request);
+  await a.deleteSubject("s", false);
+  // Between the two plans, another node deletes the new version.
+  using _ = spyOn(Bun, "sleep").mockImplementationOnce(async () => {
+    await b.deleteSubject("s", false);
+  });
+  const audit: unknown[] = [];
+  await a.register(request, { ...writerOf("eve"), record: (...line) => void audit.push(line) });
+  expect(audit).toMatchObject([
+    [{ stored: { version: 2 }, replacedVersions: [1] }, false],
+    [{ stored: { version: 3 }, replacedVersions: [2] }, true],
+  ]);
+});
 
 test("registry: an owner's schemas and settings stop at its share, and stored ones always load", async () => {
   const [log, memory] = [new MemoryLog(), new Budget(100_000)];
