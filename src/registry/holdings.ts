@@ -45,7 +45,7 @@ export class Holdings {
   readonly #entries = new NameMap<string, { readonly owner: string; readonly bytes: number }>();
   /** The entries of this node's last append. */
   #appended = { owner: nodeOwner, keys: new NameSet<string>() };
-  /** The tombstones that this node has appended. They take no memory, but every load reads them. */
+  /** The tombstones of this node's clients. They take no memory, but every load reads them. */
   #tombstones: Budget;
   #tombstonesSinceMs = performance.now();
 
@@ -67,11 +67,14 @@ export class Holdings {
    */
   admit(owner: string, changes: readonly Change[]): number {
     const entries = changes.flatMap((change) => entryOf(change) ?? []);
-    const replaced = entries.reduce(
-      (sum, { key }) => sum + (this.#entries.get(key)?.bytes ?? 0),
-      0,
-    );
-    const growth = entries.reduce((sum, { bytes }) => sum + bytes, -replaced);
+    let [replaced, growth] = [0, 0];
+    for (const { key, bytes } of entries) {
+      const previous = this.#entries.get(key);
+      replaced += previous?.bytes ?? 0;
+      // Deleting another owner's entry makes no room. A client could otherwise add versions through
+      // node A and replace them through node B without end, because that frees its share on A.
+      if (bytes > 0 || previous?.owner === owner) growth += bytes - (previous?.bytes ?? 0);
+    }
     if (growth > 0 && !canAddState(this.#budget, owner, growth))
       throw new RegistryError(
         RegistryCode.notPermitted,
@@ -96,8 +99,10 @@ export class Holdings {
     const owner = previous?.owner ?? writer;
     this.#budget.charge(owner, bytes - (previous?.bytes ?? 0));
     this.releasedBytes += previous?.bytes ?? 0;
-    if (bytes === 0 && writer !== nodeOwner)
-      this.#tombstones.charge(writer, tombstoneBytes + Buffer.byteLength(key));
+    // The node through which a client adds entries must also count those that it deletes elsewhere.
+    const deleter = writer === nodeOwner ? owner : writer;
+    if (bytes === 0 && deleter !== nodeOwner)
+      this.#tombstones.charge(deleter, tombstoneBytes + Buffer.byteLength(key));
     if (bytes === 0) this.#entries.delete(key);
     else this.#entries.set(key, { owner, bytes });
   }

@@ -396,6 +396,36 @@ test("registry: an owner's schemas and settings stop at its share, and stored on
   await add("eve", 4);
 });
 
+test("registry: an owner cannot exceed its share by replacing its versions through another node", async () => {
+  const [log, memory] = [new MemoryLog(), new Budget(200_000)];
+  const a = new SchemaRegistry(new RegistryStore(log, new Budget(memory.capacity)), run);
+  const b = new SchemaRegistry(new RegistryStore(log, memory), run);
+  const move = async () => {
+    for (let i = 0; i < 120; i += 1) {
+      const request = requestOf(`s${i}`, source("AVRO", '"int"'));
+      await a.register(request, writerOf("eve"));
+      await a.deleteSubject(request.subject, false, writerOf("eve"));
+      await b.register(request, writerOf("eve"));
+    }
+  };
+  using _ = spyOn(Bun, "sleep").mockResolvedValue();
+  expect(await move().catch(String)).toContain("eve has used its share");
+  expect(memory.used).toBeLessThan(memory.capacity);
+});
+
+test("registry: tombstones count against an owner that deletes through another node", async () => {
+  const log = new MemoryLog();
+  const a = new SchemaRegistry(new RegistryStore(log, new Budget(4000)), run);
+  const b = new SchemaRegistry(log, run);
+  const churn = async () => {
+    for (let i = 0; i < 100; i += 1) {
+      await a.setMode(`s${i}`, "READONLY", false, writerOf("eve"));
+      await b.setMode(`s${i}`, null, false, writerOf("eve"));
+    }
+  };
+  expect(await churn().catch(String)).toContain("eve has deleted too many");
+});
+
 test("registry: an owner that keeps deleting cannot add until its tombstones expire", async () => {
   const log = new MemoryLog();
   const registry = new SchemaRegistry(new RegistryStore(log, new Budget(4000)), run);
