@@ -95,7 +95,7 @@ test("list offsets: other replicas drop a lookup once the leader has stopped wai
   produceBatch(leader, new Uint8Array(buildBatch([record("a", 1000)])));
   const lookups = [...cluster.nodes.values()].map((node) => spyOn(node, "lookup"));
   expect(listOffset(leader, 500)).toMatchObject({ errorCode: 0, offset: 0 });
-  const timeouts = lookups.map(({ mock }) => mock.calls[0]?.at(-1));
+  const timeouts = lookups.map(({ mock }) => mock.calls[0]?.[1].timeoutMs);
   expect(timeouts).toEqual(
     [...cluster.nodes.values()].map((node) => (node === leader ? Infinity : lookupWaitMsMax)),
   );

@@ -139,7 +139,7 @@ test("share limits: by_duration lookups take their owner's window", () => {
   new Worker(cluster, "a").startFetch({ topics: topicsWith() });
   sendAs("User:other");
   new Worker(cluster, "b").startFetch();
-  const owners = lookup.mock.calls.map((args): unknown => args.at(-2));
+  const owners = lookup.mock.calls.map(([, { owner }]) => owner);
   expect(owners).toEqual([...Array(lookupsPerOwnerMax).fill("User:flood"), "User:other"]);
   node.releaseReads();
   const loaded = [...node.node.broker.shares.loaded.all()];

@@ -52,7 +52,7 @@ test("lookups: a flood waits on the leader, and a disconnect drops it", () => {
   const node = withTopic();
   produceBatch(node, batchOf(["a"]));
   const lookup = spyOn(node, "lookup");
-  const ownersOnDisk = () => lookup.mock.calls.map((args): unknown => args.at(-2));
+  const ownersOnDisk = () => lookup.mock.calls.map(([, { owner }]) => owner);
   node.heldReads = [];
   for (let i = 0; i < 1000; i += 1) sendAs(node, "flood", "ListOffsets", byTime, 1);
   const kept = sendAs(node, "flood", "ListOffsets", byTime, 2);
