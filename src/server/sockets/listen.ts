@@ -99,6 +99,7 @@ function listenWithMutualTls<Data>(
     socket.terminate();
   };
   const open = (accepted: RawSocket<Data>): void => {
+    time.endRead();
     countAccept(accepted.listener);
     // A connection that was reset in the backlog has no address.
     if (!accepted.remoteAddress) return accepted.terminate();
@@ -119,19 +120,22 @@ function listenWithMutualTls<Data>(
     const [tap, socket] = accepted.upgradeTLS<Data>(upgrade);
     const raw = tap as RawSocket<Data>; // proof: it keeps the listener's handlers
     const claim = memory.claim(address, () => reject(socket, "TLS handshake memory exhausted"));
-    raw.data = { socket, verification: { address, time: null }, claim, bytes: 0, helloBytes: 0 };
+    raw.data = { socket, verification: { address, charge: null }, claim, bytes: 0, helloBytes: 0 };
   };
   const data = ({ data: handshake }: RawSocket<Data>, chunk: Uint8Array): void => {
+    time.endRead();
     if (!handshake) return freeBuffer(chunk);
     const { socket, verification } = handshake;
     if (handshake.bytes === 0 && chunk.length >= recordHeaderBytes)
       handshake.helloBytes = recordHeaderBytes + viewOf(chunk).getUint16(recordHeaderBytes - 2);
     const wasWithinLimit = handshake.bytes <= tlsHandshakeBytesMax;
     handshake.bytes += chunk.length;
+    const isWithinLimit = handshake.bytes <= tlsHandshakeBytesMax;
+    // This can evict another handshake, whose failure would end the read before it has begun.
+    if (isWithinLimit) handshake.claim.resize(memoryOfHandshake(handshake.bytes));
     if (!time.tryStartRead(verification, handshake.bytes - handshake.helloBytes))
       return reject(socket, "too many untrusted TLS certificates");
-    if (handshake.bytes <= tlsHandshakeBytesMax)
-      return handshake.claim.resize(memoryOfHandshake(handshake.bytes));
+    if (isWithinLimit) return;
     // `LargeReads` bounds the number of these, so they need no further charge.
     if (wasWithinLimit && largeReads?.tryStart(verification.address, performance.now())) return;
     reject(socket, "TLS handshake too large");

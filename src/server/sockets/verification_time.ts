@@ -5,8 +5,10 @@
 import { AddressBudget } from "../../base/address_budget.ts";
 import type { Claim } from "../../base/budget.ts";
 
-/** An address that has been charged this much within `chargeMs` cannot continue its handshakes. */
+/** An address that has been charged this much within `chargeMs` cannot continue other handshakes. */
 const addressMsMax = 100;
+/** The same for a handshake that has been charged, without its own time. Only its end can refund that. */
+const chargedMsMax = 2 * addressMsMax;
 const chargeMs = 10_000;
 /** An ordinary rejection, such as that of an expired certificate, takes less. */
 const freeMs = 5;
@@ -16,51 +18,57 @@ const msPerByteMax = 0.02;
 export interface Verification {
   readonly address: string;
   /** Of CPU time, in ms. Null until the first charge. */
-  time: Claim | null;
+  charge: { readonly time: Claim; readonly expiry: Timer } | null;
 }
 
 interface Read {
+  readonly spent: AddressBudget;
   readonly verification: Verification;
   readonly msMax: number;
   readonly startedAt: number;
   readonly usage: NodeJS.CpuUsage;
 }
 
+/** The last read of any listener of this thread, until it has been charged. */
+let read: Read | null = null;
+
 export class VerificationTime {
   readonly #spent = new AddressBudget(Number.MAX_SAFE_INTEGER);
-  #read: Read | null = null;
 
   /**
-   * Call before BoringSSL gets a read, with the bytes that have followed the ClientHello so far.
+   * Call just before BoringSSL gets a read, with the bytes that have followed the ClientHello so far.
    * Returns false if the address has used up its time.
    */
   tryStartRead(verification: Verification, bytes: number): boolean {
     this.endRead();
     const spent = this.#spent;
-    if (spent.heldBy(spent.ownerOf(verification.address)) >= addressMsMax) return false;
+    const ownMs = verification.charge?.time.amount ?? 0;
+    const otherMs = spent.heldBy(spent.ownerOf(verification.address)) - ownMs;
+    if (otherMs >= (ownMs > 0 ? chargedMsMax : addressMsMax)) return false;
     const msMax = bytes * msPerByteMax;
     if (msMax <= freeMs) return true;
     const [startedAt, usage] = [performance.now(), process.threadCpuUsage()];
-    this.#read = { verification, msMax, startedAt, usage };
+    read = { spent, verification, msMax, startedAt, usage };
     // No event follows a read that leaves the handshake unfinished. Its time can therefore include
     // other work of this turn, which `msMax` bounds and `refund` takes back.
     setImmediate(() => this.endRead());
     return true;
   }
 
-  /** Charges the last read, unless that has been done. */
+  /** Charges the last read, unless that has been done. Call before other work, so that it is left out. */
   endRead(): void {
-    if (this.#read === null) return;
-    const { verification, msMax, startedAt, usage } = this.#read;
-    this.#read = null;
+    if (read === null) return;
+    const { spent, verification, msMax, startedAt, usage } = read;
+    read = null;
     const { user, system } = process.threadCpuUsage(usage);
     const ms = Math.floor(Math.min(msMax, performance.now() - startedAt, (user + system) / 1000));
     if (ms <= freeMs) return;
-    if (verification.time === null) {
-      verification.time = this.#spent.claim(verification.address, () => {});
-      setTimeout(release, chargeMs, verification).unref();
-    }
-    verification.time.resize(verification.time.amount + ms);
+    const { time, expiry } = (verification.charge ??= {
+      time: spent.claim(verification.address, () => {}),
+      expiry: setTimeout(release, chargeMs, verification).unref(),
+    });
+    time.resize(time.amount + ms);
+    expiry.refresh();
   }
 
   /** Call once the client's certificate is trusted. */
@@ -71,6 +79,6 @@ export class VerificationTime {
 }
 
 function release(verification: Verification): void {
-  verification.time?.resize(0);
-  verification.time = null;
+  verification.charge?.time.resize(0);
+  verification.charge = null;
 }
