@@ -369,11 +369,7 @@ class Node {
     });
     this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),
-      () =>
-        this.#isScanning ||
-        host.node.broker.partitions.hasBacklog ||
-        host.node.broker.clusterHealth.isBusy ||
-        host.node.broker.rebalancer.isBusy,
+      () => this.#isScanning || host.node.broker.isBusy,
     );
     host.checkMemory = () => {
       // Thousands of connections and HTTP requests can arrive in one turn without stepping the core.

@@ -218,11 +218,13 @@ test.each(["ticks", "a disconnect"])(
       const request = syncRequest(memberId, generationId, [{ memberId, assignment }], { groupId });
       roundTrip(node, "SyncGroup", 5, request);
     }
+    node.cluster.tick(200, 10);
+    expect(node.node.broker.isBusy).toBe(false);
     const request = { groups, includeAuthorizedOperations: false };
     const call = sendAs(node, "mallory", "DescribeGroups", 3, request);
     const codes = () =>
       node.responseTo<DescribeGroupsResponse>(call)?.groups.map(({ errorCode }) => errorCode);
-    expect(codes()).toBeUndefined();
+    expect([codes(), node.node.broker.isBusy]).toEqual([undefined, true]);
     if (end === "ticks") node.cluster.tick(200, 10);
     else node.step({ kind: "closed", connection: call.connection });
     const last = end === "ticks" ? ErrorCode.NONE : ErrorCode.COORDINATOR_LOAD_IN_PROGRESS;

@@ -205,6 +205,17 @@ export class Broker implements Environment, PartitionListener {
     }
   }
 
+  /** Whether work is waiting for ticks, which an idle node would slow down. */
+  get isBusy(): boolean {
+    return (
+      this.partitions.hasBacklog ||
+      this.clusterHealth.isBusy ||
+      this.rebalancer.isBusy ||
+      this.groups.background.isBusy ||
+      this.transactions.background.isBusy
+    );
+  }
+
   end(): void {
     this.partitions.flush();
     // Delivering a message to this node can queue further ones.

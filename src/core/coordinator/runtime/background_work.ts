@@ -84,6 +84,11 @@ export class BackgroundWork {
     this.#requestWeights = new Budget(requestWeightsMax, isPrivileged);
   }
 
+  /** Whether jobs are waiting for ticks. */
+  get isBusy(): boolean {
+    return this.#queues.size > 0;
+  }
+
   ofShard(slot: Slot): ShardWork {
     return {
       start: (owner, job) => {
