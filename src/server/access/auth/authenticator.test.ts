@@ -193,6 +193,18 @@ test("auth: the cache does not reveal the right password among parallel guesses"
   expect(logins.at(-1)?.kind).toBe("throttled");
 });
 
+test("auth: guesses that only identify a connection do not reveal the right password", async () => {
+  spyOn(performance, "now").mockReturnValue(0);
+  const authenticator = create();
+  const basic = { ...alice, mechanism: "Basic" };
+  await authenticator.checkPassword({ ...basic, clientAddress: "10.0.0.2" }, "right");
+  // Many clients with one outdated password make one guess.
+  for (let i = 0; i < 100; i += 1) authenticator.identifyNow(basic, "outdated");
+  expect(authenticator.identifyNow(basic, "right")).not.toBeNull();
+  for (let i = 0; i < 100; i += 1) authenticator.identifyNow(basic, `wrong${i}`);
+  expect(authenticator.identifyNow(basic, "right")).toBeNull();
+});
+
 test("auth: the failure table is bounded", () => {
   const limiter = new FailureLimiter({ burst: 1, perSecond: 1 });
   for (let i = 0; i <= loginFailureKeysMax; i += 1) limiter.add(`${i}`, 0);

@@ -98,6 +98,8 @@ export class Authenticator {
   readonly #hashes = new HashQueue();
   /** Counts the named attempts that were not in the cache, by address and user. See `#isGuessing`. */
   readonly #cacheMisses = new FailureLimiter(loginFailuresPerUser);
+  /** The credentials that were counted there in the last second. A repetition is not another guess. */
+  readonly #missedKeys = new FailureLimiter({ burst: 1, perSecond: 1 });
   readonly #immediateHashes = new FailureLimiter(immediateHashes);
   /**
    * The credentials that plain passwords are checked against. Kafka's tools change one mechanism at a
@@ -181,6 +183,7 @@ export class Authenticator {
     const cached = entry?.user === user && now <= (entry?.until ?? 0) ? entry?.login : undefined;
     if (cached !== undefined && !(cached instanceof Promise))
       return cached.kind === "accepted" && cached.identity.isValid() ? cached.identity : null;
+    if (cached === undefined) this.#countMiss(attempt, key);
     if (attempt.mechanism !== "Basic" || this.#immediateHashes.isThrottled("", now)) return null;
     this.#immediateHashes.add("", now);
     const mechanism = this.#mechanismOf(attempt.user);
@@ -302,8 +305,7 @@ export class Authenticator {
       entry.until < performance.now() ||
       (isGuessing && !(entry.login instanceof Promise))
     ) {
-      if (attempt.user !== "" && !isGuessing)
-        this.#cacheMisses.add(userKey(attempt, subject), performance.now());
+      if (!isGuessing) this.#countMiss(attempt, key);
       if (!this.#pending.makeRoom(attempt.clientAddress, 1))
         return this.conclude(attempt, overloaded);
       this.#forget(key, entry);
@@ -339,6 +341,13 @@ export class Authenticator {
   #isGuessing(attempt: LoginAttempt): boolean {
     const key = userKey(attempt, attempt.user);
     return attempt.user !== "" && this.#cacheMisses.isThrottled(key, performance.now());
+  }
+
+  #countMiss(attempt: LoginAttempt, key: string): void {
+    const now = performance.now();
+    if (attempt.user === "" || this.#missedKeys.isThrottled(key, now)) return;
+    this.#missedKeys.add(key, now);
+    this.#cacheMisses.add(userKey(attempt, attempt.user), now);
   }
 
   /** Closures inside `#check` would keep the secret alive, which a client can pad. */
