@@ -133,3 +133,18 @@ test("server: a banner that cannot be written does not end the process", () => {
   closeSync(stderr);
   expect([exitCode, stdout.toString()]).toEqual([0, "running\n"]);
 }, 60_000);
+
+test("server: an immediate exit writes the queued lines, or gives up if it cannot", () => {
+  const script = `
+    import { createLog } from "./log.ts";
+    const log = createLog("info");
+    for (const event of ["first", "second"]) log.info(event, {});
+    process.exit(7);`;
+  const command = [process.execPath, "-e", script];
+  const options = { cwd: import.meta.dir, timeout: 30_000, killSignal: "SIGKILL" };
+  expect(Bun.spawnSync(command, options).stderr.toString()).toContain('"event":"second"');
+  const stderr = openSync(import.meta.path, "r");
+  const { exitCode } = Bun.spawnSync(command, { ...options, stderr });
+  closeSync(stderr);
+  expect(exitCode).toBe(7);
+}, 90_000);

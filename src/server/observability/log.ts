@@ -4,6 +4,7 @@
 // pino's transports are not used, because they start a Worker from a file that a compiled
 // executable lacks.
 
+import { writeSync } from "node:fs";
 import pino from "pino";
 import { Loggers } from "../../contracts/operations/loggers.ts";
 import { atomicWriteBytes, fitLine } from "./log_size.ts";
@@ -85,6 +86,20 @@ function quote(text: string): string {
   );
 }
 
+/** Waits for a slow reader, and gives up at any other error. */
+function writeAtExit(texts: readonly string[]): void {
+  for (const text of texts) {
+    for (let rest = Buffer.from(text); rest.length > 0; ) {
+      try {
+        rest = rest.subarray(writeSync(2, rest));
+      } catch (error) {
+        if (!(error instanceof Error && "code" in error && error.code === "EAGAIN")) return;
+        Bun.sleepSync(flushPollMs);
+      }
+    }
+  }
+}
+
 function standardError(isShared: boolean): Sink {
   // The banner and warnings bypass the log. Losing them must not end the node.
   process.stderr.on("error", () => {});
@@ -112,9 +127,11 @@ function standardError(isShared: boolean): Sink {
         Object.assign(stream, { maxLength: 0 }).write("");
       }, writeRetryMs).unref();
     });
-    // pino calls this at exit, and would retry a failing write forever.
-    const flushSync = stream.flushSync.bind(stream);
-    stream.flushSync = () => (progress.isFailing ? undefined : flushSync());
+    // pino calls this at exit. Its own version would retry a failing write forever.
+    stream.flushSync = () => {
+      const queued: readonly string[] = Reflect.get(stream, "_bufs");
+      if (!progress.isFailing) writeAtExit(queued);
+    };
     return {
       progress,
       write(line) {
