@@ -129,8 +129,8 @@ function standardError(isShared: boolean): Sink {
     });
     // pino calls this at exit. Its own version would retry a failing write forever.
     stream.flushSync = () => {
-      const queued: readonly string[] = Reflect.get(stream, "_bufs");
-      if (!progress.isFailing) writeAtExit(queued);
+      const queued: unknown = Reflect.get(stream, "_bufs");
+      if (!progress.isFailing && Array.isArray(queued)) writeAtExit(queued.map(String));
     };
     return {
       progress,
