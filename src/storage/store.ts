@@ -321,16 +321,16 @@ export class Store {
     this.#check(status, "failed to revoke the stream's rules");
   }
 
-  /**
-   * Returns false if there is no space to log the deletion. The caller retries. On a full disk, a
-   * trim needs no space, so it frees the stream's batches meanwhile and marks the stream as deleted.
-   */
+  /** Returns false if there is no space to log the deletion. The caller retries. */
   deleteStream(stream: number): boolean {
     const status = this.#library.pyralog_stream_delete(this.handle, u32(stream));
     this.#assertWriteStatus(status);
-    if (status === Status.disk_full && !this.streamEntry(stream).isDeleted)
-      this.trim(stream, deletedLogStart);
     return status === Status.ok;
+  }
+
+  /** Frees the stream's batches by a trim, which needs no space. `openStream` finishes the deletion. */
+  markDeleted(stream: number): void {
+    if (!this.streamEntry(stream).isDeleted) this.trim(stream, deletedLogStart);
   }
 
   /**

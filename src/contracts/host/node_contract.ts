@@ -347,9 +347,10 @@ export interface DiskEffects {
   remove(slot: Slot): void;
   /**
    * Checks a bounded number of stored partitions and deletes those for which `owns` is false. This
-   * finishes deletions that a full disk or a crash interrupted.
+   * finishes deletions that a full disk or a crash interrupted. With `canMark`, a deletion that still
+   * cannot be logged frees its batches and marks the replica as deleted.
    */
-  sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
+  sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean, canMark: boolean): void;
   segmentUsage(): SegmentUsage;
   /** Changes when the disk completes the oldest part of any read that it works on. */
   readProgress(): number;

@@ -82,6 +82,7 @@ export {
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   boundedMetadataLevel,
+  deletionMarkLevel,
   diskMonitorLevel,
   isolationLevel,
   replacementLevel,

@@ -42,7 +42,7 @@ import {
 } from "../../base/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime, stampBatch } from "../../wire/batch.ts";
-import { type MetadataChange, partitionLimitOf } from "../metadata/metadata.ts";
+import { deletionMarkLevel, type MetadataChange, partitionLimitOf } from "../metadata/metadata.ts";
 import {
   type Leader,
   type AppendWaiter,
@@ -578,7 +578,7 @@ export class Partitions {
     this.isr.tick();
     this.unclean.tick(this.#replicator);
     this.#configureThrottles();
-    effects.disk.sweep(this.#isAssigned);
+    effects.disk.sweep(this.#isAssigned, image.featureLevel >= deletionMarkLevel);
   }
 
   /** A read that fails locally goes on to the other replicas. */

@@ -48,6 +48,8 @@ export const sendWindowLevel = 3;
 export const splitCommandLevel = 3;
 /** From this level, a record of `__transaction_state` has a header with a hash of its owner. */
 export const transactionOwnerLevel = 3;
+/** From this level, a deletion that a full disk cannot log leaves a mark, which 0.2.0 would take for a trim. */
+export const deletionMarkLevel = 3;
 
 export function planFeatures(
   image: MetadataView,

@@ -333,7 +333,7 @@ export class Disk {
     this.#needsSweep = true;
   }
 
-  sweep(isOwned: (topic: TopicId, partition: PartitionIndex) => boolean): void {
+  sweep(isOwned: (topic: TopicId, partition: PartitionIndex) => boolean, canMark: boolean): void {
     if (this.#sweepFrom === 0) {
       if (!this.#needsSweep) return;
       this.#needsSweep = false;
@@ -341,8 +341,10 @@ export class Disk {
     }
     const page = this.#store.listStreams(this.#sweepFrom);
     for (const { stream, topic, partition } of page.streams) {
-      // A deletion that a full disk rejects still frees space, so the later streams must not wait.
-      if (!isOwned(topic, partition) && !this.#store.deleteStream(stream)) this.#needsSweep = true;
+      if (isOwned(topic, partition) || this.#store.deleteStream(stream)) continue;
+      this.#needsSweep = true;
+      // A mark frees space, so the later streams must not wait for this one.
+      if (canMark) this.#store.markDeleted(stream);
     }
     this.#sweepFrom = page.next;
   }
