@@ -1,12 +1,13 @@
 // A consumer with manually assigned partitions and no group. It keeps one fetch in flight per
 // leader and buffers a bounded amount of data for the caller. `#advance` starts fetches and runs
-// after every state change.
+// after every state change. Batches stay compressed until the caller takes them, because a small
+// response can decompress to gigabytes.
 //
 // A partition whose copyset varies along the log is read directly from the replicas, over separate
 // connections (lanes). Its fetches move from node to node and would otherwise queue behind the long
 // polls of other partitions.
 
-import { elementAt, viewOf } from "../base/arrays.ts";
+import { viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { Attribute } from "../contracts/log/batch_summary.ts";
 import { leaderEpoch, noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
@@ -22,6 +23,7 @@ import {
   batchLeaderEpoch,
   batchMagic,
   batchMagicOf,
+  batchRecordsCount,
 } from "../wire/batch.ts";
 import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
@@ -96,6 +98,17 @@ export interface ConsumedBatch {
   readonly bytes: number;
 }
 
+/** A checked batch that has not been decompressed. */
+export interface FetchedBatch {
+  readonly topic: string;
+  readonly partition: number;
+  readonly batch: Uint8Array;
+  /** The offsets of the batch that are to be read: [from, to). */
+  readonly from: number;
+  readonly to: number;
+  readonly highWatermark: number;
+}
+
 export interface Position {
   readonly topic: string;
   readonly partition: number;
@@ -144,8 +157,10 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   readonly #copysets: Copysets;
   readonly #fetching = new Set<string>();
   /** The first batch stays here while the caller processes it. */
-  readonly #buffer: ConsumedBatch[] = [];
+  #buffer: FetchedBatch[] = [];
   #bufferedBytes = 0;
+  /** The records of the first batch, while the caller processes them. */
+  #records: readonly ConsumedRecord[] = [];
   /** The caller has processed the records of the first batch that are below this offset. */
   #processedTo = 0;
   /** Fetching is paused because the buffer is full. */
@@ -155,8 +170,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #failure: Error | null = null;
   /** The error of the first partition that was given up. */
   #skipped: Error | null = null;
-  /** The partitions, as `topic/partition`, that `untilEnd` could not read to their end. */
-  readonly incomplete: string[] = [];
+  readonly #incomplete = new Set<string>();
   #timer: Timer | null = null;
   #closed = false;
 
@@ -186,6 +200,11 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     return this.#started;
   }
 
+  /** The partitions, as `topic/partition`, that `untilEnd` could not read to their end. */
+  get incomplete(): readonly string[] {
+    return [...this.#incomplete];
+  }
+
   /** The position of every assigned partition. */
   get positions(): readonly Position[] {
     return [...this.#partitions.values()].map(({ topic, partition, position, highWatermark }) => ({
@@ -204,7 +223,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   get processed(): readonly PartitionOffset[] {
     const buffered = new Map<string, number>();
     for (const [i, batch] of this.#buffer.entries()) {
-      const offset = Math.max(elementAt(batch.records, 0).offset, i === 0 ? this.#processedTo : 0);
+      const offset = Math.max(batch.from, i === 0 ? this.#processedTo : 0);
       if (!buffered.has(keyOf(batch))) buffered.set(keyOf(batch), offset);
     }
     return [...this.#partitions].map(([key, { topic, partition, position }]) => ({
@@ -216,7 +235,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
 
   /** Counts the current batch as processed up to and including the record at `offset`. */
   markProcessed(offset: number): void {
-    if (!this.#buffer[0]?.records.some((record) => record.offset === offset))
+    if (!this.#records.some((record) => record.offset === offset))
       throw new UsageError(`offset ${offset} is not in the current batch`);
     this.#processedTo = offset + 1;
   }
@@ -233,12 +252,41 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
    * @throws KafkaError on a non-retriable error, UnreachableError when `retryMs` expires.
    */
   async *[Symbol.asyncIterator](): AsyncGenerator<ConsumedBatch, void, undefined> {
+    for await (const fetched of this.fetchedBatches()) {
+      const { topic, partition, highWatermark, batch } = fetched;
+      const records = this.#decode(fetched);
+      this.#records = records;
+      if (records.length > 0)
+        yield { topic, partition, records, highWatermark, bytes: batch.length };
+      this.#records = [];
+    }
+  }
+
+  /** If the batch is corrupt, its partition ends there, although later batches have been fetched. */
+  #decode(fetched: FetchedBatch): readonly ConsumedRecord[] {
+    try {
+      return recordsOf(fetched);
+    } catch (error) {
+      const key = keyOf(fetched);
+      const state = this.#partitions.get(key);
+      if (state === undefined) throw error;
+      state.position = fetched.from;
+      this.#giveUp([state], error);
+      const later = this.#buffer.filter((each) => each !== fetched && keyOf(each) === key);
+      for (const { batch } of later) this.#bufferedBytes -= batch.length;
+      this.#buffer = this.#buffer.filter((each) => each === fetched || keyOf(each) !== key);
+      return [];
+    }
+  }
+
+  /** Like the iteration of the consumer, but leaves decompression to the caller (`recordsOf`). */
+  async *fetchedBatches(): AsyncGenerator<FetchedBatch, void, undefined> {
     try {
       await this.start();
       for (;;) {
         const batch = this.#buffer[0];
         if (batch !== undefined) {
-          this.#bufferedBytes -= batch.bytes;
+          this.#bufferedBytes -= batch.batch.length;
           if (this.#stalled && this.#bufferedBytes < this.#options.fetchBytes / 2) this.#advance();
           yield batch;
           this.#buffer.shift();
@@ -299,7 +347,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     states.forEach(({ topic, partition, from }, index) => {
       const [start, end] = [starts[index]?.offset, ends[index]?.offset];
       if (start === undefined || end === undefined)
-        return void this.incomplete.push(keyOf({ topic, partition }));
+        return void this.#incomplete.add(keyOf({ topic, partition }));
       const key = keyOf({ topic, partition });
       const timeOffset = byTime.get(key) ?? -1;
       this.#partitions.set(key, {
@@ -509,7 +557,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       if (size < batchHeaderBytes || at + size > bytes.length) break;
       const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
       if (filter.accept(view, at) && next > state.position)
-        this.#bufferBatch(state, view, bytes, at, size);
+        this.#bufferBatch(state, bytes.subarray(at, at + size), next);
       state.position = Math.max(state.position, Math.min(next, state.end ?? next));
       epoch = batchLeaderEpoch(view, at);
       at += size;
@@ -520,28 +568,15 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     return epoch;
   }
 
-  #bufferBatch(
-    state: PartitionState,
-    view: DataView,
-    bytes: Uint8Array,
-    at: number,
-    size: number,
-  ): void {
-    const location = `${keyOf(state)} at offset ${batchBaseOffset(view, at)}`;
-    checkBatch(location, bytes.subarray(at, at + size));
-    const all = decodeBatch(location, bytes.subarray(at, at + size));
-    const { position, end } = state;
-    const outside = (offset: number): boolean =>
-      offset < position || (end !== null && offset >= end);
-    const first = all[0];
-    const last = all.at(-1);
-    if (first === undefined || last === undefined) return;
-    const isInRange = !outside(first.offset) && !outside(last.offset);
-    const records = isInRange ? all : all.filter(({ offset }) => !outside(offset));
-    if (records.length === 0) return;
-    const { topic, partition, highWatermark } = state;
-    this.#buffer.push({ topic, partition, records, highWatermark, bytes: size });
-    this.#bufferedBytes += size;
+  #bufferBatch(state: PartitionState, batch: Uint8Array, next: number): void {
+    const { topic, partition, position, end, highWatermark } = state;
+    const view = viewOf(batch);
+    const base = batchBaseOffset(view, 0);
+    checkBatch(`${keyOf(state)} at offset ${base}`, batch);
+    const [from, to] = [Math.max(base, position), Math.min(next, end ?? next)];
+    if (from >= to || batchRecordsCount(view, 0) === 0) return;
+    this.#buffer.push({ topic, partition, batch, from, to, highWatermark });
+    this.#bufferedBytes += batch.length;
   }
 
   #backOff(state: PartitionState): void {
@@ -571,7 +606,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     if (!this.#options.untilEnd) throw error;
     this.#skipped ??= error instanceof Error ? error : new Error(String(error));
     for (const state of states) state.end = state.position;
-    this.incomplete.push(...states.map(keyOf));
+    for (const state of states) this.#incomplete.add(keyOf(state));
     this.#wake();
   }
 
@@ -587,6 +622,15 @@ function positionOf(from: StartAt, start: number, end: number, atTime: number): 
   if ("offset" in from) return from.offset;
   if ("last" in from) return Math.max(start, end - from.last);
   return atTime;
+}
+
+/** Returns the records at the offsets that are to be read. @throws CorruptBatchError */
+export function recordsOf(fetched: FetchedBatch): readonly ConsumedRecord[] {
+  const { batch, from, to } = fetched;
+  const location = `${keyOf(fetched)} at offset ${batchBaseOffset(viewOf(batch), 0)}`;
+  const all = decodeBatch(location, batch);
+  const isInRange = (all[0]?.offset ?? from) >= from && (all.at(-1)?.offset ?? from) < to;
+  return isInRange ? all : all.filter(({ offset }) => offset >= from && offset < to);
 }
 
 /** `location` names the batch in errors. @throws CorruptBatchError */

@@ -1,7 +1,7 @@
 // The parts of the client that src/mirror builds on. They are not in the published package's API.
 
 export { Admin } from "./admin.ts";
-export { Consumer } from "./consumer.ts";
+export { Consumer, type FetchedBatch, recordsOf } from "./consumer.ts";
 export { isTransient } from "./errors.ts";
 export { commitOffsets } from "./group_offsets.ts";
 export { backoffMs, Network, networkOptionsOf } from "./network.ts";
