@@ -1,11 +1,15 @@
 // Compares the committed records of a partition in both clusters: offsets, timestamps, keys, values
 // and headers. Both may be running.
+//
+// Many partitions are compared at once, and a producer can make a tiny batch decompress to 128 MiB.
+// So no comparison keeps decompressed records while it waits.
 
 import { keyOf, type PartitionId } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { NameMap } from "../base/name_map.ts";
 import { type ConsumedRecord, KafkaError } from "../client/client.ts";
-import { Consumer } from "../client/internal.ts";
+import { Consumer, type FetchedBatch, recordsOf } from "../client/internal.ts";
+import { hasSameRecords } from "../wire/mirrored_batches.ts";
 import type { Cluster, Clusters, OffsetRange } from "./cluster.ts";
 
 export interface Comparison extends PartitionId, OffsetRange {
@@ -37,9 +41,14 @@ export async function verifyPartition(
       return differing(`the destination has deleted the offsets below ${copy.start}`);
     try {
       const latest = isCompacted ? new LatestValues() : null;
-      const result = await compareRecords(clusters, id, range, latest?.add ?? null);
-      result.difference ??= (await latest?.findDifference(clusters.source, id, range.end)) ?? null;
-      return { ...id, ...range, ...result };
+      let records = 0;
+      const onRecord: OnRecord = (theirs, ours) => {
+        latest?.add(theirs, ours);
+        if (theirs !== undefined && ours !== undefined) records += 1;
+      };
+      let difference = await compareRecords(clusters, id, range, isCompacted, onRecord);
+      difference ??= (await latest?.findDifference(clusters.source, id, range.end)) ?? null;
+      return { ...id, ...range, records, difference };
     } catch (error) {
       const isDeleted = error instanceof KafkaError && error.code === ErrorCode.OFFSET_OUT_OF_RANGE;
       if (!isDeleted || attempts === attemptsMax) throw error;
@@ -48,34 +57,55 @@ export async function verifyPartition(
 }
 
 /** Receives the records of one offset. The one that is undefined was removed by compaction. */
-type OnCompacted = (original?: ConsumedRecord, copy?: ConsumedRecord) => void;
+type OnRecord = (original?: ConsumedRecord, copy?: ConsumedRecord) => void;
 
-/** Without `onCompacted`, a record that only one cluster has is a difference. */
+/**
+ * Returns the first difference. Unless the topic is compacted, a record that only one cluster has is
+ * one. Without `onRecord`, batches with the same bytes are not decompressed.
+ */
 export async function compareRecords(
   { source, destination }: Clusters,
   id: PartitionId,
   range: OffsetRange,
-  onCompacted: OnCompacted | null,
-): Promise<{ records: number; difference: string | null }> {
-  await using originals = new RecordReader(source, id, range);
-  await using copies = new RecordReader(destination, id, range);
-  for (let records = 0; ; ) {
-    if (originals.next === undefined) await originals.fill();
-    if (copies.next === undefined) await copies.fill();
-    const offset = Math.min(originals.next?.offset ?? Infinity, copies.next?.offset ?? Infinity);
-    if (offset === Infinity) return { records, difference: null };
-    const [original, copy] = [originals.take(offset), copies.take(offset)];
-    onCompacted?.(original, copy);
+  isCompacted: boolean,
+  onRecord?: OnRecord,
+): Promise<string | null> {
+  await using originals = new BatchReader(source, id, range);
+  await using copies = new BatchReader(destination, id, range);
+  for (;;) {
+    const [original, copy] = [await originals.peek(), await copies.peek()];
+    if (original === undefined && copy === undefined) return null;
+    if (onRecord === undefined && original && copy && hasSameRecords(original.batch, copy.batch)) {
+      originals.skip();
+      copies.skip();
+      continue;
+    }
+    const to = Math.min(original?.to ?? Infinity, copy?.to ?? Infinity);
+    const difference = findDifference(originals.take(to), copies.take(to), isCompacted, onRecord);
+    if (difference !== null) return difference;
+  }
+}
+
+function findDifference(
+  originals: readonly ConsumedRecord[],
+  copies: readonly ConsumedRecord[],
+  isCompacted: boolean,
+  onRecord?: OnRecord,
+): string | null {
+  for (let [i, j] = [0, 0]; i < originals.length || j < copies.length; ) {
+    const offset = Math.min(originals[i]?.offset ?? Infinity, copies[j]?.offset ?? Infinity);
+    const original = originals[i]?.offset === offset ? originals[i++] : undefined;
+    const copy = copies[j]?.offset === offset ? copies[j++] : undefined;
     if (original !== undefined && copy !== undefined) {
       const field = differingField(original, copy);
-      if (field !== null)
-        return { records, difference: `offset ${offset} differs in its ${field}` };
-      records += 1;
-    } else if (onCompacted === null) {
+      if (field !== null) return `offset ${offset} differs in its ${field}`;
+    } else if (!isCompacted) {
       const side = copy === undefined ? "source" : "destination";
-      return { records, difference: `only the ${side} has a record at offset ${offset}` };
+      return `only the ${side} has a record at offset ${offset}`;
     }
+    onRecord?.(original, copy);
   }
+  return null;
 }
 
 /**
@@ -134,7 +164,7 @@ class LatestValues {
   readonly #originals = new NameMap<number | bigint, number>();
   readonly #copies = new NameMap<number | bigint, number>();
 
-  readonly add: OnCompacted = (original, copy) => {
+  readonly add: OnRecord = (original, copy) => {
     const key = (original ?? copy)?.key;
     if (!key) return;
     const hash = Bun.hash(key);
@@ -158,22 +188,20 @@ class LatestValues {
             `offset ${offset} is the latest value of its key only in the ${side}`,
           );
     if (differing.size === 0) return null;
-    await using later = new RecordReader(source, id, { start: end, end: Infinity });
-    for (await later.fill(); later.next !== undefined; await later.fill()) {
-      const key = later.take(later.next.offset)?.key;
-      if (key) differing.delete(Bun.hash(key));
-    }
+    await using later = new BatchReader(source, id, { start: end, end: Infinity });
+    while ((await later.peek()) !== undefined)
+      for (const { key } of later.take(Infinity)) if (key) differing.delete(Bun.hash(key));
     return differing.values().next().value ?? null;
   }
 }
 
-/** Reads a range one record at a time, and waits only between batches. */
-class RecordReader implements AsyncDisposable {
+/** Reads a range one batch at a time. */
+class BatchReader implements AsyncDisposable {
   readonly #consumer: Consumer;
   readonly #batches;
   readonly #end: number;
-  #records: readonly ConsumedRecord[] = [];
-  #index = 0;
+  /** The unread part of the current batch. */
+  #current: FetchedBatch | undefined;
   #isDone: boolean;
 
   constructor(
@@ -188,30 +216,33 @@ class RecordReader implements AsyncDisposable {
       fetchBytes: bytes,
       partitionBytes: bytes,
     });
-    this.#batches = this.#consumer[Symbol.asyncIterator]();
+    this.#batches = this.#consumer.fetchedBatches();
     this.#end = end;
     this.#isDone = start >= end;
   }
 
-  /** Undefined at the end of the range, and until `fill` has read the next batch. */
-  get next(): ConsumedRecord | undefined {
-    const record = this.#records[this.#index];
-    return record !== undefined && record.offset < this.#end ? record : undefined;
-  }
-
-  take(offset: number): ConsumedRecord | undefined {
-    const { next } = this;
-    if (next?.offset !== offset) return undefined;
-    this.#index += 1;
-    return next;
-  }
-
-  async fill(): Promise<void> {
-    if (this.#isDone || this.#index < this.#records.length) return;
+  /** Undefined at the end of the range. */
+  async peek(): Promise<FetchedBatch | undefined> {
+    if (this.#current !== undefined || this.#isDone) return this.#current;
     const { value } = await this.#batches.next();
-    this.#records = value?.records ?? [];
-    this.#index = 0;
-    this.#isDone = (this.#records.at(-1)?.offset ?? Infinity) >= this.#end - 1;
+    this.#isDone = (value?.to ?? Infinity) >= this.#end;
+    if (value && value.from < this.#end)
+      this.#current = { ...value, to: Math.min(value.to, this.#end) };
+    return this.#current;
+  }
+
+  /** Returns the unread records of the current batch below `to`. */
+  take(to: number): readonly ConsumedRecord[] {
+    const current = this.#current;
+    if (current === undefined || current.from >= to) return [];
+    const records = recordsOf(current);
+    const next = records.find(({ offset }) => offset >= to);
+    this.#current = next && { ...current, from: next.offset };
+    return next === undefined ? records : records.slice(0, records.indexOf(next));
+  }
+
+  skip(): void {
+    this.#current = undefined;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

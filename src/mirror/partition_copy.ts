@@ -138,8 +138,7 @@ export class PartitionCopy implements PartitionId {
 
   async #compare(clusters: Clusters, logStart: number): Promise<void> {
     const range = { start: Math.max(logStart, this.#suspectFrom - comparedOffsets), end: this.end };
-    const onCompacted = this.of.isCompacted ? () => {} : null;
-    const { difference } = await compareRecords(clusters, this, range, onCompacted);
+    const difference = await compareRecords(clusters, this, range, this.of.isCompacted);
     if (difference === null) return;
     this.state = "diverged";
     throw new Error(

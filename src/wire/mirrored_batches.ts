@@ -114,6 +114,17 @@ export function buildGap(from: number, to: number): Uint8Array[] {
   return batches;
 }
 
+/** Whether two batches have the same records, judging by the bytes that `rewriteHeader` keeps. */
+export function hasSameRecords(a: Uint8Array, b: Uint8Array): boolean {
+  const isSame = (start: number, end?: number): boolean =>
+    Buffer.compare(a.subarray(start, end), b.subarray(start, end)) === 0;
+  const attributes = batchAttributes(viewOf(a), 0) ^ batchAttributes(viewOf(b), 0);
+  // The base offset, the timestamps, and the records with their count.
+  return (
+    (attributes & ~Attribute.transactional) === 0 && isSame(0, 8) && isSame(27, 43) && isSame(57)
+  );
+}
+
 /** Removes the producer and its transaction, and makes the batch span the offsets below `end`. */
 function rewriteHeader(batch: Uint8Array, end: number): Uint8Array {
   const view = viewOf(batch);
