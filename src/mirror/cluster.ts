@@ -21,7 +21,13 @@ import {
 } from "../base/ids.ts";
 import { NameMap, NameSet } from "../base/name_map.ts";
 import { type ClientOptions, KafkaError, Time, type TopicMetadata } from "../client/client.ts";
-import { Admin, listOffsets, Network, networkOptionsOf } from "../client/internal.ts";
+import {
+  Admin,
+  commitOffsets,
+  listOffsets,
+  Network,
+  networkOptionsOf,
+} from "../client/internal.ts";
 import { mirrorGroup, type MirrorReport } from "../contracts/operations/mirror.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
 
@@ -37,6 +43,16 @@ export interface OffsetRange {
   readonly start: number;
   readonly end: number;
 }
+
+export interface TopicReport {
+  readonly topic: string;
+  /** In the destination. */
+  readonly topicId: string;
+  readonly report: MirrorReport;
+}
+
+/** Even the longest reports then stay below the 4 MiB of one OffsetCommit. */
+const reportsPerCommit = 256;
 
 export class Cluster implements AsyncDisposable {
   readonly network: Network;
@@ -70,6 +86,20 @@ export class Cluster implements AsyncDisposable {
 
   reports(): Promise<ReadonlyMap<string, MirrorReport>> {
     return this.network.atCoordinator(mirrorGroup, fetchMirrorReports);
+  }
+
+  /** Commits by topic ID, so that a deleted topic is left out instead of retried. */
+  async commitReports(reports: readonly TopicReport[]): Promise<void> {
+    const topicIds = new NameMap(reports.map((each) => [each.topic, topicId(each.topicId)]));
+    for (let from = 0; from < reports.length; from += reportsPerCommit) {
+      const commits = reports.slice(from, from + reportsPerCommit).map(({ topic, report }) => ({
+        topic,
+        partition: 0,
+        offset: -1,
+        metadata: JSON.stringify(report),
+      }));
+      await commitOffsets(this.network, mirrorGroup, commits, { id: "", epoch: -1 }, topicIds);
+    }
   }
 
   configs(

@@ -15,12 +15,7 @@ import { keyOf } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { NameMap, NameSet } from "../base/name_map.ts";
 import { KafkaError, type TopicMetadata, UsageError } from "../client/client.ts";
-import { commitOffsets } from "../client/internal.ts";
-import {
-  mirrorGroup,
-  type MirrorReport,
-  mirrorSourceConfig,
-} from "../contracts/operations/mirror.ts";
+import { type MirrorReport, mirrorSourceConfig } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
 import { acls, entryCopier, quotas } from "./access.ts";
 import {
@@ -30,6 +25,7 @@ import {
   leftBehindMessage,
   messageOf,
   type Selector,
+  type TopicReport,
 } from "./cluster.ts";
 import { type ConfigOverrides, configChanges, isCompacted } from "./configs.ts";
 import { Copier } from "./copier.ts";
@@ -84,8 +80,8 @@ export class Mirror {
   readonly #copier: Copier;
   readonly #topics = new NameMap<string, Topic>();
   readonly #notices = new NameSet<string>();
-  /** The partition count of each topic that is not a mirror and lacks records of the source. */
-  #skipped = new NameMap<string, number>();
+  /** The destination's topics that are not mirrors and lack records, with the source's partitions. */
+  #skipped: readonly TopicMetadata[] = [];
   #configsCopiedAt = -Infinity;
   /** Why the last copy of the schemas failed: as a whole, or by subject. */
   #schemaErrors: string | ReadonlyMap<string, string> = new NameMap();
@@ -214,11 +210,10 @@ export class Mirror {
       ({ name }) => ours.topics.has(name) && !marked.has(name),
     );
     const behind = await findLeftBehind(this.#clusters, others, ours.topics);
-    this.#skipped = new NameMap(
-      others.flatMap(({ name, partitions }) =>
-        behind.has(name) ? [[name, partitions.length]] : [],
-      ),
-    );
+    this.#skipped = others.flatMap(({ name, partitions }) => {
+      const topic = ours.topics.get(name);
+      return topic !== undefined && behind.has(name) ? [{ ...topic, partitions }] : [];
+    });
   }
 
   async #create(clusterId: string, { name, topicId, partitions }: TopicMetadata): Promise<void> {
@@ -345,23 +340,17 @@ export class Mirror {
   }
 
   async #report(): Promise<void> {
-    const reports = new NameMap<string, MirrorReport>();
-    for (const [name, partitions] of this.#skipped)
-      reports.set(name, skippedReport(name, partitions));
+    const reports = new NameMap<string, TopicReport>();
+    for (const { name, topicId, partitions } of this.#skipped)
+      reports.set(name, { topic: name, topicId, report: skippedReport(name, partitions.length) });
     for (const topic of this.#topics.values()) {
       // The lag is unknown until every partition has tried to resume.
       const isStarting = topic.copies.length === 0 || topic.copies.some((each) => each.isStarting);
-      if (!isStarting || topic.error !== null) reports.set(topic.name, this.#reportOn(topic));
+      if (isStarting && topic.error === null) continue;
+      const { name, destinationId: topicId } = topic;
+      reports.set(name, { topic: name, topicId, report: this.#reportOn(topic) });
     }
-    const commits = Array.from(reports, ([topic, report]) => ({
-      topic,
-      partition: 0,
-      offset: -1,
-      metadata: JSON.stringify(report),
-    }));
-    const { network } = this.#clusters.destination;
-    if (commits.length > 0)
-      await commitOffsets(network, mirrorGroup, commits, { id: "", epoch: -1 });
+    await this.#clusters.destination.commitReports([...reports.values()]);
   }
 
   #reportOn(topic: Topic): MirrorReport {

@@ -4,16 +4,21 @@
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { cpSync, rmSync } from "node:fs";
+import { viewOf } from "../../src/base/arrays.ts";
 import { Client } from "../../src/client/client.ts";
+import { compressBatch } from "../../src/client/compression.ts";
 import { commitOffsets } from "../../src/client/group_offsets.ts";
+import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import {
   mirrorGroup,
   type MirrorStatus,
   mirrorSourceConfig,
 } from "../../src/contracts/operations/mirror.ts";
 import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
+import { compareRecords } from "../../src/mirror/compare.ts";
 import { Copier } from "../../src/mirror/copier.ts";
 import { PartitionCopy } from "../../src/mirror/partition_copy.ts";
+import { batchEndOffset, replaceRecords, stampBatch } from "../../src/wire/batch.ts";
 import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
@@ -428,6 +433,86 @@ test("mirror: a batch above the destination's request limit fails no other topic
     await copying;
   }
 }, 120_000);
+
+const batchOf = (...values: Uint8Array[]) =>
+  buildBatch(values.map((value) => ({ key: null, value, headers: [], timestamp: 1 })));
+const undecodable = () => replaceRecords(batchOf(Buffer.of(1)), Buffer.from("no gzip"), Codec.gzip);
+
+/** Creates a mirrored topic, whose batches the node stores without decompressing them. */
+async function createWithBatches(cluster: Cluster, topic: string, batches: readonly Uint8Array[]) {
+  await cluster.admin.createTopic({ name: topic, configs: { [mirrorSourceConfig]: "a/b" } });
+  const { topicId } = await cluster.network.topic(topic);
+  let base = 0;
+  const records = Buffer.concat(
+    batches.map((each) => {
+      const batch = new Uint8Array(each);
+      stampBatch(viewOf(batch), 0, base, 0);
+      base = batchEndOffset(viewOf(batch), 0);
+      return batch;
+    }),
+  );
+  const converted = convertBatches({ records, abortedTransactions: null }, 0).batches;
+  const appends = converted.map((batch) => ({ topic, topicId, partition: 0, batch }));
+  const errors = await cluster.atAnyNode((node) => appendBatches(node, appends));
+  expect(errors.filter((error) => error !== null)).toEqual([]);
+}
+
+test("mirror: a consumer decompresses one batch at a time, and stops at a corrupt one", async () => {
+  await using cluster = new Cluster({ bootstrap: [to.server.address] });
+  const size = 4_000_000;
+  const inflating = compressBatch(batchOf(new Uint8Array(size)), "zstd");
+  const batches = [...new Array(12).fill(inflating), undecodable(), inflating];
+  await createWithBatches(cluster, "inflating", batches);
+  const heldBytes = () => (Bun.gc(true), process.memoryUsage().external);
+  for (const untilEnd of [true, false]) {
+    const consumer = destination.consumer([{ topic: "inflating" }], { untilEnd });
+    const before = heldBytes();
+    let count = 0;
+    const consume = async () => {
+      for await (const _ of consumer)
+        if (++count === 1) expect(heldBytes() - before).toBeLessThan(4 * size);
+    };
+    await expect(consume()).rejects.toThrow("offset 12: the records cannot be decompressed");
+    expect([count, consumer.processed[0]?.offset]).toEqual([12, 12]);
+  }
+});
+
+test("mirror: a comparison decompresses only the batches that differ", async () => {
+  await using original = new Cluster({ bootstrap: [from.server.address] });
+  await using standby = new Cluster({ bootstrap: [to.server.address] });
+  const [a, b, c] = [Buffer.of(1), Buffer.of(2), Buffer.of(3)];
+  await createWithBatches(original, "compared", [undecodable(), batchOf(a, b, c), batchOf(a)]);
+  await createWithBatches(standby, "compared", [undecodable(), batchOf(a), batchOf(b, c, c)]);
+  const compare = (end: number) =>
+    compareRecords(
+      { source: original, destination: standby },
+      { topic: "compared", partition: 0 },
+      { start: 0, end },
+      false,
+    );
+  expect(await compare(4)).toBeNull();
+  expect(await compare(5)).toBe("offset 4 differs in its value");
+});
+
+test("mirror: reports beyond one OffsetCommit are all committed, although a topic is gone", async () => {
+  await using standby = new Cluster({ bootstrap: [to.server.address] });
+  const names = Array.from({ length: 400 }, (_, i) => `reported-${i}`);
+  const layout = { numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] };
+  const topics = names.map((name) => ({ name, ...layout }));
+  const created = await standby.atAnyNode((node) =>
+    node.call("CreateTopics", { topics, timeoutMs: 10_000, validateOnly: false }),
+  );
+  const report = {
+    ...{ reportedAt: 1, syncedAt: 1, offsets: 0, lag: 0, remainingMs: null, stoppedPartitions: 0 },
+    ...{ isFirstCopy: false, isSkipped: false, isWarning: false, error: "x".repeat(3800) },
+  };
+  await standby.admin.deleteTopic("reported-0");
+  await standby.commitReports(
+    created.topics.map(({ name, topicId }) => ({ topic: name, topicId, report })),
+  );
+  const stored = await standby.reports();
+  expect(names.filter((name) => !stored.has(name))).toEqual(["reported-0"]);
+});
 
 test("mirror: a subject that cannot be imported fails only its own topic", async () => {
   for (const name of ["typed-bad", "typed-good"]) await source.admin.createTopic({ name });
