@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { elementAt, noBytes, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
+import { FairQueue } from "../base/fair_queue.ts";
 import { NameMap } from "../base/name_map.ts";
 import { KafkaError, UnreachableError } from "../client/client.ts";
 import { batchEndOffset } from "../wire/batch.ts";
@@ -45,7 +46,10 @@ export class Copier {
   readonly #bytesPerSecond: number;
   readonly #signal: AbortSignal;
   readonly #loops = new NameMap<number, Promise<void>>();
+  /** The partitions whose task is queued or running. */
   readonly #busy = new Set<PartitionCopy>();
+  /** Topics take turns, because one with thousands of failing partitions always has a task due. */
+  readonly #tasks = new FairQueue<string, PartitionCopy>();
   /** Monotonic ms until which the bytes fetched so far use up the rate. */
   #throttledUntil = 0;
 
@@ -59,7 +63,10 @@ export class Copier {
   async run(): Promise<void> {
     while (!this.#signal.aborted) {
       for (const copy of this.copies) {
-        this.#startTask(copy);
+        if (hasTaskDue(copy) && !this.#busy.has(copy)) {
+          this.#busy.add(copy);
+          this.#tasks.add(copy.topic, copy);
+        }
         const node = copy.sourceLeader;
         if (copy.state === "copying" && !this.#loops.has(node))
           this.#loops.set(
@@ -67,17 +74,21 @@ export class Copier {
             this.#copyFrom(node).finally(() => this.#loops.delete(node)),
           );
       }
+      this.#startTasks();
       await this.#sleep(tickMs);
     }
   }
 
+  #startTasks(): void {
+    for (const [, copy] of this.#tasks.heads()) {
+      if (this.#busy.size - this.#tasks.size >= tasksMax) return;
+      this.#tasks.take(copy);
+      if (this.copies.has(copy) && hasTaskDue(copy)) this.#startTask(copy);
+      else this.#busy.delete(copy);
+    }
+  }
+
   #startTask(copy: PartitionCopy): void {
-    const isDue =
-      copy.state === "resuming" ||
-      (copy.state === "copying" && copy.start < copy.sourceStart && copy.sourceStart <= copy.end);
-    if (!isDue || this.#busy.has(copy) || this.#busy.size >= tasksMax) return;
-    if (performance.now() < copy.retryAt) return;
-    this.#busy.add(copy);
     void (copy.state === "resuming" ? copy.resume(this.#clusters) : this.#trim(copy))
       .catch((error: unknown) => this.#fail({ copy, attempt: copy.attempt }, error))
       .finally(() => this.#busy.delete(copy));
@@ -220,6 +231,11 @@ export class Copier {
   async #sleep(ms: number): Promise<void> {
     if (ms > 0) await sleep(ms, undefined, { signal: this.#signal }).catch(() => {});
   }
+}
+
+function hasTaskDue({ state, start, end, sourceStart, retryAt }: PartitionCopy): boolean {
+  const canTrim = state === "copying" && start < sourceStart && sourceStart <= end;
+  return (state === "resuming" || canTrim) && performance.now() >= retryAt;
 }
 
 function isLarge({ batch }: Append): boolean {

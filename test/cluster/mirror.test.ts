@@ -434,6 +434,35 @@ test("mirror: a batch above the destination's request limit fails no other topic
   }
 }, 120_000);
 
+test("mirror: the failing partitions of one topic do not keep another topic from resuming", async () => {
+  await using original = new Cluster({ bootstrap: [from.server.address] });
+  await using standby = new Cluster({ bootstrap: [to.server.address] });
+  await source.admin.createTopic({ name: "turns" });
+  await destination.admin.createTopic({ name: "turns", configs: { [mirrorSourceConfig]: "a/b" } });
+  const topic = {
+    name: "turns",
+    sourceId: (await original.network.topic("turns")).topicId,
+    destinationId: (await standby.network.topic("turns")).topicId,
+    ...{ allowsGaps: false, isCompacted: false, tombstoneMs: 0, isFirstCopy: true },
+  };
+  const failing = Array.from(
+    { length: 8000 },
+    (_, i) => new PartitionCopy({ ...topic, name: "turns-deleted" }, i, 0, () => {}),
+  );
+  const healthy = new PartitionCopy(topic, 0, 0, () => {});
+  const stop = new AbortController();
+  const copier = new Copier({ source: original, destination: standby }, Infinity, stop.signal);
+  for (const copy of [...failing, healthy]) copier.copies.add(copy);
+  const copying = copier.run();
+  try {
+    await until("it resumes", () => healthy.state === "copying");
+    expect(failing.at(-1)?.attempt).toBe(0);
+  } finally {
+    stop.abort();
+    await copying;
+  }
+});
+
 const batchOf = (...values: Uint8Array[]) =>
   buildBatch(values.map((value) => ({ key: null, value, headers: [], timestamp: 1 })));
 const undecodable = () => replaceRecords(batchOf(Buffer.of(1)), Buffer.from("no gzip"), Codec.gzip);
