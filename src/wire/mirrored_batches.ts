@@ -114,7 +114,7 @@ export function buildGap(from: number, to: number): Uint8Array[] {
   return batches;
 }
 
-/** Whether two batches have the same records, judging by the bytes that `rewriteHeader` keeps. */
+/** Whether two batches have the same records, in the bytes that `rewriteHeader` keeps. */
 export function hasSameRecords(a: Uint8Array, b: Uint8Array): boolean {
   const isSame = (start: number, end?: number): boolean =>
     Buffer.compare(a.subarray(start, end), b.subarray(start, end)) === 0;

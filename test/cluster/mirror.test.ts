@@ -501,7 +501,9 @@ test("mirror: a consumer decompresses one batch at a time, and stops at a corrup
       for await (const _ of consumer)
         if (++count === 1) expect(heldBytes() - before).toBeLessThan(4 * size);
     };
-    await expect(consume()).rejects.toThrow("offset 12: the records cannot be decompressed");
+    expect(await consume().catch(String)).toContain(
+      "offset 12: the records cannot be decompressed",
+    );
     expect([count, consumer.processed[0]?.offset]).toEqual([12, 12]);
   }
 });
