@@ -1,7 +1,8 @@
 import { heapStats } from "bun:jsc";
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { partitionIndex } from "../../base/ids.ts";
 import { createBudgets } from "../../contracts/host/memory_plan.ts";
+import { BatchBuilder } from "../../wire/records.ts";
 import { RecordBatcher } from "./record_batcher.ts";
 import { Session } from "./session.ts";
 
@@ -37,4 +38,27 @@ test("gateway: a batch that waits for its append holds only what is charged", as
   await new Promise(setImmediate);
   expect((liveBytes() - before) / chargedBytes).toBeLessThan(1.3);
   expect(pending).toHaveLength(200);
+});
+
+test("gateway: a large record leaves no copy for the collector", () => {
+  const session = {
+    gateway: { nextRoundRobin: () => 0 },
+    produce: () => new Promise(() => {}),
+  };
+  const batcher = new RecordBatcher(
+    session as never,
+    { slots: [0], maxMessageBytes: 1e7 } as never,
+    -1,
+  );
+  using finish = spyOn(BatchBuilder.prototype, "finish");
+  const results = batcher.newResults();
+  batcher.add(
+    { key: null, value: new Uint8Array(8e6), timestamp: 0 },
+    partitionIndex(0),
+    results,
+    [],
+  );
+  batcher.flush(results, []);
+  expect(finish.mock.results[0]?.value).toHaveLength(0);
+  expect(finish.mock.contexts[0]).toHaveProperty("bytes.length", 0);
 });

@@ -1,5 +1,6 @@
 // Partitions the records of a request, builds one batch per partition and produces the batches.
 
+import { freeBuffer } from "../../base/arrays.ts";
 import { type Offset, type PartitionIndex } from "../../base/ids.ts";
 import { gatewayElementBytes } from "../../base/limits.ts";
 import { NameMap } from "../../base/name_map.ts";
@@ -183,6 +184,7 @@ export class RecordBatcher {
     }
     for (const [partition, open] of this.#batches) {
       if (open.builder.count > 0) appends.push(this.#send(partition, open, results));
+      if (open.builder.bytes.length > 2 * batchBytesTarget) freeBuffer(open.builder.bytes);
     }
     // The builders are not charged, and a stream could keep a large one for each partition.
     this.#batches.clear();
@@ -204,7 +206,10 @@ export class RecordBatcher {
     open.builder.reset();
     open.indexes = [];
     const append = this.#session.produce(this.#topic, partition, batch, this.#acks, expectedEnd);
-    return this.#complete(append, batch.byteLength, indexes, results);
+    const { byteLength } = batch;
+    // The session has copied it.
+    if (byteLength > batchBytesTarget) freeBuffer(batch);
+    return this.#complete(append, byteLength, indexes, results);
   }
 
   /** `indexes` are the positions of the batch's records in `results`. */

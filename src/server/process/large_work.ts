@@ -31,12 +31,23 @@ export class LargeWork {
 
   /** Whether work on a batch of this size must take a turn first. */
   needsTurn(bytes: number): boolean {
-    if (bytes <= largeWorkBytesMin || this.#hasTurn) return false;
+    if (bytes <= largeWorkBytesMin) return false;
     return !this.#hasRoom(threadCount * copyCount * bytes, memoryLevels.full);
   }
 
-  /** Blocks until the turn starts. It lasts until the running code has returned. */
+  /**
+   * Blocks until the turn starts and memory is free. The turn lasts until the running code has returned.
+   * Call for each batch, because the allocator returns what the last one has freed only after 100 ms.
+   */
   takeTurn(bytes: number): void {
+    if (!this.#hasTurn) this.#startTurn();
+    for (let ms = 0; ms < memoryWaitMs.max; ms += memoryWaitMs.step) {
+      if (this.#hasRoom(copyCount * bytes, memoryLevels.reset)) return;
+      Bun.sleepSync(memoryWaitMs.step);
+    }
+  }
+
+  #startTurn(): void {
     const { memory } = this;
     const ticket = Atomics.add(memory, nextAt, 1);
     const deadline = performance.now() + turnWaitMsMax;
@@ -53,10 +64,6 @@ export class LargeWork {
       Atomics.compareExchange(memory, servedAt, ticket, ticket + 1);
       Atomics.notify(memory, servedAt);
     });
-    for (let ms = 0; ms < memoryWaitMs.max; ms += memoryWaitMs.step) {
-      if (this.#hasRoom(copyCount * bytes, memoryLevels.reset)) return;
-      Bun.sleepSync(memoryWaitMs.step);
-    }
   }
 
   /** `level` is a fraction of the limit. */

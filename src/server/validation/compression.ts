@@ -204,14 +204,22 @@ function inflate(
   source: Uint8Array,
   bytesMax: number,
 ): Uint8Array | DecompressError {
-  // Output that fits in one chunk is not copied a second time.
-  const chunkSize = Math.min(bytesMax, source.length * expectedRatio) + constants.Z_DEFAULT_CHUNK;
-  try {
-    const output = run(source, { maxOutputLength: bytesMax, chunkSize });
-    return new Uint8Array(output.buffer, output.byteOffset, output.length);
-  } catch (error) {
-    return isOutputTooLarge(error) ? "too-large" : "malformed";
-  }
+  const attempt = (expectedBytes: number, maxOutputLength: number) => {
+    // Output that fits in one chunk is not copied a second time.
+    const chunkSize = expectedBytes + constants.Z_DEFAULT_CHUNK;
+    try {
+      const output = run(source, { maxOutputLength, chunkSize });
+      return new Uint8Array(output.buffer, output.byteOffset, output.length);
+    } catch (error) {
+      return isOutputTooLarge(error) ? "too-large" : "malformed";
+    }
+  };
+  // The chunks of a large output would stay as garbage beside their copy, so it starts again with one
+  // chunk. Unused pages take no memory.
+  const expectedBytes = Math.min(bytesMax, source.length * expectedRatio);
+  const firstBytesMax = Math.min(bytesMax, Math.max(expectedBytes, largeWorkBytesMin));
+  const output = attempt(expectedBytes, firstBytesMax);
+  return output === "too-large" && firstBytesMax < bytesMax ? attempt(bytesMax, bytesMax) : output;
 }
 
 function isOutputTooLarge(error: unknown): boolean {

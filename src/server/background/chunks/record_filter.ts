@@ -57,12 +57,15 @@ const firstBatchKeysMin = 1024;
 /** More survivors than this get a fast level, because all passes share a thread. */
 const slowLevelBytesMax = 4 * 1024 * 1024;
 
+/** Larger records do not use `survivorBytes`, which a client can keep allocated with other passes. */
+const sharedBytesMax = 4 * 1024 * 1024;
+
 /** Start, end and offset delta of each key in the batch being mapped. All passes share it. */
 let batchKeys = new Int32Array(0);
 /** The records that remain of the batch being filtered. */
 let survivorBytes = new Uint8Array(0);
 
-/** Frees the buffers that all passes share. They are as large as the largest batch needed. */
+/** Frees the buffers that all passes share. */
 export function releaseFilterBuffers(): void {
   batchKeys = new Int32Array(0);
   survivorBytes = new Uint8Array(0);
@@ -182,26 +185,35 @@ export class RecordFilter {
     if (this.#isAborted(header)) return null;
     if (this.#superseded?.hasAll(base, batchEndOffset(header, 0))) return null;
     const records = this.#decompress(batch);
-    const retained =
-      typeof records === "string" ? records : this.#filterRecords(batch, header, records);
+    const retained = typeof records === "string" ? records : this.#filterCopy(batch, records);
     if (typeof retained !== "string") return retained;
     // The batch may hold a value that a later tombstone deletes.
     this.#expiredBelow = Math.min(this.#expiredBelow, base);
     return { batch, isReadable: false };
   }
 
-  #filterRecords(
-    batch: Uint8Array,
-    header: DataView,
-    records: Uint8Array,
-  ): RetainedBatch | null | "malformed" {
+  /** Survivors move to the front of a copy of the records, which needs no view per record. */
+  #filterCopy(batch: Uint8Array, records: Uint8Array): RetainedBatch | null | "malformed" {
+    if (records.length <= sharedBytesMax) {
+      survivorBytes = ensureCapacity(survivorBytes, records.length);
+      survivorBytes.set(records);
+      const copy = survivorBytes.subarray(0, records.length);
+      freeOutput(records, batch);
+      return this.#filterRecords(batch, copy);
+    }
+    const copy = records.buffer === batch.buffer ? new Uint8Array(records) : records;
+    const retained = this.#filterRecords(batch, copy);
+    freeOutput(copy, batch);
+    return retained;
+  }
+
+  /** Overwrites `records`. */
+  #filterRecords(batch: Uint8Array, records: Uint8Array): RetainedBatch | null | "malformed" {
+    const header = viewOf(batch);
     const base = batchBaseOffset(header, 0);
     const deltaMax = batchLastOffsetDelta(header, 0);
     const cursor = new RecordCursor(batch, records);
     const fields = { count: 0, lastOffsetDelta: 0, maxTimestamp: -1 };
-    // Survivors move to the front of a copy, which needs no view per record.
-    survivorBytes = ensureCapacity(survivorBytes, records.length);
-    survivorBytes.set(records);
     let size = 0;
     for (let start = 0, previous = -1; cursor.next(); start = cursor.end) {
       if (cursor.offsetDelta <= previous || cursor.offsetDelta > deltaMax) return "malformed";
@@ -212,17 +224,16 @@ export class RecordFilter {
         const latest = this.#keys?.get(records, cursor.keyStart, cursor.keyEnd) ?? -1;
         if (latest > offset || (!cursor.hasValue && offset < this.#expiredBelow)) continue;
       }
-      if (size < start) survivorBytes.copyWithin(size, start, cursor.end);
+      if (size < start) records.copyWithin(size, start, cursor.end);
       size += cursor.end - start;
       fields.count += 1;
       fields.lastOffsetDelta = cursor.offsetDelta;
       fields.maxTimestamp = Math.max(fields.maxTimestamp, cursor.timestamp);
     }
-    freeOutput(records, batch);
     if (cursor.isMalformed || !Number.isSafeInteger(fields.maxTimestamp)) return "malformed";
     if (fields.count === 0) return null;
     if (fields.count === cursor.count) return { batch, isReadable: true };
-    const survivors = survivorBytes.subarray(0, size);
+    const survivors = records.subarray(0, size);
     const { section, codec } = this.#compress(survivors, batchCodec(batch));
     // Only a batch that an earlier version accepted can have so many survivors.
     if (batchHeaderBytes + section.length > batchBytesMax)
