@@ -23,6 +23,7 @@ import {
   RecordCursor,
   replaceRecords,
 } from "../../../wire/batch.ts";
+import { largeWorkBytesMin } from "../../process/large_work.ts";
 import {
   compressRecords,
   type DecompressError,
@@ -56,9 +57,6 @@ const firstBatchKeysMin = 1024;
 
 /** More survivors than this get a fast level, because all passes share a thread. */
 const slowLevelBytesMax = 4 * 1024 * 1024;
-
-/** Larger records do not use `survivorBytes`, which a client can keep allocated with other passes. */
-const sharedBytesMax = 4 * 1024 * 1024;
 
 /** Start, end and offset delta of each key in the batch being mapped. All passes share it. */
 let batchKeys = new Int32Array(0);
@@ -194,7 +192,8 @@ export class RecordFilter {
 
   /** Survivors move to the front of a copy of the records, which needs no view per record. */
   #filterCopy(batch: Uint8Array, records: Uint8Array): RetainedBatch | null | "malformed" {
-    if (records.length <= sharedBytesMax) {
+    // A client can keep `survivorBytes` allocated with other passes, so large records do not use it.
+    if (records.length <= largeWorkBytesMin) {
       survivorBytes = ensureCapacity(survivorBytes, records.length);
       survivorBytes.set(records);
       const copy = survivorBytes.subarray(0, records.length);
