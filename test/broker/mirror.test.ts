@@ -96,13 +96,14 @@ test("mirror: a batch cannot end above 2^52, which leaves offsets for markers an
 
 test("mirror: a batch that waits for its partition is rejected after the promotion", () => {
   const cluster = start();
+  append(cluster, mirrored(0, 0));
   const node = cluster.node(1);
   const { partitions } = node.node.broker;
   const { producers } = partitions;
   spyOn(producers, "isReady").mockReturnValueOnce(false);
   const waits = spyOn(producers, "whenReady").mockImplementationOnce(() => {});
   const topics = [
-    { name: "t", partitions: mirrored(0, 0).map((records) => ({ index: 0, records })) },
+    { name: "t", partitions: mirrored(1, 1).map((records) => ({ index: 0, records })) },
   ];
   const poll = begin(node, "Produce", 9, { acks: -1, timeoutMs: 5000, topics });
   expect(setSource(cluster, null)).toBe(ErrorCode.NONE);

@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
+import { PendingBatch } from "../../src/core/broker/produce/pending_produce.ts";
 import { resumedPerTickMax } from "../../src/core/broker/produce/resumed_batches.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
@@ -95,3 +96,56 @@ test("resumed batches: a first transactional batch waits for its turn, and is ve
   expect(result()).toBe(ErrorCode.TRANSACTION_ABORTABLE);
   expect(logOf(cluster, 1)).toBe("data commit abort");
 });
+
+test("resumed batches: those behind a load share a callback, and only idempotent ones fail with it", () => {
+  const cluster = startCluster();
+  const plain = { index: 0, records: batchOf(["v"]) };
+  begin(cluster.node(1), "Produce", 9, requestOf([plain]))();
+  const node = cluster.restart(1);
+  cluster.tick(100, 10);
+  const { producers } = node.node.broker.partitions;
+  spyOn(producers, "isReady").mockReturnValue(false);
+  const whenReady = spyOn(producers, "whenReady").mockReturnValue();
+  const idempotent = { index: 0, records: batchOf(["v"], { ...identity, baseSequence: 0 }) };
+  const partitions = Array.from({ length: 100 }, (_, i) => (i % 2 === 0 ? plain : idempotent));
+  const poll = begin(node, "Produce", 9, requestOf(partitions));
+  expect(whenReady.mock.calls.map(([, isIdempotent]) => isIdempotent)).toEqual([false, true]);
+  // The results follow in a step, because this tick is used up.
+  const { resumedBatches } = node.node.broker;
+  for (let i = 0; i < resumedPerTickMax; i += 1)
+    resumedBatches.awaitTurn(whenReady.mock.calls[0]?.[2] ?? "").next();
+  for (const [, isIdempotent, , then] of whenReady.mock.calls)
+    then(isIdempotent ? ErrorCode.KAFKA_STORAGE_ERROR : ErrorCode.NONE);
+  expect(poll().topics[0]?.partitions.map(({ baseOffset }) => Number(baseOffset))).toEqual(
+    partitions.map((each, i) => (each === plain ? 1 + i / 2 : -1)),
+  );
+});
+
+test.each([
+  ["committed", ErrorCode.NONE],
+  ["failed", ErrorCode.NOT_LEADER_OR_FOLLOWER],
+  ["stalled", ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND],
+] as const)(
+  "resumed batches: the retries of one batch get their results over several ticks (%s)",
+  (event, code) => {
+    const cluster = startCluster();
+    const node = cluster.node(1);
+    const { partitions, budgets } = node.node.broker;
+    const whenCommitted = spyOn(partitions, "whenCommitted").mockReturnValue();
+    const batch = { index: 0, records: batchOf(["v"], { ...identity, baseSequence: 0 }) };
+    node.autoSync = false;
+    begin(node, "Produce", 9, requestOf([batch]));
+    cluster.tick(10, 10);
+    const poll = begin(node, "Produce", 9, requestOf(Array(resumedPerTickMax + 10).fill(batch)));
+    using notify = spyOn(PendingBatch.prototype, event);
+    for (const [slot, , waiter] of whenCommitted.mock.calls) waiter[event]?.(slot);
+    expect(notify.mock.calls.length).toBe(resumedPerTickMax);
+    if (event === "stalled")
+      for (const [, , waiter] of whenCommitted.mock.calls) waiter.committed();
+    const results = poll().topics[0]?.partitions ?? [];
+    expect([...new Set(results.map(({ errorCode }) => errorCode))]).toEqual([code]);
+    node.autoSync = true;
+    cluster.tick(100, 10);
+    expect(budgets.replication.used).toBe(0);
+  },
+);

@@ -429,7 +429,7 @@ function awaitOriginal(
     return fail(result, quorumOfflineCode, quorumOfflineMessage);
   if (!chargeWaiter(broker, pending, result)) return false;
   waiter.markPending();
-  broker.partitions.whenCommitted(slot, end, {
+  broker.resumedBatches.whenCommitted(slot, end, owner, {
     committed() {
       broker.budgets.replication.charge(owner, -waiterBytes);
       waiter.committed();
