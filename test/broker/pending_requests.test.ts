@@ -337,3 +337,28 @@ test("pending requests: ListTransactions omits an ID whose ACL is lost while its
   cluster.commit({ kind: "create-acls", acls });
   expect(poll().transactionStates.map(({ transactionalId }) => transactionalId[0])).toEqual(["c"]);
 });
+
+test.each(["DescribeBacklog", "PreviewRetention"])(
+  "pending requests: a survey whose client disconnects during a load searches no log (%s)",
+  (api) => {
+    for (const isClosed of [false, true]) {
+      const cluster = startQueue(earliest);
+      const writer = new TestProducer(cluster, 1);
+      expect([writer.produce(0), writer.end("commit")]).toEqual([0, 0]);
+      const node = cluster.node(1);
+      const { transactions, timeLookups } = node.node.broker.partitions;
+      const whenReadable = transactions.whenReadable.bind(transactions);
+      const held = spyOn(transactions, "whenReadable").mockReturnValue();
+      cluster.tick(100, 10);
+      const [send, find] = [spyOn(node, "send"), spyOn(timeLookups, "find")];
+      requests[api]?.(node, [0]);
+      const call = send.mock.results[0]?.value as Call;
+      if (isClosed) node.step({ kind: "closed", connection: call.connection });
+      spyOn(node.node.broker.health, "tick").mockImplementationOnce(() => {
+        for (const args of held.mock.calls) whenReadable(...args);
+      });
+      cluster.tick(100, 10);
+      expect([find.mock.calls.length > 0, node.node.broker.expiring.size]).toEqual([!isClosed, 0]);
+    }
+  },
+);

@@ -46,22 +46,23 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
   );
   const ready: typeof led = [];
   // Each partition can wait for its own timeout, so a survey must not outlast its client.
+  let isClosed = false;
   const watcher: Expiring = {
     deadline: Infinity,
     expire() {},
     connection: call.connection,
-    onConnectionClosed: () => void (ready.length = 0),
+    onConnectionClosed: () => void (isClosed = true),
   };
   broker.expiring.add(watcher);
   function* work(): Steps {
-    for (let next = ready.pop(); next !== undefined; next = ready.pop()) {
+    for (let next = ready.pop(); next !== undefined && !isClosed; next = ready.pop()) {
       const { target, topic, canSearch } = next;
       const { slot } = target;
       const isDeleted = (): boolean => image.slotTopic(slot) !== topic;
       if (isDeleted() || !partitions.isOpen(slot)) continue;
       const extent = { start: partitions.logStartOf(slot), end: partitions.highWatermarkOf(slot) };
       const steps = visit(target, extent, canSearch);
-      yield (resume) => run<unknown>(steps, resume, () => isDeleted() || undefined);
+      yield (resume) => run<unknown>(steps, resume, () => isClosed || isDeleted() || undefined);
     }
   }
   const onOpened = countdown(led.length, () => {
