@@ -3,7 +3,8 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { BinaryWriter } from "@bufbuild/protobuf/wire";
-import { decoderOf, tasks } from "../../src/registry/formats/tasks.ts";
+import { registryLimits } from "../../src/registry/contract.ts";
+import { attempt, decoderOf, tasks, threadLimits } from "../../src/registry/formats/tasks.ts";
 import { SchemaWorker } from "../../src/server/registry/schema_worker.ts";
 import { source } from "./sources.ts";
 
@@ -143,4 +144,30 @@ test("registry: a small memory limit lowers the limits on values and on a valida
   } finally {
     worker.stop();
   }
+});
+
+test("registry: defaults cannot make the encoded records of one task exceed a limit", async () => {
+  const worker = new SchemaWorker({ memoryLimit: 512 * 1024 * 1024 });
+  const fields = [{ name: "a", type: "string", default: name }];
+  const schema = source("AVRO", { type: "record", name: "R", fields });
+  const outcomes = await worker.runnerFor("a")("encode", schema, new Array(200).fill("{}"), null);
+  worker.stop();
+  expect(outcomes.filter(({ kind }) => kind === "ok")).toHaveLength(167);
+  expect(outcomes.at(-1)).toMatchObject({ message: expect.stringContaining("send fewer") });
+});
+
+test("registry: options that ranges repeat are not returned as a huge text or descriptor", () => {
+  const ranges = Array.from({ length: 20 }, (_, i) => 2 * i + 1).join(", ");
+  const schema = source(
+    "PROTOBUF",
+    `syntax = "proto2"; import "google/protobuf/descriptor.proto";
+    extend google.protobuf.ExtensionRangeOptions { optional string o = 50000; }
+    message M { extensions ${ranges} [(o) = "${name}"]; }`,
+  );
+  expect(tasks.describe(schema, true).text.length).toBe(registryLimits.schemaBytesMax + 1);
+  const { decodedCharsMax } = threadLimits;
+  threadLimits.decodedCharsMax = 1_000_000;
+  const outcome = attempt(() => tasks.serialize(schema));
+  threadLimits.decodedCharsMax = decodedCharsMax;
+  expect(outcome.kind === "error" && outcome.message).toContain("its descriptor has more than");
 });

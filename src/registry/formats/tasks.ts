@@ -1,15 +1,18 @@
 // Everything that parses a schema. These tasks take untrusted input, so the server runs them in a
-// worker. Their arguments and results are plain data.
+// worker. Their arguments and results are plain data. A result is copied twice after the worker's memory
+// limit has stopped applying, so each task bounds its own.
 
 import { heapSize } from "bun:jsc";
+import { noBytes } from "../../base/arrays.ts";
 import { NameMap } from "../../base/name_map.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
-import type { Source } from "../contract.ts";
+import { registryLimits, type Source } from "../contract.ts";
 import { avro } from "./avro/avro.ts";
 import { attempt, boundPath, type Format, type Outcome, reportCharsMax } from "./format.ts";
 import { jsonSchema } from "./json_schema/json_schema.ts";
 import type { ProtoSchema } from "./protobuf/compile.ts";
 import { protobuf, serializeDescriptor } from "./protobuf/protobuf.ts";
+import { threadLimits } from "./thread_limits.ts";
 
 export { limitThread, threadLimits } from "./thread_limits.ts";
 
@@ -56,7 +59,8 @@ function describe(source: Source, normalize: boolean) {
     resolved: resolved === undefined ? null : hash(resolved),
   };
   return {
-    text: normalize ? normalized : text,
+    // The registry rejects a text that is cut here, because it is still too large.
+    text: (normalize ? normalized : text).slice(0, registryLimits.schemaBytesMax + 1),
     digests,
     defect: defect && abbreviate(defect, reportCharsMax),
   };
@@ -89,7 +93,9 @@ export const tasks = {
 
   /** Returns a Protobuf schema as a FileDescriptorProto in base64. */
   serialize(source: Source): string {
-    return serializeDescriptor(parse(source) as ProtoSchema); // proof: only Protobuf is serialized
+    const text = serializeDescriptor(parse(source) as ProtoSchema); // proof: only Protobuf is serialized
+    if (text.length <= threadLimits.decodedCharsMax) return text;
+    throw new Error(`its descriptor has more than ${threadLimits.decodedCharsMax} characters`);
   },
 
   /** Fails the remaining payloads once the JSON exceeds `charsMax`. */
@@ -108,10 +114,19 @@ export const tasks = {
     );
   },
 
+  /** Defaults can make a record far larger than its JSON, so the remaining values can fail for that. */
   encode(source: Source, values: readonly string[], message: string | null): Outcome<Uint8Array>[] {
     const parsed = parse(source);
+    const bytesMax = values.reduce((sum, json) => sum + json.length, threadLimits.decodedCharsMax);
+    let bytes = 0;
     return values.map((json) =>
-      attempt(() => formats[source.schemaType].encode(parsed, json, message)),
+      attempt(() => {
+        const encoded =
+          bytes > bytesMax ? noBytes : formats[source.schemaType].encode(parsed, json, message);
+        bytes += encoded.length;
+        if (bytes <= bytesMax) return encoded;
+        throw new Error(`the request's records encode to more than ${bytesMax} bytes; send fewer`);
+      }),
     );
   },
 };
