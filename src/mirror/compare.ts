@@ -2,14 +2,15 @@
 // and headers. Both may be running.
 //
 // Many partitions are compared at once, and a producer can make a tiny batch decompress to 128 MiB.
-// So no comparison keeps decompressed records while it waits.
+// So no comparison keeps decompressed records while it waits, and those of resuming partitions take
+// turns to keep large batches.
 
 import { keyOf, type PartitionId } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { NameMap } from "../base/name_map.ts";
 import { type ConsumedRecord, KafkaError } from "../client/client.ts";
 import { Consumer, type FetchedBatch, recordsOf } from "../client/internal.ts";
-import { hasSameRecords } from "../wire/mirrored_batches.ts";
+import { hashRecords, hasSameRecords } from "../wire/mirrored_batches.ts";
 import type { Cluster, Clusters, OffsetRange } from "./cluster.ts";
 
 export interface Comparison extends PartitionId, OffsetRange {
@@ -21,6 +22,10 @@ export interface Comparison extends PartitionId, OffsetRange {
 
 /** Each attempt starts at the current log start, which retention can move during a comparison. */
 const attemptsMax = 5;
+/** Twice Kafka's default message.max.bytes. */
+const largeBatchBytes = 2 * 1024 * 1024;
+/** Settles once the comparisons of large batches that have been queued so far have ended. */
+let largeComparisons: Promise<unknown> = Promise.resolve();
 
 /** Compares the offsets that both clusters have. A compacted topic must have the same latest values. */
 export async function verifyPartition(
@@ -84,6 +89,38 @@ export async function compareRecords(
     const difference = findDifference(originals.take(to), copies.take(to), isCompacted, onRecord);
     if (difference !== null) return difference;
   }
+}
+
+/**
+ * Like `compareRecords`, for many partitions at once. The batches are usually the same, which their
+ * hashes show without keeping one cluster's batch while the other responds.
+ */
+export async function compareHashesFirst(
+  clusters: Clusters,
+  id: PartitionId,
+  range: OffsetRange,
+  isCompacted: boolean,
+): Promise<string | null> {
+  const originals = await hashBatches(clusters.source, id, range);
+  const copies = await hashBatches(clusters.destination, id, range);
+  if (originals.hash === copies.hash) return null;
+  const compare = () => compareRecords(clusters, id, range, isCompacted);
+  if (!originals.hasLarge && !copies.hasLarge) return compare();
+  const difference = largeComparisons.then(compare);
+  largeComparisons = Promise.allSettled([difference]);
+  return difference;
+}
+
+async function hashBatches(cluster: Cluster, id: PartitionId, range: OffsetRange) {
+  await using reader = new BatchReader(cluster, id, range);
+  const hasher = new Bun.CryptoHasher("sha256");
+  let hasLarge = false;
+  for (let next = await reader.peek(); next !== undefined; next = await reader.peek()) {
+    hashRecords(hasher, next.batch);
+    hasLarge ||= next.batch.length > largeBatchBytes;
+    reader.skip();
+  }
+  return { hash: hasher.digest("base64"), hasLarge };
 }
 
 function findDifference(

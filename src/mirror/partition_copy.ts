@@ -11,7 +11,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { KafkaError } from "../client/client.ts";
 import { backoffMs, isTransient, leaderOf } from "../client/internal.ts";
 import { type Clusters, messageOf, type OffsetRange } from "./cluster.ts";
-import { compareRecords } from "./compare.ts";
+import { compareHashesFirst } from "./compare.ts";
 
 export interface MirroredTopic {
   readonly name: string;
@@ -138,7 +138,7 @@ export class PartitionCopy implements PartitionId {
 
   async #compare(clusters: Clusters, logStart: number): Promise<void> {
     const range = { start: Math.max(logStart, this.#suspectFrom - comparedOffsets), end: this.end };
-    const difference = await compareRecords(clusters, this, range, this.of.isCompacted);
+    const difference = await compareHashesFirst(clusters, this, range, this.of.isCompacted);
     if (difference === null) return;
     this.state = "diverged";
     throw new Error(

@@ -114,15 +114,29 @@ export function buildGap(from: number, to: number): Uint8Array[] {
   return batches;
 }
 
+/** The base offset, the timestamps, and the records with their count. */
+const comparedRanges = [
+  [0, 8],
+  [27, 43],
+  [57, Infinity],
+] as const;
+
 /** Whether two batches have the same records, in the bytes that `rewriteHeader` keeps. */
 export function hasSameRecords(a: Uint8Array, b: Uint8Array): boolean {
-  const isSame = (start: number, end?: number): boolean =>
+  const isSame = ([start, end]: readonly [number, number]): boolean =>
     Buffer.compare(a.subarray(start, end), b.subarray(start, end)) === 0;
   const attributes = batchAttributes(viewOf(a), 0) ^ batchAttributes(viewOf(b), 0);
-  // The base offset, the timestamps, and the records with their count.
-  return (
-    (attributes & ~Attribute.transactional) === 0 && isSame(0, 8) && isSame(27, 43) && isSame(57)
-  );
+  return (attributes & ~Attribute.transactional) === 0 && comparedRanges.every(isSame);
+}
+
+/** Passes what `hasSameRecords` compares to `hasher`. */
+export function hashRecords(
+  hasher: { update(bytes: Uint8Array): unknown },
+  batch: Uint8Array,
+): void {
+  const attributes = batchAttributes(viewOf(batch), 0) & ~Attribute.transactional;
+  hasher.update(new Uint8Array(Uint32Array.of(attributes, batch.length).buffer));
+  for (const [start, end] of comparedRanges) hasher.update(batch.subarray(start, end));
 }
 
 /** Removes the producer and its transaction, and makes the batch span the offsets below `end`. */

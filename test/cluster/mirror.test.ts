@@ -1,7 +1,7 @@
 // `pyralog mirror` between two Pyralog nodes: following the source, the errors that stop a partition,
 // and the failover of a standby. test/conformance/migration.test.ts covers the planned cutover.
 
-import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
+import { afterAll, afterEach, beforeAll, expect, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { cpSync, rmSync } from "node:fs";
 import { viewOf } from "../../src/base/arrays.ts";
@@ -15,7 +15,7 @@ import {
   mirrorSourceConfig,
 } from "../../src/contracts/operations/mirror.ts";
 import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
-import { compareRecords } from "../../src/mirror/compare.ts";
+import { compareHashesFirst, compareRecords } from "../../src/mirror/compare.ts";
 import { Copier } from "../../src/mirror/copier.ts";
 import { PartitionCopy } from "../../src/mirror/partition_copy.ts";
 import { batchEndOffset, replaceRecords, stampBatch } from "../../src/wire/batch.ts";
@@ -524,6 +524,38 @@ test("mirror: a comparison decompresses only the batches that differ", async () 
   expect(await compare(4)).toBeNull();
   expect(await compare(5)).toBe("offset 4 differs in its value");
 });
+
+test.each(["the same", "different"])(
+  "mirror: resuming partitions do not all keep a large batch at once (%s)",
+  async (kind) => {
+    await using original = new Cluster({ bootstrap: [from.server.address] });
+    await using standby = new Cluster({ bootstrap: [to.server.address] });
+    const [topic, size, count] = [`held-${kind.length}`, 2_200_000, 12];
+    const valueOf = (isOther: boolean) => new Uint8Array(size).fill(isOther ? 1 : 0);
+    await createWithBatches(original, topic, [batchOf(valueOf(false))]);
+    await createWithBatches(standby, topic, [batchOf(valueOf(kind === "different"))]);
+    const heldBytes = () => (Bun.gc(true), process.memoryUsage().external);
+    const [before, describe] = [heldBytes(), standby.network.topic.bind(standby.network)];
+    // The destination responds to no comparison until all have read the source.
+    const allWaiting = Promise.withResolvers<void>();
+    let [calls, peak] = [0, 0];
+    spyOn(standby.network, "topic").mockImplementation(async (...args) => {
+      calls += 1;
+      if (calls % count === 0) peak = Math.max(peak, heldBytes() - before);
+      if (calls === count) allWaiting.resolve();
+      await allWaiting.promise;
+      return describe(...args);
+    });
+    const clusters = { source: original, destination: standby };
+    const compare = () =>
+      compareHashesFirst(clusters, { topic, partition: 0 }, { start: 0, end: 1 }, false);
+    const differences = await Promise.all(Array.from({ length: count }, compare));
+    expect([...new Set(differences)]).toEqual([
+      kind === "different" ? "offset 0 differs in its value" : null,
+    ]);
+    expect(peak / size).toBeLessThan(count / 2);
+  },
+);
 
 test("mirror: reports beyond one OffsetCommit are all committed, although a topic is gone", async () => {
   await using standby = new Cluster({ bootstrap: [to.server.address] });
