@@ -1,4 +1,4 @@
-import { expect, spyOn, test } from "bun:test";
+import { expect, jest, spyOn, test } from "bun:test";
 import { type Verification, VerificationTime } from "./verification_time.ts";
 
 test("server: only untrusted handshakes with large chains use up the time of their address", () => {
@@ -30,4 +30,40 @@ test("server: handshakes that were charged for other work can finish, up to a se
   expect([second].map(read)).toEqual([true]);
   time.refund(second);
   expect(time.tryStartRead(start(), 0)).toBe(true);
+});
+
+test("server: a read that is ended early is not charged for the rest of its turn", async () => {
+  let now = 0;
+  using _clock = spyOn(performance, "now").mockImplementation(() => now);
+  using _usage = spyOn(process, "threadCpuUsage").mockReturnValue({ user: 500_000, system: 0 });
+  const time = new VerificationTime();
+  const chargeOf = async (endsEarly: boolean) => {
+    const verification: Verification = { address: "10.0.0.1", charge: null };
+    time.tryStartRead(verification, 10_000);
+    now += 20;
+    if (endsEarly) time.endRead();
+    now += 50;
+    await new Promise(setImmediate);
+    return verification.charge?.time.amount;
+  };
+  expect([await chargeOf(true), await chargeOf(false)]).toEqual([20, 70]);
+});
+
+test("server: the charge of a handshake expires 10 s after its last read", () => {
+  jest.useFakeTimers();
+  using _timers = { [Symbol.dispose]: () => void jest.useRealTimers() };
+  let now = 0;
+  using _clock = spyOn(performance, "now").mockImplementation(() => (now += 500));
+  using _usage = spyOn(process, "threadCpuUsage").mockReturnValue({ user: 500_000, system: 0 });
+  const time = new VerificationTime();
+  const slow: Verification = { address: "10.0.0.1", charge: null };
+  const canStartAfter = (ms: number) => {
+    time.endRead();
+    jest.advanceTimersByTime(ms);
+    return time.tryStartRead({ address: slow.address, charge: null }, 0);
+  };
+  time.tryStartRead(slow, 10_000);
+  expect(canStartAfter(6000)).toBe(false);
+  time.tryStartRead(slow, 10_000);
+  expect([canStartAfter(9999), canStartAfter(1), slow.charge]).toEqual([false, true, null]);
 });
