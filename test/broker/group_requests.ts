@@ -278,3 +278,23 @@ export function startCoordinatorWith(commits: number): ScriptedNode {
   for (let i = 1; i <= commits; i += 1) commit(node, 9, i, { metadata: "m".repeat(4_096) });
   return node;
 }
+
+export function sendAs(
+  node: ScriptedNode,
+  user: string,
+  api: ApiName,
+  version: number,
+  body: unknown,
+) {
+  const call = { ...node.createCall(api, version, body, 1), principal: `User:${user}` };
+  node.post({ kind: "request", call });
+  node.runUntilIdle();
+  return call;
+}
+
+/** Restarts the node, and waits until its coordinator has loaded the groups. */
+export function restart({ cluster }: ScriptedNode): ScriptedNode {
+  cluster.restart(1);
+  cluster.tick(500, 50);
+  return cluster.node(1);
+}

@@ -1,0 +1,146 @@
+// Group requests honor ACLs and logins that end while they wait, and cannot outrun the audit log.
+
+import { expect, spyOn, test } from "bun:test";
+import { ConsumerProtocolSubscription } from "../../proto/records/consumer_protocol.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { partitionIndex } from "../../src/base/ids.ts";
+import { encodeVersioned } from "../../src/wire/codec.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
+import { heartbeatRequest, memberIds, start } from "./consumer_group_requests.ts";
+import { assignmentTo, Coordinator, namesOf, subscriptionTo } from "./group_fixture.ts";
+import {
+  codeOf,
+  commitRequest,
+  findCoordinator,
+  joinAndSync,
+  joinRequest,
+  noRebalanceDelay,
+  roundTrip,
+  sendAs,
+  startCoordinator,
+  sync,
+  syncRequest,
+} from "./group_requests.ts";
+
+test("group revocation: DeleteGroups waits for the audit log", () => {
+  const node = start();
+  roundTrip(node, "OffsetCommit", 9, commitRequest(node, 9, 1));
+  node.auditBacklogOf = () => Infinity;
+  expect(roundTrip<object>(node, "DeleteGroups", 2, { groupsNames: ["g"] })).toMatchObject({
+    results: [{ errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED }],
+  });
+});
+
+/** Takes more than one tick to validate. */
+const slowRegex = namesOf(3000, "table_").join("|");
+const slowJoin = { ...heartbeatRequest("a", 0), subscribedTopicRegex: slowRegex };
+
+const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
+
+/** The first ACL on the group denies every other user. */
+function reserveGroupForAnonymous(node: ScriptedNode): void {
+  const acl = {
+    resourceType: "Group",
+    resourceName: "g",
+    patternType: "Literal",
+    principal: "User:ANONYMOUS",
+    host: "*",
+    operation: "Read",
+    permission: "Allow",
+  } as const;
+  node.cluster.commit({ kind: "create-acls", acls: [acl] });
+}
+
+test.each(["JoinGroup", "SyncGroup"])(
+  "group revocation: a waiting %s whose ACL is revoked returns no data",
+  (api) => {
+    const node = startCoordinator(noRebalanceDelay, ["t"], { authorization });
+    const { memberId, generationId } = joinAndSync(node);
+    let call = sendAs(node, "mallory", "JoinGroup", 3, joinRequest());
+    if (api === "JoinGroup") reserveGroupForAnonymous(node);
+    roundTrip(node, "JoinGroup", 9, joinRequest({ memberId }));
+    if (api === "SyncGroup") {
+      const joined = node.responseTo(call) as { memberId: string };
+      call = sendAs(node, "mallory", api, 5, syncRequest(joined.memberId, generationId + 1));
+      reserveGroupForAnonymous(node);
+      expect(sync(node, memberId, generationId + 1, []).errorCode).toBe(ErrorCode.NONE);
+    }
+    expect(node.responseTo(call)).toMatchObject({
+      errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED,
+    });
+  },
+);
+
+test("group revocation: a heartbeat whose ACL is revoked while its regex is validated does not join", () => {
+  const node = startCoordinator(noRebalanceDelay, ["t"], { authorization });
+  const call = sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, slowJoin);
+  reserveGroupForAnonymous(node);
+  node.cluster.tick(1000, 10);
+  expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED });
+  expect(memberIds(node)).toEqual([]);
+});
+
+test("group revocation: a heartbeat whose user is deleted while its regex is validated does not join", () => {
+  const node = start();
+  findCoordinator(node);
+  const key = new Uint8Array(32);
+  const credential = { mechanism: 1, iterations: 4096, salt: key, storedKey: key, serverKey: key };
+  node.image.users.set({ name: "mallory", credentials: [credential] });
+  const call = sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, slowJoin);
+  node.image.users.set({ name: "mallory", credentials: [] });
+  node.cluster.tick(1000, 10);
+  expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED });
+  expect(memberIds(node)).toEqual([]);
+});
+
+test("group revocation: a classic member is not assigned a topic that it may not describe", () => {
+  const shard = new Coordinator({ t: 1, secret: 3 }, "secret");
+  shard.beat("m", { subscribedTopicNames: [] });
+  const protocols = subscriptionTo(["secret", "t"]);
+  const { memberId = "", generation = 0 } =
+    shard.join({ protocols, requiresMemberId: false }).result ?? {};
+  expect(shard.sync(memberId, generation).result?.assignment).toEqual(assignmentTo("t", 1));
+  expect(shard.shard.membershipOf("g").isSubscribedTo("secret")).toBe(false);
+});
+
+test.each(["secret", "missing"])(
+  "group revocation: an upgrade requires Describe on the topics that the members name (%s)",
+  (hidden) => {
+    const codeOfUpgrade = (subscribed: string, assigned: string, owned: string) => {
+      const shard = new Coordinator({ t: 1, secret: 3 }, hidden);
+      shard.loadClassic("g", 1, ["t"], assignmentTo(assigned, 1));
+      shard.reload();
+      const metadata = encodeVersioned(ConsumerProtocolSubscription, 1, {
+        ...{ topics: [subscribed], userData: null, generationId: -1, rackId: null },
+        ownedPartitions: [{ topic: owned, partitions: [partitionIndex(0)] }],
+      });
+      shard.join({ protocols: [{ name: "range", metadata }], requiresMemberId: false });
+      return shard.beat("m").errorCode;
+    };
+    expect(codeOfUpgrade("t", "t", "t")).toBe(ErrorCode.NONE);
+    expect(codeOfUpgrade(hidden, "t", "t")).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+    expect(codeOfUpgrade("t", hidden, "t")).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+    expect(codeOfUpgrade("t", "t", hidden)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+  },
+);
+
+test("group revocation: an offset reset is retried while the audit log is behind on its user", () => {
+  const node = start();
+  const commit = () => codeOf(roundTrip(node, "OffsetCommit", 8, commitRequest(node, 8, 1)));
+  expect(commit()).toBe(ErrorCode.NONE);
+  node.auditBacklogOf = () => Infinity;
+  expect(commit()).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+});
+
+test("group revocation: a JoinGroup whose ACL is revoked while the offsets topic is created does not join", () => {
+  const node = startNode(noRebalanceDelay, { authorization });
+  const propose = spyOn(node, "propose").mockImplementation(() => {});
+  sendAs(node, "mallory", "JoinGroup", 3, joinRequest());
+  const proposals = [...propose.mock.calls];
+  propose.mockRestore();
+  reserveGroupForAnonymous(node);
+  for (const proposal of proposals) node.propose(...proposal);
+  node.cluster.tick(1000, 10);
+  expect(node.image.topicByName("__consumer_offsets")).toBeDefined();
+  expect(node.node.broker.groups.summaries()).toEqual([]);
+});
