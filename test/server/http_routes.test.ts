@@ -147,6 +147,24 @@ test("http: what a request builds from a small body is charged", async () => {
     expect(await reservedBy(path, body)).toBeGreaterThan(bytesMin);
 });
 
+test("http: a large encoded or decoded value is serialized in slices", async () => {
+  // The slices end both within and between surrogate pairs.
+  const text = 'a"😀😀😀'.repeat(50_000);
+  const fields = [{ name: "a", type: "string" }];
+  const schema = JSON.stringify({ type: "record", name: "R", fields });
+  await (await post("/registry/subjects/long/versions", { schema })).text();
+  const convert = async (action: string, body: object): Promise<unknown[]> => {
+    using nextSlice = spyOn(gateway, "nextSlice");
+    const response = await post(`/v1/schemas/${action}`, body);
+    const { values } = (await response.json()) as { values: unknown[] };
+    expect(nextSlice.mock.calls.length).toBeGreaterThan(5);
+    return values;
+  };
+  const json = JSON.stringify({ a: text });
+  const values = await convert("encode", { subject: "long", values: [json] });
+  expect(await convert("decode", { values })).toMatchObject([{ json }]);
+});
+
 test("http: a lag report reserves its partitions and its text, and is built in slices", async () => {
   const topic = "n".repeat(249);
   node.createTopic(topic, 1000);

@@ -23,8 +23,9 @@ export async function respondInSlices(session: Session, value: object): Promise<
   return respond(session, body, { headers: { "content-type": "application/json" } });
 }
 
-/** Splits the text at the elements of arrays. */
-function* piecesOf(value: object): Generator<string> {
+/** Splits the text at the elements of arrays, and within long strings. */
+function* piecesOf(value: object | string): Generator<string, void> {
+  if (typeof value === "string") return yield* piecesOfString(value);
   const isArray = Array.isArray(value);
   let separator = "";
   yield isArray ? "[" : "{";
@@ -40,7 +41,16 @@ function* piecesOf(value: object): Generator<string> {
   yield isArray ? "]" : "}";
 }
 
-function isSplit(value: unknown): value is object {
+/** A surrogate pair that is split becomes two escapes, which JSON joins again. */
+function* piecesOfString(value: string): Generator<string, void> {
+  yield '"';
+  for (let at = 0; at < value.length; at += sliceChars)
+    yield JSON.stringify(value.slice(at, at + sliceChars)).slice(1, -1);
+  yield '"';
+}
+
+function isSplit(value: unknown): value is object | string {
+  if (typeof value === "string") return value.length > sliceChars;
   if (typeof value !== "object" || value === null) return false;
-  return Array.isArray(value) || Object.values(value).some(Array.isArray);
+  return Array.isArray(value) || Object.values(value).some(isSplit);
 }

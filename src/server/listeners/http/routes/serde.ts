@@ -16,6 +16,7 @@ import {
   responseSchema,
   strictObject,
 } from "../schemas.ts";
+import { respondInSlices } from "../sliced_json.ts";
 
 /** Holds a record of several megabytes in base64. */
 const bodyBytesMax = 8 * 1024 * 1024;
@@ -39,12 +40,10 @@ export function serdeRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Schema registry"] })
     .post(
       "/v1/schemas/decode",
-      async ({ session, body }) => ({
-        values: await decodeFramed(
-          session,
-          body.values.map((value) => Buffer.from(value, "base64")),
-        ),
-      }),
+      async ({ session, body }) => {
+        const inputs = body.values.map((value) => Buffer.from(value, "base64"));
+        return respondInSlices(session, { values: await decodeFramed(session, inputs) });
+      },
       {
         detail: { summary: "Decode framed bytes to JSON" },
         parse,
@@ -67,10 +66,8 @@ export function serdeRoutes(gateway: Gateway) {
       "/v1/schemas/encode",
       async ({ session, body }) => {
         const encoded = await encodeFramed(session, body, body.values);
-        return {
-          ...encoded,
-          values: encoded.values.map((bytes) => Buffer.from(bytes ?? []).toString("base64")),
-        };
+        const texts = encoded.values.map((bytes) => bytes?.toBase64() ?? "");
+        return respondInSlices(session, { ...encoded, values: texts });
       },
       {
         detail: { summary: "Encode JSON with a subject's schema" },
