@@ -9,15 +9,23 @@ import { batchBaseOffset, batchesOf, hasValidCrc } from "../../../wire/batch.ts"
 import { ChunkFailure, ChunkWriter, decodeNumbers, encodeNumbers } from "../chunks/chunk_format.ts";
 
 const numberBytes = Float64Array.BYTES_PER_ELEMENT;
+/** A buffer doubles up to this size, and then gets the size of a whole chunk. */
+const smallObjectBytesMax = 256 * 1024;
 
 /** Builds an object in memory, so that a node with a full disk can still upload. */
 export class ObjectWriter {
   /** Grows if necessary. */
   buffer: Uint8Array;
+  readonly #expectedBytes: number;
   readonly #writer: ChunkWriter;
 
-  constructor(buffer: Uint8Array) {
+  /**
+   * `expectedBytes` is the size of a full chunk. Many small uploads run at once, and must not each have
+   * such a buffer, because the allocator can build it from pages that are still resident.
+   */
+  constructor(buffer: Uint8Array, expectedBytes = 0) {
     this.buffer = buffer;
+    this.#expectedBytes = expectedBytes;
     this.#writer = new ChunkWriter(
       { write: (_, position, bytes) => this.#write(position, bytes), commit: () => {} },
       "",
@@ -48,8 +56,11 @@ export class ObjectWriter {
   }
 
   #write(position: number, bytes: Uint8Array): void {
-    if (position + bytes.length > this.buffer.length) {
-      const larger = new Uint8Array(Math.ceil(1.1 * (position + bytes.length)));
+    const end = position + bytes.length;
+    if (end > this.buffer.length) {
+      const largeBytes = end <= this.#expectedBytes ? this.#expectedBytes : Math.ceil(1.1 * end);
+      const size = end <= smallObjectBytesMax ? 2 * end : largeBytes;
+      const larger = new Uint8Array(Buffer.allocUnsafeSlow(size).buffer);
       larger.set(this.buffer.subarray(0, position));
       freeBuffer(this.buffer);
       this.buffer = larger;

@@ -100,7 +100,7 @@ test.each([
 
 test("object reads: large results wait until the data thread has released the earlier ones", async () => {
   const object = start();
-  const buffers = new SharedBuffers();
+  const buffers = SharedBuffers.create();
   const payloads: Payload[] = [];
   object.reads.results = buffers;
   for (let at = count - 1; at >= 0; at -= 1)

@@ -7,7 +7,7 @@ import type {
   RemoteTask,
 } from "../../../contracts/host/remote_tasks.ts";
 import { objectKey } from "../../../contracts/host/remote_tasks.ts";
-import { freeBuffer } from "../../../base/arrays.ts";
+import { freeBuffer, noBytes } from "../../../base/arrays.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
@@ -61,7 +61,7 @@ export class RemoteTasks {
     const [bucket, image] = [this.#bucket, this.#image];
     switch (task.kind) {
       case "append":
-        if (task.isFirst) this.#uploads.set(task.upload, new ObjectWriter(this.#takeBuffer()));
+        if (task.isFirst) this.#uploads.set(task.upload, this.#newWriter());
         started(this.#uploads.get(task.upload)).append(task.batches);
         break;
       case "put":
@@ -114,11 +114,9 @@ export class RemoteTasks {
     return { kind: task.kind };
   }
 
-  #takeBuffer(): Uint8Array {
-    return (
-      this.spareBuffers.pop() ??
-      Buffer.allocUnsafeSlow(Math.ceil(bufferRatio * this.#settings.chunkBytes))
-    );
+  #newWriter(): ObjectWriter {
+    const expectedBytes = Math.ceil(bufferRatio * this.#settings.chunkBytes);
+    return new ObjectWriter(this.spareBuffers.pop() ?? noBytes, expectedBytes);
   }
 
   *#put(task: Extract<RemoteTask, { kind: "put" }>): Steps<RemoteResult> {
@@ -129,11 +127,11 @@ export class RemoteTasks {
       objectKey(task.name),
       writer.buffer.subarray(0, summary.bytes),
     );
-    // The buffer of a large batch is neither kept nor left to the garbage collector.
-    if (isReusable && writer.buffer.length > 2 * this.#settings.chunkBytes)
-      freeBuffer(writer.buffer);
-    else if (isReusable && this.spareBuffers.length < spareBuffersMax)
+    const chunkCount = writer.buffer.length / this.#settings.chunkBytes;
+    const isUseful = chunkCount >= 1 && chunkCount <= 2;
+    if (isReusable && isUseful && this.spareBuffers.length < spareBuffersMax)
       this.spareBuffers.push(writer.buffer);
+    else if (isReusable) freeBuffer(writer.buffer);
     return { kind: "put", ...summary };
   }
 }

@@ -130,8 +130,8 @@ export class RemoteWorker {
   }
 
   #start(): RunningWorker {
-    const buffers = new SharedBuffers();
     const settings = this.#settings;
+    const buffers = SharedBuffers.create(settings.memory?.limit);
     const setup: RemoteSetup = { settings, config: this.#config, memory: buffers.memory };
     const options = { isPipelined: true, setup, onFailure: () => this.close() };
     return { pool: new WorkerPool("remote", options), buffers, hasMetadata: false };

@@ -6,9 +6,11 @@
 import { freeBuffer } from "../../../base/arrays.ts";
 import type { Steps } from "../../../base/steps.ts";
 
-const bufferCount = 16;
-/** Only the pages that have been used take memory. */
+const bufferCountMax = 16;
+/** Only the pages that have been used take memory, but each thread's collector counts all of them. */
 const bufferBytes = 4 * 1024 * 1024;
+/** server.memory_limit allows one buffer for this many bytes. */
+const limitBytesPerBuffer = 32 * bufferBytes;
 
 /** A field of a message: a shared buffer, or a copy if none was free or large enough. */
 export type Payload = { readonly index: number; readonly length: number } | Uint8Array;
@@ -21,16 +23,23 @@ export class SharedBuffers {
   /** One element: the size of all such payloads, including the copies. */
   readonly #unreleasedBytes: Int32Array<SharedArrayBuffer>;
 
-  constructor(memory = new SharedArrayBuffer(bufferCount * (bufferBytes + 1) + 4)) {
+  constructor(memory: SharedArrayBuffer) {
+    const bufferCount = Math.floor(memory.byteLength / bufferBytes);
     this.memory = memory;
-    this.#inUse = new Uint8Array(memory, bufferCount * bufferBytes, bufferCount);
-    this.#unreleasedBytes = new Int32Array(memory, bufferCount * (bufferBytes + 1));
+    this.#unreleasedBytes = new Int32Array(memory, bufferCount * bufferBytes, 1);
+    this.#inUse = new Uint8Array(memory, bufferCount * bufferBytes + 4);
+  }
+
+  /** `memoryLimit` is server.memory_limit, in bytes. */
+  static create(memoryLimit = Infinity): SharedBuffers {
+    const bufferCount = Math.min(bufferCountMax, Math.ceil(memoryLimit / limitBytesPerBuffer));
+    return new SharedBuffers(new SharedArrayBuffer(bufferCount * (bufferBytes + 1) + 4));
   }
 
   /** Copies `bytes`. */
   write(bytes: Uint8Array): Payload {
     Atomics.add(this.#unreleasedBytes, 0, bytes.length);
-    for (let index = 0; index < bufferCount && bytes.length <= bufferBytes; index += 1) {
+    for (let index = 0; index < this.#inUse.length && bytes.length <= bufferBytes; index += 1) {
       if (Atomics.exchange(this.#inUse, index, 1) === 1) continue;
       const payload = { index, length: bytes.length };
       this.read(payload).set(bytes);
