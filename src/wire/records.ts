@@ -176,7 +176,8 @@ export class BatchBuilder {
   #reserve(count: number): void {
     const needed = this.position + count;
     if (needed <= this.bytes.length) return;
-    const larger = new Uint8Array(Math.max(needed, this.bytes.length * 2));
+    // The fields after a large value must not cause another copy of it.
+    const larger = new Uint8Array(Math.max(needed + 256, this.bytes.length * 2));
     larger.set(this.bytes.subarray(0, this.position));
     this.bytes = larger;
   }

@@ -79,14 +79,18 @@ export function executeTask<T extends BatchTask>(task: T, bytesMax: number): Tas
 export function executeTask(task: BatchTask, bytesMax: number): TaskResult {
   const records = decompressRecords(task.batch, bytesMax);
   if (typeof records === "string") return records;
+  const result = resultOf(task, records);
+  freeOutput(records, task.batch);
+  return result;
+}
+
+/** The result shares no memory with `records`. */
+function resultOf(task: BatchTask, records: Uint8Array): TaskResult {
   switch (task.kind) {
     case "validate":
       return validate(task, records);
-    case "lookup": {
-      const result = lookUp(task, records);
-      freeOutput(records, task.batch);
-      return result;
-    }
+    case "lookup":
+      return lookUp(task, records);
     case "page":
       return readPage(task, records);
   }
@@ -112,10 +116,9 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
     return { ...result, rejection: { code: ErrorCode.MESSAGE_TOO_LARGE, message } };
   }
   summary[BatchSummary.bytes] = batchHeaderBytes + section.length;
-  return {
-    ...result,
-    converted: replaceRecords(batch, section, codec, { checksum: nativeCrc32c }),
-  };
+  const converted = replaceRecords(batch, section, codec, { checksum: nativeCrc32c });
+  freeOutput(section, records);
+  return { ...result, converted };
 }
 
 /** A null key, a null value and no headers, as varints. */
