@@ -29,7 +29,7 @@ import { Disk } from "./host/disk/disk.ts";
 import { ExitCode, FatalError } from "./process/exit.ts";
 import { attachSupervisor } from "./process/supervisor.ts";
 import { startFetchThread } from "./process/accept_gate.ts";
-import { largeWork } from "./process/large_work.ts";
+import { limitWorkers } from "./process/worker_pool.ts";
 import { MemoryWatch } from "./process/memory_watch.ts";
 import { sizeBatchWorkers } from "./validation/task_scheduler.ts";
 import { PeriodicGc } from "./process/periodic_gc.ts";
@@ -355,7 +355,7 @@ class Node {
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
       onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
     });
-    largeWork.shared.setMemoryLimit(config.memory.limit);
+    limitWorkers(config.memory.limit);
     this.#memoryWatch = new MemoryWatch(config.memory.limit, {
       collect: (isFull) => {
         if (isFull) host.sockets.scanNow(host.now());
@@ -364,8 +364,13 @@ class Node {
         this.#periodicGc.collectNow(isFull);
         host.activity[Activity.isCollecting] = 0;
       },
+      sleep: (ms) => {
+        host.activity[Activity.isCollecting] = 1;
+        Bun.sleepSync(ms);
+        host.activity[Activity.isCollecting] = 0;
+      },
       // The caller may be in the middle of reading from a connection that is evicted.
-      shed: () => setImmediate(() => host.shedClients()),
+      shed: (keptFraction) => setImmediate(() => host.shedClients(keptFraction)),
     });
     this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),

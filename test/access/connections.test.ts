@@ -91,7 +91,7 @@ test("certificates: a node that is short of memory closes Kafka connections with
   try {
     const [plain, padded] = [await open(), await open(pair.cert + padding.cert)];
     host.budgets.connections.capacity = 150_000;
-    host.shedClients();
+    host.shedClients(1 / 2);
     await rejectionOf(padded.call("DescribeHealth", { includeCluster: false }));
     await plain.call("DescribeHealth", { includeCluster: false });
   } finally {

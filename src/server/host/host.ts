@@ -404,10 +404,11 @@ export class Host implements Effects {
     this.flush();
   }
 
-  /** Closes connections of the largest owners until each pool of the listeners is half empty. */
-  shedClients(): void {
+  /** Closes connections of the largest owners until at most this much of each listener pool is used. */
+  shedClients(keptFraction: number): void {
     const { connections, logins, requests, responses } = this.budgets;
-    for (const pool of [connections, logins, requests, responses]) pool.evictTo(pool.capacity / 2);
+    for (const pool of [connections, logins, requests, responses])
+      pool.evictTo(pool.capacity * keptFraction);
     this.slots.shedChains();
     this.flush();
   }

@@ -60,7 +60,11 @@ let monitor: Worker | null = null;
 let lastId = 0;
 
 function startMonitor(): Worker {
-  const thread = new Worker(workerUrl("monitor"), { smol: true, ref: false });
+  const thread = new Worker(workerUrl("monitor"), {
+    name: "pyralog-monitor",
+    smol: true,
+    ref: false,
+  });
   thread.onmessage = ({ data }: MessageEvent<MonitorEvent>) => workers.get(data.id)?.receive(data);
   // Its workers end with it.
   thread.onerror = ({ message }) => {

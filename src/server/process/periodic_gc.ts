@@ -6,6 +6,8 @@ import { edenGC, heapSize } from "bun:jsc";
 const intervalMs = 60_000;
 /** A large heap produces more garbage and is collected without a pause. */
 const largeIntervalMs = 10_000;
+/** While the process is short of memory. Left to itself, the collector lets a heap triple. */
+const shortIntervalMs = 2000;
 
 /**
  * A heap up to this size is collected synchronously, in about 10 ms. With 100,000 partitions that
@@ -40,13 +42,14 @@ export class PeriodicGc {
     this.#collect(true);
   }
 
-  /** Call on every tick of the thread. */
-  tick(): void {
+  /** Call on every tick of the thread. A thread without a `MemoryWatch` passes `isMemoryShort`. */
+  tick(isMemoryShort?: () => boolean): void {
     const now = this.#clock();
     if (now < this.#dueAt) return;
-    this.#dueAt = now + largeIntervalMs;
+    const isShort = isMemoryShort?.() ?? false;
+    this.#dueAt = now + (isShort ? shortIntervalMs : largeIntervalMs);
     const isLarge = this.#heapBytes() > heapBytesMax;
-    if (!isLarge && now < this.#lastAt + intervalMs) return;
+    if (!isLarge && !isShort && now < this.#lastAt + intervalMs) return;
     this.#lastAt = now;
     this.#collect(!isLarge);
   }

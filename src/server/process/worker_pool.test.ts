@@ -5,7 +5,7 @@ import { until } from "../../../test/harness/until.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
 import { MonitoredWorker } from "./monitored_worker.ts";
-import { replacementDelayMs, WorkerPool } from "./worker_pool.ts";
+import { limitWorkers, replacementDelayMs, WorkerPool } from "./worker_pool.ts";
 
 test("worker pool: a terminated worker counts against its owner until its thread ends", async () => {
   // As in a long native call, no task finishes and termination has no effect.
@@ -170,3 +170,27 @@ test("worker pool: a worker that retains memory between tasks is replaced, and n
   expect(terminate).toHaveBeenCalledTimes(1);
   pool.stop();
 }, 120_000);
+
+test("worker pool: near the memory limit, an owner runs one task at a time in all pools", async () => {
+  library(embedded);
+  const started: string[] = [];
+  const task = { kind: "lookup", by: "timestamp", value: 0, from: 0 };
+  const pools = [0, 1].map(() => new WorkerPool("batch", { setup: 1024, workersMax: 1 }));
+  const run = (pool: number, owner: string) => {
+    const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
+    const onStart = () => void started.push(`${owner}${pool}`);
+    return pools[pool]?.run({ ...task, batch }, owner, undefined, onStart);
+  };
+  try {
+    await Promise.all([run(0, "a"), run(1, "a")]);
+    started.length = 0;
+    limitWorkers(process.memoryUsage.rss());
+    const results = [run(0, "a"), run(0, "a"), run(1, "a"), run(1, "b")];
+    expect(started).toEqual(["a0", "b1"]);
+    await Promise.all(results);
+    expect(started).toHaveLength(4);
+  } finally {
+    limitWorkers(Infinity);
+    for (const pool of pools) pool.stop();
+  }
+});

@@ -7,7 +7,7 @@ import { FairQueue } from "../../base/fair_queue.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { acceptGate } from "./accept_gate.ts";
 import { LargeWork, largeWork } from "./large_work.ts";
-import { closeStatusFile } from "./memory_watch.ts";
+import { closeStatusFile, isMemoryShort } from "./memory_watch.ts";
 import {
   checkIntervalMs,
   MonitoredWorker,
@@ -96,6 +96,24 @@ export const replacementDelayMs = 1000;
 /** A library can cache what it derives from untrusted input. This leaves room for the schema cache. */
 const retainedBytesMax = 40 * 1024 * 1024;
 
+/** Below this limit, the garbage of all workers together would take a noticeable part of it. */
+const smallHeapsBelowBytes = 1024 * 1024 * 1024;
+let processLimit = Infinity;
+
+interface TurnTaker {
+  hasRunningTask(owner: string): boolean;
+  dispatch(): void;
+}
+
+/** The pools that are not pipelined and have had a task, in the order of their turns. */
+const turnTakers = new Set<TurnTaker>();
+
+/** Call with server.memory_limit, in bytes, before the first task. */
+export function limitWorkers(memoryLimit: number): void {
+  largeWork.shared.setMemoryLimit(memoryLimit);
+  processLimit = memoryLimit;
+}
+
 export class WorkerPool<Task extends object, Result> {
   readonly #name: WorkerName;
   readonly #options: PoolOptions<Task>;
@@ -105,6 +123,12 @@ export class WorkerPool<Task extends object, Result> {
   readonly #delayed = new Set<string>();
   readonly #queue = new FairQueue<string, Queued<Task, Result>>();
   readonly #usedMs = new Map<string, number>();
+  readonly #turnTaker: TurnTaker = {
+    hasRunningTask: (owner) => this.#workersOf(owner) > 0,
+    dispatch: () => {
+      if (this.#queue.size > 0) this.#dispatch();
+    },
+  };
   #decayedAt = 0;
   #lastId = setupId;
   #isWaitingToStart = false;
@@ -130,6 +154,7 @@ export class WorkerPool<Task extends object, Result> {
     const job = { ...Promise.withResolvers<Result>(), owner, authorize, startedAt: 0 };
     const queued = [task, job] as const;
     this.#queue.add(owner, queued);
+    if (this.#options.isPipelined !== true) turnTakers.add(this.#turnTaker);
     this.#dispatch();
     return signal === undefined ? job.promise : this.#cancelOnAbort(queued, signal);
   }
@@ -147,6 +172,7 @@ export class WorkerPool<Task extends object, Result> {
   /** Terminates the workers. Their tasks and the queued ones never settle. */
   stop(): void {
     this.#queue.clear();
+    turnTakers.delete(this.#turnTaker);
     for (const member of this.#members) this.#remove(member);
   }
 
@@ -209,10 +235,26 @@ export class WorkerPool<Task extends object, Result> {
       const usedMs = this.#usedMsOf(owner);
       if (usedMs >= leastMs || this.#delayed.has(owner)) continue;
       if (this.#terminated.values().some((each) => each.owner === owner)) continue;
+      if (this.#mustWaitForOwnTask(owner)) continue;
       if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
         [next, leastMs] = [queued, usedMs];
     }
     return next;
+  }
+
+  /** Each task can take tens of megabytes outside the pools, so near the limit an owner runs one at a time. */
+  #mustWaitForOwnTask(owner: string): boolean {
+    if (!turnTakers.has(this.#turnTaker)) return false;
+    const isRunning = turnTakers.values().some((pool) => pool.hasRunningTask(owner));
+    return isRunning && isMemoryShort(processLimit);
+  }
+
+  /** Call when a task has ended. The other pools go first, or this one could keep them waiting. */
+  #dispatchOthers(): void {
+    if (!turnTakers.delete(this.#turnTaker)) return;
+    const others = [...turnTakers];
+    turnTakers.add(this.#turnTaker);
+    for (const pool of others) pool.dispatch();
   }
 
   #usedMsOf(owner: string): number {
@@ -241,7 +283,10 @@ export class WorkerPool<Task extends object, Result> {
     const { limits, setup } = this.#options;
     const worker =
       limits === undefined
-        ? new Worker(workerUrl(this.#name))
+        ? new Worker(workerUrl(this.#name), {
+            name: `pyralog-${this.#name}`,
+            smol: processLimit < smallHeapsBelowBytes,
+          })
         : new MonitoredWorker(this.#name, limits);
     const member: Member<Result> = {
       worker,
@@ -262,6 +307,7 @@ export class WorkerPool<Task extends object, Result> {
       member.running.delete(id);
       if (isBloated) this.#remove(member);
       else this.#enforceLimits(member);
+      this.#dispatchOthers();
       // A request submits its next task only after this result. If the worker were taken by then, each
       // of its tasks would wait for one of an owner that has used more time.
       const waiting = this.#next()?.[1];
@@ -331,6 +377,7 @@ export class WorkerPool<Task extends object, Result> {
       if (this.#options.limits !== undefined) this.#delay(job.owner);
       job.reject(error);
     }
+    this.#dispatchOthers();
     this.#dispatch();
   }
 

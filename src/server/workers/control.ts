@@ -42,6 +42,7 @@ import type {
 import { ControlOutbox } from "../host/control/control_outbox.ts";
 import { corruptionFields } from "../host/disk/corruption.ts";
 import { deferJit } from "../process/jit.ts";
+import { isMemoryShort } from "../process/memory_watch.ts";
 import { PeriodicGc } from "../process/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Activity, StallDetector } from "../process/stall_detector.ts";
@@ -329,7 +330,7 @@ class ControlServer implements ControlEffects, PeerSink {
     if (this.#hasFailed) return;
     this.#warnIfUnregistered(now);
     this.#loopMonitor.recordTick(now, intervalMs);
-    this.#periodicGc.tick();
+    this.#periodicGc.tick(() => isMemoryShort(this.#start.settings.memory?.limit));
     if (this.#cluster === null && this.#peers !== null) {
       const nodes = this.#peers.nodesAt(this.#start.peers?.servers ?? []);
       if (nodes !== null) this.#step({ kind: "servers-discovered", nodes });

@@ -27,6 +27,9 @@ interface Child {
 
 declare const self: Worker;
 
+/** With so little memory left, a task may take only `growthBytes`, because termination is not immediate. */
+const critical = { freeBytes: 36_000_000, growthBytes: 8 * 1024 * 1024 };
+
 /** The workers of all pools, whose tasks count on the same free memory. */
 const children = new Map<number, Child>();
 
@@ -59,10 +62,13 @@ function watchTask(child: Child, task: TaskStart): void {
     if (!isRunning(child)) return clearInterval(child.timer);
     const used = residentBytes();
     const ownRoom = Math.max(room * partOfRoom(owner), growthBytesMax / 4);
-    const growthBytes = Math.floor(Math.min(growthBytesMax, ownRoom));
+    const allowedBytes = Math.floor(Math.min(growthBytesMax, ownRoom));
+    const isCritical = memoryLimit - used < critical.freeBytes;
+    const growthBytes = Math.min(allowedBytes, isCritical ? critical.growthBytes : Infinity);
     if (used <= rss + growthBytes) return;
     // Another user's task must not end this one, unless the node is about to exceed its limit.
-    if (used < 0.95 * memoryLimit && ownPartOf(used - rss) <= growthBytes) return;
+    const mustEnd = used >= 0.95 * memoryLimit && used > rss + allowedBytes;
+    if (!mustEnd && ownPartOf(used - rss) <= growthBytes) return;
     if (!tryEndTask(child.phase, task.phase)) return;
     child.worker.terminate();
     const message = `processing it takes more than ${growthBytes} bytes of memory`;
@@ -71,7 +77,7 @@ function watchTask(child: Child, task: TaskStart): void {
 }
 
 function start({ id, name, limits, port }: Extract<MonitorRequest, { kind: "start" }>): void {
-  const worker = new Worker(workerUrl(name), { smol: true });
+  const worker = new Worker(workerUrl(name), { name: `pyralog-${name}`, smol: true });
   const phase = new Int32Array(new SharedArrayBuffer(4));
   const closed = new Promise((resolve) => worker.addEventListener("close", resolve));
   const child: Child = { id, worker, limits, phase, closed, task: null };

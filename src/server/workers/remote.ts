@@ -15,6 +15,7 @@ import type {
 } from "../background/tiered_storage/remote_worker.ts";
 import { RetryingBucket } from "../background/tiered_storage/retrying_bucket.ts";
 import { SharedBuffers } from "../background/tiered_storage/shared_buffers.ts";
+import { isMemoryShort } from "../process/memory_watch.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
 import { collectDecompressedRecords } from "../validation/compression.ts";
 
@@ -31,12 +32,16 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
   const tasks = new RemoteTasks(bucket, image, settings.remote, recordsBytesMax);
   const buffers = new SharedBuffers(memory);
   tasks.reads.results = buffers;
-  const collectWhenIdle = setTimeout(() => {
+  const collect = (): void => {
     tasks.spareBuffers.length = 0;
     Bun.gc(true);
-  }, idleMs);
+  };
+  const collectWhenIdle = setTimeout(collect, idleMs);
   // Small reads can keep this thread from ever being idle.
-  setInterval(() => tasks.reads.freeLargeBuffer(), idleMs).unref();
+  setInterval(() => {
+    tasks.reads.freeLargeBuffer();
+    if (isMemoryShort(settings.memory?.limit)) collect();
+  }, idleMs).unref();
 
   /** Changes of the image wait for each other, and for a snapshot of it. Reads and uploads do not. */
   let imageReady = Promise.resolve();
