@@ -11,7 +11,7 @@ export const batchBytesMax = 100 * 1024 * 1024;
 export const segmentBytesMin = 16 * 1024 * 1024;
 /** Default and smallest size of the staging ring (storage.cache.max_size). */
 export const stagingBytes = 64 * 1024 * 1024;
-export const stagingBytesMin = 32 * 1024 * 1024;
+export const stagingBytesMin = 16 * 1024 * 1024;
 /** Disk credit that an idle store always has. No request or batch waits for more than this. */
 export const creditRequiredMax = segmentBytesMin / 2;
 /**

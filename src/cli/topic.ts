@@ -11,11 +11,8 @@ import {
   type TopicStorage,
   UnreachableError,
 } from "../client/client.ts";
-import { largestRequestOf, memoryLimitMin, planMemory } from "../contracts/host/memory_plan.ts";
-import {
-  requestSizeWarning,
-  topicConfigWarning,
-} from "../contracts/operations/ineffective_configs.ts";
+import { largestBatchOf, memoryLimitMin, planMemory } from "../contracts/host/memory_plan.ts";
+import { sizeWarning, topicConfigWarning } from "../contracts/operations/ineffective_configs.ts";
 import { bytesOf } from "../text/units.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
@@ -167,7 +164,7 @@ export async function warnBatchSize(
   node: number | null = null,
 ): Promise<void> {
   const size = bytesOf(value ?? "") ?? 0;
-  if (size <= largestRequestOf(planMemory(memoryLimitMin))) return;
+  if (size <= largestBatchOf(planMemory(memoryLimitMin))) return;
   // The change has succeeded. Kafka has no health report, and a user may lack the ACL for it.
   const report = await client.admin.health().catch((error: unknown) => {
     if (error instanceof KafkaError || error instanceof UnreachableError) return null;
@@ -177,12 +174,7 @@ export async function warnBatchSize(
     const sizeOf = (pool: string): number =>
       each.pools.find(({ name }) => name === pool)?.capacity ?? Infinity;
     const pools = { requests: sizeOf("requests"), responses: sizeOf("responses") };
-    const warning = requestSizeWarning(
-      name,
-      size,
-      `node ${each.node}`,
-      largestRequestOf({ pools }),
-    );
+    const warning = sizeWarning("batch", name, size, `node ${each.node}`, { pools });
     if (warning !== null && (node ?? each.node) === each.node) return printMessage(warning);
   }
 }

@@ -43,13 +43,12 @@ test("listener: requests above the limit are logged together, with the setting t
   });
 });
 
-test("cli: a batch size above the largest request is accepted with a warning", async () => {
+test("cli: a batch size that memory does not allow is accepted with a warning", async () => {
   const messagesOf = async (...args: string[]) => (await cli([...args, "-b", server.address])).err;
-  const warning =
-    /\(50000000 bytes\) exceeds the largest Kafka request that node \d+ .*memory_limit/;
+  const warning = /\(50000000 bytes\) exceeds the largest batch that node \d+ .*memory_limit/;
   expect(await messagesOf("topic", "create", "t", "-c", "max.message.bytes=50MB")).toMatch(warning);
   expect(await messagesOf("cluster", "config", "--set", "message.max.bytes=50MB")).toMatch(warning);
-  expect(await messagesOf("topic", "config", "t", "--set", "max.message.bytes=10MB")).not.toMatch(
+  expect(await messagesOf("topic", "config", "t", "--set", "max.message.bytes=3MB")).not.toMatch(
     warning,
   );
 });
@@ -64,14 +63,23 @@ test("client: the timeout of a batch above the largest request names the likely 
   expect(await sent.catch(String)).toMatch(/has 1500\d{4} bytes.*request-too-large/);
 });
 
-test("http: a raw body above the largest request is too large, whatever its topic allows", async () => {
+test("produce: a batch that memory does not allow is rejected, whatever its topic allows", async () => {
+  await cli(["topic", "create", "capped", "-c", "max.message.bytes=50MB", "-b", server.address]);
+  await using client = new Client({ bootstrap: [server.address] });
+  const producer = client.producer({ compression: "none" });
+  const send = (bytes: number) => producer.send({ topic: "capped", value: new Uint8Array(bytes) });
+  expect(await send(3_500_000)).toMatchObject({ offset: 0 });
+  expect(await send(4_000_000).catch(String)).toContain("server.memory_limit");
+});
+
+test("http: a raw body above the largest batch is too large, whatever its topic allows", async () => {
   await cli(["topic", "create", "raw", "-c", "max.message.bytes=50MB", "-b", server.address]);
   const [, base] = /HTTP\s+(http:\S+)/.exec(server.log()) ?? [];
   for (const type of ["application/octet-stream", "application/vnd.pyralog.batch"]) {
     const response = await fetch(`${base}/v1/topics/raw/records?partition=0`, {
       method: "POST",
       headers: { "content-type": type },
-      body: new Uint8Array(15_000_000),
+      body: new Uint8Array(4_000_000),
     });
     expect(response.status).toBe(413);
     expect(await response.text()).toContain("server.memory_limit");

@@ -70,9 +70,12 @@ export function planMemory(
   limit: number,
   fixed: Readonly<Partial<Record<PoolName | "staging", number | null>>> = {},
 ): MemoryPlan {
+  // The lowest limits need most of their memory for the runtime.
+  const isSmall = limit < 768 * mebibyte;
   // Code, worker threads and metadata, and garbage that has not been collected yet.
-  const runtime = 200 * mebibyte + limit / 8;
-  const staging = fixed.staging ?? (limit < 1024 * mebibyte ? stagingBytesMin : stagingBytes);
+  const runtime = (isSmall ? 216 : 200) * mebibyte + limit / 8;
+  const fullStaging = limit < 1024 * mebibyte ? stagingBytes / 2 : stagingBytes;
+  const staging = fixed.staging ?? (isSmall ? stagingBytesMin : fullStaging);
   const sum = (valueOf: (name: PoolName) => number): number =>
     Object.values(mapPools(valueOf)).reduce((total, value) => total + value, 0);
   const rest = Math.max(0, limit - runtime - staging - sum((name) => fixed[name] ?? 0));
@@ -84,16 +87,22 @@ export function planMemory(
   return { limit, staging, readSlots, activeIndex: Math.floor(limit / 36), pools };
 }
 
-/**
- * This also bounds a new batch. Storage, lookups, compaction and tiered storage each hold a few copies of
- * one outside the pools, about 14 in all, which would exceed the memory limit with a larger batch.
- */
-export function largestRequestOf({
-  pools,
-}: {
+export interface ListenerPools {
   readonly pools: Pick<MemoryPlan["pools"], "requests" | "responses">;
-}): number {
+}
+
+export function largestRequestOf({ pools }: ListenerPools): number {
   return Math.floor(Math.min(pools.requests, pools.responses) / 2);
+}
+
+/**
+ * The largest new batch, whatever its topic allows. Writes, reads, compaction and tiered storage make
+ * about 25 copies of one outside the pools, and a node at the lowest limits has little room for them
+ * once all its threads run (ADR 113).
+ */
+export function largestBatchOf(memory: ListenerPools): number {
+  const requestBytes = largestRequestOf(memory);
+  return Math.floor(Math.max(requestBytes / 4, 0.75 * (requestBytes - 9 * mebibyte)));
 }
 
 /**

@@ -2,6 +2,7 @@
 // log, DescribeConfigs, the CLI and the documentation all take their explanation from here.
 
 import { requestBytesMax } from "../../base/limits.ts";
+import { largestBatchOf, largestRequestOf, type ListenerPools } from "../host/memory_plan.ts";
 
 /** Topic and broker config names with the reason that they are ignored. The first match wins. */
 const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
@@ -62,13 +63,16 @@ export function topicConfigWarning(
   return configWarning(name, value);
 }
 
-/** Returns a warning if server.memory_limit keeps `node` from accepting a request of `bytes`. */
-export function requestSizeWarning(
+/** Returns a warning if server.memory_limit keeps `node` from accepting a request or batch of `bytes`. */
+export function sizeWarning(
+  kind: "request" | "batch",
   name: string,
   bytes: number,
   node: string,
-  largestRequestBytes: number,
+  pools: ListenerPools,
 ): string | null {
-  if (!(Math.min(bytes, requestBytesMax) > largestRequestBytes)) return null;
-  return `${name} (${bytes} bytes) exceeds the largest Kafka request that ${node} has memory for (${largestRequestBytes} bytes), and a larger request closes its connection; raise server.memory_limit, or lower ${name}`;
+  const bytesMax = kind === "request" ? largestRequestOf(pools) : largestBatchOf(pools);
+  if (!(Math.min(bytes, requestBytesMax) > bytesMax)) return null;
+  const effect = kind === "request" ? "closes its connection" : "is rejected";
+  return `${name} (${bytes} bytes) exceeds the largest ${kind} that ${node} has memory for (${bytesMax} bytes), and a larger one ${effect}; raise server.memory_limit, or lower ${name}`;
 }

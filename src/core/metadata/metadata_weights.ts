@@ -8,10 +8,12 @@ import type { Prefix } from "../../contracts/log/prefix.ts";
 /**
  * The part of `server.memory_limit` that the weights may add up to. The pools do not shrink for it, so it
  * must fit beside them under attack (`bench/endurance/hostile.ts --partitions`). With a bucket, the remote
- * worker has a further image, and loads another for each cleanup.
+ * worker has a further image, and loads another for each cleanup. The part falls below 1 GiB, to 45% of
+ * its value at the lowest limit, most of which the runtime needs (ADR 113).
  */
-export function metadataShareOf({ remote }: Pick<Settings, "remote">): number {
-  return remote === undefined ? 0.2 : 0.125;
+export function metadataShareOf({ memory, remote }: Pick<Settings, "memory" | "remote">): number {
+  const scale = 1.5 - (512 * 1024 * 1024) / (memory?.limit ?? Infinity);
+  return (remote === undefined ? 0.2 : 0.125) * Math.min(1, Math.max(0.45, scale));
 }
 
 export function metadataWeightMaxOf(settings: Pick<Settings, "memory" | "remote">): number {

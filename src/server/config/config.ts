@@ -38,15 +38,12 @@ import {
   settingsOfNode,
 } from "./machine.ts";
 import { memoryPlanOf, memoryWarningOf } from "./memory.ts";
-import { largestRequestOf, type MemoryPlan } from "../../contracts/host/memory_plan.ts";
+import { type MemoryPlan } from "../../contracts/host/memory_plan.ts";
 import { counterpartOf, replacedKafkaConfigs, settingFor } from "./kafka_properties.ts";
 import { withoutUnit } from "../../text/units.ts";
 import { readSecurity, type SecurityConfig } from "./security.ts";
 import { nearest } from "../../text/suggestion.ts";
-import {
-  configWarning,
-  requestSizeWarning,
-} from "../../contracts/operations/ineffective_configs.ts";
+import { configWarning, sizeWarning } from "../../contracts/operations/ineffective_configs.ts";
 
 /** The `[kafka]` settings that the server applies. The core applies the rest. */
 const serverKafkaNames = [
@@ -611,11 +608,14 @@ export function explainConfig(input: ConfigInput): {
   const memory = memoryPlanOf(values, count);
   for (const warning of [
     memoryWarningOf(values, count, memory),
-    ...["message_max_bytes", "socket_request_max_bytes"]
-      .filter((name) => rawPath.origins.has(`kafka.${name}`))
-      .map((name) =>
-        requestSizeWarning(`kafka.${name}`, number(name), "a node", largestRequestOf(memory)),
-      ),
+    ...(
+      [
+        ["batch", "message_max_bytes"],
+        ["request", "socket_request_max_bytes"],
+      ] as const
+    )
+      .filter(([, name]) => rawPath.origins.has(`kafka.${name}`))
+      .map(([kind, name]) => sizeWarning(kind, `kafka.${name}`, number(name), "a node", memory)),
     superUsersWarningOf(machine.values, machine.listeners, machineListeners),
   ])
     if (warning !== null) input.warn(warning);

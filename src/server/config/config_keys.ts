@@ -484,7 +484,7 @@ export const configKeys = {
     cache: {
       max_size: optionalByteSize(
         { min: stagingBytesMin, max: 4_294_967_296, step: 4096 },
-        "Size in bytes of the staging ring, which buffers writes and caches the newest records. Defaults to 64 MiB, or 32 MiB if server.memory_limit is below 1 GiB.",
+        "Size in bytes of the staging ring, which buffers writes and caches the newest records. Defaults to 64 MiB, 32 MiB if server.memory_limit is below 1 GiB, or 16 MiB below 768 MiB.",
       ),
       max_records: optionalInteger({ min: 0, max: Number.MAX_SAFE_INTEGER }, "Ignored.", {
         noEffectReason: "storage.cache.max_size bounds the cache",

@@ -28,7 +28,8 @@ test("memory: the pools leave room for the runtime, also beside explicit cache s
     const { limit, staging, pools } = planOf(`server.memory_limit=${text}`, ...set);
     const planned = Object.values(pools).reduce((sum, size) => sum + size, staging);
     expect(limit).toBe(bytes);
-    expect((7 / 8) * limit - planned).toBeWithin(200 * 2 ** 20, 201 * 2 ** 20);
+    const runtimeMiB = ((7 / 8) * limit - planned) / 2 ** 20;
+    expect(Math.floor(runtimeMiB)).toBe(limit < 768 * 2 ** 20 ? 216 : 200);
   }
 });
 
@@ -81,7 +82,7 @@ test("memory: a limit above the memory of the machine or container causes a warn
 });
 
 test.each(["kafka.message_max_bytes", "kafka.socket_request_max_bytes"])(
-  "memory: a size above the largest request causes a warning (%s)",
+  "memory: a size that the limit does not allow causes a warning (%s)",
   (name) => {
     const warningsOf = (limit: string, size: string): string[] => {
       const warnings: string[] = [];
@@ -91,7 +92,7 @@ test.each(["kafka.message_max_bytes", "kafka.socket_request_max_bytes"])(
     expect(warningsOf("512MB", "50MB")).toEqual([
       expect.stringContaining("raise server.memory_limit"),
     ]);
-    expect(warningsOf("512MB", "10MB")).toEqual([]);
+    expect(warningsOf("512MB", "3MB")).toEqual([]);
     expect(warningsOf("2GB", "50MB")).toEqual([]);
   },
 );

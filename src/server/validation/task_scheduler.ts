@@ -8,6 +8,7 @@ import { Codec } from "../../contracts/log/batch_summary.ts";
 import {
   type MemoryPlan,
   nodeOwner,
+  largestBatchOf,
   storedRecordsBytesMaxOf,
 } from "../../contracts/host/memory_plan.ts";
 import {
@@ -69,7 +70,7 @@ export function planBatchWorkers(memory: MemoryPlan | undefined, coreCount: numb
   return {
     workersMax,
     shareBytes: shareOf(workersMax),
-    newBytesMax: shareOf(batchCount),
+    newBytesMax: Math.min(shareOf(batchCount), memory ? 2 * largestBatchOf(memory) : Infinity),
     storedBytesMax: storedRecordsBytesMaxOf(memory),
   };
 }

@@ -138,7 +138,7 @@ export function validateBatch(
     return fail(
       result,
       ErrorCode.MESSAGE_TOO_LARGE,
-      `the record batch is larger than max.message.bytes (${topic.maxMessageBytes}, at most half of storage.segment_max_size)`,
+      `the record batch is larger than max.message.bytes (${topic.maxMessageBytes}, at most half of storage.segment_max_size and what server.memory_limit allows)`,
     );
   }
   if ((errors & BatchError.crc) !== 0) {

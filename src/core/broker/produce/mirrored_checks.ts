@@ -45,7 +45,7 @@ export function validateMirroredBatch(
   const rejection = validationResults?.get(at);
   if (rejection) return fail(result, rejection.code, rejection.message);
   if (field(BatchSummary.bytes) > topic.maxMessageBytes) {
-    const message = `the record batch is larger than ${topic.maxMessageBytes} bytes, which is at most half of storage.segment_max_size`;
+    const message = `the record batch is larger than ${topic.maxMessageBytes} bytes, which is at most half of storage.segment_max_size and what server.memory_limit allows`;
     return fail(result, ErrorCode.MESSAGE_TOO_LARGE, message);
   }
   if ((field(BatchSummary.errors) & BatchError.crc) !== 0)

@@ -12,6 +12,7 @@ import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/
 import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../base/limits.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import { largestBatchOf } from "../../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { configWeightOf, resourceWeightOf } from "../metadata_weights.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
@@ -308,7 +309,9 @@ export class Configs {
    * mirror, whose source may have batches from before the limit was lowered.
    */
   #capBatchSize(configs: TopicConfigs): TopicConfigs {
-    const storable = Math.min(batchBytesMax, this.#settings.segmentBytes / 2);
+    const { segmentBytes, memory } = this.#settings;
+    const affordable = memory === undefined ? Infinity : largestBatchOf(memory);
+    const storable = Math.min(batchBytesMax, segmentBytes / 2, affordable);
     const limit = configs.isMirrored ? storable : configs.maxMessageBytes;
     return { ...configs, maxMessageBytes: Math.min(limit, storable) };
   }

@@ -1,6 +1,7 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
+import { planMemory } from "../../../contracts/host/memory_plan.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
 import { type ClusterImage, partitionLimitOf } from "../metadata.ts";
 import { metadataShareOf } from "../metadata_weights.ts";
@@ -8,7 +9,8 @@ import { metadataShareOf } from "../metadata_weights.ts";
 const { NONE, POLICY_VIOLATION } = ErrorCode;
 
 function limitedTo(limit: number, cluster = new MetadataFixture()): MetadataFixture {
-  Object.assign(cluster.settings, { memory: { limit: limit / metadataShareOf(cluster.settings) } });
+  const settings = Object.assign(cluster.settings, { memory: { ...planMemory(2 ** 29), limit } });
+  settings.memory.limit /= metadataShareOf(settings);
   return cluster;
 }
 
@@ -93,7 +95,7 @@ test("metadata space: the error gives the use and the limit", () => {
   expect(cluster.create("u", 20)).toMatchObject({
     code: POLICY_VIOLATION,
     message: expect.stringContaining(
-      "uses 0.8 MB and would exceed 1.0 MB, 20% of server.memory_limit",
+      "uses 0.8 MB and would exceed 1.0 MB, 9% of server.memory_limit",
     ),
   });
 });

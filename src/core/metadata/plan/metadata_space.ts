@@ -80,6 +80,6 @@ function fullError(used: number, limit: number, share: number): CommandResult {
   const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(1)} MB`;
   return {
     code: ErrorCode.POLICY_VIOLATION,
-    message: `The cluster's metadata uses ${megabytes(used)} and would exceed ${megabytes(limit)}, ${100 * share}% of server.memory_limit; raise it, or delete topics, configs, ACLs, quotas or users`,
+    message: `The cluster's metadata uses ${megabytes(used)} and would exceed ${megabytes(limit)}, ${Number((100 * share).toFixed(1))}% of server.memory_limit; raise it, or delete topics, configs, ACLs, quotas or users`,
   };
 }

@@ -236,7 +236,7 @@ describe("metadata: create topics", () => {
 
   test("limits the partitions to what fits in server.memory_limit", () => {
     const fixture = new MetadataFixture();
-    Object.assign(fixture.settings, { memory: { ...planMemory(512e6), limit: 505_000 } });
+    Object.assign(fixture.settings, { memory: { ...planMemory(512e6), limit: 1_120_000 } });
     expect(createTopic(fixture, { name: "fits", partitions: 10 })?.code).toBe(0);
     expect(createTopic(fixture, { name: "one-more" })?.message).toContain("server.memory_limit");
   });

@@ -111,7 +111,7 @@ export class BodyReader {
         );
         throw new Problem(
           "body-too-large",
-          `the body exceeds ${bytesMax} bytes. Send one large record as application/octet-stream (up to the topic's max.message.bytes, and the largest request that server.memory_limit allows), or many records as application/x-ndjson, which has no limit.`,
+          `the body exceeds ${bytesMax} bytes. Send one large record as application/octet-stream (up to the topic's max.message.bytes, and the largest batch that server.memory_limit allows), or many records as application/x-ndjson, which has no limit.`,
           { bytesMax },
         );
       }

@@ -7,7 +7,6 @@ import { viewOf } from "../../../../base/arrays.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../../base/ids.ts";
 import { jsonBytesMax } from "../../../../base/limits.ts";
-import { largestRequestOf } from "../../../../contracts/host/memory_plan.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import {
   conditionsOf,
@@ -139,7 +138,7 @@ export function produceRoutes(gateway: Gateway) {
           `keySubject and valueSubject do not apply to ${mediaType}. Send ${json}.`,
         );
       if (mediaType === binary || mediaType === text)
-        return withBody(session, request, rawBytesMaxOf(gateway, topic), (bytes) =>
+        return withBody(session, request, topic.maxMessageBytes, (bytes) =>
           produceValue(produce, bytes),
         );
       if (query.key !== undefined || query.timestamp !== undefined)
@@ -153,7 +152,7 @@ export function produceRoutes(gateway: Gateway) {
         );
       rejectConditions(request, `${mediaType} bodies`);
       if (mediaType === batch)
-        return withBody(session, request, rawBytesMaxOf(gateway, topic), (bytes) =>
+        return withBody(session, request, topic.maxMessageBytes, (bytes) =>
           produceBatch(produce, bytes),
         );
       disableTimeout();
@@ -189,12 +188,6 @@ export function produceRoutes(gateway: Gateway) {
       },
     },
   );
-}
-
-/** A raw body becomes one batch, which the memory plan bounds like a Kafka request. */
-function rawBytesMaxOf({ budgets }: Gateway, topic: Topic): number {
-  const pools = { requests: budgets.requests.capacity, responses: budgets.responses.capacity };
-  return Math.min(topic.maxMessageBytes, largestRequestOf({ pools }));
 }
 
 /** A JSON or MessagePack body. */
