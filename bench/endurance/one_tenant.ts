@@ -1,14 +1,19 @@
 // One tenant uses every feature of a node at once, with the most expensive requests that it may send.
 //
-//   bun bench/endurance/one_tenant.ts [--seconds 60] [--limit 512MiB] [--partitions 880] [--batch-mb 12]
+//   bun bench/endurance/one_tenant.ts [--seconds 60] [--limit 512MB] [--partitions 880] [--no-bucket]
+//     [--small-batches]
 //
 // It writes to three compacted, tiered topics of --partitions each, and keeps share groups, offsets and
-// schemas growing. Unless --batch-mb is 0, it also writes, compacts, reads and searches batches of that
-// size. Prints a JSON summary, and exits with 0 if the node stays below server.memory_limit.
+// schemas growing. Without --small-batches, it also writes, compacts, reads and searches the largest
+// batches that the node accepts. Prints a JSON summary, and exits with 0 if the node stays below
+// server.memory_limit.
 
 import { randomBytes } from "node:crypto";
+import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
+import { largestBatchOf, planMemory } from "../../src/contracts/host/memory_plan.ts";
 import { MediaType } from "../../src/server/listeners/http/media_types.ts";
+import { planBatchWorkers } from "../../src/server/validation/task_scheduler.ts";
 import { bytesOf } from "../../src/text/units.ts";
 import { encodeBatch } from "../../test/harness/kafka/batch.ts";
 import { exitOnSignals, removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
@@ -20,14 +25,18 @@ import { call, provision, settingsFor, targetOf, userOf } from "../../test/hosti
 const { values: options } = parseArgs({
   options: {
     seconds: { type: "string", default: "60" },
-    limit: { type: "string", default: "512MiB" },
+    limit: { type: "string", default: "512MB" },
     partitions: { type: "string", default: "880" },
-    "batch-mb": { type: "string", default: "12" },
+    "no-bucket": { type: "boolean", default: false },
+    "small-batches": { type: "boolean", default: false },
   },
 });
 const partitions = Number(options.partitions);
-const batchBytes = 1e6 * Number(options["batch-mb"]);
-/** Of all groups. At 512 MiB, their state does not fit, so they keep evicting each other. */
+const hasBucket = !options["no-bucket"];
+const memory = planMemory(bytesOf(options.limit) ?? 0);
+/** The part of a batch that is not its one value. */
+const headerBytes = 1024;
+/** Of all groups. At 512 MB, their state does not fit, so they keep evicting each other. */
 const sharePartitions = 17_600;
 const binary = "application/octet-stream";
 
@@ -55,8 +64,10 @@ function smallLoads(): Record<string, Load> {
 }
 
 function largeLoads(): Record<string, Load> {
-  const raw = randomBytes(batchBytes);
-  const record = { key: Buffer.from("k"), value: Buffer.alloc(batchBytes), timestamp: Date.now() };
+  const raw = randomBytes(largestBatchOf(memory) - headerBytes);
+  const { newBytesMax } = planBatchWorkers(memory, availableParallelism());
+  const value = Buffer.alloc(newBytesMax - headerBytes);
+  const record = { key: Buffer.from("k"), value, timestamp: Date.now() };
   const compressed = encodeBatch([record], { codec: "zstd" });
   const property = { type: "string", minLength: 1 };
   const properties = Object.fromEntries(
@@ -103,7 +114,7 @@ const server = await Server.start({
   node: {
     ...settingsFor(options.limit),
     "storage.segment_max_size": 256 * 1024 * 1024,
-    "storage.remote.url": `file://${bucket}`,
+    ...(hasBucket && { "storage.remote.url": `file://${bucket}` }),
     "kafka.log_cleaner_backoff_ms": 1000,
   },
 });
@@ -113,17 +124,17 @@ try {
   await provision(target);
   const config = {
     "cleanup.policy": "compact",
-    "remote.storage.enable": true,
+    "remote.storage.enable": hasBucket,
     "segment.ms": 1,
     "max.compaction.lag.ms": 1,
-    "max.message.bytes": batchBytes + 1e6,
+    "max.message.bytes": largestBatchOf(memory),
   };
   for (const name of ["t0", "t1", "t2"])
     await call(http, "tenant", "POST /v1/topics", { name, partitions, config });
   await call(http, "tenant", "POST /v1/topics", { name: "t-large", config });
   const statuses: Record<string, number> = {};
   const end = performance.now() + 1000 * Number(options.seconds);
-  const loads = Object.entries({ ...smallLoads(), ...(batchBytes > 0 && largeLoads()) });
+  const loads = Object.entries({ ...smallLoads(), ...(!options["small-batches"] && largeLoads()) });
   await Promise.all(
     loads.map(async ([name, load]) => {
       for (let n = 0; performance.now() < end; n += 1) {
@@ -134,15 +145,14 @@ try {
     }),
   );
   const peakBytes = peakRssBytes(server.pid);
-  const limitBytes = bytesOf(options.limit) ?? 0;
   console.log(
     JSON.stringify({
       peakMiB: Math.round(peakBytes / 2 ** 20),
-      limitMiB: Math.round(limitBytes / 2 ** 20),
+      limitMiB: Math.round(memory.limit / 2 ** 20),
       statuses,
     }),
   );
-  process.exitCode = peakBytes < limitBytes ? 0 : 1;
+  process.exitCode = peakBytes < memory.limit ? 0 : 1;
 } finally {
   await server.dispose();
   removeScratchDir(bucket);

@@ -310,4 +310,10 @@ export const suites: readonly Suite[] = [
     "bun bench/endurance/hostile.ts",
     machine,
   ),
+  long.command(
+    "long-one-tenant",
+    "memory while one user keeps every feature busy",
+    "bun bench/endurance/one_tenant.ts",
+    machine,
+  ),
 ];
