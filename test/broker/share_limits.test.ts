@@ -419,6 +419,19 @@ test("share limits: a wide fetch opens its partitions over several ticks, and is
   expect(charges).toHaveLength(count);
 });
 
+test("share limits: a tick opens fewer partitions at a low memory limit", () => {
+  const cluster = startQueue();
+  const topicsWith = createWide(cluster, 550, 1);
+  const worker = new Worker(cluster, "a");
+  const { shares, budgets } = worker.node.node.broker;
+  budgets.responses.capacity = 29e6;
+  const opens = spyOn(shares.loaded, "open");
+  worker.startFetch({ topics: topicsWith() });
+  expect(opens).toHaveBeenCalledTimes(500);
+  cluster.tick(10, 10);
+  expect(opens).toHaveBeenCalledTimes(550);
+});
+
 test.each([300_000, 120_000])(
   "share limits: a session that has no room for all its partitions serves them in turn (pool: %d)",
   (capacity) => {

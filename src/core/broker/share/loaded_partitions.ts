@@ -28,6 +28,12 @@ const retryBackoffMs = 30;
 const retrySpacingMs = 0.05;
 /** An owner's loads and saves per tick, and the partitions that it opens. A fetch can name 100,000. */
 export const requestsPerTickMax = 2000;
+/**
+ * Opening a partition and evicting another leaves about 25 KB of garbage. A tick opens one for this many
+ * bytes of `responses`, so that a low memory limit has room for that.
+ */
+const poolBytesPerOpen = 60_000;
+const opensPerTickMin = 500;
 
 type Admission = "now" | "later" | "no-room";
 
@@ -91,7 +97,9 @@ export class LoadedPartitions implements Pacing {
         largestBytes ??= this.#memory.holders()[0]?.held ?? 0;
         if (2 * (usedCount + 1) * bytes > largestBytes) return "no-room";
       }
-      return (this.#openCounts.get(owner) ?? 0) < requestsPerTickMax ? "now" : "later";
+      const affordable = Math.max(opensPerTickMin, capacity / poolBytesPerOpen);
+      const count = this.#openCounts.get(owner) ?? 0;
+      return count < Math.min(requestsPerTickMax, affordable) ? "now" : "later";
     };
   }
 
