@@ -102,7 +102,7 @@ export function largestRequestOf({ pools }: ListenerPools): number {
  */
 export function largestBatchOf(memory: ListenerPools): number {
   const requestBytes = largestRequestOf(memory);
-  return Math.floor(Math.max(requestBytes / 4, 0.75 * (requestBytes - 9 * mebibyte)));
+  return Math.floor(Math.max(requestBytes / 4, 0.4 * (requestBytes - 5 * mebibyte)));
 }
 
 /**

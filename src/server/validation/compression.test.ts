@@ -49,7 +49,7 @@ test.each([1, 2, 16])("batch workers: a slow batch leaves a worker free (%d core
     expect(storedBytesMax).toBeGreaterThanOrEqual(newBytesMax);
   }
   expect(planOf(512).workersMax).toBe(1);
-  expect(planOf(1024).newBytesMax).toBeGreaterThan(50 * mebibyte);
+  expect(planOf(1024).newBytesMax).toBeGreaterThan(30 * mebibyte);
 });
 
 const batchOf = (records: Uint8Array, codec: number): Uint8Array =>
