@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { totalMetadataWeightOf } from "../../src/core/metadata/metadata.ts";
+import { planForMetadata } from "../harness/metadata_limit.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, fetchPartition, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
@@ -341,8 +342,7 @@ test("health: metadata at 85% of its limit is reported", () => {
   const { cluster, leader } = start();
   const { settings, image, health } = cluster.node(leader).node.broker;
   const codesAt = (ratio: number) => {
-    const limit = totalMetadataWeightOf(image) / ratio / 0.2;
-    Object.assign(settings, { memory: { ...settings.memory, limit } });
+    Object.assign(settings, { memory: planForMetadata(totalMetadataWeightOf(image) / ratio) });
     return Array.from(health.reasons(), ({ code }) => code);
   };
   expect([codesAt(0.84), codesAt(0.86)]).toEqual([[], ["pool-full"]]);

@@ -2,6 +2,7 @@
 
 import { describe, expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { planForMetadata } from "../harness/metadata_limit.ts";
 import {
   versionsOf,
   create,
@@ -68,7 +69,7 @@ describe("metadata", () => {
 
   test("an automatic creation that fails is audited with its reason", () => {
     const node = withTopics();
-    Object.assign(node.node.broker.image.settings, { memory: { limit: 200_000 } });
+    Object.assign(node.node.broker.image.settings, { memory: planForMetadata(40_000) });
     const audit = spyOn(node, "recordAudit");
     const [topic] = metadata(node, 9, { topics: byName("new") }).topics;
     expect(topic?.errorCode).toBe(ErrorCode.POLICY_VIOLATION);

@@ -15,7 +15,6 @@ import {
   proposalWaitMs,
   slotQuarantineMs,
 } from "../../src/base/limits.ts";
-import { planMemory } from "../../src/contracts/host/memory_plan.ts";
 import {
   churnRefillIntervalMs,
   clientStreamsMax,
@@ -33,6 +32,7 @@ import { Stripes } from "../../src/core/metadata/placement/stripes.ts";
 import { ProducerTable } from "../../src/core/partition/producers.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
+import { planForMetadata } from "../harness/metadata_limit.ts";
 import { allow } from "../access/probes.ts";
 import { ScriptedCluster, type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { create } from "./admin_requests.ts";
@@ -453,7 +453,7 @@ test("configs: a client cannot start epochs without a limit", () => {
 });
 
 function limitTo100Partitions(node: ScriptedNode): ScriptedNode {
-  const memory = { ...planMemory(2 ** 30), limit: 5_000_000 };
+  const memory = planForMetadata(1_000_000);
   Object.assign(node.node.broker.image.settings, { memory });
   return node;
 }

@@ -9,6 +9,7 @@ import { retriesPerSecondMax } from "../../src/core/broker/share/dead_letters.ts
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../src/wire/records.ts";
+import { planForMetadata } from "../harness/metadata_limit.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { failOver } from "./coordinator_faults.ts";
 import { batchOf, createTopic, fetchRequest } from "./data_requests.ts";
@@ -424,7 +425,7 @@ test("dead letters: a failed creation of the topic is reported with its reason",
   enqueue(cluster, 1);
   const worker = new Worker(cluster, "a");
   worker.take();
-  Object.assign(worker.node.node.broker.image.settings, { memory: { limit: 200_000 } });
+  Object.assign(worker.node.node.broker.image.settings, { memory: planForMetadata(40_000) });
   worker.settle(0, 0, "reject");
   cluster.tick(1500, 250);
   const [failure] = worker.node.node.broker.shares.deadLetters.failures.values();

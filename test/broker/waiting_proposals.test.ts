@@ -4,7 +4,6 @@ import { expect, spyOn, test } from "bun:test";
 import type { CreateTopicsResponse } from "../../proto/kafka/19_create_topics.ts";
 import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incremental_alter_configs.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { planMemory } from "../../src/contracts/host/memory_plan.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import {
   clientStreamsMax,
@@ -14,6 +13,7 @@ import {
 } from "../../src/core/broker/client_proposals.ts";
 import { ConfigResource } from "../../src/core/metadata/metadata.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
+import { planForMetadata } from "../harness/metadata_limit.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { idOf } from "./admin_requests.ts";
 import { createTopic, withTopic } from "./data_requests.ts";
@@ -140,7 +140,7 @@ test("topics: creations that were queued before the churn began count toward its
   const node = startNode();
   const { image } = node.node.broker;
   // Allows 10,000 partitions.
-  Object.assign(image.settings, { memory: { ...planMemory(2 ** 30), limit: 500_000_000 } });
+  Object.assign(image.settings, { memory: planForMetadata(100_000_000) });
   const held: Parameters<ScriptedNode["propose"]>[] = [];
   node.propose = (...args) => void held.push(args);
   const topics = [

@@ -22,11 +22,11 @@ import {
   partitionWeight,
   planningWorkPerTick,
 } from "../../base/limits.ts";
-import { planMemory } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { ClusterImage, ConfigResource, outdated, splitCommandLevel } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";
+import { planForMetadata } from "../../../test/harness/metadata_limit.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -557,7 +557,7 @@ describe("controller", () => {
   });
 
   test("a snapshot is due once as many partitions came and went as the cluster may have", () => {
-    const memory = { ...planMemory(2 ** 30), limit: 5_000_000 };
+    const memory = planForMetadata(1_000_000);
     const fixture = new ControllerFixture(options.limits, { ...settings, memory }).start();
     fixture.churn(50);
     expect(fixture.snapshots.length).toBe(0);
