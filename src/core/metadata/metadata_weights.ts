@@ -9,7 +9,7 @@ import type { Prefix } from "../../contracts/log/prefix.ts";
  * The part of `server.memory_limit` that the weights may add up to. The pools do not shrink for it, so it
  * must fit beside them under attack (`bench/endurance/hostile.ts --partitions`). With a bucket, the remote
  * worker has a further image, and loads another for each cleanup. The part falls below 1 GiB, to 45% of
- * its value at the lowest limit, most of which the runtime needs (ADR 113).
+ * its value at the lowest limit, most of which the runtime needs (ADR 114).
  */
 export function metadataShareOf({ memory, remote }: Pick<Settings, "memory" | "remote">): number {
   const scale = 1.5 - (512 * 1024 * 1024) / (memory?.limit ?? Infinity);

@@ -1,6 +1,6 @@
 // Keeps the process below server.memory_limit. The pools bound what is in use, but the collector does
 // not know the limit, and lets large buffers pile up. Charges are also estimates, so as a last resort
-// the largest clients lose their connections. See ADR 113 for the remedies close to the limit.
+// the largest clients lose their connections. See ADR 114 for the remedies close to the limit.
 
 import { closeSync, existsSync, openSync, readSync } from "node:fs";
 
