@@ -4,6 +4,7 @@ import embedded from "#native" with { type: "file" };
 import { until } from "../../../test/harness/until.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
+import { acceptGate } from "./accept_gate.ts";
 import { MonitoredWorker } from "./monitored_worker.ts";
 import { limitWorkers, replacementDelayMs, WorkerPool } from "./worker_pool.ts";
 
@@ -192,5 +193,31 @@ test("worker pool: near the memory limit, an owner runs one task at a time in al
   } finally {
     limitWorkers(Infinity);
     for (const pool of pools) pool.stop();
+  }
+});
+
+test("worker pool: near the memory limit, a busy pool lets another start its first worker", async () => {
+  library(embedded);
+  const task = { kind: "lookup", by: "timestamp", value: 0, from: 0 };
+  const [busy, cold] = [0, 1].map(() => new WorkerPool("batch", { setup: 1024 }));
+  const run = (pool = busy, onStart?: () => void) => {
+    const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
+    return pool?.run({ ...task, batch }, "a", undefined, onStart);
+  };
+  try {
+    await run();
+    // A node with listeners starts a thread only in a later turn.
+    using _reserve = spyOn(acceptGate, "reserveForThread").mockImplementation(
+      (start) => void setImmediate(start, () => {}),
+    );
+    limitWorkers(process.memoryUsage.rss());
+    let startedCount = 0;
+    const backlog = Array.from({ length: 500 }, () => run(busy, () => (startedCount += 1)));
+    await run(cold);
+    expect(startedCount).toBeLessThan(backlog.length);
+    await Promise.all(backlog);
+  } finally {
+    limitWorkers(Infinity);
+    for (const pool of [busy, cold]) pool?.stop();
   }
 });

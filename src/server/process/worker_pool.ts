@@ -221,7 +221,9 @@ export class WorkerPool<Task extends object, Result> {
     acceptGate.reserveForThread((resumeListeners) => {
       this.#isWaitingToStart = false;
       // Another worker may have taken the task, or the pool may have been stopped.
-      if (this.#next() === undefined) return resumeListeners();
+      // The first worker starts even if another pool has taken the owner's turn, as it would every time.
+      const isFirst = this.#members.size === 0 && this.#queue.size > 0;
+      if (!isFirst && this.#next() === undefined) return resumeListeners();
       this.#start(resumeListeners);
       this.#dispatch();
     });
