@@ -285,12 +285,12 @@ test("batch validation: 40 MB in a few kilobytes can be searched, trimmed and re
 });
 
 test.each([
-  ["512MiB", 20, 30],
+  ["512MiB", 20, 30, [8, 12]],
   // The smaller batch exceeds one worker's share.
-  ["1GiB", 40, 70],
-])(
+  ["1GiB", 40, 70, [40, 60]],
+] as const)(
   "batch validation: a node with %s reads %d MB of a mirrored batch, but not %d",
-  async (limit, fittingCount, bombCount) => {
+  async (limit, fittingCount, bombCount, [acceptedCount, rejectedCount]) => {
     const small = await startHttp({ node: { "server.memory_limit": limit } });
     try {
       await using cluster = new Cluster({ bootstrap: [small.server.address] });
@@ -301,9 +301,12 @@ test.each([
         zstd(plainBatch(new Array(size).fill(now + i), large)),
       ) as [Uint8Array, Uint8Array];
       const direct = await Connection.open(small.server.address);
-      const errorAt = async (batch: Uint8Array) => (await produce(direct, "plain", 0, batch)).error;
-      await until("the batch is accepted", async () => (await errorAt(fitting)) === 0);
-      expect(await errorAt(bomb)).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+      const errorAt = async (count: number) => {
+        const batch = zstd(plainBatch(new Array(count).fill(now), large));
+        return (await produce(direct, "plain", 0, batch)).error;
+      };
+      await until("the batch is accepted", async () => (await errorAt(acceptedCount)) === 0);
+      expect(await errorAt(rejectedCount)).toBe(ErrorCode.MESSAGE_TOO_LARGE);
       const records = Buffer.concat([fitting, bomb]);
       records.writeBigInt64BE(BigInt(fittingCount), fitting.length);
       for (const batch of convertBatches({ records, abortedTransactions: null }, 0).batches) {

@@ -17,7 +17,7 @@ afterAll(() => removeScratchDir(bucket));
 test("[system] hostile: timestamp lookups in the bucket free what they decompress", async () => {
   const { server, base } = await startHttp({
     node: {
-      "server.memory_limit": "512MiB",
+      "server.memory_limit": "768MiB",
       "storage.remote.url": `file://${bucket}`,
       "storage.remote.upload_interval_ms": 100,
     },

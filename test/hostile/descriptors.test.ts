@@ -70,7 +70,7 @@ test("isolation: a burst of HTTP connections fails no worker, segment or topic",
     const connection = await Connection.open(server.address);
     expect((await createTopic(connection, "a")).error).toBe(0);
     // Validating it starts the first batch worker.
-    const record = { key: null, value: Buffer.alloc(8_000_000), timestamp: Date.now() };
+    const record = { key: null, value: Buffer.alloc(6_000_000), timestamp: Date.now() };
     const compressed = encodeBatch([record], { codec: "gzip" });
     expect((await duringBurst(server, () => produce(connection, "a", 0, compressed))).error).toBe(
       0,

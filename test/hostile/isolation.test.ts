@@ -2,6 +2,9 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { connect } from "node:net";
+import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
+import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
+import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { encodeBatch } from "../harness/kafka/batch.ts";
 import { Connection } from "../harness/kafka/connection.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -229,16 +232,22 @@ test("isolation: neither a group ID nor empty records multiply the size of a res
 });
 
 test("[system] isolation: a record that no response can hold gets an error, and hides no other", async () => {
-  await call(target.http, "admin", "POST /v1/topics", { name: "t-huge", partitions: 1 });
+  // With this limit, only a mirror can store such records.
+  const sasl = { mechanism: "SCRAM-SHA-256", ...userOf("admin") } as const;
+  await using cluster = new Cluster({ bootstrap: [server.address], sasl });
+  const configs = { [mirrorSourceConfig]: "a/b" };
+  const { topicId } = await cluster.admin.createTopic({ name: "t-huge", partitions: 1, configs });
   const path = "/v1/topics/t-huge/records";
+  let end = 0;
   const produce = async (...values: Uint8Array[]) => {
-    const records = values.map((value) => ({ key: null, value, timestamp: Date.now() }));
-    const response = await fetch(`http://127.0.0.1:${target.http}${path}?partition=0`, {
-      method: "POST",
-      headers: { ...basic(userOf("tenant")), "content-type": "application/vnd.pyralog.batch" },
-      body: new Uint8Array(encodeBatch(records, { codec: "zstd" })),
-    });
-    expect(response.ok, await response.text()).toBe(true);
+    const plainRecords = values.map((value) => ({ key: null, value, timestamp: Date.now() }));
+    const records = Buffer.from(encodeBatch(plainRecords, { codec: "zstd" }));
+    records.writeBigInt64BE(BigInt(end));
+    for (const batch of convertBatches({ records, abortedTransactions: null }, end).batches) {
+      const appended = [{ topic: "t-huge", partition: 0, topicId, batch }];
+      expect(await appendBatches(await cluster.network.any(), appended)).toEqual([null]);
+    }
+    end += values.length;
   };
   await produce(Buffer.from("1"), Buffer.alloc(16e6, "a"), Buffer.from("2"));
   await produce(Buffer.alloc(13e6, `${'"'.repeat(8)}\u0001`));

@@ -115,9 +115,10 @@ export async function runOnWorker<T extends BatchTask>(
 ): Promise<TaskResult<T>> {
   const submit = (work: BatchWork) =>
     pool.run(work, owner, undefined, authorize) as Promise<TaskResult<T>>; // proof: the worker ran that task
-  const result = await submit(task);
   const recordsBytesMax = task.kind === "validate" ? plan.newBytesMax : plan.storedBytesMax;
-  if (result !== "too-large" || recordsBytesMax <= plan.shareBytes) return result;
+  if (recordsBytesMax <= plan.shareBytes) return submit({ ...task, recordsBytesMax });
+  const result = await submit(task);
+  if (result !== "too-large") return result;
   await oversizedTurns.acquire(owner, 1);
   return submit({ ...task, recordsBytesMax }).finally(() => oversizedTurns.release(1));
 }
