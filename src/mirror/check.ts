@@ -11,6 +11,7 @@ import { KafkaError, type TopicMetadata } from "../client/client.ts";
 import { leaderOf } from "../client/internal.ts";
 import { type AclOperation, aclOperations } from "../contracts/access/acls.ts";
 import { isQuotaKey } from "../contracts/access/quotas.ts";
+import { largestBatchOf, memoryLimitMin, planMemory } from "../contracts/host/memory_plan.ts";
 import { mirrorSourceConfig } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
 import { codeOf } from "../wire/acls.ts";
@@ -159,11 +160,11 @@ class Check {
     const valueOf = (name: string) =>
       this.#options.configs[name] ?? configs.find((each) => each.name === name)?.value ?? "";
     const batchLimit = Number(valueOf("max.message.bytes"));
-    if (batchLimit > segmentBytesMin / 2) {
+    if (batchLimit > Math.min(segmentBytesMin / 2, largestBatchOf(planMemory(memoryLimitMin)))) {
       const remedy =
         batchLimit > batchBytesMax
           ? `a batch above ${batchBytesMax} bytes stops its partition`
-          : "the destination's storage.segment_max_size must be twice that, as it is by default";
+          : "the destination's storage.segment_max_size must be twice that, as it is by default, and its server.memory_limit must allow such a batch";
       this.#add("warning", topic.name, `max.message.bytes is ${batchLimit}; ${remedy}`);
     }
     const ids = partitionsOf(topic);

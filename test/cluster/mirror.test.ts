@@ -393,6 +393,12 @@ test("mirror: shards divide the topics, and the rate limit holds a copy back", a
   expect(failover.err).toMatch(/shard0 was never copied in full, and lacks \d offsets/);
 }, 120_000);
 
+test("mirror: check warns of batches that the lowest memory limit does not allow", async () => {
+  await source.admin.createTopic({ name: "roomy", configs: { "max.message.bytes": "5000000" } });
+  const { out } = await cli(command("check", "roomy"));
+  expect(out).toMatch(/max.message.bytes is 5000000; .*server.memory_limit/);
+});
+
 test("mirror: a batch above the destination's request limit fails no other topic", async () => {
   const sizes = { "sized-over": 4_000_000, "sized-large": 2_500_000, "sized-small": 1 };
   await using original = new Cluster({ bootstrap: [from.server.address] });
