@@ -9,7 +9,9 @@ import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { DeadLetterHeader } from "../../src/contracts/log/share.ts";
 import { redrive } from "../../src/server/gateway/groups/redrive.ts";
 import { Session } from "../../src/server/gateway/session.ts";
+import { SessionThrottle } from "../../src/server/gateway/session_throttle.ts";
 import { createApi } from "../../src/server/listeners/http/api.ts";
+import { Coalescer } from "../../src/server/listeners/http/ingest/coalescer.ts";
 import { Connection } from "../../src/server/listeners/http/routes/websocket.ts";
 import { respondInSlices } from "../../src/server/listeners/http/sliced_json.ts";
 import { WorkerPool } from "../../src/server/process/worker_pool.ts";
@@ -60,6 +62,30 @@ test.each([
     });
   });
   expect((await send()).status).toBe(403);
+});
+
+test("registry: an event stream withholds a page if its subject's ACL is removed during the task", async () => {
+  const run = Reflect.get(WorkerPool.prototype, "run");
+  let count = 0;
+  using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
+    this: unknown,
+    ...args
+  ) {
+    return run.apply(this, args).finally(() => {
+      if ((count += 1) === 2) revoked = "secret";
+    });
+  });
+  const headers = { accept: "text/event-stream" };
+  const response = await handle("/v1/topics/narrow/records?valueFormat=schema&from=0:0", {
+    headers,
+  });
+  let text = "";
+  for await (const chunk of response.body ?? []) {
+    text += Buffer.from(chunk).toString();
+    if (/offset|error/.test(text)) break;
+  }
+  expect(text).toContain('"status":403');
+  expect(text).not.toContain("valueSchemaId");
 });
 
 node.createTopic("large", 1);
@@ -132,6 +158,34 @@ test.each(["application/octet-stream", "application/json"])(
   },
 );
 
+test.each([0, 1])(
+  "http: a merged record depends only on its own login (%d ends)",
+  async (ended) => {
+    const pause = Promise.withResolvers<void>();
+    using pauseProduce = spyOn(SessionThrottle.prototype, "pauseProduce");
+    pauseProduce.mockReturnValue(pause.promise);
+    const coalescer = new Coalescer();
+    let nowMs = 0;
+    const outcomes = [0, 1].map(async (i) => {
+      const expiresAt = i === ended ? 1 : 2;
+      const identity = { ...writer.identity, expiresAt, isValid: () => nowMs < expiresAt };
+      const session = new Session(gateway, caller, identity);
+      const record = { ...recordOf(1), partition: null };
+      const { results, index, done } = coalescer.add(session, session.topic("wide"), record);
+      await done;
+      session.release();
+      return results.problems.get(index)?.slug ?? "stored";
+    });
+    await until("the quota pauses the batch", () => pauseProduce.mock.calls.length > 0);
+    nowMs = 1;
+    pause.resolve();
+    expect([await outcomes[ended], await outcomes[1 - ended]]).toEqual([
+      "unauthenticated",
+      "stored",
+    ]);
+  },
+);
+
 test("registry: a lookup by ID checks the login after its wait", async () => {
   using _isValid = spyOn(writer.identity, "isValid").mockReturnValue(false);
   expect((await handle(`/registry/schemas/ids/${id}?format=plain`)).status).toBe(401);
@@ -153,15 +207,24 @@ test("http: /metrics checks the login and the ACL after its wait", async () => {
   expect(await statusAfter(() => isValid.mockReturnValue(false))).toBe(401);
 });
 
-test("http: a WebSocket sends no further record of a page after its ACL is removed", async () => {
+node.createTopic("framed", 1);
+const framedPair = buildBatch(new Array(2).fill({ ...recordOf(0), value }));
+await writer.produce(writer.topic("framed"), partitionIndex(0), framedPair, -1);
+
+test.each([
+  ["wide", { topic: "wide" }],
+  ["secret", { topic: "framed", valueFormat: "schema" }],
+])("http: a WebSocket sends no more of a page once it loses an ACL (%s)", async (name, fields) => {
   const sent: string[] = [];
   const connection = new Connection(writer);
   // -1 means backpressure.
   const sendText = (text: string) => (sent.push(text) === 1 ? -1 : 1);
   connection.onOpen({ sendText, close() {}, raw: { getBufferedAmount: () => 0 } } as never);
-  connection.onMessage(Buffer.from('{"op":"consume","id":1,"topic":"wide","from":"0:0"}'));
+  connection.onMessage(
+    Buffer.from(JSON.stringify({ op: "consume", id: 1, from: "0:0", ...fields })),
+  );
   await until("the first record", () => sent.length > 0);
-  revoked = "wide";
+  revoked = name;
   connection.onDrain();
   await until("the next message", () => sent.length > 1);
   connection.onClose();

@@ -10,6 +10,7 @@ import {
   inlineRenderBytesMax,
   inlineRenderBytesPerTurnMax,
 } from "../../base/limits.ts";
+import { NameSet } from "../../base/name_map.ts";
 import type { SchemaId } from "../../contracts/log/schema_frame.ts";
 import { libraryPath } from "../../storage/storage.ts";
 import { Problem } from "../gateway/problems.ts";
@@ -139,19 +140,31 @@ function admitInline(page: Page, layout: Layout): boolean {
   return rendered.count <= inlineRecordsPerTurnMax && rendered.size <= inlineRenderBytesPerTurnMax;
 }
 
-/** Schemas are untrusted, so the `schema` format needs a worker at any size. */
+/** Call after a wait. The session of a stream does not remember what a page relies on. */
+export function authorizePage(
+  session: Session,
+  { topic }: Pick<Page, "topic">,
+  subjects: Iterable<string>,
+): void {
+  session.checkAccess();
+  if (topic !== null) session.authorize("Read", "Topic", topic);
+  for (const subject of subjects) session.authorize("Describe", "Subject", subject);
+}
+
+/**
+ * Schemas are untrusted, so the `schema` format needs a worker at any size. Their subjects are added
+ * to `subjects`, for a caller that waits before it has sent the whole page.
+ */
 export async function renderPage(
   session: Session,
   page: Page,
   layout: Layout,
   { keyFormat, valueFormat }: Formats = {},
+  subjects = new NameSet<string>(),
 ): Promise<Uint8Array<ArrayBuffer>> {
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
-  const authorize = (): void => {
-    session.checkAccess();
-    if (page.topic !== null) session.authorize("Read", "Topic", page.topic);
-  };
+  const authorize = (): void => authorizePage(session, page, subjects);
   const onWorker = (schemas: SchemaSelection | null) => {
     const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
     const { partitions } = page;
@@ -163,7 +176,8 @@ export async function renderPage(
     : onWorker(null));
   while ("missing" in result) {
     const bytes = page.size + gatewayElementBytes * result.missing.length;
-    result = await onWorker(await session.holdUntil(bytes, selectSchemas(session, result.missing)));
+    const selection = selectSchemas(session, result.missing, subjects);
+    result = await onWorker(await session.holdUntil(bytes, selection));
   }
   authorize();
   if ("error" in result) throw new Problem("not-acceptable", result.error);

@@ -1,7 +1,7 @@
 // Converts keys and values between Confluent's framing and JSON, with one worker task per schema.
 
 import { gatewayElementBytes } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
+import { NameMap, type NameSet } from "../../base/name_map.ts";
 import {
   latestVersion,
   RegistryError,
@@ -46,16 +46,23 @@ export interface SchemaSelection {
   collect(): Schemas;
 }
 
+/** `collect` adds the subjects that make the schemas readable to `subjects`. */
 export async function selectSchemas(
   session: Session,
   ids: readonly SchemaId[],
+  subjects?: NameSet<string>,
 ): Promise<SchemaSelection> {
   const state = await stateWith(session, ids);
-  return { ids, collect: () => collectSchemas(session, state, ids) };
+  return { ids, collect: () => collectSchemas(session, state, ids, subjects) };
 }
 
 /** Looks up the IDs in order, until their schemas are too large. The first two always fit. */
-function collectSchemas(session: Session, state: RegistryState, ids: readonly SchemaId[]): Schemas {
+function collectSchemas(
+  session: Session,
+  state: RegistryState,
+  ids: readonly SchemaId[],
+  subjects?: NameSet<string>,
+): Schemas {
   const schemas = new NameMap<SchemaId, Schemas[number][1]>();
   let chars = 0;
   for (const id of ids) {
@@ -65,6 +72,7 @@ function collectSchemas(session: Session, state: RegistryState, ids: readonly Sc
     const label = typeof known === "number" && { id: known };
     schemas.set(id, { ...label, error: `schema ${id} not found` });
     if (version === undefined) continue;
+    subjects?.add(version.subject);
     const walk = { size: 0 };
     try {
       schemas.set(id, { ...label, source: state.sourceOf(version, walk) });

@@ -22,10 +22,11 @@ export class Coalescer {
    * must not be able to make the broker reject the whole batch.
    */
   add(session: Session, topic: Topic, record: IncomingRecord) {
-    // The batch is sent with the login of its first request.
+    // The batch is sent with the login of its first request, so the others must end with that one.
     session.checkLogin();
     const { principal, clientAddress, traceparent } = session.caller;
-    const key = `${topic.id} ${clientAddress} ${principal} ${traceparent}`;
+    const { mechanism, expiresAt } = session.identity;
+    const key = `${topic.id} ${clientAddress} ${mechanism} ${expiresAt} ${principal} ${traceparent}`;
     const { batcher, results, appends, done } =
       this.#groups.get(key) ?? this.#startGroup(key, session, topic);
     const index = results.count;

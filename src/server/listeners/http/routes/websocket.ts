@@ -22,7 +22,7 @@ import {
   socketSubscriptionsMax,
 } from "../../../../base/limits.ts";
 import type { Claim } from "../../../../base/budget.ts";
-import { NameMap } from "../../../../base/name_map.ts";
+import { NameMap, NameSet } from "../../../../base/name_map.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { positionsFrom } from "../../../gateway/positions.ts";
@@ -36,7 +36,7 @@ import type { Session } from "../../../gateway/session.ts";
 import { toProblem, validator } from "../errors.ts";
 import { parseEnvelope } from "../json.ts";
 import { parseJsonRecord } from "../record_json.ts";
-import { renderPage } from "../../../records/record_workers.ts";
+import { authorizePage, renderPage } from "../../../records/record_workers.ts";
 import { formatQuery } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
@@ -411,14 +411,15 @@ export class Connection implements Stream {
     // plain: the keys are valid partitions, and the map is sent to a worker.
     const layout = { kind: "messages", id, positions: new Map(poll.positions) } as const;
     const page = await poll.next(poll.streamRecordsMax, httpWaitMsMax);
-    const lines = await renderPage(this.#session, page, layout, request);
+    const subjects = new NameSet<string>();
+    const lines = await renderPage(this.#session, page, layout, request, subjects);
     // The bytes and their text. Each message repeats the positions of all partitions.
     poll.holdRendered(3 * lines.length);
     for (const message of decoder.decode(lines).split("\n").slice(0, -1)) {
       // Decoding can make a page larger than the socket's buffer.
       while (this.#drained !== null && isActive()) {
         await this.#drained.promise;
-        this.#session.authorize("Read", "Topic", request.topic);
+        authorizePage(this.#session, request, subjects);
       }
       if (!isActive()) return;
       this.#send(message);
