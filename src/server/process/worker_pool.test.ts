@@ -2,6 +2,7 @@ import { expect, spyOn, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import embedded from "#native" with { type: "file" };
 import { until } from "../../../test/harness/until.ts";
+import { elementAt } from "../../base/arrays.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
 import { acceptGate } from "./accept_gate.ts";
@@ -180,7 +181,7 @@ test("worker pool: near the memory limit, an owner runs one task at a time in al
   const run = (pool: number, owner: string) => {
     const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
     const onStart = () => void started.push(`${owner}${pool}`);
-    return pools[pool]?.run({ ...task, batch }, owner, undefined, onStart);
+    return elementAt(pools, pool).run({ ...task, batch }, owner, undefined, onStart);
   };
   try {
     await Promise.all([run(0, "a"), run(1, "a")]);
@@ -199,10 +200,11 @@ test("worker pool: near the memory limit, an owner runs one task at a time in al
 test("worker pool: near the memory limit, a busy pool lets another start its first worker", async () => {
   library(embedded);
   const task = { kind: "lookup", by: "timestamp", value: 0, from: 0 };
-  const [busy, cold] = [0, 1].map(() => new WorkerPool("batch", { setup: 1024 }));
+  const newPool = () => new WorkerPool("batch", { setup: 1024 });
+  const [busy, cold] = [newPool(), newPool()];
   const run = (pool = busy, onStart?: () => void) => {
     const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
-    return pool?.run({ ...task, batch }, "a", undefined, onStart);
+    return pool.run({ ...task, batch }, "a", undefined, onStart);
   };
   try {
     await run();
@@ -218,6 +220,6 @@ test("worker pool: near the memory limit, a busy pool lets another start its fir
     await Promise.all(backlog);
   } finally {
     limitWorkers(Infinity);
-    for (const pool of [busy, cold]) pool?.stop();
+    for (const pool of [busy, cold]) pool.stop();
   }
 });
