@@ -423,7 +423,8 @@ test("share limits: a tick opens fewer partitions at a low memory limit", () => 
   const cluster = startQueue();
   const topicsWith = createWide(cluster, 550, 1);
   const worker = new Worker(cluster, "a");
-  const { shares, budgets } = worker.node.node.broker;
+  const { shares, groups, budgets } = worker.node.node.broker;
+  spyOn(groups, "onShareRequest").mockReturnValue();
   budgets.responses.capacity = 29e6;
   const opens = spyOn(shares.loaded, "open");
   worker.startFetch({ topics: topicsWith() });
