@@ -93,6 +93,6 @@ test.each(["kafka.message_max_bytes", "kafka.socket_request_max_bytes"])(
       expect.stringContaining("raise server.memory_limit"),
     ]);
     expect(warningsOf("512MB", "3MB")).toEqual([]);
-    expect(warningsOf("2GB", "50MB")).toEqual([]);
+    expect(warningsOf("4GB", "50MB")).toEqual([]);
   },
 );
