@@ -12,7 +12,8 @@ export function abbreviate(text: string, charsMax = 4096): string {
 
 /** The result of `slice` or `trim` keeps the whole string in memory, and a copy of it does not. */
 export function copyOf(text: string): string {
-  return text.split("").join("");
+  // Joining allocates a new string, unless there is only one part.
+  return [text.slice(0, 1), text.slice(1)].join("");
 }
 
 /** The stack trace of a thrown value, for the log. Its message can repeat a client's text. */

@@ -4,6 +4,7 @@
 import { NameMap } from "../../../base/name_map.ts";
 import type { Acl, AclFilter } from "../../../contracts/access/acls.ts";
 import { topicNameMax } from "../../../base/limits.ts";
+import { copyOf } from "../../../text/abbreviate.ts";
 import { entryWeight, textWeightOf } from "../metadata_weights.ts";
 
 /** The ACLs of one resource pattern, by principal. Never empty. */
@@ -16,7 +17,7 @@ class TypeIndex {
   readonly Prefixed = new NameMap<string, PatternAcls>();
   /** The distinct lengths of the prefixes. Null after an ACL is added. */
   prefixLengths: readonly number[] | null = null;
-  /** Results of `patternsOf` since the last change. */
+  /** Results of `patternsOf` since the last change. The keys are copies, because a name can be a slice. */
   readonly matches = new NameMap<string, readonly PatternAcls[]>();
 }
 
@@ -93,7 +94,7 @@ export class AclSet {
       if (length <= name.length) patterns.push(index.Prefixed.get(name.slice(0, length)));
     const matches = patterns.filter((pattern) => pattern !== undefined);
     if (index.matches.size >= matchesMax) index.matches.clear();
-    if (name.length <= topicNameMax) index.matches.set(name, matches);
+    if (name.length <= topicNameMax) index.matches.set(copyOf(name), matches);
     return matches;
   }
 }

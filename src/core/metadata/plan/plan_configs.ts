@@ -17,6 +17,7 @@ import {
 } from "../../../base/limits.ts";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import { copyOf } from "../../../text/abbreviate.ts";
 import { mirrorLevel } from "./plan_features.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { numberOf, validateValue, validateType } from "../configs/config_spec.ts";
@@ -214,7 +215,8 @@ function applyOperation(resource: number, values: Map<string, string>, of: Opera
     operation === "append"
       ? [...elements, ...operands.filter((each) => !excluded.has(each))]
       : elements.filter((each) => !excluded.has(each));
-  values.set(name, next.join(","));
+  // A single element is a slice of a longer list, and the controller's image keeps this string.
+  values.set(name, copyOf(next.join(",")));
   return true;
 }
 
