@@ -153,3 +153,21 @@ test("regex: a class with thousands of ranges gets no DFA tables, and is charged
   run("[ab]*a.{9}", [text]);
   expect(tables).toHaveBeenCalled();
 });
+
+test("regex: the longest ID does not fail an ordinary pattern", () => {
+  const pattern =
+    ".*(orders-service|payments-service|inventory-service|shipping-service)-[0-9a-f]{8}";
+  const id = "eu-orders-service-0123abcd";
+  const long = "orders-service-0123payments-".repeat(1170);
+  const { result, costs } = run(pattern, [long, id, long + id]);
+  expect(Array.from(result)).toEqual([id, long + id]);
+  expect(Math.max(...costs)).toBeLessThan(100_000);
+});
+
+test.each([".*a.{1000}", "\\pL*a\\pL{60}"])("regex: a costly match ends early (%s)", (pattern) => {
+  const random = new Random([1, 2, 3, 4], 0);
+  const text = Array.from({ length: 32_767 }, () => "ab".charAt(random.below(2))).join("");
+  const { result, costs } = run(pattern, [text]);
+  expect(result).toContain("too complex");
+  expect(Math.max(...costs)).toBeLessThanOrEqual(2_000_000);
+});

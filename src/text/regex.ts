@@ -13,7 +13,7 @@ const patternCharsMax = 32_767;
 const compileCost = 100;
 /** The cost of comparing a text with a literal prefix. */
 const prefixCost = 4;
-/** Bounds the program's size times the length of one text, which is matched in one step. */
+/** Bounds the work on one text, which is matched in one step. */
 const matchCostMax = 2_000_000;
 
 /** Limits of one piece. Parsing, compiling and matching take time in proportion to these. */
@@ -83,8 +83,21 @@ export interface Regex {
   readonly cost: number;
 }
 
-/** Returns the compiled pattern, the reason why it is invalid, or null if it is too large. */
-function* compile(pattern: string, classesMax: number): Generator<number, Regex | string | null> {
+/**
+ * Ends a match by the work that it takes. Another user may have chosen the text, and a limit on the
+ * worst case would let one long ID fail every pattern of over 61 instructions.
+ */
+class MatchTooCostly extends Error {}
+
+/**
+ * Returns the compiled pattern, the reason why it is invalid, or null if it is too large. A match that
+ * would exceed `costMax` throws `MatchTooCostly`.
+ */
+function* compile(
+  pattern: string,
+  classesMax: number,
+  costMax: number,
+): Generator<number, Regex | string | null> {
   yield pattern.length;
   if (isCostlyToParse(pattern)) return null;
   // Loaded on first use, because most nodes never need it.
@@ -107,26 +120,34 @@ function* compile(pattern: string, classesMax: number): Generator<number, Regex 
   const prefix = String(set.prog.prefix()[1]);
   const { dfa } = set;
   dfa.failed ||= dfa.numClasses > classesMax;
+  let costLeft = costMax;
+  const charge = (cost: number): void => {
+    costLeft -= cost;
+    if (costLeft < 0) throw new MatchTooCostly();
+    regex.cost += cost;
+  };
   const regex = {
     instructions,
     prefix,
     cost: 0,
     matches(text: string): boolean {
-      regex.cost += text.length;
+      // The DFA can add its work to that of the program, which must not fail a short text.
+      costLeft = instructions * text.length > costMax ? costMax : Infinity;
+      charge(text.length);
       return set.match(text).length > 0;
     },
   };
   // The engine caches the transitions of a DFA. Only a new one runs the program on a character.
   const makeState = dfa.makeState.bind(dfa);
   dfa.makeState = (...args): unknown => {
-    regex.cost += instructions + dfa.numClasses;
+    charge(instructions + dfa.numClasses);
     return makeState(...args);
   };
   // If the DFA gives up, the program runs on every character.
   const matchSet = dfa.matchSet.bind(dfa);
   dfa.matchSet = (input: { endPos(): number }, ...args) => {
     const ids: number[] | null = matchSet(input, ...args);
-    if (ids === null) regex.cost += instructions * input.endPos();
+    if (ids === null) charge(instructions * input.endPos());
     return ids;
   };
   return regex;
@@ -134,7 +155,7 @@ function* compile(pattern: string, classesMax: number): Generator<number, Regex 
 
 /** Compiles a pattern in one piece, for a worker thread. Returns the reason if that fails. */
 export function compileRegex(pattern: string): Regex | string {
-  const steps = compile(pattern, Infinity);
+  const steps = compile(pattern, Infinity, Infinity);
   for (let step = steps.next(); ; step = steps.next())
     if (step.done) return step.value ?? tooComplex;
 }
@@ -204,7 +225,7 @@ export function* filterByRegex(
   const pieces = [pattern];
   let repeatedChars = 0;
   for (let piece = pieces.pop(); piece !== undefined; piece = pieces.pop()) {
-    const regex = yield* compile(piece, dfaClassesMax);
+    const regex = yield* compile(piece, dfaClassesMax, matchCostMax);
     if (typeof regex === "string") return regex;
     if (regex === null) {
       const halves = split(piece);
@@ -217,9 +238,12 @@ export function* filterByRegex(
     }
     for (const text of texts) {
       const costBefore = regex.cost;
-      if (text.startsWith(regex.prefix)) {
-        if (regex.instructions * text.length > matchCostMax) return tooComplex;
-        if (regex.matches(text)) matches.add(text);
+      try {
+        if (text.startsWith(regex.prefix) && regex.matches(text)) matches.add(text);
+      } catch (error) {
+        if (!(error instanceof MatchTooCostly)) throw error;
+        yield regex.cost - costBefore;
+        return tooComplex;
       }
       yield prefixCost + regex.cost - costBefore;
     }
