@@ -18,6 +18,7 @@ import { Users } from "../../../core/metadata/metadata.ts";
 import { Authenticator, invalidCredentials } from "./authenticator.ts";
 import { certificatePrincipal } from "./certificate_principal.ts";
 import { FailureLimiter } from "./failure_limiter.ts";
+import type { Login } from "./identity.ts";
 import { TokenVerifier } from "./oidc.ts";
 import { SaslSession } from "./sasl_session.ts";
 import * as scram from "./scram.ts";
@@ -65,6 +66,22 @@ test("auth: a cached login does not keep the header that carried its token", asy
   }
   expect(heapSize() - before).toBeLessThan(10e6);
   expect(authenticator.startSession("alice")).not.toBeNull();
+});
+
+test("auth: a login does not keep the message that named its user", async () => {
+  const authenticator = create();
+  const heapSize = () => (Bun.gc(true), heapStats().heapSize);
+  // The engine copies a very short slice by itself.
+  const name = "orders-service-in-eu-west";
+  users.set(await newUser(name, "right"));
+  const [logins, before] = [[] as Login[], heapSize()];
+  for (let i = 0; i < 10; i += 1) {
+    const user = Buffer.alloc(2e6, name).toString().slice(0, name.length);
+    const attempt = { clientAddress: `10.0.1.${i}`, mechanism: `uncached ${i}`, user };
+    logins.push(await authenticator.checkPassword(attempt, "right"));
+  }
+  expect(heapSize() - before).toBeLessThan(10e6);
+  expect(logins.filter(({ kind }) => kind === "accepted")).toHaveLength(10);
 });
 
 test("auth: parallel guesses beyond the limit reveal nothing, even if one is right", async () => {

@@ -23,6 +23,7 @@ import {
   scramMechanisms,
 } from "../../../contracts/access/sasl.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
+import { copyOf } from "../../../text/abbreviate.ts";
 import type { OidcConfig } from "../../config/security.ts";
 import type { Log } from "../../observability/log.ts";
 import { FailureLimiter } from "./failure_limiter.ts";
@@ -129,10 +130,9 @@ export class Authenticator {
   }
 
   /** The login of a user that has proved its password. Pass it to `conclude`. */
-  loginOf(
-    { user, mechanism }: LoginAttempt,
-    { code }: ScramMechanism,
-  ): Extract<Login, { kind: "accepted" }> {
+  loginOf(attempt: LoginAttempt, { code }: ScramMechanism): Extract<Login, { kind: "accepted" }> {
+    // The name is a slice of the client's message, which has its password or a nonce of 2 KB.
+    const [user, mechanism] = [copyOf(attempt.user), attempt.mechanism];
     const { users } = this.#options;
     const incarnation = users.incarnationOf(user, code);
     const isValid = (): boolean =>
@@ -207,7 +207,7 @@ export class Authenticator {
 
   /** A closure inside `checkPassword` would keep the password alive. */
   #passwordIdentity(attempt: LoginAttempt, mechanism: ScramMechanism, storedKey: Uint8Array) {
-    const { user } = attempt;
+    const user = copyOf(attempt.user);
     return {
       ...this.loginOf(attempt, mechanism).identity,
       isPasswordCurrent: (): boolean =>
