@@ -11,7 +11,7 @@ import { Users } from "../../src/core/metadata/metadata.ts";
 import { Authenticator, type LoginAttempt } from "../../src/server/access/auth/authenticator.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { newUser } from "../../src/server/access/auth/scram.ts";
-import { busy } from "../../src/server/gateway/problems.ts";
+import { busy, Problem } from "../../src/server/gateway/problems.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { authentication } from "../../src/server/listeners/http/authentication.ts";
 import { toProblem } from "../../src/server/listeners/http/errors.ts";
@@ -367,4 +367,12 @@ test("http: a server keeps its port while it is suspended", () => {
   const during = [server?.url.port, server?.port];
   resume?.();
   expect(during).toEqual(["0", port]);
+});
+
+test.each(["GET", "HEAD"])("http: a %s checks access again before it responds", async (method) => {
+  expect((await handle("/v1/topics/narrow", { method })).status).toBe(200);
+  using _access = spyOn(Session.prototype, "checkAccess").mockImplementation(() => {
+    throw new Problem("forbidden", "the ACL was removed.");
+  });
+  expect((await handle("/v1/whoami", { method })).status).toBe(403);
 });

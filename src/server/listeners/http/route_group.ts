@@ -44,7 +44,7 @@ function serialize(request: Request, result: unknown, set: Context["set"]): Resp
   const isJson = Array.isArray(value) || value?.constructor === Object;
   if (session === undefined || (!isJson && typeof result !== "string")) return undefined;
   // A route that queries every node ignores their failures, including those of a revoked caller.
-  if (request.method === "GET") session.checkAccess();
+  if (request.method === "GET" || request.method === "HEAD") session.checkAccess();
   const type = String(set.headers["content-type"] ?? "application/json");
   const body =
     typeof value === "string"
