@@ -85,7 +85,7 @@ export interface Regex {
 
 /**
  * Ends a match by the work that it takes. Another user may have chosen the text, and a limit on the
- * worst case would let one long ID fail every pattern of over 61 instructions.
+ * worst case would leave a long ID undecided for every pattern of over 61 instructions.
  */
 class MatchTooCostly extends Error {}
 
@@ -131,7 +131,7 @@ function* compile(
     prefix,
     cost: 0,
     matches(text: string): boolean {
-      // The DFA can add its work to that of the program, which must not fail a short text.
+      // The DFA can add its work to that of the program, which must not end the match of a short text.
       costLeft = instructions * text.length > costMax ? costMax : Infinity;
       charge(text.length);
       return set.match(text).length > 0;
@@ -215,6 +215,9 @@ function split(pattern: string): readonly [string, string] | null {
 /**
  * Returns those of `texts` that match as a whole, or the reason why the pattern is invalid. Yields
  * the cost of each step, in which one unit is about one instruction on one character.
+ *
+ * A text that exceeds `matchCostMax` is returned too, so that its author can neither fail the search
+ * nor hide from it. That takes over 400 characters, which no topic name has.
  */
 export function* filterByRegex(
   pattern: string,
@@ -242,8 +245,7 @@ export function* filterByRegex(
         if (text.startsWith(regex.prefix) && regex.matches(text)) matches.add(text);
       } catch (error) {
         if (!(error instanceof MatchTooCostly)) throw error;
-        yield regex.cost - costBefore;
-        return tooComplex;
+        matches.add(text);
       }
       yield prefixCost + regex.cost - costBefore;
     }

@@ -421,5 +421,5 @@ test("ListTransactions: an expensive pattern is matched over several ticks, for 
   expect(responses.pop()?.errorCode).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   for (const { transactionStates } of responses)
     expect(transactionStates.map(({ transactionalId }) => transactionalId[0])).toEqual(["a", "c"]);
-  expect(list("[ab]{1000}.{1000}.*")().errorCode).toBe(ErrorCode.INVALID_REGULAR_EXPRESSION);
+  expect(list("(a|b)".repeat(1000))().errorCode).toBe(ErrorCode.INVALID_REGULAR_EXPRESSION);
 });
