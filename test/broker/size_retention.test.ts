@@ -3,18 +3,19 @@ import { offset } from "../../src/base/ids.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { SizeRetention } from "../../src/core/partition/striping/size_retention.ts";
 
-// Small batches must be merged. Larger ones cannot be, and must expire.
-test.each([
-  [1e12, 1000 * 68],
-  [1600, null],
-])("size retention: changes of the limit leave few ranges (%d bytes)", (limit, bytes) => {
+/** Changes the limit before each of 1,000 batches. Returns the most ranges that a change found. */
+function alternateLimit(
+  limit: number,
+  maxMessageBytes: number,
+  batchBytesOf: (i: number) => number,
+) {
   const cluster = new MetadataFixture({}, 3);
   cluster.create("t", 1, { "pyralog.copyset.strategy": "per_record_coordinator" });
   const { image } = cluster;
   const slot = cluster.slot("t");
   const topic = image.topicByName("t");
   if (topic === undefined) throw new Error("the topic is missing");
-  let [end, visited] = [0, 0];
+  let [end, visited, rangesMax] = [0, 0, 0];
   const logs = {
     reads: { prefix: { overlaps: () => false } },
     isOpen: () => true,
@@ -22,14 +23,30 @@ test.each([
   };
   const retention = new SizeRetention({ image } as never, logs as never);
   // A change reads this once for each range.
-  Object.defineProperty(topic, "maxMessageBytes", { get: () => ((visited += 1), 1000) });
+  Object.defineProperty(topic, "maxMessageBytes", { get: () => ((visited += 1), maxMessageBytes) });
   for (let i = 0; i < 1000; i += 1) {
     topic.configs = { ...topic.configs, retentionBytes: limit + (i % 2) };
     visited = 0;
     retention.onChange(slot);
-    expect(visited).toBeWithin(Math.min(i, 1), 65);
+    rangesMax = Math.max(rangesMax, visited);
     end += 1;
-    retention.onCommitted(slot, 68);
+    retention.onCommitted(slot, batchBytesOf(i));
   }
-  expect(retention.bytesOf(slot)).toBe(bytes);
+  return { rangesMax, bytes: retention.bytesOf(slot) };
+}
+
+// Small batches must be merged. Larger ones cannot be, and must expire.
+test.each([
+  [1e12, 1000 * 68],
+  [1600, null],
+])("size retention: changes of the limit leave few ranges (%d bytes)", (limit, expectedBytes) => {
+  const { rangesMax, bytes } = alternateLimit(limit, 1000, () => 68);
+  expect(rangesMax).toBeWithin(1, 65);
+  expect(bytes).toBe(expectedBytes);
+});
+
+// A client can lower max.message.bytes after each large batch, so that its range is discarded.
+test("size retention: ranges with gaps between them do not accumulate", () => {
+  const { rangesMax } = alternateLimit(100_000, 0, (i) => (i % 2 === 0 ? 68 : 20_000));
+  expect(rangesMax).toBeWithin(1, 66);
 });

@@ -18,7 +18,10 @@ import type { Reads } from "../reads.ts";
 
 /** A partition exceeds its limit by about one range. */
 const rangesPerLimit = 16;
-/** A partition with more ranges forgets the expired ones without waiting for the next check. */
+/**
+ * A partition with more ranges forgets the expired ones without waiting for the next check. A change
+ * of the limit keeps at most this many, and the leader counts the older offsets again.
+ */
 const dropAboveRanges = 4 * rangesPerLimit;
 /** Bounds what the next leader has to read. */
 const unsavedBytesMax = 256 * 1024 * 1024;
@@ -119,6 +122,8 @@ export class SizeRetention implements PartitionFeature {
     ranges.push({ start: end, end, bytes: 0 });
     const count = { slot, limit, ranges, unsavedBytes: 0, isBlocked: false };
     if (ranges.length > dropAboveRanges) this.#dropExpired(count);
+    // Ranges with gaps between them neither merge nor expire, and each change can add a gap.
+    count.ranges = count.ranges.slice(-dropAboveRanges);
     this.#counts.set(slot, count);
     this.#incomplete.add(slot);
   }
