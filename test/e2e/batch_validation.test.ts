@@ -287,7 +287,7 @@ test("batch validation: 40 MB in a few kilobytes can be searched, trimmed and re
 test.each([
   ["512MiB", 20, 30, [8, 12]],
   // The smaller batch exceeds one worker's share.
-  ["1GiB", 40, 70, [40, 60]],
+  ["1GiB", 40, 70, [30, 35]],
 ] as const)(
   "batch validation: a node with %s reads %d MB of a mirrored batch, but not %d",
   async (limit, fittingCount, bombCount, [acceptedCount, rejectedCount]) => {

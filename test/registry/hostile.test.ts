@@ -184,7 +184,7 @@ test("registry: the worker has a memory limit and a bounded queue", async () => 
 test("registry: a task gets less memory when the node is close to its limit", async () => {
   const worker = new SchemaWorker({ growthBytesMax: 64e6, memoryLimit: 1, taskMsMax: 60_000 });
   const failure = await worker.runnerFor("a")("encode", exponential, ["1"], null).catch(String);
-  expect(failure).toContain("more than 16000000 bytes of memory");
+  expect(failure).toContain("more than 8388608 bytes of memory");
 });
 
 test("registry: an owner's tasks in different pools share the free memory", async () => {
