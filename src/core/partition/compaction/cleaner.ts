@@ -11,6 +11,8 @@
 // Every log.cleaner.backoff.ms the cleaner visits the partitions that this node leads, one at a time.
 // A visit applies retention, and may turn into a pass. Passes run beside the visits and each other, as
 // many as their key maps allow, so a long pass delays only the passes that need a large map too.
+// A visit whose retention needs many reads becomes a scan. Scans also run beside the visits, and take
+// turns with one read each.
 //
 // Invariants: chunks and tail cover every retained offset; replaying them gives the same table as
 // replaying the full log; a tombstone stays for delete.retention.ms plus the read lease after the
@@ -152,13 +154,17 @@ export class Cleaner implements PartitionFeature, PassHost {
   #roundEndedAt = 0;
   /** This round has rolled or cleaned a partition, so the next one probably has work. */
   #hasMoreWork = false;
-  /** The kind of the running job that is in no lane, or else of the previous one. */
+  /** The kind of the running job that `#isBusy` refers to, or else of the previous one. */
   #lastJob: "visit" | "offload" = "visit";
   #tickedAt = 0;
   /** Includes a running offload. */
   readonly #passes = new Map<Slot, Pass>();
   readonly #small: Lane = { running: new Set(), waiting: new Set() };
   readonly #large: Lane = { running: new Set(), waiting: new Set() };
+  /** The visits that have become scans, until they end or start a pass. One of them has the turn. */
+  readonly #scans = new Set<Led>();
+  #scanTurn: Led | null = null;
+  readonly #scanTurnReleased = new Signal();
   readonly #clientTurn: PassTurn = { holder: null };
   readonly #internalTurn: PassTurn = { holder: null };
 
@@ -328,9 +334,10 @@ export class Cleaner implements PartitionFeature, PassHost {
     for (const led of this.#scheduler.led.values()) queue.add(led);
   }
 
-  /** Whether a job is running that is in no lane. */
+  /** Whether a job is running that is neither in a lane nor a scan. */
   get #isBusy(): boolean {
-    return this.#scheduler.jobCount > this.#small.running.size + this.#large.running.size;
+    const passCount = this.#small.running.size + this.#large.running.size;
+    return this.#scheduler.jobCount > passCount + this.#scans.size;
   }
 
   get #threads(): number {
@@ -351,16 +358,18 @@ export class Cleaner implements PartitionFeature, PassHost {
     const isOffloadTurn = this.#lastJob === "visit" || (scheduler.queue.size === 0 && !lane);
     const offloaded = isOffloadTurn ? scheduler.next(this.#offloads) : undefined;
     if (offloaded?.offload) return this.#startOffload(offloaded, offloaded.offload);
-    const visited = (lane && scheduler.next(lane.waiting)) ?? scheduler.next();
-    if (visited !== undefined) this.#startVisit(visited);
+    const waiting = lane && scheduler.next(lane.waiting);
+    const visited = waiting ?? scheduler.next();
+    // The rounds apply retention. A scan now would give the free place in the lane to the next partition.
+    if (visited !== undefined) this.#startVisit(visited, waiting === undefined);
   }
 
-  #startVisit(led: Led): void {
+  #startVisit(led: Led, appliesRetention: boolean): void {
     this.#lastJob = "visit";
     this.#scheduler.start(led, {
-      steps: this.#visit(led),
+      steps: this.#visit(led, appliesRetention),
       isStale: () => led.pass !== null && (led.pass.isStale || !led.topic.compacts),
-      cleanup: this.#endPass(led),
+      cleanup: this.#endVisit(led),
       backoffMs: (failures) => this.#backoffMs * 2 ** Math.min(failures - 1, backoffExponentMax),
       onFailure: (because) => {
         this.stats.failedPasses += 1;
@@ -391,7 +400,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     });
   }
 
-  *#visit(led: Led): Steps<JobError> {
+  *#visit(led: Led, appliesRetention: boolean): Steps<JobError> {
     const { slot, topic } = led;
     this.reads.prefix.lease.renewIfDue(slot);
     if (this.#needsNewVersion(led)) {
@@ -401,9 +410,11 @@ export class Cleaner implements PartitionFeature, PassHost {
     }
     const { isRemote, chunks } = this.env.image.prefixOf(slot);
     if (!topic.compacts && (isRemote || chunks.length === 0)) return null;
-    if (topic.deletes && !isRemote) {
+    if (appliesRetention && topic.deletes && !isRemote) {
       yield* this.#measureForRetention(led);
-      const logStart = yield* retainedFrom(this.env, this.reads.prefix, led);
+      const logStart = yield* retainedFrom(this.env, this.reads.prefix, led, (bytes) =>
+        this.#paceScan(led, bytes),
+      );
       if (topic.deletes) this.#logs.trim(slot, logStart);
     }
     if (this.env.now < led.retryAt || this.#logs.remote.uploader.needsPrefix(slot)) return null;
@@ -412,6 +423,31 @@ export class Cleaner implements PartitionFeature, PassHost {
     const plan = (yield* this.#measureInherited(led)) ?? (yield* this.#planPass(led));
     if (plan === null || typeof plan === "string") return plan;
     return yield* this.#runPass(led, plan);
+  }
+
+  /** Called between two reads for retention, with the size of the first. Lets other jobs run. */
+  *#paceScan(led: Led, readBytes: number): Steps {
+    this.throttle.take(readBytes);
+    if (!this.#scans.has(led)) {
+      this.#scans.add(led);
+      this.#startNextJob();
+    }
+    this.#releaseScanTurn(led);
+    while (this.#scanTurn !== null) yield* this.#scanTurnReleased.wait();
+    this.#scanTurn = led;
+    while (!this.throttle.hasCredit) yield* this.ticked.wait();
+  }
+
+  #releaseScanTurn(led: Led): void {
+    if (this.#scanTurn !== led) return;
+    this.#scanTurn = null;
+    this.#scanTurnReleased.notify();
+  }
+
+  *#endVisit(led: Led): Steps {
+    this.#releaseScanTurn(led);
+    yield* this.#endPass(led);
+    this.#scans.delete(led);
   }
 
   /** Queues the partition instead if the lane for its key map is full. */
@@ -442,6 +478,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     }
     for (const each of [this.#small, this.#large]) each.waiting.delete(led);
     lane.running.add(slot);
+    this.#scans.delete(led);
     const mapBytes = lane === this.#small ? smallBytes : largeBytes;
     const memory = new PassMemory(
       budgets.cleaner,
@@ -449,6 +486,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     );
     memory.tryResize("keys", Math.ceil(Math.min(mapBytes, keyBytes)) + abortedBytes);
     const pass = this.#beginPass(led, plan, memory);
+    this.#releaseScanTurn(led);
     this.#startNextJob();
     const isExtended = plan.limit > tail.start;
     const error = yield* pass.run(mapBytes);
@@ -557,20 +595,22 @@ export class Cleaner implements PartitionFeature, PassHost {
   }
 
   /** Replaces an extrapolated tail size with the real one if it would make retention.bytes delete a chunk. */
-  *#measureForRetention({ slot, topic, tail }: Led): Steps {
+  *#measureForRetention(led: Led): Steps {
+    const { slot, topic, tail } = led;
     if (!tail.isExtrapolated || topic.retentionBytes < 0) return;
     const { start, rolledTo, cleanableBytes, activeBytes } = tail;
     const { chunks } = this.env.image.prefixOf(slot);
     const rest = totalBytes(chunks.slice(1)) + cleanableBytes + activeBytes;
     if (chunks.length === 0 || rest < topic.retentionBytes) return;
-    const active = yield* this.#measure(slot, rolledTo, this.#logs.highWatermarkOf(slot));
-    const cleanable = yield* this.#measure(slot, start, rolledTo);
+    const active = yield* this.#measure(led, rolledTo, this.#logs.highWatermarkOf(slot));
+    const cleanable = yield* this.#measure(led, start, rolledTo);
     if (active === null || cleanable === null || tail.start !== start) return;
     tail.correct(cleanable, active - activeBytes);
   }
 
   /** Returns the size of the batches in [from, limit), or null if one cannot be read. */
-  *#measure(slot: Slot, from: number, limit: number): Steps<number | null> {
+  *#measure(led: Led, from: number, limit: number): Steps<number | null> {
+    const { slot } = led;
     let bytes = 0;
     for (let next = offset(from); next < limit; ) {
       const part = { slot, offset: next, limit: offset(limit), bytesMax: measureBytes };
@@ -578,6 +618,7 @@ export class Cleaner implements PartitionFeature, PassHost {
       if (records.byteLength === 0) return null;
       bytes += records.byteLength;
       next = nextOffset;
+      if (next < limit) yield* this.#paceScan(led, records.byteLength);
     }
     return bytes;
   }

@@ -43,7 +43,7 @@ export function isSizeStepDue(
   );
 }
 
-/** Returns the log start offset that retention calls for. */
+/** Returns the log start offset that retention calls for. Runs `pace` between two reads. */
 export function* retainedFrom(
   { image, wall }: Environment,
   reads: PrefixReads,
@@ -52,6 +52,7 @@ export function* retainedFrom(
     topic,
     tail,
   }: { readonly slot: Slot; readonly topic: Topic; readonly tail: Readonly<DirtyTail> },
+  pace: (readBytes: number) => Steps,
 ): Steps<Offset> {
   const { chunks, end, cleanedAt } = image.prefixOf(slot);
   let start = image.logStartOf(slot);
@@ -89,6 +90,7 @@ export function* retainedFrom(
       if (bytesMax === 1 && !isTimeStepDue(topic, wall, timeOf(timestamp))) return start;
       start = offset(batchEndOffset(viewOf(batch), 0));
     }
+    if (start < end) yield* pace(bytes.byteLength);
   }
   return start;
 }
