@@ -3,6 +3,7 @@
 import { describe, expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { localEndOf, totalBytes } from "../../src/contracts/log/prefix.ts";
+import { chunkCount } from "../../src/contracts/log/remote_log.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { ScriptedNode } from "../sim/scripted.ts";
 import { produceBatch } from "./data_requests.ts";
@@ -110,4 +111,22 @@ describe("compaction of a remote prefix", () => {
     awaitStep(log);
     expect([prefixOf(log).isRemote, log.read()]).toEqual([false, offsetsFrom(count - 20)]);
   });
+});
+
+test("tiered storage: segment.bytes cannot split a compacted prefix into over 256 chunks", () => {
+  const log = new Tiered({ chunkBytes: 100_000 }).create({
+    "remote.storage.enable": "false",
+    "cleanup.policy": "compact",
+    "segment.ms": "1",
+  });
+  const batchCount = 600;
+  for (let index = 0; index < batchCount; index += 1)
+    produceBatch(log.leader, batchAt(index, batchCount));
+  expect(prefixOf(log.wait()).end).toBe(batchCount);
+  log.configure({ "remote.storage.enable": "true" });
+  const { image } = log.leader;
+  // Below the config's minimum, to keep the test small.
+  Object.defineProperty(image.topicByName("t"), "segmentBytes", { value: valueBytes });
+  expect(log.wait().offsets[2]).toBe(batchCount);
+  expect(chunkCount(image.remoteLogOf(slot).chunks)).toBeWithin(128, 257);
 });

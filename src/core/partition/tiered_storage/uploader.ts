@@ -4,7 +4,7 @@
 
 import { storedFraction } from "../../../contracts/log/copyset.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
-import { compareIds } from "../../../contracts/log/prefix.ts";
+import { compareIds, totalBytes } from "../../../contracts/log/prefix.ts";
 import {
   type RemoteChunk,
   type RemoteLog,
@@ -72,6 +72,8 @@ const manifestsPerFoldMax = 4;
 const snapshotBytesPerRound = 256 * 1024;
 /** segment.bytes cannot make a chunk smaller than this multiple of its producer snapshot. */
 const chunkToSnapshotRatio = 4;
+/** Nor can it split a prefix into more chunks than this, because one metadata entry lists them all. */
+const prefixChunksMax = 256;
 
 export class Uploader implements PartitionFeature, UploadHost {
   readonly env: Environment;
@@ -195,7 +197,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     const manifestJob = this.#dueManifestJob(led, settings);
     if (manifestJob !== null) return this.#withManifestBackoff(led, settings, manifestJob);
     if (this.env.now < led.smallUploadAt + smallUploadIntervalOf(led, settings)) return null;
-    if (this.#isPrefixDue(led)) return this.#uploadPrefix(led, chunkBytes);
+    if (this.#isPrefixDue(led)) return this.#uploadPrefix(led, settings, chunkBytes);
     if (uploadTo <= end || this.#hasNewPrefix(slot)) return null;
     return this.#uploadTail(led, chunkBytes, uploadTo);
   }
@@ -397,9 +399,11 @@ export class Uploader implements PartitionFeature, UploadHost {
     return null;
   }
 
-  *#uploadPrefix(led: Led, chunkBytes: number): Steps<JobError> {
+  *#uploadPrefix(led: Led, settings: RemoteSettings, chunkBytesMin: number): Steps<JobError> {
     const { image, now: startedAt } = this.env;
-    const { end, dirtyStart } = image.prefixOf(led.slot);
+    const { chunks, end, dirtyStart } = image.prefixOf(led.slot);
+    const wantedBytes = Math.max(chunkBytesMin, Math.ceil(totalBytes(chunks) / prefixChunksMax));
+    const chunkBytes = Math.min(settings.chunkBytes, wantedBytes);
     const parent = { ...image.remoteLogOf(led.slot), compactedTo: dirtyStart < 0 ? end : 0 };
     const upload = this.#beginUpload(led, chunkBytes, chunkBytes);
     const error =
