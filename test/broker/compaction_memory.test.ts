@@ -225,3 +225,22 @@ test("compaction: chunks have a metadata weight, and ignore segment.bytes once t
   table.leader.request("DeleteTopics", 3, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
   expect(metadataWeightsOf(image).chunks).toBe(0);
 });
+
+test("compaction: tombstone ages have a metadata weight, and stop growing at its share", () => {
+  const table = new Table();
+  const { image } = table.leader;
+  Object.assign(image.settings, { memory: planMemory(2 ** 29) });
+  const write = (letters: string): number[] => {
+    for (const key of letters) {
+      table.write(`${key} kept=1`);
+      settle(table);
+    }
+    return [table.prefix.tombstones.length, metadataWeightsOf(image).ranges];
+  };
+  expect(write("abcdef")).toEqual([6, 600]);
+  Object.defineProperty(image, "rangesWeight", { value: 2 ** 25, configurable: true });
+  expect(write("gh")[0]).toBe(6);
+  Reflect.deleteProperty(image, "rangesWeight");
+  table.leader.request("DeleteTopics", 3, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
+  expect(metadataWeightsOf(image).ranges).toBe(0);
+});

@@ -1,6 +1,8 @@
 import { expect, test } from "bun:test";
 import { offset } from "../../src/base/ids.ts";
+import { planMemory } from "../../src/contracts/host/memory_plan.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
+import { metadataWeightMaxOf, metadataWeightsOf } from "../../src/core/metadata/metadata.ts";
 import { SizeRetention } from "../../src/core/partition/striping/size_retention.ts";
 
 /** Changes the limit before each of 1,000 batches. Returns the most ranges that a change found. */
@@ -49,4 +51,25 @@ test.each([
 test("size retention: ranges with gaps between them do not accumulate", () => {
   const { rangesMax } = alternateLimit(100_000, 0, (i) => (i % 2 === 0 ? 68 : 20_000));
   expect(rangesMax).toBeWithin(1, 66);
+});
+
+test("size retention: saved ranges have a metadata weight, and stop growing at its share", () => {
+  const cluster = new MetadataFixture();
+  const { image } = cluster;
+  Object.assign(image.settings, { memory: planMemory(2 ** 29) });
+  cluster.create("t", 600);
+  const topic = image.topicByName("t")?.id;
+  if (topic === undefined) throw new Error("the topic is missing");
+  const ranges = Array.from({ length: 64 }, (_, i) => ({ start: i, end: i + 1, bytes: 68 }));
+  const save = (partition: number) => {
+    const slot = cluster.slot("t", partition);
+    const name = { topic, partition: image.slotPartition(slot), epoch: image.targetOf(slot) };
+    cluster.run({ kind: "commit-sizes", ...name, ranges });
+    return image.sizesOf(slot);
+  };
+  for (let partition = 0; partition < 600; partition += 1) save(partition);
+  expect([save(0), save(599)]).toEqual([ranges, ranges.slice(-18)]);
+  expect(metadataWeightsOf(image).ranges / metadataWeightMaxOf(image.settings)).toBeCloseTo(1 / 8);
+  cluster.run({ kind: "delete-topics", topics: [topic] });
+  expect(metadataWeightsOf(image).ranges).toBe(0);
 });

@@ -56,9 +56,10 @@ export {
 export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
 export { tooLarge } from "./plan/plan_result.ts";
-export { metadataWeightMaxOf } from "./metadata_weights.ts";
+export { coveredAgesMax, metadataWeightMaxOf } from "./metadata_weights.ts";
 export {
   hasTooManyChunks,
+  hasTooManyRanges,
   metadataWeightsOf,
   totalMetadataWeightOf,
 } from "./plan/metadata_space.ts";

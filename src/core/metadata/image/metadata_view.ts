@@ -199,6 +199,10 @@ export abstract class MetadataView {
   get chunksWeight(): number {
     return this.partitionTable.chunksWeight;
   }
+
+  get rangesWeight(): number {
+    return this.partitionTable.rangesWeight;
+  }
   /** The sum of `textWeightOf` over the topic names. */
   get topicNamesWeight(): number {
     return this.values.topicNamesWeight;

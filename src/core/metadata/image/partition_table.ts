@@ -40,7 +40,7 @@ import {
   isManifest,
   type RemoteLog,
 } from "../../../contracts/log/remote_log.ts";
-import { chunksWeightOf } from "../metadata_weights.ts";
+import { agesWeightOf, chunksWeightOf, sizesWeightOf } from "../metadata_weights.ts";
 
 export interface EpochStart {
   readonly epoch: LeaderEpoch;
@@ -107,6 +107,8 @@ export class PartitionTable {
   readonly #prefixes = new Map<Slot, Prefix>();
   /** The `chunksWeightOf` all prefixes. */
   chunksWeight = 0;
+  /** The weight of all tombstone ages and size ranges. */
+  rangesWeight = 0;
   readonly #remoteLogs = new Map<Slot, RemoteLog>();
   readonly #sizes = new Map<Slot, readonly SizeRange[]>();
   /** The cell of the newest sealed epoch, or -1. */
@@ -171,6 +173,7 @@ export class PartitionTable {
     this.#sealed[at] = -1;
     this.#intoBatch.delete(at);
     this.chunksWeight -= chunksWeightOf(this.prefixOf(at));
+    this.rangesWeight -= agesWeightOf(this.prefixOf(at)) + sizesWeightOf(this.sizesOf(at));
     this.#prefixes.delete(at);
     this.#remoteLogs.delete(at);
     this.#sizes.delete(at);
@@ -232,6 +235,7 @@ export class PartitionTable {
     const chunks = prefix.chunks.filter(isRetained);
     const retained = { ...prefix, chunks, tombstones: prefix.tombstones.filter(isRetained) };
     this.chunksWeight += chunksWeightOf(retained) - chunksWeightOf(this.prefixOf(at));
+    this.rangesWeight += agesWeightOf(retained) - agesWeightOf(this.prefixOf(at));
     this.#prefixes.set(at, retained);
     if (prefix.isRemote) this.#dropTrimmed(at, f64At(this.#targetStart, at));
   }
@@ -250,6 +254,7 @@ export class PartitionTable {
   }
 
   setSizes(at: Slot, ranges: readonly SizeRange[]): void {
+    this.rangesWeight += sizesWeightOf(ranges) - sizesWeightOf(this.sizesOf(at));
     if (ranges.length === 0) this.#sizes.delete(at);
     else this.#sizes.set(at, ranges);
   }

@@ -18,14 +18,17 @@ import {
 const reservedShare = 1 / 32;
 /** The part of the limit that chunks can take by being small. */
 const smallChunksShare = 1 / 8;
+/** The part of the limit that tombstone ages and size ranges can take. */
+const rangesShare = 1 / 8;
 
-type MetadataKind = "topics" | "chunks" | "configs" | "acls" | "quotas" | "users";
+type MetadataKind = "topics" | "chunks" | "ranges" | "configs" | "acls" | "quotas" | "users";
 
 /** The weight of each kind of metadata, in bytes. `topics` includes their partitions. */
 export function metadataWeightsOf(image: ClusterImage): Record<MetadataKind, number> {
   return {
     topics: image.partitionCount * partitionWeight + image.topicNamesWeight,
     chunks: image.chunksWeight,
+    ranges: image.rangesWeight,
     configs: image.configs.weight,
     acls: image.authorizer.acls.weight,
     quotas: image.quotas.weight,
@@ -43,6 +46,11 @@ export function totalMetadataWeightOf(image: ClusterImage): number {
  */
 export function hasTooManyChunks(image: ClusterImage): boolean {
   return image.chunksWeight > smallChunksShare * metadataWeightMaxOf(image.settings);
+}
+
+/** Whether the tombstone ages and size ranges of a partition must not gain weight. */
+export function hasTooManyRanges(image: ClusterImage): boolean {
+  return image.rangesWeight > rangesShare * metadataWeightMaxOf(image.settings);
 }
 
 /** The room that one command has left for its kind of metadata. */

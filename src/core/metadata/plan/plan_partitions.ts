@@ -27,6 +27,7 @@ import { internalTopicLayout } from "../configs/configs.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
+import { coveredSizesMax } from "../metadata_weights.ts";
 import { canLead, leaderPool, type PlacementNode, storageNodes } from "../placement/node_roles.ts";
 import {
   invalidAssignment,
@@ -36,6 +37,7 @@ import {
   stripesOf,
 } from "../placement/placement.ts";
 import type { Stripes } from "../placement/stripes.ts";
+import { hasTooManyRanges } from "./metadata_space.ts";
 import { stripingLevel } from "./plan_features.ts";
 import {
   EntrySize,
@@ -447,13 +449,15 @@ export function planBlockSizes(
 
 /** A deposed leader may have counted records that were truncated since. */
 export function planSizes(image: ClusterImage, command: CommandOf<"commit-sizes">): Plan {
-  const { kind, topic: topicId, partition, epoch, ranges } = command;
+  const { kind, topic: topicId, partition, epoch } = command;
   const slot = image.topicById(topicId)?.slotOf(partition);
-  const isCurrent = slot !== undefined && epoch >= image.leaderSinceOf(slot);
-  return {
-    records: isCurrent ? [{ kind: "sizes", topicId, partition, ranges }] : [],
-    outcome: { kind },
-  };
+  if (slot === undefined || epoch < image.leaderSinceOf(slot))
+    return { records: [], outcome: { kind } };
+  // The next leader counts the offsets of the omitted ranges again.
+  const ranges = hasTooManyRanges(image)
+    ? command.ranges.slice(-Math.max(coveredSizesMax, image.sizesOf(slot).length))
+    : command.ranges;
+  return { records: [{ kind: "sizes", topicId, partition, ranges }], outcome: { kind } };
 }
 
 /** Starts copying the sealed epochs of these partitions to their desired placements. */

@@ -41,7 +41,12 @@ import {
   withLocalPart,
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
-import { hasTooManyChunks, resumablePassLevel, type Topic } from "../../metadata/metadata.ts";
+import {
+  hasTooManyChunks,
+  hasTooManyRanges,
+  resumablePassLevel,
+  type Topic,
+} from "../../metadata/metadata.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "../environment.ts";
@@ -577,7 +582,8 @@ export class Pass {
     const ages = host.agesOf(this.#parent).filter(({ end }) => end > expiredBelow);
     const { unreadableAt } = this.#parent;
     const end = Math.min(this.#tombstones.end, this.#firstUnreadable, orInfinity(unreadableAt));
-    const added = addTombstones(ages, this.#tombstones.start, end, host.highWatermarkOf(slot));
+    const [highWatermark, isFull] = [host.highWatermarkOf(slot), hasTooManyRanges(host.env.image)];
+    const added = addTombstones(ages, this.#tombstones.start, end, highWatermark, isFull);
     const hasStarts = host.env.image.featureLevel >= resumablePassLevel;
     // A pass with keys has visited every chunk below `mappedTo`, so that batch is readable or gone.
     const isResolved =

@@ -3,6 +3,7 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { TombstoneAge } from "../../../contracts/log/prefix.ts";
+import { coveredAgesMax } from "../../metadata/metadata.ts";
 
 /** Bounds the metadata of a partition. */
 const agesMax = 32;
@@ -28,15 +29,21 @@ export function agesBelow(ages: readonly TombstoneAge[], end: number): readonly 
   return [...ages.slice(0, at), ...(last.start < end ? [{ ...last, end }] : [])];
 }
 
-/** Adds the tombstones in [start, end) with age 0. The last record of the log gets its own entry. */
+/**
+ * Adds the tombstones in [start, end) with age 0. The last record of the log gets its own entry. If
+ * `isMetadataFull`, the result weighs no more than `ages`.
+ */
 export function addTombstones(
   ages: readonly TombstoneAge[],
   start: number,
   end: number,
   highWatermark: number,
+  isMetadataFull = false,
 ): readonly TombstoneAge[] {
-  if (end < highWatermark) return addRange(ages, start, end);
-  return addRange(addRange(ages, start, end - 1), Math.max(start, end - 1), end);
+  const countMax = isMetadataFull ? coveredAgesMax : agesMax;
+  if (end < highWatermark) return addRange(ages, start, end, countMax);
+  const earlier = addRange(ages, start, end - 1, countMax);
+  return addRange(earlier, Math.max(start, end - 1), end, countMax);
 }
 
 /**
@@ -47,10 +54,11 @@ function addRange(
   ages: readonly TombstoneAge[],
   start: number,
   end: number,
+  countMax: number,
 ): readonly TombstoneAge[] {
   if (start >= end) return ages;
   const all = [...ages, { start, end, ageMs: 0 }];
-  if (all.length <= agesMax) return all;
+  if (all.length <= countMax) return all;
   const gaps = all.slice(2).map(({ ageMs }, i) => elementAt(all, i).ageMs - ageMs);
   const at = gaps.indexOf(Math.min(...gaps)) + 1;
   return all.toSpliced(at, 2, { ...elementAt(all, at + 1), start: elementAt(all, at).start });
