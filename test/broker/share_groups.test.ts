@@ -220,6 +220,28 @@ test("share groups: lag counts the unfinished records", () => {
   ]);
 });
 
+test("share groups: progress does not wait for a leader that is offline", () => {
+  const cluster = startQueue(earliest, 3);
+  const coordinator = coordinatorOf(cluster);
+  const { nodeId } = coordinator.node.broker.settings;
+  const offline = (nodeId % 3) + 1;
+  const assignments = [offline, nodeId].map((id, partitionIndex) => ({
+    partitionIndex,
+    brokerIds: [id],
+  }));
+  const topic = { name: "single", numPartitions: -1, replicationFactor: -1, assignments };
+  ask(coordinator, "CreateTopics", { topics: [topic] });
+  const partitions = [0, 1].map((partitionIndex) => ({ partitionIndex, startOffset: 0 }));
+  const topics = [{ topicName: "single", partitions }];
+  ask(coordinator, "AlterShareGroupOffsets", { groupId: "g", topics });
+  cluster.kill(offline);
+  cluster.fence(offline);
+  expect(progressOf(cluster, 1)?.lag).toBe(0);
+  const { now } = coordinator.node.broker;
+  expect(progressOf(cluster, 0)).toMatchObject({ startOffset: 0, lag: -1 });
+  expect(coordinator.node.broker.now).toBe(now);
+});
+
 test("share groups: offsets change only while the group is empty, and the leader notices", () => {
   const cluster = startQueue();
   enqueue(cluster, 10);

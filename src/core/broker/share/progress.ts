@@ -8,6 +8,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countRecords } from "../../../contracts/log/share.ts";
 import type { StoredPartition } from "../../coordinator/coordinator.ts";
 import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
+import { isOnline } from "../../partition/partition.ts";
 import type { LoadedPartitions } from "./loaded_partitions.ts";
 import type { ShareHost } from "./share_host.ts";
 
@@ -95,7 +96,6 @@ function survey(
   );
   for (const [leader, led] of byLeader) {
     const finish = (surveyed: readonly Surveyed[]): void => {
-      request.end();
       for (const [i, { topicId, topic, partition, epoch, stateOf, logStart }] of led.entries()) {
         const { end, inFlight } = surveyed[i] ?? unknown;
         const counts = { ...countRecords(stateOf(), logStart, end), inFlight };
@@ -103,6 +103,11 @@ function survey(
       }
       finishOne();
     };
+    // A listing describes one group after another, and would wait for the timeout of each.
+    if (!isOnline(host, leader)) {
+      finish([]);
+      continue;
+    }
     const request = partitions.peers.requests.open({
       responses: ["share-surveyed"],
       resendMs: surveyResendMs,
@@ -116,7 +121,10 @@ function survey(
         } as const;
         partitions.peers.send(leader, shareEnvelope(elementAt(led, 0).slot, message));
       },
-      onResponse: (_, response: ShareMessage<"share-surveyed">) => finish(response.partitions),
+      onResponse: (_, response: ShareMessage<"share-surveyed">) => {
+        request.end();
+        finish(response.partitions);
+      },
       onFailure: () => finish([]),
     });
     request.send();
