@@ -255,6 +255,39 @@ test("dead letters: few are written at once, in turns by client and at its expen
   expect(lettersOf(cluster)).toHaveLength(groups.length);
 });
 
+test("dead letters: writes for an offline leader do not delay other clients", () => {
+  const cluster = startQueue(copies, 3);
+  const node = leaderOf(cluster, "t", 0);
+  const { nodeId } = node.node.broker.settings;
+  const offline = (nodeId % 3) + 1;
+  const topics = Object.entries({ "dlq.t": nodeId, "dlq.single": offline }).map(([name, id]) => {
+    const assignments = [{ partitionIndex: 0, brokerIds: [id] }];
+    return { name, numPartitions: -1, replicationFactor: -1, assignments, configs: [enabled] };
+  });
+  ask(node, "CreateTopics", { topics });
+  enqueue(cluster, 1);
+  const groups = [...Array.from({ length: 12 }, (_, i) => `${i % 2}-${i}`), "g"];
+  const single = { ...copies, "errors.deadletterqueue.topic.name": "dlq.single" };
+  for (const group of groups.slice(0, -1)) configure(cluster, single, 32, group);
+  cluster.kill(offline);
+  cluster.fence(offline);
+  const createCall = node.createCall.bind(node);
+  const workers = groups.map((group) => {
+    node.createCall = (...args) => ({ ...createCall(...args), principal: `User:${group[0]}` });
+    const worker = new Worker(cluster, "a", 0, group);
+    expect(worker.take()).toBe("0-0");
+    return worker;
+  });
+  for (const worker of workers) worker.settle(0, 0, "reject");
+  const { deadLetters: letters } = node.node.broker.shares;
+  expect(letters.writtenCount).toBe(1);
+  const [failure] = letters.failures.values();
+  expect(failure?.reason).toStartWith("the leader of dlq.single/0 is offline");
+  cluster.restart(offline);
+  cluster.tick(3000, 250);
+  expect(letters.writtenCount).toBe(groups.length);
+});
+
 test("dead letters: a node limits the retries and warnings of failing partitions", () => {
   const cluster = startQueue();
   const node = cluster.node(1);

@@ -28,7 +28,7 @@ import { buildBatch, type NewRecord, readBatch, type StoredRecord } from "../../
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
 import { schemasTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
-import { logPartition, type SharePartition } from "../../partition/partition.ts";
+import { isOnline, logPartition, type SharePartition } from "../../partition/partition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
@@ -170,9 +170,14 @@ export class DeadLetters {
     if (name !== "") {
       const topic = yield* this.#findTopic(name, loaded);
       if (typeof topic === "string") return topic;
+      const { image } = this.#host;
+      const index = image.slotPartition(loaded.slot) % topic.slots.length;
+      const target = topic.slotOf(index);
+      // Waiting for the timeout would hold one of the writes that all owners share.
+      if (target !== undefined && !isOnline(this.#host, image.leaderOf(target)))
+        return `the leader of ${name}/${index} is offline; check "pyralog health"`;
       const letters = yield* this.#compose(loaded, pending, topic.configs.maxMessageBytes);
       if (typeof letters === "string") return letters;
-      const index = this.#host.image.slotPartition(loaded.slot) % topic.slots.length;
       const code = yield* waitFor<number>((done) =>
         this.#send(topic, index, { owner: loaded.owner, batch: buildBatch(letters) }, done),
       );
