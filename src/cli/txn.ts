@@ -1,6 +1,7 @@
 // `pyralog txn ...`: list, describe and abort transactions.
 
 import type { Client, OpenTransaction } from "../client/client.ts";
+import { pluralWithExample } from "../text/plural.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { confirm, type Format, printMessage, show } from "./terminal.ts";
@@ -31,12 +32,23 @@ async function findHanging(
   const selected = selection === true ? null : parseTopicPartition(selection);
   const topics =
     selected === null ? (await admin.cluster()).topics : [await admin.topic(selected.topic)];
+  const offline: string[] = [];
   const partitions = topics.flatMap(({ name: topic, partitions: all }) => {
-    if (selected?.partition === undefined)
-      return all.map(({ partition }) => ({ topic, partition }));
-    requirePartition(topic, all.length, selected.partition);
-    return [{ topic, partition: selected.partition }];
+    if (selected?.partition !== undefined) {
+      requirePartition(topic, all.length, selected.partition);
+      return [{ topic, partition: selected.partition }];
+    }
+    return all.flatMap(({ partition, leader }) => {
+      // One user's offline partition must not fail the search in all other topics.
+      if (leader >= 0 || selected !== null) return { topic, partition };
+      offline.push(`${topic}/${partition}`);
+      return [];
+    });
   });
+  if (offline[0] !== undefined) {
+    const skipped = pluralWithExample(offline.length, "offline partition", offline[0]);
+    printMessage(`skipped ${skipped}; check "pyralog health"`);
+  }
   return admin.transactions.findHanging(partitions);
 }
 

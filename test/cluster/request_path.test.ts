@@ -3,6 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Connection } from "../../src/client/connection.ts";
 import { apis } from "../../src/wire/apis.ts";
+import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
 
@@ -82,7 +83,7 @@ test("cluster: a parked long poll returns a record from any leader", async () =>
   }
 });
 
-test("cluster: lag and offsets do not wait for an offline partition", async () => {
+test("cluster: lag, offsets and hanging transactions do not wait for an offline partition", async () => {
   await http("/v1/topics", { name: "single", partitions: ids.length, replicationFactor: 1 });
   const partitions = [...ids.keys()];
   await http("/v1/topics/single/records", {
@@ -103,4 +104,7 @@ test("cluster: lag and offsets do not wait for an offline partition", async () =
   expect(await http("/v1/topics/single/offsets?skipOffline=true")).toMatchObject({
     items: [{ offset: 1 }, { offset: 1 }],
   });
+  const { code, err } = await cli(["txn", "list", "--hanging", "-b", cluster.server(1).address]);
+  expect(err).toMatch(/skipped .*offline partition/);
+  expect(code).toBe(0);
 });
