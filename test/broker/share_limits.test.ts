@@ -15,6 +15,8 @@ import { abortedPerPartition } from "../../src/core/broker/share/share_fetches.t
 import { rangesPerTurnMax } from "../../src/core/broker/share/share_host.ts";
 import { shareOffsetReset } from "../../src/core/metadata/configs/group_configs.ts";
 import { sampleQueues } from "../../src/server/observability/group_sampler.ts";
+import type { MetricSources } from "../../src/server/observability/metric_sources.ts";
+import { shareMetrics } from "../../src/server/observability/share_metrics.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
 import { idOf } from "./group_requests.ts";
@@ -457,6 +459,26 @@ test.each([300_000, 120_000])(
     expect(served.size).toBe(count);
   },
 );
+
+test("share limits: a scrape looks up no name for each loaded partition", async () => {
+  const cluster = startQueue();
+  const topics = createWide(cluster, 250, 1)();
+  const worker = new Worker(cluster, "a");
+  worker.fetch({ topics, shareSessionEpoch: ShareSessionEpoch.sessionless, maxRecords: 200 });
+  const { broker } = worker.node.node;
+  const isLoaded = () => [...broker.shares.loaded.all()].every(({ state }) => state !== null);
+  for (let i = 0; i < 100 && !isLoaded(); i += 1) cluster.tick(10, 10);
+  expect(isLoaded()).toBe(true);
+  const metrics = shareMetrics({ broker } as MetricSources);
+  const metric = metrics.find((each) => Reflect.get(each, "name") === "pyralog_share_records");
+  using lookups = spyOn(NameMap.prototype, "get");
+  expect((await metric?.get())?.values).toContainEqual({
+    labels: { group: "g", topic: "wide", state: "in-flight" },
+    value: broker.shares.fetches.stats.delivered,
+  });
+  expect(broker.shares.fetches.stats.delivered).toBeGreaterThan(1);
+  expect(lookups.mock.calls.length).toBeLessThan(25);
+});
 
 test("share limits: a user's idle state does not keep out its next session", () => {
   const cluster = startQueue();

@@ -2,9 +2,9 @@
 // the partition leaders report locks and traffic. Sum a metric over the nodes.
 
 import { topicMetricsMax } from "../../base/limits.ts";
-import { NameSet } from "../../base/name_map.ts";
 import { AcknowledgeType, countRecords, RecordState } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
 import { endOffsets, sampleQueues } from "./group_sampler.ts";
 import {
   counter,
@@ -95,7 +95,7 @@ function* finishedOf(broker: Broker): Iterable<Sample> {
 }
 
 function* recordsOf(broker: Broker): Iterable<Sample> {
-  const { shares, image } = broker;
+  const { image } = broker;
   for (const { group, topic, partitions } of sampleQueues(broker)) {
     const counts = partitions.map(({ slot, state }) =>
       countRecords(state, image.logStartOf(slot), -1),
@@ -103,13 +103,26 @@ function* recordsOf(broker: Broker): Iterable<Sample> {
     for (const name of ["retried", "archiving", "dead"] as const)
       yield [group, topic, name, counts.reduce((sum, each) => sum + each[name], 0)];
   }
-  // Only the leaders know the locks. Samples with equal labels are added up.
-  const series = new NameSet<string>();
-  for (const { group, slot, state } of shares.loaded.all()) {
-    const topic = image.slotTopic(slot)?.name;
-    if (state === null || topic === undefined) continue;
-    if (!series.has(`${topic}/${group}`) && series.size >= topicMetricsMax) continue;
-    series.add(`${topic}/${group}`);
-    yield [group, topic, "in-flight", state.inFlightCount];
+  yield* inFlightOf(broker);
+}
+
+/**
+ * Only the leaders know the locks. A client can load 100,000 partitions, and a sample for each would
+ * hold the data thread for a second, so they are added up without looking up any name.
+ */
+function* inFlightOf({ shares, image }: Broker): Iterable<Sample> {
+  let room = topicMetricsMax;
+  for (const [group, partitions] of shares.loaded.byGroup) {
+    const counts = new Map<Topic, number>();
+    for (const { slot, state } of partitions) {
+      const topic = image.slotTopic(slot);
+      if (state !== null && topic !== undefined)
+        counts.set(topic, (counts.get(topic) ?? 0) + state.inFlightCount);
+    }
+    for (const [{ name }, count] of counts) {
+      yield [group, name, "in-flight", count];
+      room -= 1;
+      if (room === 0) return;
+    }
   }
 }

@@ -69,6 +69,10 @@ export class LoadedPartitions implements Pacing {
     return this.#claims.keys();
   }
 
+  get byGroup(): ReadonlyMap<string, ReadonlySet<LoadedPartition>> {
+    return this.#byGroup;
+  }
+
   inGroup(group: string): Iterable<LoadedPartition> {
     return this.#byGroup.get(group) ?? [];
   }
