@@ -343,3 +343,18 @@ test("revocation: DescribeHealth returns nothing if its ACL is removed during th
   node.cluster.tick(200, 10);
   expect(errorOf(node.responseTo(call))).toBe(CLUSTER_AUTHORIZATION_FAILED);
 });
+
+test("revocation: a request that starts again within a step records its first grant again", () => {
+  const { node } = start();
+  const { broker } = node.node;
+  const { access } = broker;
+  const request = node.createCall("DescribeGroups", 5, { groups: ["g"] }, 2);
+  const call = { ...request, principal: "User:tenant" };
+  broker.begin({} as never);
+  for (let run = 0; run < 2; run += 1) {
+    expect(access.admit(call)).toBe(true);
+    expect(access.check(call, "Group", "g")).toBeNull();
+  }
+  remove(node, acls.group);
+  expect(access.hasLostGrant(call)).toBe(true);
+});

@@ -106,8 +106,11 @@ export class Access {
       return false;
     }
     if (!image.authorizer.isEnabled) return true;
-    if (rule.isRepeatable)
+    if (rule.isRepeatable) {
       this.#grants.set(call, { version: image.authorizer.version, actions: [] });
+      // A cached result of the call's previous run would not be recorded.
+      this.#last = null;
+    }
     const actions = rule.requires?.(call.request, call.version);
     const denied = actions?.find((action) => !this.isAllowed(call, action));
     if (denied === undefined) return true;
