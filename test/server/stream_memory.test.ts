@@ -1,5 +1,6 @@
 // What a stream is charged while its client does not read, on a node in this process.
 
+import { heapSize } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { Poll } from "../../src/server/gateway/poll.ts";
@@ -9,7 +10,7 @@ import { buildBatch } from "../../src/wire/records.ts";
 import { until } from "../harness/until.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
 
-const { responses, handle, writer } = await startGateway();
+const { node, host, gateway, responses, handle, post, writer } = await startGateway();
 const size = 500_000;
 const record = { ...recordOf(0), value: Buffer.alloc(size, "a") };
 const topic = writer.topic("narrow");
@@ -74,4 +75,24 @@ test("poll: a fetch stays charged until its last page has been rendered", async 
   }
   poll.stop();
   expect(copies).toEqual([2, 0]);
+});
+
+test("http: the member of a poll keeps no copy of its group ID that is not charged", async () => {
+  const topics = Array.from({ length: 40 }, (_, i) => `polled-${i}`);
+  for (const name of topics) node.createTopic(name, 1);
+  const unchargedBytes = (): number => {
+    Bun.gc(true);
+    return heapSize() - host.budgets.connections.used - host.budgets.groups.used;
+  };
+  const unchargedPerMember = async (group: string): Promise<number> => {
+    const path = `/v1/groups/${encodeURIComponent(group)}/poll`;
+    const before = unchargedBytes();
+    for (const name of topics) expect((await post(path, { topic: name })).status).toBe(200);
+    return (unchargedBytes() - before) / topics.length;
+  };
+  await unchargedPerMember("warm-up");
+  // Each copy takes 30 KB.
+  const bytes = await unchargedPerMember(`\u0100${"a".repeat(15_000)}`);
+  gateway.endStreams();
+  expect(bytes).toBeLessThan(25_000);
 });

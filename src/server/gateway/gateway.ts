@@ -252,16 +252,16 @@ export class Gateway {
     }
   }
 
-  /** Throws `busy` unless the owner may open another stream. */
-  admitStream(owner: string): void {
-    if (!this.budgets.connections.makeRoom(owner, streamBytes)) throw tooManyStreams(owner);
+  /** Throws `busy` unless the owner may open another stream that holds `bytes`. */
+  admitStream(owner: string, bytes = streamBytes): void {
+    if (!this.budgets.connections.makeRoom(owner, bytes)) throw tooManyStreams(owner);
   }
 
   /** Call `admitStream` first, and `removeStream` when it has ended. */
-  addStream(owner: string, stream: Stream): void {
+  addStream(owner: string, stream: Stream, bytes = streamBytes): void {
     const claim = this.budgets.connections.claim(owner, () => stream.expire());
     this.#streams.set(stream, claim);
-    claim.resize(streamBytes);
+    claim.resize(bytes);
   }
 
   removeStream(stream: Stream): void {

@@ -9,7 +9,7 @@
 //   3. B sees that the grant was replaced, discards its records and starts over.
 
 import type { Claim } from "../../../base/budget.ts";
-import { httpLeaseMsMax } from "../../../base/limits.ts";
+import { httpLeaseMsMax, streamBytes } from "../../../base/limits.ts";
 import { partitionIndex } from "../../../base/ids.ts";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
@@ -65,6 +65,11 @@ const unchargedGrants = 16;
 /** What a poll holds for each partition besides its requests: the grant that it saw, and an offset. */
 const pollPartitionBytes = 96;
 
+/** A member keeps its group ID, which can be as long as a URL, at up to two bytes per character. */
+export function memberBytesOf(group: string): number {
+  return streamBytes + 2 * group.length;
+}
+
 export class LeaseMember implements Stream {
   readonly lastActive = null;
   /** For heartbeats, which outlast the token of any one poll. Each poll reads with its own session. */
@@ -109,7 +114,7 @@ export class LeaseMember implements Stream {
       },
     );
     this.#sweepTimer = setTimeout(() => void this.#sweep(), recheckMs);
-    session.gateway.addStream(session.owner, this);
+    session.gateway.addStream(session.owner, this, memberBytesOf(group));
   }
 
   /** Leaves the group. Waiting polls fail with `error`. */

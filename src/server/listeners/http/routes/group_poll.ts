@@ -5,7 +5,11 @@ import { httpLeaseMsMax, httpRecordsMax, httpWaitMsMax } from "../../../../base/
 import { NameMap } from "../../../../base/name_map.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { acknowledge, encodeLease } from "../../../gateway/groups/lease.ts";
-import { LeaseMember, type PollOptions } from "../../../gateway/groups/lease_member.ts";
+import {
+  LeaseMember,
+  memberBytesOf,
+  type PollOptions,
+} from "../../../gateway/groups/lease_member.ts";
 import { awaitCoordinator } from "../../../gateway/groups/requests.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
@@ -71,17 +75,21 @@ const pollResponse = Type.Object({
 
 export function groupPollRoutes(gateway: Gateway) {
   const members = new NameMap<string, LeaseMember>();
+  /** A closure inside `memberFor` would keep the session of the first poll alive. */
+  const forgetterOf = (key: string) => () => void members.delete(key);
 
   async function memberFor(session: Session, group: string, name: string): Promise<LeaseMember> {
     // Joining needs only Describe, and would take partitions that this caller cannot read.
     session.authorize("Read", "Topic", name);
     const topic = session.topic(name);
-    const key = JSON.stringify([session.caller.principal, group, topic.id]);
+    // Unhashed, the key could take 12 bytes per character of the group ID.
+    const { principal } = session.caller;
+    const key = Bun.SHA256.hash(JSON.stringify([principal, group, topic.id]), "base64");
     if (!members.has(key)) await awaitCoordinator(session, group);
     const existing = members.get(key);
     if (existing !== undefined) return existing;
-    gateway.admitStream(session.owner);
-    const member = new LeaseMember(session, group, topic, () => members.delete(key));
+    gateway.admitStream(session.owner, memberBytesOf(group));
+    const member = new LeaseMember(session, group, topic, forgetterOf(key));
     members.set(key, member);
     return member;
   }
