@@ -10,7 +10,10 @@ import { entryWeight, textWeightOf } from "../metadata_weights.ts";
 /** The ACLs of one resource pattern, by principal. Never empty. */
 export type PatternAcls = Map<string, Set<Acl>>;
 
-const matchesMax = 10_000;
+/** Any client can fill the `matches` of all types with names of its choice, and no pool counts them. */
+const matchesBytesMax = 4 * 1024 * 1024;
+/** The memory of one of those entries, without the characters of its name. */
+const matchBytes = 200;
 
 class TypeIndex {
   readonly Literal = new NameMap<string, PatternAcls>();
@@ -28,6 +31,8 @@ export class AclSet {
   weight = 0;
   readonly #byKey = new NameMap<string, Acl>();
   readonly #byType = new Map<Acl["resourceType"], TypeIndex>();
+  /** What has been added to the `matches` of all types since they were last cleared together. */
+  #matchesBytes = 0;
 
   get size(): number {
     return this.#byKey.size;
@@ -93,8 +98,13 @@ export class AclSet {
     for (const length of index.prefixLengths)
       if (length <= name.length) patterns.push(index.Prefixed.get(name.slice(0, length)));
     const matches = patterns.filter((pattern) => pattern !== undefined);
-    if (index.matches.size >= matchesMax) index.matches.clear();
-    if (name.length <= topicNameMax) index.matches.set(copyOf(name), matches);
+    if (name.length > topicNameMax) return matches;
+    if (this.#matchesBytes >= matchesBytesMax) {
+      for (const each of this.#byType.values()) each.matches.clear();
+      this.#matchesBytes = 0;
+    }
+    this.#matchesBytes += matchBytes + 2 * name.length;
+    index.matches.set(copyOf(name), matches);
     return matches;
   }
 }
