@@ -44,6 +44,17 @@ const references = [...new Array(20).fill("public"), "secret-key"].map((subject,
   version: 1,
 }));
 
+/** Removes the ACLs on "secret" once this many worker tasks have ended. */
+function revokeAfterTasks(taskCount: number) {
+  const run = Reflect.get(WorkerPool.prototype, "run");
+  let count = 0;
+  return spyOn(WorkerPool.prototype, "run").mockImplementation(function (this: unknown, ...args) {
+    return run.apply(this, args).finally(() => {
+      if ((count += 1) === taskCount) revoked = "secret";
+    });
+  });
+}
+
 test.each([
   ["a serialized schema", 1, () => handle(`/registry/schemas/ids/${id}?format=serialized`)],
   ["a decoded value", 1, () => post("/v1/schemas/decode", { values: [value.toBase64()] })],
@@ -51,30 +62,12 @@ test.each([
   ["a search", 2, () => post("/v1/topics/narrow/search", { valueFormat: "schema" })],
   ["a reference", 1, () => post("/registry/subjects/s/versions", { schema: '"int"', references })],
 ])("registry: a subject's ACL is checked again after a task (%s)", async (_, taskCount, send) => {
-  const run = Reflect.get(WorkerPool.prototype, "run");
-  let count = 0;
-  using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
-    this: unknown,
-    ...args
-  ) {
-    return run.apply(this, args).finally(() => {
-      if ((count += 1) === taskCount) revoked = "secret";
-    });
-  });
+  using _run = revokeAfterTasks(taskCount);
   expect((await send()).status).toBe(403);
 });
 
 test("registry: an event stream withholds a page if its subject's ACL is removed during the task", async () => {
-  const run = Reflect.get(WorkerPool.prototype, "run");
-  let count = 0;
-  using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
-    this: unknown,
-    ...args
-  ) {
-    return run.apply(this, args).finally(() => {
-      if ((count += 1) === 2) revoked = "secret";
-    });
-  });
+  using _run = revokeAfterTasks(2);
   const headers = { accept: "text/event-stream" };
   const response = await handle("/v1/topics/narrow/records?valueFormat=schema&from=0:0", {
     headers,
