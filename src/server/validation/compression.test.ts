@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { gzipSync } from "node:zlib";
 import embedded from "#native" with { type: "file" };
-import { planMemory } from "../../contracts/host/memory_plan.ts";
+import { largestBatchOf, planMemory } from "../../contracts/host/memory_plan.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { library } from "../../storage/storage.ts";
 import { replaceRecords } from "../../wire/batch.ts";
@@ -49,7 +49,7 @@ test.each([1, 2, 16])("batch workers: a slow batch leaves a worker free (%d core
     expect(storedBytesMax).toBeGreaterThanOrEqual(newBytesMax);
   }
   expect(planOf(512).workersMax).toBe(1);
-  expect(planOf(1024).newBytesMax).toBeGreaterThan(30 * mebibyte);
+  expect(planOf(1024).newBytesMax).toBe(2 * largestBatchOf(planMemory(1024 * mebibyte)));
 });
 
 const batchOf = (records: Uint8Array, codec: number): Uint8Array =>
