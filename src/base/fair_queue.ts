@@ -31,6 +31,10 @@ export class FairQueue<Owner, T extends object> {
     return this.#lines.get(owner)?.size ?? 0;
   }
 
+  firstOf(owner: Owner): T | undefined {
+    return this.#lines.get(owner)?.first?.item;
+  }
+
   /** The item whose turn it is. */
   get first(): T | undefined {
     return this.size === 0 ? undefined : this.#lines.values().next().value?.first?.item;

@@ -223,3 +223,29 @@ test("worker pool: near the memory limit, a busy pool lets another start its fir
     for (const pool of [busy, cold]) pool.stop();
   }
 });
+
+test("worker pool: near the memory limit, a task does not starve while both pools stay busy", async () => {
+  library(embedded);
+  const task = { kind: "lookup", by: "timestamp", value: 0, from: 0 };
+  const newPool = () => new WorkerPool("batch", { setup: 1024 });
+  const [own, shared] = [newPool(), newPool()];
+  const run = (pool: typeof own, owner: string, onStart?: () => void) => {
+    const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
+    return pool.run({ ...task, batch }, owner, undefined, onStart);
+  };
+  try {
+    await Promise.all([run(own, "a"), run(shared, "b")]);
+    limitWorkers(process.memoryUsage.rss());
+    const started = { a: 0, b: 0 };
+    const backlog = Array.from({ length: 500 }, () => [
+      run(own, "a", () => (started.a += 1)),
+      run(shared, "b", () => (started.b += 1)),
+    ]);
+    await run(shared, "a");
+    expect(Math.max(started.a, started.b)).toBeLessThan(backlog.length);
+    await Promise.all(backlog.flat());
+  } finally {
+    limitWorkers(Infinity);
+    for (const pool of [own, shared]) pool.stop();
+  }
+});

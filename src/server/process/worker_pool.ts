@@ -65,6 +65,8 @@ interface Job<Result> extends PromiseWithResolvers<Result> {
   readonly owner: string;
   readonly authorize: (() => void) | undefined;
   startedAt: number;
+  /** The owner's tasks that other pools have started while this one was its first in the queue. */
+  missedTurns: number;
 }
 
 type Queued<Task, Result> = readonly [Task, Job<Result>];
@@ -102,6 +104,7 @@ let processLimit = Infinity;
 
 interface TurnTaker {
   hasRunningTask(owner: string): boolean;
+  missTurn(owner: string): void;
   dispatch(): void;
 }
 
@@ -125,6 +128,10 @@ export class WorkerPool<Task extends object, Result> {
   readonly #usedMs = new Map<string, number>();
   readonly #turnTaker: TurnTaker = {
     hasRunningTask: (owner) => this.#workersOf(owner) > 0,
+    missTurn: (owner) => {
+      const job = this.#queue.firstOf(owner)?.[1];
+      if (job !== undefined) job.missedTurns += 1;
+    },
     dispatch: () => {
       if (this.#queue.size > 0) this.#dispatch();
     },
@@ -151,7 +158,8 @@ export class WorkerPool<Task extends object, Result> {
    */
   run(task: Task, owner = "", signal?: AbortSignal, authorize?: () => void): Promise<Result> {
     if (signal?.aborted) return Promise.reject(signal.reason);
-    const job = { ...Promise.withResolvers<Result>(), owner, authorize, startedAt: 0 };
+    const resolvers = Promise.withResolvers<Result>();
+    const job = { ...resolvers, owner, authorize, startedAt: 0, missedTurns: 0 };
     const queued = [task, job] as const;
     this.#queue.add(owner, queued);
     if (this.#options.isPipelined !== true) turnTakers.add(this.#turnTaker);
@@ -194,6 +202,8 @@ export class WorkerPool<Task extends object, Result> {
         continue;
       }
       job.startedAt = performance.now();
+      if (!isPipelined)
+        for (const pool of turnTakers) if (pool !== this.#turnTaker) pool.missTurn(job.owner);
       const task = prepare?.(queued) ?? queued;
       member.running.set(++this.#lastId, job);
       member.worker.postMessage([this.#lastId, task, job.owner], transferList(task));
@@ -232,16 +242,21 @@ export class WorkerPool<Task extends object, Result> {
   #next(): Queued<Task, Result> | undefined {
     const { workersPerOwnerMax } = this.#options;
     let next: Queued<Task, Result> | undefined;
-    let leastMs = Infinity;
+    let overdue: Queued<Task, Result> | undefined;
+    let [leastMs, overdueMs] = [Infinity, Infinity];
     for (const [owner, queued] of this.#queue.heads()) {
       const usedMs = this.#usedMsOf(owner);
       if (usedMs >= leastMs || this.#delayed.has(owner)) continue;
       if (this.#terminated.values().some((each) => each.owner === owner)) continue;
-      if (this.#mustWaitForOwnTask(owner)) continue;
-      if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
-        [next, leastMs] = [queued, usedMs];
+      if (workersPerOwnerMax !== undefined && this.#workersOf(owner) >= workersPerOwnerMax)
+        continue;
+      if (!this.#mustWaitForOwnTask(owner)) [next, leastMs] = [queued, usedMs];
+      else if (usedMs < overdueMs && queued[1].missedTurns >= turnTakers.size)
+        [overdue, overdueMs] = [queued, usedMs];
     }
-    return next;
+    // If other owners keep this pool busy, it is never idle when an owner's task ends in another one.
+    // So a task that has missed a round of turns may start, but only in place of another owner's task.
+    return next !== undefined && overdueMs <= leastMs ? overdue : next;
   }
 
   /** Each task can take tens of megabytes outside the pools, so near the limit an owner runs one at a time. */
