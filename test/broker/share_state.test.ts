@@ -288,6 +288,46 @@ test("dead letters: writes for an offline leader do not delay other clients", ()
   expect(letters.writtenCount).toBe(groups.length);
 });
 
+test("dead letters: writes for a recovering partition do not delay other clients", () => {
+  const cluster = startQueue(copies, 5);
+  const node = leaderOf(cluster, "t", 0);
+  const { nodeId } = node.node.broker.settings;
+  const coordinator = coordinatorOf(cluster).settings.nodeId;
+  const spare = [1, 2, 3, 4, 5].filter((id) => id !== nodeId && id !== coordinator);
+  const [first = 0, second = 0] = spare;
+  const replicas = { "dlq.t": [nodeId], "dlq.stuck": [first, second, nodeId] };
+  const topics = Object.entries(replicas).map(([name, brokerIds]) => {
+    const assignments = [{ partitionIndex: 0, brokerIds }];
+    return { name, numPartitions: -1, replicationFactor: -1, assignments, configs: [enabled] };
+  });
+  ask(node, "CreateTopics", { topics });
+  enqueue(cluster, 1);
+  const groups = [...Array.from({ length: 12 }, (_, i) => `${i % 2}-${i}`), "g"];
+  const stuck = { ...copies, "errors.deadletterqueue.topic.name": "dlq.stuck" };
+  for (const group of groups.slice(0, -1)) configure(cluster, stuck, 32, group);
+  const createCall = node.createCall.bind(node);
+  const workers = groups.map((group) => {
+    node.createCall = (...args) => ({ ...createCall(...args), principal: `User:${group[0]}` });
+    const worker = new Worker(cluster, "a", 0, group);
+    expect(worker.take()).toBe("0-0");
+    return worker;
+  });
+  // Only the dead-letter partition loses its quorum.
+  const recovering = slotOf(cluster, "dlq.stuck", 0);
+  for (const id of [first, second]) cluster.partition(id, nodeId);
+  cluster.partition(first, second);
+  const partition = { topic: cluster.image.topicByName("dlq.stuck")?.id as never, partition: 0 };
+  cluster.commit({ kind: "transfer", partitions: [{ ...partition, leader: nodeId }] as never });
+  cluster.runUntilIdle();
+  expect(cluster.image.epochStateOf(recovering)).toBe("recovering");
+  for (const worker of workers) worker.settle(0, 0, "reject");
+  const { deadLetters: letters } = node.node.broker.shares;
+  expect(letters.writtenCount).toBe(1);
+  cluster.heal();
+  cluster.tick(3000, 250);
+  expect(letters.writtenCount).toBe(groups.length);
+});
+
 test("dead letters: a node limits the retries and warnings of failing partitions", () => {
   const cluster = startQueue();
   const node = cluster.node(1);

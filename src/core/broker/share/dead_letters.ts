@@ -176,6 +176,8 @@ export class DeadLetters {
       // Waiting for the timeout would hold one of the writes that all owners share.
       if (target !== undefined && !isOnline(this.#host, image.leaderOf(target)))
         return `the leader of ${name}/${index} is offline; check "pyralog health"`;
+      if (target !== undefined && image.epochStateOf(target) === "recovering")
+        return `${name}/${index} is recovering after a change of leader; check "pyralog health"`;
       const letters = yield* this.#compose(loaded, pending, topic.configs.maxMessageBytes);
       if (typeof letters === "string") return letters;
       const code = yield* waitFor<number>((done) =>
