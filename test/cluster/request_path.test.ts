@@ -101,8 +101,20 @@ test("cluster: lag, offsets and hanging transactions do not wait for an offline 
   await shows("/v1/topics/single/groups", '"partitions":3,"lag":null');
   await shows("/v1/groups/g/lag", '"end":null,"lag":null');
   await shows("/v1/groups/g/lag", '"end":1,"lag":1');
-  expect(await http("/v1/topics/single/offsets?skipOffline=true")).toMatchObject({
-    items: [{ offset: 1 }, { offset: 1 }],
+  const { items } = (await http("/v1/topics/single/offsets?skipOffline=true")) as {
+    readonly items: readonly { readonly partition: number }[];
+  };
+  expect(items).toMatchObject([{ offset: 1 }, { offset: 1 }]);
+  expect(await http(`/topics/single/partitions/${items[0]?.partition}/offsets`)).toEqual({
+    beginning_offset: 0,
+    end_offset: 1,
+  });
+  // Only the online partitions need a start offset.
+  const offline = partitions.filter((index) => !items.some((each) => each.partition === index));
+  await http("/v1/groups/h/offsets", { offsets: offline.map((index) => offsets[index]) }, "PUT");
+  await until("a poll returns records", async () => {
+    const body = { topic: "single", from: "earliest", waitMs: 200 };
+    return JSON.stringify(await http("/v1/groups/h/poll", body)).includes('"value":1');
   });
   const { code, err } = await cli(["txn", "list", "--hanging", "-b", cluster.server(1).address]);
   expect(err).toMatch(/skipped .*offline partition/);

@@ -8,6 +8,7 @@
 //   2. Records arrive. A replaces the grant and responds.
 //   3. B sees that the grant was replaced, discards its records and starts over.
 
+import { elementAt } from "../../../base/arrays.ts";
 import type { Claim } from "../../../base/budget.ts";
 import { httpLeaseMsMax, streamBytes } from "../../../base/limits.ts";
 import { partitionIndex } from "../../../base/ids.ts";
@@ -262,19 +263,17 @@ export class LeaseMember implements Stream {
       return { page: new Page(), positions: starts };
     }
     // "latest" must be committed first, or an expired lease would resume at a later offset.
-    if (starts.values().some((offset) => offset < 0)) {
+    const unset = [...starts].flatMap(([partition, offset]) => (offset < 0 ? [partition] : []));
+    if (unset.length > 0) {
       const offsets = await offsetsAt(
         session,
         topic,
         options.from === "latest" ? latest : earliest,
         options.isolation,
+        unset,
       );
-      return {
-        page: new Page(),
-        positions: new NameMap(
-          offsets.entries().filter(([partition]) => (starts.get(partition) ?? 0) < 0),
-        ),
-      };
+      const found = unset.map((partition) => [partition, elementAt(offsets, partition)] as const);
+      return { page: new Page(), positions: new NameMap(found) };
     }
     const positions = new NameMap(
       starts.entries().map(([partition, offset]) => [partitionIndex(partition), offset]),

@@ -208,7 +208,8 @@ export function restProxyRoutes(gateway: Gateway) {
     })
     .get("/topics/:topic/partitions/:partition/offsets", async ({ session, params }) => {
       const { topic, partition } = resolvePartition(session, params);
-      const { start = 0, end = 0 } = (await offsetRanges(session, topic))[partition] ?? {};
+      const ranges = await offsetRanges(session, topic, "read_uncommitted", [partition]);
+      const { start = 0, end = 0 } = ranges[partition] ?? {};
       return { beginning_offset: start, end_offset: end };
     })
     .post(
