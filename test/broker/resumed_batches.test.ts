@@ -79,6 +79,42 @@ test("resumed batches: those that fail together are rejected over several ticks"
   expect([flood(), budgets.replication.used]).toEqual([[ErrorCode.KAFKA_STORAGE_ERROR], 0]);
 });
 
+test("resumed batches: those behind the metadata barrier are rejected over several ticks", () => {
+  const cluster = startCluster();
+  const node = cluster.node(1);
+  for (const principal of ["User:flood", "User:another"]) produce(node, 0, 1, principal);
+  cluster.tick(10, 10);
+  const flood = produce(node, 100, resumedPerTickMax + 10);
+  const other = produce(node, 100, 1, "User:another");
+  node.runUntilIdle();
+  const code = ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER;
+  expect([flood(), other()]).toEqual([[], [code]]);
+  cluster.tick(10, 10);
+  expect([flood(), node.node.broker.budgets.replication.used]).toEqual([[code], 0]);
+});
+
+test("resumed batches: requests for producer IDs that fail together are rejected over several ticks", () => {
+  const cluster = startCluster();
+  const node = cluster.node(1);
+  const { broker } = node.node;
+  const propose = broker.propose.bind(broker);
+  spyOn(broker, "propose").mockImplementationOnce((command, done) =>
+    propose(command, () => done({ kind: "rejected" } as never)),
+  );
+  const request = {
+    transactionalId: null,
+    transactionTimeoutMs: 0,
+    producerId: -1,
+    producerEpoch: -1,
+  };
+  const before = node.responses.length;
+  for (let i = 0; i < resumedPerTickMax + 10; i += 1) node.send("InitProducerId", 4, request);
+  node.runUntilIdle();
+  expect(node.responses.length - before).toBe(resumedPerTickMax);
+  cluster.tick(10, 10);
+  expect(node.responses.length - before).toBe(resumedPerTickMax + 10);
+});
+
 test("resumed batches: a first transactional batch waits for its turn, and is verified again", () => {
   const cluster = startCluster();
   const producer = new TestProducer(cluster, 1);

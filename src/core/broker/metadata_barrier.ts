@@ -2,15 +2,23 @@
 // passes the barrier before it returns an error that clients treat as fatal.
 
 import type { Environment } from "../partition/partition.ts";
+import type { ResumedBatches } from "./produce/resumed_batches.ts";
 
-type Waiter = (isCurrent: boolean) => void;
+interface BarrierHost extends Environment {
+  readonly resumedBatches: ResumedBatches;
+}
+
+interface Waiter {
+  readonly owner: string | null;
+  readonly then: (isCurrent: boolean) => void;
+}
 
 export class MetadataBarrier {
-  readonly #env: Environment;
+  readonly #env: BarrierHost;
   #waiters: Waiter[] = [];
   #isInFlight = false;
 
-  constructor(env: Environment) {
+  constructor(env: BarrierHost) {
     this.#env = env;
   }
 
@@ -19,8 +27,8 @@ export class MetadataBarrier {
    * here, or with false if the controller is unavailable. Concurrent callers share a round trip.
    * That can take two proposal timeouts, so the caller charges a client's callback to its owner.
    */
-  wait(then: Waiter): void {
-    this.#waiters.push(then);
+  wait(then: Waiter["then"], owner: string | null = null): void {
+    this.#waiters.push({ owner, then });
     if (!this.#isInFlight) this.#send();
   }
 
@@ -31,7 +39,7 @@ export class MetadataBarrier {
     // This command changes nothing, and its outcome arrives after all earlier metadata.
     this.#env.propose({ kind: "describe-quorum" }, ({ kind }) => {
       this.#isInFlight = false;
-      for (const then of waiters) then(kind !== "rejected");
+      this.#env.resumedBatches.releaseAll(waiters, ({ then }) => then(kind !== "rejected"));
       if (this.#waiters.length > 0 && !this.#isInFlight) this.#send();
     });
   }

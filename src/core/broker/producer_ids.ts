@@ -4,37 +4,40 @@
 import { type ProducerId, producerId } from "../../base/ids.ts";
 import { producerIdBlock } from "../../base/limits.ts";
 import type { Environment } from "../partition/partition.ts";
+import type { ResumedBatches } from "./produce/resumed_batches.ts";
+
+interface ProducerIdsHost extends Environment {
+  readonly resumedBatches: ResumedBatches;
+}
 
 /** Receives null if no block could be reserved. */
 type OnProducerId = (id: ProducerId | null) => void;
 
 export class ProducerIds {
-  readonly #env: Environment;
+  readonly #env: ProducerIdsHost;
   #next = 0;
   #end = 0;
   /** Non-empty exactly while a reservation is in flight. */
-  readonly #waiters: OnProducerId[] = [];
+  readonly #waiters: { readonly owner: string | null; readonly done: OnProducerId }[] = [];
 
-  constructor(env: Environment) {
+  constructor(env: ProducerIdsHost) {
     this.#env = env;
   }
 
-  allocate(done: OnProducerId): void {
+  allocate(done: OnProducerId, owner: string | null): void {
     if (this.#next < this.#end) {
       this.#next += 1;
       return done(producerId(this.#next - 1));
     }
-    this.#waiters.push(done);
+    this.#waiters.push({ owner, done });
     if (this.#waiters.length > 1) return;
     this.#env.propose({ kind: "allocate-producer-ids", count: producerIdBlock }, (outcome) => {
       const waiters = this.#waiters.splice(0);
-      if (outcome.kind === "rejected" || outcome.count === 0) {
-        for (const waiter of waiters) waiter(null);
-        return;
-      }
+      if (outcome.kind === "rejected" || outcome.count === 0)
+        return this.#env.resumedBatches.releaseAll(waiters, (waiter) => waiter.done(null));
       this.#next = outcome.first;
       this.#end = outcome.first + outcome.count;
-      for (const waiter of waiters) this.allocate(waiter);
+      for (const waiter of waiters) this.allocate(waiter.done, waiter.owner);
     });
   }
 }

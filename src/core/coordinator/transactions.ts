@@ -51,8 +51,15 @@ export {
 
 interface TransactionsHost extends CoordinatorHost {
   readonly groups: Groups;
-  readonly producerIds: { allocate(done: (id: ProducerId | null) => void): void };
-  readonly metadataBarrier: { wait(then: (isCurrent: boolean) => void): void };
+  readonly producerIds: {
+    allocate(done: (id: ProducerId | null) => void, owner: string | null): void;
+  };
+  readonly metadataBarrier: {
+    wait(then: (isCurrent: boolean) => void, owner?: string | null): void;
+  };
+  readonly resumedBatches: {
+    releaseAll(requests: readonly Request[], resume: (request: Request) => void): void;
+  };
 }
 
 interface Request {
@@ -280,7 +287,7 @@ export class Transactions extends CoordinatorRuntime<
         return this.#host.producerIds.allocate((allocated) => {
           if (allocated === null) done(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null);
           else this.#attempt(request, allocated, canWait);
-        });
+        }, request.owner);
       }
       if (typeof result === "number")
         return this.#confirmLeadership(slot, request, () => done(result, null));
@@ -311,7 +318,7 @@ export class Transactions extends CoordinatorRuntime<
       budgets.replication.charge(payer, -bytes);
       if (isCurrent && image.epochOf(slot) === epoch) then();
       else done(ErrorCode.NOT_COORDINATOR, null);
-    });
+    }, owner);
   }
 
   #block(request: Request): void {
@@ -326,7 +333,7 @@ export class Transactions extends CoordinatorRuntime<
     const blocked = this.#blocked.get(id) ?? [];
     this.#blocked.delete(id);
     this.#blockedUntil.cancel(id);
-    for (const request of blocked) this.#attempt(request, null, false);
+    this.#host.resumedBatches.releaseAll(blocked, (request) => this.#attempt(request, null, false));
   }
 
   #writeMarkers(slot: Slot, id: string, transaction: Transaction, owner: string): void {

@@ -467,7 +467,7 @@ function rejectIfStillLeader(
     if (isLeader) reject(result, code, message);
     else rejectNotLeader(broker, pending, slot, result);
     pending.completeBatch();
-  });
+  }, pending.owner);
 }
 
 function reserveSequenceOf(

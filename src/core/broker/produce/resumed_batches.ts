@@ -2,6 +2,7 @@
 // or a commit, can release the batches of many requests, outside their owner's time slices.
 //
 // An owner's batches that wait for the same event share one callback, so the event visits none of them.
+// Requests that wait for the controller or for transaction markers take the same turns.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -121,6 +122,15 @@ export class ResumedBatches {
     if (mustWait) yield (resume) => this.#release(owner, 1, resume);
     else turn.count += 1;
     return mustWait;
+  }
+
+  /** Calls `resume` for each waiter, now or in a later tick. An owner's waiters keep their order. */
+  releaseAll<T extends { readonly owner: string | null }>(
+    waiters: readonly T[],
+    resume: (waiter: T) => void,
+  ): void {
+    for (const [owner, own] of NameMap.groupBy(waiters, (waiter) => waiter.owner ?? ""))
+      this.#release(owner, own.length, () => resume(takeFirst(own)));
   }
 
   tick(): void {
