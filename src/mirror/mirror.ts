@@ -58,6 +58,8 @@ export interface MirrorOptions {
 const intervalsMs = { topics: 5000, configs: 30_000, groups: 5000, access: 10_000, reports: 2000 };
 /** The time remaining is estimated from how the lag has changed in this period. */
 const estimateMs = 60_000;
+/** How long a look at the topics waits for missing ones. The next one finds those created later. */
+const creationWaitMs = 1000;
 const errorCharsMax = 500;
 const noticesMax = 10_000;
 
@@ -82,6 +84,8 @@ export class Mirror {
   readonly #notices = new NameSet<string>();
   /** The destination's topics that are not mirrors and lack records, with the source's partitions. */
   #skipped: readonly TopicMetadata[] = [];
+  /** Creates the topics that an earlier look found missing, while the others are copied. */
+  #creation: Promise<void> | null = null;
   #configsCopiedAt = -Infinity;
   /** Why the last copy of the schemas failed: as a whole, or by subject. */
   #schemaErrors: string | ReadonlyMap<string, string> = new NameMap();
@@ -98,7 +102,7 @@ export class Mirror {
   async run(): Promise<void> {
     const { groups, copiesAcls, copiesQuotas, copySchemas } = this.#options;
     await this.#syncTopics();
-    if (this.#topics.size === 0)
+    if (this.#topics.size === 0 && this.#creation === null)
       this.#log("no topic is mirrored yet; waiting for one that matches");
     const hidden = await findHiddenGroups(this.#clusters.source, groups).catch(() => null);
     if (hidden !== null) this.#log(hidden.message);
@@ -181,6 +185,7 @@ export class Mirror {
   async #syncTopics(): Promise<void> {
     const { source, destination } = this.#clusters;
     const selects = this.#options.topics;
+    const wasCreating = this.#creation !== null;
     // The destination comes first, so that a failover takes effect while the source is down.
     let mirrored = await destination.mirroredTopics(selects);
     this.#forgetAllBut(mirrored);
@@ -189,8 +194,14 @@ export class Mirror {
     if (theirs.id === ours.id)
       throw new UsageError("the source and the destination are the same cluster");
     const missing = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
-    await forEachConcurrently(missing, (topic) => this.#create(theirs.id, topic));
-    if (missing.length > 0) mirrored = await destination.mirroredTopics(selects);
+    if (missing.length > 0 && !wasCreating) {
+      this.#creation = forEachConcurrently(missing, (topic) =>
+        this.#create(theirs.id, topic),
+      ).finally(() => (this.#creation = null));
+      await Promise.race([this.#creation, sleep(creationWaitMs, undefined, { ref: false })]);
+    }
+    // Otherwise a new topic that `ours` has would not count as a mirror.
+    if (missing.length > 0 || wasCreating) mirrored = await destination.mirroredTopics(selects);
     const marked = new NameSet(mirrored.map(({ name }) => name));
     mirrored = mirrored.filter((topic) => topic.source.startsWith(`${theirs.id}/`));
     const isNew = ({ name }: TopicMetadata) => !this.#topics.has(name);
@@ -217,6 +228,7 @@ export class Mirror {
   }
 
   async #create(clusterId: string, { name, topicId, partitions }: TopicMetadata): Promise<void> {
+    if (this.#signal.aborted) return;
     const { configs, replicas } = this.#options;
     await this.#clusters.destination.admin
       .createTopic({

@@ -17,6 +17,7 @@ import {
 import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
 import { compareHashesFirst, compareRecords } from "../../src/mirror/compare.ts";
 import { Copier } from "../../src/mirror/copier.ts";
+import { Mirror } from "../../src/mirror/mirror.ts";
 import { PartitionCopy } from "../../src/mirror/partition_copy.ts";
 import { batchEndOffset, replaceRecords, stampBatch } from "../../src/wire/batch.ts";
 import { convertBatches } from "../../src/wire/mirrored_batches.ts";
@@ -625,3 +626,38 @@ test("mirror: a standby takes over after its source is destroyed, and its group 
   expect(consumed.out).toBe("2c 3d 1004e ");
   await until("the mirror lets go", () => mirror.err.includes("stopped mirroring events"));
 }, 120_000);
+
+test("mirror: a topic that is slow to create does not delay the others", async () => {
+  for (const name of ["creation.fast", "creation.slow"]) {
+    await source.admin.createTopic({ name, partitions: 1 });
+    await produce(source, name, "a");
+  }
+  await using theirs = new Cluster({ bootstrap: [from.server.address] });
+  await using ours = new Cluster({ bootstrap: [to.server.address] });
+  const [held, stop] = [Promise.withResolvers<void>(), new AbortController()];
+  const createTopic = ours.admin.createTopic.bind(ours.admin);
+  spyOn(ours.admin, "createTopic").mockImplementation(async (topic) => {
+    if (topic.name === "creation.slow") await held.promise;
+    return createTopic(topic);
+  });
+  const options = {
+    topics: (name: string) => name.startsWith("creation."),
+    groups: () => false,
+    allowsGaps: () => false,
+    configs: {},
+    bytesPerSecond: Infinity,
+    copiesAcls: false,
+    copiesQuotas: false,
+  };
+  const clusters = { source: theirs, destination: ours };
+  const mirror = new Mirror(clusters, options, () => {}, stop.signal).run();
+  try {
+    await untilRead("creation.fast", "0a");
+    held.resolve();
+    await untilRead("creation.slow", "0a");
+  } finally {
+    held.resolve();
+    stop.abort();
+    await mirror;
+  }
+}, 60_000);
