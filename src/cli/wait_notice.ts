@@ -1,7 +1,7 @@
 // Explains why a command has been waiting for more than a second: which nodes are unreachable, and
 // which error is being retried. Otherwise the user would see nothing until the timeout.
 
-import { Client } from "../client/client.ts";
+import { Client, ConnectionRejectedError, UnreachableError } from "../client/client.ts";
 import { toCommandError } from "./error_advice.ts";
 import { printMessage } from "./terminal.ts";
 import type { Credentials } from "./credentials.ts";
@@ -10,17 +10,27 @@ const noticeDelayMs = 1000;
 const pollIntervalMs = 250;
 const probeMs = 500;
 
-/** Returns the notice for the given unreachable nodes in a cluster of `nodes` nodes. */
-export function formatWaitNotice(unreachable: readonly number[], nodes: number): string {
-  const last = unreachable.at(-1);
-  if (last === undefined) return "waiting for the cluster";
-  const subject =
-    unreachable.length === 1
-      ? `node ${last} is not responding`
-      : `nodes ${unreachable.slice(0, -1).join(", ")} and ${last} are not responding`;
-  const hasMajority = unreachable.length * 2 < nodes;
-  const note = hasMajority ? "" : ". The cluster needs a majority of its nodes";
-  return `waiting: ${subject}${note}: pyralog cluster`;
+/** A busy node also lets a probe time out, and a node that rejects one may be healthy. */
+type ProbeResult = "reachable" | "slow" | "down";
+
+/** Returns the notice for a cluster of `nodes` nodes. `slow` has those that may only be busy. */
+export function formatWaitNotice(
+  down: readonly number[],
+  nodes: number,
+  slow: readonly number[] = [],
+): string {
+  if (down.length === 0 && slow.length === 0) return "waiting for the cluster";
+  if (down.length === 0)
+    return `waiting: ${subjectOf(slow)} slow or not responding: pyralog cluster`;
+  const note = down.length * 2 < nodes ? "" : ". The cluster needs a majority of its nodes";
+  return `waiting: ${subjectOf(down)} not responding${note}: pyralog cluster`;
+}
+
+function subjectOf(ids: readonly number[]): string {
+  const last = ids.at(-1);
+  return ids.length === 1
+    ? `node ${last} is`
+    : `nodes ${ids.slice(0, -1).join(", ")} and ${last} are`;
 }
 
 export class WaitNotice {
@@ -66,43 +76,51 @@ export class WaitNotice {
   }
 
   async #printNotice(): Promise<void> {
-    const { unreachable, nodes } = await this.#probeNodes();
-    const isExplained = unreachable.length === 0 && this.#client.lastError !== null;
-    if (!this.#isStopped && !isExplained) printMessage(formatWaitNotice(unreachable, nodes));
+    const { down, slow, nodes } = await this.#probeNodes();
+    const isExplained = down.length + slow.length === 0 && this.#client.lastError !== null;
+    if (!this.#isStopped && !isExplained) printMessage(formatWaitNotice(down, nodes, slow));
   }
 
   /** Probes each node over a new connection. Returns the unreachable ones and the cluster size. */
   async #probeNodes(): Promise<{
-    readonly unreachable: readonly number[];
+    readonly down: readonly number[];
+    readonly slow: readonly number[];
     readonly nodes: number;
   }> {
     try {
-      const { nodes, topics } = await this.#client.admin.cluster();
+      const { controller, nodes, topics } = await this.#client.admin.cluster();
       // A fenced node is missing from the node list but still appears in replica lists.
       const replicaNodes = topics.flatMap(({ partitions }) =>
         partitions.flatMap((each) => each.replicas),
       );
-      const all = new Set([...nodes.map(({ id }) => id), ...replicaNodes]);
-      const probes = nodes.map(async ({ id, address }) =>
-        (await this.#isReachable(address)) ? [id] : [],
+      const all = [...new Set([...nodes.map(({ id }) => id), ...replicaNodes])].sort(
+        (a, b) => a - b,
       );
-      const reachable = new Set((await Promise.all(probes)).flat());
-      const unreachable = [...all.difference(reachable)].sort((a, b) => a - b);
-      return { unreachable, nodes: all.size };
+      const probes = nodes.map(async ({ id, address }) => {
+        const result = await this.#probe(address);
+        // A cluster that has a controller has a majority, however slow its nodes are.
+        return [id, result === "slow" && controller < 0 ? "down" : result] as const;
+      });
+      const results = new Map(await Promise.all(probes));
+      const having = (result: ProbeResult) =>
+        all.filter((id) => (results.get(id) ?? "down") === result);
+      return { down: having("down"), slow: having("slow"), nodes: all.length };
     } catch {
       // No node is reachable, which the command itself will report.
-      return { unreachable: [], nodes: 0 };
+      return { down: [], slow: [], nodes: 0 };
     }
   }
 
-  async #isReachable(address: string): Promise<boolean> {
+  async #probe(address: string): Promise<ProbeResult> {
     const limits = { connectTimeoutMs: probeMs, requestTimeoutMs: probeMs, retryMs: 0 };
     const probe = new Client({ bootstrap: [address], ...this.#credentials, ...limits });
     try {
       await probe.admin.cluster([]);
-      return true;
-    } catch {
-      return false;
+      return "reachable";
+    } catch (error) {
+      const isFailure =
+        error instanceof UnreachableError && !(error instanceof ConnectionRejectedError);
+      return isFailure && !error.message.includes("timed out") ? "down" : "slow";
     } finally {
       await probe.close();
     }
