@@ -96,6 +96,8 @@ export class Tiered {
       for (let i = 0; i < count; i += 1)
         this.leader.send("Produce", 9, produceRequest(batch, { index }));
       this.leader.runUntilIdle();
+      // A leader appends a limited number of first writes to its partitions per tick.
+      if (index % 100 === 99) this.wait(50);
     }
     return this;
   }
