@@ -291,7 +291,8 @@ test.each([
 ] as const)(
   "batch validation: a node with %s reads %d MB of a mirrored batch, but not %d",
   async (limit, fittingCount, bombCount, [acceptedCount, rejectedCount]) => {
-    const small = await startHttp({ node: { "server.memory_limit": limit } });
+    const settings = { "server.memory_limit": "1GiB" };
+    const small = await startHttp({ node: settings });
     try {
       await using cluster = new Cluster({ bootstrap: [small.server.address] });
       const configs = { [mirrorSourceConfig]: "a/b" };
@@ -300,6 +301,17 @@ test.each([
       const [fitting, bomb] = [fittingCount, bombCount].map((size, i) =>
         zstd(plainBatch(new Array(size).fill(now + i), large)),
       ) as [Uint8Array, Uint8Array];
+      const records = Buffer.concat([fitting, bomb]);
+      records.writeBigInt64BE(BigInt(fittingCount), fitting.length);
+      for (const batch of convertBatches({ records, abortedTransactions: null }, 0).batches) {
+        const appended = [{ topic: "copy", partition: 0, topicId, batch }];
+        expect(await appendBatches(await cluster.network.any(), appended)).toEqual([null]);
+      }
+      if (limit !== settings["server.memory_limit"]) {
+        await small.server.stop();
+        settings["server.memory_limit"] = limit;
+        await small.server.start();
+      }
       const direct = await Connection.open(small.server.address);
       const errorAt = async (count: number) => {
         const batch = zstd(plainBatch(new Array(count).fill(now), large));
@@ -307,12 +319,6 @@ test.each([
       };
       await until("the batch is accepted", async () => (await errorAt(acceptedCount)) === 0);
       expect(await errorAt(rejectedCount)).toBe(ErrorCode.MESSAGE_TOO_LARGE);
-      const records = Buffer.concat([fitting, bomb]);
-      records.writeBigInt64BE(BigInt(fittingCount), fitting.length);
-      for (const batch of convertBatches({ records, abortedTransactions: null }, 0).batches) {
-        const appended = [{ topic: "copy", partition: 0, topicId, batch }];
-        expect(await appendBatches(await cluster.network.any(), appended)).toEqual([null]);
-      }
       const url = `${small.base()}/v1/topics/copy`;
       expect((await get(`${url}/records?from=0:0&limit=1`)).body.records).toHaveLength(1);
       const page = await get(`${url}/records?from=0:${fittingCount}`);
@@ -329,6 +335,38 @@ test.each([
     }
   },
 );
+
+test("batch validation: a small node limits a mirrored batch like a new one, and skips no offset", async () => {
+  const { server } = await startHttp({ node: { "server.memory_limit": "512MB" } });
+  try {
+    await using cluster = new Cluster({ bootstrap: [server.address] });
+    const configs = { [mirrorSourceConfig]: "a/b" };
+    const { topicId } = await cluster.admin.createTopic({ name: "copy", partitions: 2, configs });
+    const mirrored = (partition: number, base: number, records: Uint8Array) => {
+      Buffer.from(records.buffer, records.byteOffset).writeBigInt64BE(BigInt(base));
+      const { batches } = convertBatches({ records, abortedTransactions: null }, base);
+      return batches.map((batch) => ({ topic: "copy", partition, topicId, batch }));
+    };
+    const megabytes = (count: number) => zstd(plainBatch(new Array(count).fill(now), large));
+    const malformed = replaceRecords(megabytes(1), Buffer.from("no gzip"), Codec.gzip);
+    const errors = await appendBatches(await cluster.network.any(), [
+      ...mirrored(0, 0, megabytes(7)),
+      ...mirrored(0, 7, megabytes(8)),
+      ...mirrored(0, 15, megabytes(1)),
+      ...mirrored(1, 0, megabytes(2)),
+      ...mirrored(1, 2, malformed),
+    ]);
+    expect(errors).toMatchObject([
+      null,
+      { retriable: false, message: expect.stringMatching(/memory_limit.*1GiB/) },
+      { code: ErrorCode.OFFSET_OUT_OF_RANGE },
+      null,
+      null,
+    ]);
+  } finally {
+    await server.dispose();
+  }
+});
 
 test("batch validation: HTTP returns a record with very many headers, and packs the rest into one", async () => {
   const topic = await newTopic();

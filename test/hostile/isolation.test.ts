@@ -232,7 +232,11 @@ test("isolation: neither a group ID nor empty records multiply the size of a res
 });
 
 test("[system] isolation: a record that no response can hold gets an error, and hides no other", async () => {
-  // With this limit, only a mirror can store such records.
+  // Only a node with more memory can store such records.
+  const node = { ...settingsFor("1GiB") };
+  const server = await Server.start({ node });
+  await using _ = { [Symbol.asyncDispose]: () => server.dispose() };
+  await provision(targetOf(server));
   const sasl = { mechanism: "SCRAM-SHA-256", ...userOf("admin") } as const;
   await using cluster = new Cluster({ bootstrap: [server.address], sasl });
   const configs = { [mirrorSourceConfig]: "a/b" };
@@ -251,13 +255,16 @@ test("[system] isolation: a record that no response can hold gets an error, and 
   };
   await produce(Buffer.from("1"), Buffer.alloc(16e6, "a"), Buffer.from("2"));
   await produce(Buffer.alloc(13e6, `${'"'.repeat(8)}\u0001`));
+  await server.stop();
+  Object.assign(node, settingsFor("512MB"));
+  await server.start();
+  const target = targetOf(server);
   const read = (rest: string) => call(target.http, "tenant", `GET ${path}?${rest}`).catch(String);
   expect(await read("from=0:0")).toMatchObject({ records: [{ value: 1 }], next: "0:1" });
   expect(await read("from=0:1")).toMatch(/: 422 .*offset 1 .*server.memory_limit.*from=0:2/);
   expect(await read("from=0:2&limit=1")).toMatchObject({ records: [{ value: 2 }] });
   expect(await read("from=0:3&valueFormat=text")).toMatch(/: 422 .*another format/);
-  await call(target.http, "admin", "DELETE /v1/topics/t-huge");
-});
+}, 120_000);
 
 test("[system] isolation: the log names the user that loses a connection to an eviction", async () => {
   const start = server.log().length;

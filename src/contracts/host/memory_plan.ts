@@ -106,6 +106,14 @@ export function largestBatchOf(memory: ListenerPools): number {
 }
 
 /**
+ * Whether a mirrored batch may decompress only to as much as a new one. Any producer of the source
+ * chooses that size. A larger node has room for what it reads, and does not decompress such batches.
+ */
+export function limitsMirroredBatches(memory: MemoryPlan | undefined): boolean {
+  return memory !== undefined && memory.limit < 1024 * mebibyte;
+}
+
+/**
  * The most that a node decompresses of a stored batch. It covers every batch that Produce accepts
  * with the same plan, but a mirror or a node with more memory can store a larger one.
  */

@@ -33,6 +33,8 @@ export interface ValidateTask {
   /** Size limit of the converted batch. */
   readonly bytesMax: number;
   readonly collectsSchemaIds?: boolean;
+  /** Only its decompressed size is checked, and `summary` may have errors. */
+  readonly isMirrored?: boolean;
 }
 
 /** Reduces a stored batch to its header and the offset and timestamp that `findRecord` selects. */
@@ -98,8 +100,10 @@ function resultOf(task: BatchTask, records: Uint8Array): TaskResult {
 
 function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateTask> {
   const { batch, summary, codec, level, bytesMax } = task;
-  summarizeRecords(batch, records, summary);
-  const rejection = validateRecords(batch, summary, 0, task.rules, task.now, records);
+  if (!task.isMirrored) summarizeRecords(batch, records, summary);
+  const rejection = task.isMirrored
+    ? null
+    : validateRecords(batch, summary, 0, task.rules, task.now, records);
   const schemaIds =
     task.collectsSchemaIds && rejection === null ? collectSchemaIds(batch, records) : null;
   const result = {

@@ -1,7 +1,8 @@
 // Every Produce request from every listener is validated here before it reaches the broker.
 // Each batch is summarized; a compressed one is decompressed and its records are validated; it is
 // converted to the topic's compression.type; and its header gets the true max timestamp, which the
-// time index and retention rely on. Source: Kafka's LogValidator. A mirrored batch is only summarized.
+// time index and retention rely on. Source: Kafka's LogValidator. A mirrored batch is only summarized,
+// but a small node also checks its decompressed size.
 //
 // A request that needs a worker is deferred, and so is every later request of its owner for one of its
 // partitions. A client's batches therefore reach a partition in arrival order, and no others wait.
@@ -26,8 +27,9 @@ import {
   requestBytesMax,
   requestElementBytes,
 } from "../../base/limits.ts";
-import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
-import type { Call } from "../../contracts/host/node_contract.ts";
+import { clusterResource } from "../../contracts/access/acls.ts";
+import { type Budgets, limitsMirroredBatches, ownerOf } from "../../contracts/host/memory_plan.ts";
+import type { Call, Caller } from "../../contracts/host/node_contract.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
 import {
@@ -131,6 +133,11 @@ const rejections = {
   "too-large": {
     code: ErrorCode.MESSAGE_TOO_LARGE,
     message: `the batch decompresses to more than server.memory_limit allows, at most ${Math.round(newDecompressedBytesMax / mebibyte)} MiB; send smaller batches`,
+  },
+  "too-large-mirrored": {
+    code: ErrorCode.MESSAGE_TOO_LARGE,
+    message:
+      "the batch decompresses to more than server.memory_limit allows; raise it to at least 1GiB to mirror this batch",
   },
   "no-room": {
     code: ErrorCode.NOT_ENOUGH_REPLICAS,
@@ -247,7 +254,10 @@ export class ProduceValidator {
         summarizeBatch(batch, summaries, at);
         const entry: Entry = { partition, topic, slot, at, batch, task: null, schemaIds: null };
         entries.push(entry);
-        if (isMirroredBatch(summaries, at)) continue;
+        if (isMirroredBatch(summaries, at)) {
+          this.#checkMirrored(call, entry, summaries, validationResults);
+          continue;
+        }
         const { configs: rules, maxMessageBytes: bytesMax } = topic;
         const errors = errorsOf(summaries, at, rules);
         if (errors !== 0 || batch.length > bytesMax) {
@@ -277,6 +287,31 @@ export class ProduceValidator {
       }
     }
     return entries;
+  }
+
+  #checkMirrored(
+    call: Caller,
+    entry: Entry,
+    summaries: Float64Array,
+    validationResults: ValidationResults,
+  ): void {
+    const { image, wall: now } = this.#host.broker;
+    const { batch, topic, at } = entry;
+    if (!topic.isMirrored || !limitsMirroredBatches(image.settings.memory)) return;
+    if (batch.length < batchHeaderBytes || batchCodec(batch) === Codec.none) return;
+    if (!image.authorizer.isAllowed(call, "ClusterAction", "Cluster", clusterResource))
+      return void validationResults.set(at, rejections.denied);
+    entry.task = {
+      kind: "validate",
+      isMirrored: true,
+      batch,
+      summary: summaries.slice(at, at + summaryStride),
+      rules: topic.configs,
+      now,
+      codec: batchCodec(batch),
+      level: 0,
+      bytesMax: topic.maxMessageBytes,
+    };
   }
 
   /** Drops the entry's schema IDs if they are all known. */
@@ -366,7 +401,9 @@ export class ProduceValidator {
       isRevoked = result === null;
       if (result === null) break;
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
-      budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
+      // A mirror's request has the batches of many producers, and one must not stop the others.
+      if (!task.isMirrored)
+        budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
       applyResult(entry, result, call.summaries, validationResults);
       if (!this.#canGrow(owner, backlog, entry.batch.length - batch.length)) {
         Object.assign(entry, { batch, schemaIds: null });
@@ -454,7 +491,13 @@ function applyResult(
   summaries: Float64Array,
   validationResults: ValidationResults,
 ): void {
+  const isMirrored = entry.task?.isMirrored === true;
   entry.task = null;
+  if (isMirrored) {
+    // A malformed batch is copied as it is, as on a node that does not decompress it.
+    if (result === "too-large") validationResults.set(entry.at, rejections["too-large-mirrored"]);
+    return;
+  }
   validationResults.set(
     entry.at,
     typeof result === "string" ? rejections[result] : result.rejection,

@@ -1,6 +1,6 @@
 // The checks of a batch from `pyralog mirror`, and of any other batch for a mirrored topic (ADR 89).
 // The source has already applied its topic configs, so the records are trusted like those from a
-// leader: they are not decompressed, and may have sparse offsets or an append time.
+// leader: they are not validated, and may have sparse offsets or an append time.
 
 import { f64At } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
