@@ -78,6 +78,8 @@ export const unauthenticatedConnectionsMax = 2048;
 export const loginsPendingMax = 256;
 /** Successful password and token checks that are remembered. */
 export const loginsCachedMax = 10_000;
+/** Entries of a table that has a number for each client or group, such as the buckets of quotas. */
+export const trackedKeysMax = 100_000;
 /** Failed logins from one address: for one user, and for all users together. */
 export const loginFailuresPerUser = { burst: 10, perSecond: 1 } as const;
 export const loginFailuresPerAddress = { burst: 200, perSecond: 20 } as const;

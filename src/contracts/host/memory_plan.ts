@@ -9,6 +9,7 @@ import {
   responseEntriesMax,
   stagingBytes,
   stagingBytesMin,
+  trackedKeysMax,
 } from "../../base/limits.ts";
 import { anonymous, type Caller, internalCaller } from "./node_contract.ts";
 
@@ -121,6 +122,14 @@ export function storedRecordsBytesMaxOf(memory: MemoryPlan | undefined): number 
   if (memory === undefined) return decompressedBatchBytesMax;
   const acceptedBytesMax = Math.max(memory.pools.workers, largestRequestOf(memory));
   return Math.min(decompressedBatchBytesMax, acceptedBytesMax);
+}
+
+/**
+ * The entries of a table outside the pools that has a number for each key, at about 70 bytes each. A
+ * table of objects gets a tenth as many.
+ */
+export function trackedKeysMaxOf(memory: MemoryPlan | undefined): number {
+  return Math.min(trackedKeysMax, Math.floor((memory?.limit ?? Infinity) / 20_000));
 }
 
 /** Entries that a handler may build for a response that is not bounded by its request. */

@@ -130,6 +130,18 @@ test("audit: members' commits are not resets, a series is recorded once, and a f
   expect([commit(1000, "a", -1), commit(1000, "c", -1)]).toEqual([0, 1]);
 });
 
+function resetOffsets(audit: AuditLog, principal: string, connection: number, groupId: string) {
+  const topics = [{ name: "t", partitions: [{ errorCode: 0 }] }];
+  const request = { groupId, generationIdOrMemberEpoch: -1, topics };
+  audit.recordCommit({ ...alice, principal, connection, request }, { topics });
+}
+
+test("audit: the series of commits are bounded, and a forgotten one is recorded again", () => {
+  const audit = new AuditLog(createLog("error", { write() {} }), () => 0, undefined, 100);
+  for (let i = 0; i <= 60; i += 1) resetOffsets(audit, alice.principal, 1, `${i % 60}`);
+  expect(audit.counts.get("offsets-reset")).toBe(61);
+});
+
 test("audit: a reset has each partition once, and its rate limit counts lines", () => {
   const { lines, audit } = setUp();
   const commit = (connection: number, partitionOf: (i: number) => number) => {

@@ -10,13 +10,14 @@ import { denialCodes } from "../../contracts/access/acls.ts";
 import { countLeading, elementAt } from "../../base/arrays.ts";
 import { Budget } from "../../base/budget.ts";
 import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
-import { aclNameCharsMax } from "../../base/limits.ts";
-import { NameMap, NameSet } from "../../base/name_map.ts";
+import { aclNameCharsMax, trackedKeysMax } from "../../base/limits.ts";
+import { NameSet } from "../../base/name_map.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
 import { changesOf } from "./audit_changes.ts";
+import { keyIdOf } from "./key_id.ts";
 import { RateLimiter } from "./quotas/rate_limiter.ts";
 import { type Fields, type Log, unwrittenChangeBytesMax } from "../observability/log.ts";
 import { fitLine, loggedBytesOf, prefixWithin } from "../observability/log_size.ts";
@@ -40,7 +41,6 @@ const groupIdCharsMax = 255;
 const denials: ReadonlySet<number> = new Set(Object.values(denialCodes));
 /** Commits that follow each other within this time come from a running consumer. */
 const commitIntervalMsMax = 60_000;
-const committersMax = 100_000;
 
 export class AuditLog {
   /** By event type, including suppressed events. */
@@ -53,18 +53,26 @@ export class AuditLog {
   readonly #unreported = new Map<AuditEvent, number>();
   readonly #now: () => number;
   /** When a connection, or a principal, last committed for a group without being a member. */
-  readonly #committedAt = new NameMap<string, number>();
+  readonly #committedAt = new Map<number, number>(); // plain: by `keyIdOf`
+  /** Forgetting a series only adds a line. */
+  readonly #committersMax: number;
   #expiry: Timer | undefined;
   /** The lines of changes that the log has not written yet, oldest first, and their size by owner. */
   readonly #unwritten: { readonly owner: string; readonly bytes: number; readonly end: number }[] =
     [];
   readonly #backlog: Budget;
 
-  constructor(log: Log, now = () => performance.now(), isPrivileged?: (owner: string) => boolean) {
+  constructor(
+    log: Log,
+    now = () => performance.now(),
+    isPrivileged?: (owner: string) => boolean,
+    keysMax = trackedKeysMax,
+  ) {
     this.#log = log;
     this.#backlog = new Budget(unwrittenChangeBytesMax, isPrivileged);
     this.#now = now;
-    this.#limiter = new RateLimiter(burstMs, now);
+    this.#limiter = new RateLimiter(burstMs, now, keysMax);
+    this.#committersMax = keysMax;
   }
 
   record(event: AuditEvent, caller: Caller, fields: Fields): void {
@@ -162,11 +170,10 @@ export class AuditLog {
   }
 
   #startsSeries(committer: string): boolean {
-    // With a weaker hash, a client could choose a group ID whose series hides that of another.
-    const key = Bun.SHA256.hash(committer, "base64");
+    const key = keyIdOf(committer);
     const elapsedMs = this.#now() - (this.#committedAt.get(key) ?? -Infinity);
     if (this.#committedAt.size === 0) this.#scheduleExpiry();
-    if (this.#committedAt.size >= committersMax) this.#committedAt.clear();
+    if (this.#committedAt.size >= this.#committersMax) this.#committedAt.clear();
     this.#committedAt.set(key, this.#now());
     return elapsedMs > commitIntervalMsMax;
   }

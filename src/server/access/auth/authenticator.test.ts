@@ -228,6 +228,19 @@ test("auth: the failure table is bounded", () => {
   expect([limiter.isThrottled("0", 0), limiter.isThrottled("1", 0)]).toEqual([false, true]);
 });
 
+test("auth: a failure takes little memory, whatever the name", () => {
+  const limiter = new FailureLimiter({ burst: 1, perSecond: 1 });
+  const heapSize = () => (Bun.gc(true), heapStats().heapSize);
+  const [before, keyOf] = [heapSize(), (i: number) => `${i}`.padEnd(255, "\u3000")];
+  for (let i = 0; i < loginFailureKeysMax; i += 1) limiter.add(keyOf(i), 0);
+  expect(heapSize() - before).toBeLessThan(2e6);
+  expect([0, 999, 1000].map((now) => limiter.isThrottled(keyOf(0), now))).toEqual([
+    true,
+    true,
+    false,
+  ]);
+});
+
 test("auth: a flood of tokens costs a failing issuer one request, whose redirect is not followed", async () => {
   spyOn(performance, "now").mockReturnValue(0);
   let requests = 0;

@@ -1,13 +1,14 @@
 // Limits the rate of failed logins per key, with a leaky bucket.
 
-import { NameMap } from "../../../base/name_map.ts";
 import { loginFailureKeysMax } from "../../../base/limits.ts";
+import { keyIdOf } from "../key_id.ts";
 
 export class FailureLimiter {
   readonly #burst: number;
   readonly #intervalMs: number;
   /** When each bucket will be empty, in monotonic ms. Ordered by last failure. */
-  readonly #emptyAt = new NameMap<string, number>();
+  readonly #emptyAt = new Map<number, number>(); // plain: by `keyIdOf`
+  #allEmptyAt = -Infinity;
 
   constructor({ burst, perSecond }: { readonly burst: number; readonly perSecond: number }) {
     this.#burst = burst;
@@ -15,15 +16,19 @@ export class FailureLimiter {
   }
 
   isThrottled(key: string, now: number): boolean {
-    return (this.#emptyAt.get(key) ?? now) - now > (this.#burst - 1) * this.#intervalMs;
+    // Every HTTP request checks its limits, and most nodes have had no failure for a while.
+    if (now >= this.#allEmptyAt) return false;
+    return (this.#emptyAt.get(keyIdOf(key)) ?? now) - now > (this.#burst - 1) * this.#intervalMs;
   }
 
   add(key: string, now: number): void {
-    const emptyAt = Math.max(this.#emptyAt.get(key) ?? now, now) + this.#intervalMs;
-    this.#emptyAt.delete(key);
-    this.#emptyAt.set(key, emptyAt);
+    const id = keyIdOf(key);
+    const emptyAt = Math.max(this.#emptyAt.get(id) ?? now, now) + this.#intervalMs;
+    this.#emptyAt.delete(id);
+    this.#emptyAt.set(id, emptyAt);
+    this.#allEmptyAt = Math.max(this.#allEmptyAt, emptyAt);
     if (this.#emptyAt.size <= loginFailureKeysMax) return;
-    const [oldest = ""] = this.#emptyAt.keys();
+    const [oldest = id] = this.#emptyAt.keys();
     this.#emptyAt.delete(oldest);
   }
 }

@@ -7,16 +7,19 @@ import type { Settings } from "../../../contracts/host/settings.ts";
 import { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { apis } from "../../../wire/apis.ts";
 import { ConnectionThrottle } from "./connection_throttle.ts";
-import { ClientQuotas, throttledClientsMax } from "./client_quotas.ts";
-import { bucketsMax, RateLimiter } from "./rate_limiter.ts";
+import { trackedKeysMax } from "../../../base/limits.ts";
+import { planMemory } from "../../../contracts/host/memory_plan.ts";
+import { ClientQuotas } from "./client_quotas.ts";
+import { RateLimiter } from "./rate_limiter.ts";
 
 const alice = { principal: "User:alice", clientId: "app", clientAddress: "10.0.0.1" };
 const key = "producer_byte_rate";
 
-function setUp(kafka: Record<string, string> = {}) {
+function setUp(kafka: Record<string, string> = {}, memoryLimit = 2e9) {
   const settings: Partial<Settings> = {
     nodeId: nodeId(1),
     kafka: new Map(Object.entries(kafka)),
+    memory: planMemory(memoryLimit),
     isAuthenticationEnabled: true,
     authorization: { mode: "auto", superUsers: ["User:root"], allowsUnprotected: false },
   };
@@ -112,9 +115,9 @@ test("quotas: connections over a rate are delayed, and then closed", () => {
 test("quotas: a flood of keys evicts idle buckets and keeps active ones", () => {
   const limiter = new RateLimiter(0, () => 0);
   limiter.charge("idle", 1, 1);
-  for (let i = 0; i < bucketsMax; i += 1)
+  for (let i = 0; i < trackedKeysMax; i += 1)
     for (const name of ["active", `${i}`]) limiter.charge(name, 1, 1000);
-  expect([limiter.delayMs("idle"), limiter.delayMs("active")]).toEqual([0, bucketsMax]);
+  expect([limiter.delayMs("idle"), limiter.delayMs("active")]).toEqual([0, trackedKeysMax]);
 });
 
 test("quotas: a bucket takes little memory, whatever its key", () => {
@@ -133,7 +136,8 @@ test("quotas: a flood of client ids does not clear the debt of a user or an addr
   set({ clientId: null }, { request_percentage: 50 });
   quotas.chargeBytes(alice, key, 1_010_000);
   for (let i = 0; i < 12; i += 1) quotas.admitConnection(alice.clientAddress);
-  for (let i = 0; i < bucketsMax; i += 1) quotas.chargeTime({ ...alice, clientId: `${i}` }, 0.01);
+  for (let i = 0; i < trackedKeysMax; i += 1)
+    quotas.chargeTime({ ...alice, clientId: `${i}` }, 0.01);
   expect([quotas.throttleMs(alice, key), quotas.admitConnection(alice.clientAddress)]).toEqual([
     1_000_000,
     null,
@@ -152,9 +156,20 @@ test("quotas: a throttled consumer is remembered by its client id and address, f
     { principal: alice.principal, quota: "consumer_byte_rate", limit: 1000 },
     null,
   ]);
-  for (let i = 0; i < throttledClientsMax; i += 1)
+  for (let i = 0; i < trackedKeysMax / 10; i += 1)
     quotas.chargeBytes({ ...alice, clientId: `other-${i}` }, "consumer_byte_rate", 20_000);
   expect(throttle()).toBeNull();
   clock.now += 1e12;
   expect(quotas.recentThrottleOf("other-1", alice.clientAddress)).toBeNull();
+});
+
+test("quotas: a low memory limit tracks fewer client ids", () => {
+  const { set, quotas } = setUp({}, 512e6);
+  set({ clientId: null }, { consumer_byte_rate: 1 });
+  const clientOf = (i: number) => ({ ...alice, clientId: `${i}` });
+  for (let i = 0; i < 26_000; i += 1) quotas.chargeBytes(clientOf(i), "consumer_byte_rate", 100);
+  const hasDebt = (i: number) => quotas.throttleMs(clientOf(i), "consumer_byte_rate") > 0;
+  const isKnown = (i: number) => quotas.recentThrottleOf(`${i}`, alice.clientAddress) !== null;
+  expect([0, 13_000].map(hasDebt)).toEqual([false, true]);
+  expect([23_000, 24_000].map(isKnown)).toEqual([false, true]);
 });

@@ -2,11 +2,12 @@
 // outside the core because the request quota needs a real clock.
 
 import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { trackedKeysMaxOf } from "../../../contracts/host/memory_plan.ts";
 import { type Call, internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { RecentThrottle } from "../../../contracts/operations/recent_activity.ts";
 import { type QuotaKey, quotaKeys } from "../../../contracts/access/quotas.ts";
 import type { ClusterImage, Quota } from "../../../core/metadata/metadata.ts";
+import { keyIdOf } from "../key_id.ts";
 import { RateLimiter } from "./rate_limiter.ts";
 import { recordBytesOf } from "./record_bytes.ts";
 
@@ -20,7 +21,11 @@ const addressDelayMsMax = 1000;
 const nodeDelayMsMax = 30_000;
 /** A throttled consumer is remembered for this long after its delay has ended. */
 const throttleMemoryMs = 15_000;
-export const throttledClientsMax = 10_000;
+
+interface Throttled {
+  readonly throttle: RecentThrottle;
+  readonly until: number;
+}
 
 export class ClientQuotas {
   /** Requests and connections that exceeded a quota. */
@@ -31,17 +36,17 @@ export class ClientQuotas {
   readonly #limiters: Readonly<Record<Quota["scope"], RateLimiter>>;
   readonly #now: () => number;
   /** By `clientKey`, least recently throttled first. */
-  readonly #throttled = new NameMap<
-    number | bigint,
-    { readonly throttle: RecentThrottle; readonly until: number }
-  >();
+  readonly #throttled = new Map<number, Throttled>(); // plain: by `keyIdOf`
+  readonly #throttledMax: number;
 
   constructor(image: ClusterImage, now = () => performance.now()) {
     const windows = Math.max(1, image.configs.brokerNumber("quota.window.num") - 1);
     this.#image = image;
     this.#now = now;
     this.#burstSeconds = windows * image.configs.brokerNumber("quota.window.size.seconds");
-    const newLimiter = () => new RateLimiter(1000 * this.#burstSeconds, now);
+    const keysMax = trackedKeysMaxOf(image.settings.memory);
+    this.#throttledMax = keysMax / 10;
+    const newLimiter = () => new RateLimiter(1000 * this.#burstSeconds, now, keysMax);
     this.#limiters = { user: newLimiter(), "client-id": newLimiter(), ip: newLimiter() };
   }
 
@@ -84,7 +89,7 @@ export class ClientQuotas {
     const throttle = { principal: client.principal, quota: key, limit: quota.limit };
     this.#throttled.delete(id);
     this.#throttled.set(id, { throttle, until });
-    if (this.#throttled.size > throttledClientsMax)
+    if (this.#throttled.size > this.#throttledMax)
       this.#throttled.delete(this.#throttled.keys().next().value ?? id);
   }
 
@@ -153,6 +158,6 @@ function bucketOf(key: QuotaKey, { limit, group }: Quota): string {
 }
 
 /** A hash, because a client id can be 32 KB long. */
-function clientKey(clientId: string, address: string): number | bigint {
-  return Bun.hash(`${address} ${clientId}`);
+function clientKey(clientId: string, address: string): number {
+  return keyIdOf(`${address} ${clientId}`);
 }
