@@ -10,6 +10,7 @@ function alternateLimit(
   limit: number,
   maxMessageBytes: number,
   batchBytesOf: (i: number) => number,
+  batchesPerChange = 1,
 ) {
   const cluster = new MetadataFixture({}, 3);
   cluster.create("t", 1, { "pyralog.copyset.strategy": "per_record_coordinator" });
@@ -26,13 +27,15 @@ function alternateLimit(
   const retention = new SizeRetention({ image } as never, logs as never);
   // A change reads this once for each range.
   Object.defineProperty(topic, "maxMessageBytes", { get: () => ((visited += 1), maxMessageBytes) });
-  for (let i = 0; i < 1000; i += 1) {
+  for (let i = 0; i < 1000 / batchesPerChange; i += 1) {
     topic.configs = { ...topic.configs, retentionBytes: limit + (i % 2) };
     visited = 0;
     retention.onChange(slot);
     rangesMax = Math.max(rangesMax, visited);
-    end += 1;
-    retention.onCommitted(slot, batchBytesOf(i));
+    for (let j = 0; j < batchesPerChange; j += 1) {
+      end += 1;
+      retention.onCommitted(slot, batchBytesOf(i));
+    }
   }
   return { rangesMax, bytes: retention.bytesOf(slot) };
 }
@@ -43,14 +46,19 @@ test.each([
   [1600, null],
 ])("size retention: changes of the limit leave few ranges (%d bytes)", (limit, expectedBytes) => {
   const { rangesMax, bytes } = alternateLimit(limit, 1000, () => 68);
-  expect(rangesMax).toBeWithin(1, 65);
+  expect(rangesMax).toBeWithin(1, 21);
   expect(bytes).toBe(expectedBytes);
+});
+
+test("size retention: the ranges that expire between two checks become one", () => {
+  expect(alternateLimit(1600, 1000, () => 100, 50).rangesMax).toBeWithin(1, 20);
+  expect(alternateLimit(1600, 1000, () => 100, 1000).bytes).toBe(1000 * 100);
 });
 
 // A client can lower max.message.bytes after each large batch, so that its range is discarded.
 test("size retention: ranges with gaps between them do not accumulate", () => {
   const { rangesMax } = alternateLimit(100_000, 0, (i) => (i % 2 === 0 ? 68 : 20_000));
-  expect(rangesMax).toBeWithin(1, 66);
+  expect(rangesMax).toBeWithin(1, 21);
 });
 
 test("size retention: saved ranges have a metadata weight, and stop growing at its share", () => {

@@ -56,7 +56,7 @@ export {
 export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
 export { tooLarge } from "./plan/plan_result.ts";
-export { coveredAgesMax, metadataWeightMaxOf } from "./metadata_weights.ts";
+export { coveredSizesMax, coveredAgesMax, metadataWeightMaxOf } from "./metadata_weights.ts";
 export {
   hasTooManyChunks,
   hasTooManyRanges,

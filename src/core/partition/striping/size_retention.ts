@@ -8,21 +8,19 @@
 // Invariants: a range starts and ends between batches and has their exact size, unless retention by
 // time has cut into it; the limit never deletes a record that it should retain.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { SizeRange } from "../../../contracts/log/epochs.ts";
-import { stripingLevel } from "../../metadata/metadata.ts";
+import { coveredSizesMax, stripingLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { Reads } from "../reads.ts";
 
 /** A partition exceeds its limit by about one range. */
 const rangesPerLimit = 16;
-/**
- * A partition with more ranges forgets the expired ones without waiting for the next check. A change
- * of the limit keeps at most this many, and the leader counts the older offsets again.
- */
-const dropAboveRanges = 4 * rangesPerLimit;
+/** A change of the limit keeps at most this many ranges, and the leader counts the older offsets again. */
+const keptRangesMax = 4 * rangesPerLimit;
 /** Bounds what the next leader has to read. */
 const unsavedBytesMax = 256 * 1024 * 1024;
 const readBytes = 1024 * 1024;
@@ -121,9 +119,11 @@ export class SizeRetention implements PartitionFeature {
     const ranges = mergeSmall((known?.ranges ?? image.sizesOf(slot)).filter(isUsable), limit);
     ranges.push({ start: end, end, bytes: 0 });
     const count = { slot, limit, ranges, unsavedBytes: 0, isBlocked: false };
-    if (ranges.length > dropAboveRanges) this.#dropExpired(count);
+    // The open range, and those that the weight of the metadata covers.
+    const keptCount = 1 + Math.max(coveredSizesMax, image.sizesOf(slot).length);
+    if (ranges.length > coveredSizesMax) this.#dropExpired(count);
     // Ranges with gaps between them neither merge nor expire, and each change can add a gap.
-    count.ranges = count.ranges.slice(-dropAboveRanges);
+    count.ranges = count.ranges.slice(-Math.min(keptCount, keptRangesMax));
     this.#counts.set(slot, count);
     this.#incomplete.add(slot);
   }
@@ -138,7 +138,17 @@ export class SizeRetention implements PartitionFeature {
     if (count.unsavedBytes >= unsavedBytesMax) this.#due.add(slot);
     if (last.bytes < count.limit / rangesPerLimit) return;
     count.ranges.push({ start: last.end, end: last.end, bytes: 0 });
-    if (count.ranges.length > dropAboveRanges) this.#dropExpired(count);
+    if (count.ranges.length > coveredSizesMax) this.#mergeExpired(count);
+  }
+
+  /** Expired ranges have no weight, but `bytesOf` needs their size until the next check deletes them. */
+  #mergeExpired(count: Count): void {
+    const { ranges, limit } = count;
+    const [first, second] = [elementAt(ranges, 0), elementAt(ranges, 1)];
+    const bytes = first.bytes + second.bytes;
+    const laterBytes = ranges.reduce((sum, range) => sum + range.bytes, -bytes);
+    if (laterBytes < limit || first.end !== second.start) return void this.#dropExpired(count);
+    ranges.splice(0, 2, { start: first.start, end: second.end, bytes });
   }
 
   tick(): void {
