@@ -216,6 +216,18 @@ test("gateway: neither fetched records nor a shared batch outlast a permission",
   expect(() => new Coalescer().add(ended, topic, record)).toThrow("expired");
 });
 
+test("gateway: a traceparent cannot make two users share a batch", async () => {
+  const [coalescer, topic] = [new Coalescer(), writer.topic("wide")];
+  const add = (principal: string, traceparent: string) => {
+    const session = new Session(gateway, { ...caller, principal });
+    session.caller = { ...session.caller, traceparent };
+    return coalescer.add(session, topic, { ...recordOf(1), partition: null });
+  };
+  const [first, second] = [add("User:a", "b c"), add("User:a b", "c")];
+  await Promise.all([first.done, second.done]);
+  expect(first.results === second.results).toBe(false);
+});
+
 test.each(["/v1/cluster/traffic", "/v1/topics/narrow/storage"])(
   "gateway: %s returns nothing if its permission ends while it waits for a node",
   async (path) => {

@@ -142,6 +142,15 @@ test("audit: the series of commits are bounded, and a forgotten one is recorded 
   expect(audit.counts.get("offsets-reset")).toBe(61);
 });
 
+test("audit: a principal whose name continues with a group ID hides no reset", () => {
+  const { lines, audit } = setUp();
+  // These use up the node's rate limit.
+  for (let i = 0; i < 2000; i += 1) resetOffsets(audit, `User:${i % 4}`, i, "flooded");
+  resetOffsets(audit, "User:a", 2000, "b c");
+  resetOffsets(audit, "User:a b", 2001, "c");
+  expect(lines.at(-1)).toMatchObject({ principal: "User:a b" });
+});
+
 test("audit: a reset has each partition once, and its rate limit counts lines", () => {
   const { lines, audit } = setUp();
   const commit = (connection: number, partitionOf: (i: number) => number) => {

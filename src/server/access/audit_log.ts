@@ -154,9 +154,9 @@ export class AuditLog {
     const isCommitted = ({ partitions }: OffsetCommitResponse["topics"][number]): boolean =>
       partitions.some(({ errorCode }) => mayTakeEffect(errorCode));
     if (!(response as OffsetCommitResponse).topics.some(isCommitted)) return; // proof: as above
-    if (!this.#startsSeries(`${call.connection} ${groupId}`)) return;
+    if (!this.#startsSeries(call.connection, groupId)) return;
     // No flood hides that a principal has begun to reset the offsets of a group.
-    const isFirst = this.#startsSeries(`${call.principal} ${groupId}`);
+    const isFirst = this.#startsSeries(call.principal, groupId);
     if (!isFirst && !this.#admit("offsets-reset", call)) return this.#suppress("offsets-reset");
     let count = 0;
     for (const [code, changes] of changesByResult("OffsetCommit", call.request, response))
@@ -169,8 +169,8 @@ export class AuditLog {
     if (count > 1) this.#limiter.charge(sourceOf("offsets-reset", call), count - 1, source);
   }
 
-  #startsSeries(committer: string): boolean {
-    const key = keyIdOf(committer);
+  #startsSeries(committer: number | string, groupId: string): boolean {
+    const key = keyIdOf(JSON.stringify([committer, groupId]));
     const elapsedMs = this.#now() - (this.#committedAt.get(key) ?? -Infinity);
     if (this.#committedAt.size === 0) this.#scheduleExpiry();
     if (this.#committedAt.size >= this.#committersMax) this.#committedAt.clear();

@@ -27,6 +27,7 @@ import {
   batchHeaderBytes,
   RecordCursor,
 } from "../../../wire/batch.ts";
+import { keyIdOf } from "../../access/key_id.ts";
 import { recordBytesOf } from "../../access/quotas/record_bytes.ts";
 import { AcquiredRecords, shareFetchBytes } from "../../requests/acquired_records.ts";
 import { runOnWorker, tryInline } from "../../validation/task_scheduler.ts";
@@ -57,7 +58,7 @@ const surplusMax = 1024;
 const startWaitMs = 1000;
 const startIntervalMs = 5000;
 /** By group and topic: those that this node has started at every leader within the interval. */
-const started = new NameSet<number | bigint>();
+const started = new NameSet<number>();
 const startedMax = 1000;
 /** A partition with one of these errors does not keep the others from being read. */
 const transientCodes: ReadonlySet<number> = new Set([
@@ -146,7 +147,7 @@ export class Receive {
    * a record from one leader would leave the others to skip what is produced next.
    */
   async #startGroup(leaders: Map<NodeId, PartitionIndex[]>, topic: Topic): Promise<void> {
-    const key = Bun.hash(topic.id + this.#group);
+    const key = keyIdOf(topic.id + this.#group);
     if (leaders.size === 1 || started.has(key)) return;
     const signal = AbortSignal.any([this.#abort.signal, AbortSignal.timeout(startWaitMs)]);
     const probes = await Promise.allSettled(this.#probe(leaders, topic, 0, signal));

@@ -26,7 +26,9 @@ export class Coalescer {
     session.checkLogin();
     const { principal, clientAddress, traceparent } = session.caller;
     const { mechanism, expiresAt } = session.identity;
-    const key = `${topic.id} ${clientAddress} ${mechanism} ${expiresAt} ${principal} ${traceparent}`;
+    // Both the principal and the header can contain spaces.
+    const login = `${mechanism} ${expiresAt} ${principal.length} ${principal}`;
+    const key = `${topic.id} ${clientAddress} ${login} ${traceparent}`;
     const { batcher, results, appends, done } =
       this.#groups.get(key) ?? this.#startGroup(key, session, topic);
     const index = results.count;
