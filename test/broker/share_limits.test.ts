@@ -4,7 +4,11 @@ import { expect, spyOn, test } from "bun:test";
 import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset, slot as slotOf } from "../../src/base/ids.ts";
-import { abortedPerPartitionMax, lookupsPerOwnerMax } from "../../src/base/limits.ts";
+import {
+  abortedPerPartitionMax,
+  lookupsPerOwnerMax,
+  topicMetricsMax,
+} from "../../src/base/limits.ts";
 import { NameMap } from "../../src/base/name_map.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
@@ -478,6 +482,22 @@ test("share limits: a scrape looks up no name for each loaded partition", async 
   });
   expect(broker.shares.fetches.stats.delivered).toBeGreaterThan(1);
   expect(lookups.mock.calls.length).toBeLessThan(25);
+});
+
+test("share limits: the groups that loaded first do not take every in-flight series", async () => {
+  const { broker } = startQueue().node(1).node;
+  const slot = broker.image.topicByName("t")?.slotOf(0);
+  const groupOf = (id: string, owner: string) =>
+    [id, new Set([{ slot, owner, state: { inFlightCount: 1 } }])] as const;
+  const flood = Array.from({ length: topicMetricsMax }, (_, i) => groupOf(`${i}`, "User:a"));
+  const shares = { loaded: { byGroup: new Map([...flood, groupOf("late", "User:b")]) } };
+  const metrics = shareMetrics({
+    broker: { image: broker.image, groups: broker.groups, shares },
+  } as never);
+  const metric = metrics.find((each) => Reflect.get(each, "name") === "pyralog_share_records");
+  const groups = (await metric?.get())?.values.map(({ labels }) => labels["group"]);
+  expect(groups).toHaveLength(topicMetricsMax);
+  expect(groups).toContain("late");
 });
 
 test("share limits: a user's idle state does not keep out its next session", () => {

@@ -2,6 +2,7 @@
 // the partition leaders report locks and traffic. Sum a metric over the nodes.
 
 import { topicMetricsMax } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import { AcknowledgeType, countRecords, RecordState } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
@@ -14,6 +15,8 @@ import {
   type MetricSources,
   type Sample,
 } from "./metric_sources.ts";
+
+type LoadedGroup = readonly [id: string, ReturnType<Broker["shares"]["loaded"]["inGroup"]>];
 
 export function shareMetrics(sources: MetricSources): Metric[] {
   const { broker } = sources;
@@ -106,23 +109,36 @@ function* recordsOf(broker: Broker): Iterable<Sample> {
   yield* inFlightOf(broker);
 }
 
-/**
- * Only the leaders know the locks. A client can load 100,000 partitions, and a sample for each would
- * hold the data thread for a second, so they are added up without looking up any name.
- */
+/** Only the leaders know the locks. The owners of the groups take turns until the limit is reached. */
 function* inFlightOf({ shares, image }: Broker): Iterable<Sample> {
+  const byOwner = NameMap.groupBy(shares.loaded.byGroup, ([, [first]]) => first?.owner);
+  const turns = Array.from(byOwner.values(), (groups) => inFlightOfGroups(image, groups));
   let room = topicMetricsMax;
-  for (const [group, partitions] of shares.loaded.byGroup) {
+  for (const samples of turns) {
+    const next = samples.next();
+    if (next.done) continue;
+    yield next.value;
+    room -= 1;
+    if (room === 0) return;
+    turns.push(samples);
+  }
+}
+
+/**
+ * A client can load 100,000 partitions, and a sample for each would hold the data thread for a second,
+ * so they are added up without looking up any name.
+ */
+function* inFlightOfGroups(
+  image: Broker["image"],
+  groups: Iterable<LoadedGroup>,
+): Generator<Sample> {
+  for (const [group, partitions] of groups) {
     const counts = new Map<Topic, number>();
     for (const { slot, state } of partitions) {
       const topic = image.slotTopic(slot);
       if (state !== null && topic !== undefined)
         counts.set(topic, (counts.get(topic) ?? 0) + state.inFlightCount);
     }
-    for (const [{ name }, count] of counts) {
-      yield [group, name, "in-flight", count];
-      room -= 1;
-      if (room === 0) return;
-    }
+    for (const [{ name }, count] of counts) yield [group, name, "in-flight", count];
   }
 }
