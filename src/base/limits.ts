@@ -76,8 +76,6 @@ export const unauthenticatedRequestBytesMax = 32 * 1024;
 export const unauthenticatedConnectionsMax = 2048;
 /** Password and token checks in progress, which the addresses share. */
 export const loginsPendingMax = 256;
-/** Successful password and token checks that are remembered. */
-export const loginsCachedMax = 10_000;
 /** Entries of a table that has a number for each client or group, such as the buckets of quotas. */
 export const trackedKeysMax = 100_000;
 /** Failed logins from one address: for one user, and for all users together. */

@@ -288,6 +288,7 @@ test("http: a request that waits during a password change starts no session", as
   users.set(await newUser("alice", "old"));
   const changed = await newUser("alice", "new");
   const authenticator = new Authenticator({
+    cachedMax: 100,
     users,
     mechanisms: ["PLAIN"],
     oidc: { issuer: "", audience: "", jwksUrl: null, principalClaim: "sub" },

@@ -3,7 +3,7 @@
 
 import { isLoopback, parseAddress } from "../../base/address.ts";
 import { bytesPerConnection } from "../access/connection_slots.ts";
-import { largestRequestOf } from "../../contracts/host/memory_plan.ts";
+import { largestRequestOf, trackedKeysMaxOf } from "../../contracts/host/memory_plan.ts";
 import { anonymous } from "../../contracts/host/node_contract.ts";
 import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.ts";
 import type { Login } from "../access/auth/identity.ts";
@@ -48,6 +48,7 @@ export class Listeners {
       oidc: config.oidc,
       decoySecret: () => lowestNode(host)?.memberId ?? diskId,
       memory: host.budgets.logins,
+      cachedMax: Math.floor(trackedKeysMaxOf(host.node.broker.image.settings.memory) / 10),
       log,
       onLogin: (attempt, login) => this.#recordLogin(attempt, login),
     });

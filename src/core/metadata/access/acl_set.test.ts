@@ -17,3 +17,22 @@ test.each([
   expect(acls.patternsOf("Topic", "t") === first).toBe(isKept);
   expect(acls.patternsOf("Topic", "t")).toEqual(first);
 });
+
+test("acls: the cache of lookups follows the memory limit", () => {
+  const acls = new AclSet(512e6);
+  acls.add({
+    resourceType: "Topic",
+    resourceName: "t",
+    patternType: "Prefixed",
+    principal: "User:a",
+    host: "*",
+    operation: "Read",
+    permission: "Allow",
+  });
+  const first = acls.patternsOf("Topic", "t");
+  const isCachedAfter = (count: number) => {
+    for (let i = 0; i < count; i += 1) acls.patternsOf("Topic", `t${i}`);
+    return acls.patternsOf("Topic", "t") === first;
+  };
+  expect([5000, 8000].map(isCachedAfter)).toEqual([true, false]);
+});

@@ -13,7 +13,7 @@ export type PatternAcls = Map<string, Set<Acl>>;
 /** Any client can fill the `matches` of all types with names of its choice, and no pool counts them. */
 const matchesBytesMax = 4 * 1024 * 1024;
 /** The memory of one of those entries, without the characters of its name. */
-const matchBytes = 200;
+const matchBytes = 300;
 
 class TypeIndex {
   readonly Literal = new NameMap<string, PatternAcls>();
@@ -33,6 +33,11 @@ export class AclSet {
   readonly #byType = new Map<Acl["resourceType"], TypeIndex>();
   /** What has been added to the `matches` of all types since they were last cleared together. */
   #matchesBytes = 0;
+  readonly #matchesBytesMax: number;
+
+  constructor(memoryLimit = Infinity) {
+    this.#matchesBytesMax = Math.min(matchesBytesMax, memoryLimit / 256);
+  }
 
   get size(): number {
     return this.#byKey.size;
@@ -99,7 +104,7 @@ export class AclSet {
       if (length <= name.length) patterns.push(index.Prefixed.get(name.slice(0, length)));
     const matches = patterns.filter((pattern) => pattern !== undefined);
     if (name.length > topicNameMax) return matches;
-    if (this.#matchesBytes >= matchesBytesMax) {
+    if (this.#matchesBytes >= this.#matchesBytesMax) {
       for (const each of this.#byType.values()) each.matches.clear();
       this.#matchesBytes = 0;
     }

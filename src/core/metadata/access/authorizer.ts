@@ -3,6 +3,7 @@
 // deny. Decisions are not cached, so a change applies to the next request.
 
 import { NameSet } from "../../../base/name_map.ts";
+import { trackedKeysMaxOf } from "../../../contracts/host/memory_plan.ts";
 import type { Acl, AclOperation, GuardedType } from "../../../contracts/access/acls.ts";
 import { addressBits, rangeBits } from "../../../contracts/access/ip_bits.ts";
 import { type Caller, internalCaller } from "../../../contracts/host/node_contract.ts";
@@ -11,7 +12,7 @@ import { schemasTopic } from "../image/topic_names.ts";
 import { AclSet } from "./acl_set.ts";
 
 const everyone = "User:*";
-const parsedHostsMax = 10_000;
+const parsedRangesMax = 10_000;
 
 /** Allowing the key also allows the value. Denying it does not deny the value. */
 const implied: Partial<Record<AclOperation, AclOperation>> = {
@@ -38,20 +39,25 @@ export function needsOwnAcl(operation: AclOperation, type: string, name: string)
 export class Authorizer {
   /** If false, everything is allowed. */
   readonly isEnabled: boolean;
-  acls = new AclSet();
+  acls: AclSet;
   /** Increases when the ACLs change. Local to this image. */
   version = 0;
   readonly #superUsers: ReadonlySet<string>;
   readonly #allowsUnprotected: boolean;
   /** The ACLs of a snapshot that is loading. Half of them could hold an Allow without its Deny. */
   #loading: AclSet | null = null;
-  readonly #rangeBits = memoize(rangeBits);
-  readonly #addressBits = memoize(addressBits);
+  readonly #rangeBits = memoize(rangeBits, parsedRangesMax);
+  readonly #addressBits: typeof addressBits;
+  readonly #memoryLimit: number;
 
   constructor({
     authorization,
     isAuthenticationEnabled,
-  }: Pick<Settings, "authorization" | "isAuthenticationEnabled">) {
+    memory,
+  }: Pick<Settings, "authorization" | "isAuthenticationEnabled" | "memory">) {
+    this.#memoryLimit = memory?.limit ?? Infinity;
+    this.acls = new AclSet(this.#memoryLimit);
+    this.#addressBits = memoize(addressBits, trackedKeysMaxOf(memory) / 10);
     const mode = authorization?.mode ?? "auto";
     this.isEnabled = mode === "auto" ? isAuthenticationEnabled === true : mode === "on";
     this.#superUsers = new Set([internalCaller.principal, ...(authorization?.superUsers ?? [])]);
@@ -66,7 +72,7 @@ export class Authorizer {
   }
 
   beginSnapshot(): void {
-    this.#loading = new AclSet();
+    this.#loading = new AclSet(this.#memoryLimit);
   }
 
   endSnapshot(): void {
@@ -126,10 +132,10 @@ export class Authorizer {
   }
 }
 
-function memoize(parse: typeof addressBits): typeof addressBits {
+function memoize(parse: typeof addressBits, countMax: number): typeof addressBits {
   const results = new Map<string, string | null>();
   return (text) => {
-    if (results.size > parsedHostsMax) results.clear();
+    if (results.size > countMax) results.clear();
     if (!results.has(text)) results.set(text, parse(text));
     return results.get(text) ?? null;
   };

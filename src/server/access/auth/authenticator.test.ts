@@ -10,7 +10,6 @@ import {
   loginFailureKeysMax,
   loginFailuresPerAddress,
   loginFailuresPerUser,
-  loginsCachedMax,
   loginsPendingMax,
 } from "../../../base/limits.ts";
 import { type SaslMechanism, scramMechanisms } from "../../../contracts/access/sasl.ts";
@@ -29,6 +28,8 @@ const users = new Users();
 users.set(await newUser("alice", "right"));
 const alice = { clientAddress: "10.0.0.1", mechanism: "PLAIN", user: "alice" };
 
+const cachedMax = 1000;
+
 function oidcOf(issuer: string) {
   return { issuer, audience: "a", jwksUrl: null, principalClaim: "sub" };
 }
@@ -46,6 +47,7 @@ function create(
     clusterSecrets: () => secrets,
     decoySecret: () => "s",
     memory,
+    cachedMax,
     log: { warn() {} },
     onLogin() {},
   });
@@ -461,13 +463,16 @@ test("auth: one user's sessions do not evict another user's cached password", as
   const attempt = { clientAddress: "10.0.0.2", mechanism: "Session", user: "" };
   const start = Date.now();
   const clock = spyOn(Date, "now");
-  for (let i = 0; i <= loginsCachedMax; i += 1) {
+  const oldest = authenticator.startSession("mallory")?.token ?? "";
+  await authenticator.checkSession(attempt, oldest);
+  for (let i = 0; i <= cachedMax; i += 1) {
     clock.mockReturnValue(start + i);
     await authenticator.checkSession(attempt, authenticator.startSession("mallory")?.token ?? "");
   }
   const hashes = spyOn(scram, "isPasswordValid");
   expect((await authenticator.checkPassword(basic, "right")).kind).toBe("accepted");
   expect(hashes).not.toHaveBeenCalled();
+  expect(authenticator.identifyNow(attempt, oldest)).toBeNull();
 });
 
 test("auth: expired logins leave the cache", async () => {

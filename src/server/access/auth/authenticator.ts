@@ -11,7 +11,6 @@ import {
   loginFailureDelayMs,
   loginFailuresPerAddress,
   loginFailuresPerUser,
-  loginsCachedMax,
   loginsPendingMax,
   userNameCharsMax,
 } from "../../../base/limits.ts";
@@ -56,6 +55,8 @@ export interface AuthenticatorOptions {
   readonly decoySecret: () => string;
   /** The `logins` pool. */
   readonly memory: Budget;
+  /** Logins that are remembered, at up to 1.4 KB each outside that pool. */
+  readonly cachedMax: number;
   /** The first signs session tokens, and all verify them, so that they work during a rotation. */
   readonly clusterSecrets: () => readonly string[];
   readonly log: Pick<Log, "warn">;
@@ -91,7 +92,7 @@ export class Authenticator {
   /** Pending and successful checks by keyed hash, because HTTP repeats them with every request. */
   readonly #cache = new Map<string, CachedLogin>();
   /** By principal, so that one user's tokens cannot evict the passwords of the others. */
-  readonly #cachePlaces = new Budget(loginsCachedMax);
+  readonly #cachePlaces: Budget;
   #sweepAt = 0;
   readonly #cacheKey = randomBytes(32);
   /** Counts the checks in progress by address. */
@@ -111,6 +112,7 @@ export class Authenticator {
 
   constructor(options: AuthenticatorOptions) {
     this.#options = options;
+    this.#cachePlaces = new Budget(options.cachedMax);
     const enabled = scramMechanisms.filter(({ name }) => options.mechanisms.includes(name));
     this.#passwordMechanisms = enabled.length > 0 ? enabled : scramMechanisms;
   }
