@@ -179,7 +179,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       pool,
       sasl === null ? bytesMax : unauthenticatedRequestBytesMax,
     );
-    this.#output = new Output(socket, this.#isPlaintext);
+    this.#output = new Output(socket, this.#isPlaintext, host.budgets.responses.capacity);
     this.#connectionBytes = bytesPerConnection("kafka", !isPlaintext);
     this.#advertised = advertised ?? {
       host: unmapAddress(socket.localAddress),

@@ -108,3 +108,12 @@ test("output: the buffer of a closed connection is freed at once", () => {
   output.release();
   expect(bytes.byteLength).toBe(0);
 });
+
+test("output: a small budget keeps few unused buffers", () => {
+  const socket = { write: () => 1e6 } as unknown as Socket<unknown>;
+  const outputs = Array.from({ length: 20 }, () => new Output(socket, false, 27e6));
+  for (const output of outputs) output.append(new Uint8Array(1e6));
+  for (const output of outputs) output.flush();
+  const keptBytes = outputs.reduce((sum, output) => sum + output.writer().bytes.length, 0);
+  expect(keptBytes).toBeWithin(1e6, 4.5e6);
+});

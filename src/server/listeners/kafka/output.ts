@@ -34,6 +34,7 @@ function allocate(sizeMin: number, sizeMax: number): Uint8Array {
 export class Output {
   readonly #socket: Socket<unknown>;
   readonly #isPlaintext: boolean;
+  readonly #poolBytesMax: number;
   #writer: Writer | null = null;
   /** Bytes of the current writer that have been sent. */
   #sent = 0;
@@ -44,7 +45,9 @@ export class Output {
   /** Response size that this client is expected to drain: twice its largest so far, up to a cap. */
   sendBudget = 0;
 
-  constructor(socket: Socket<unknown>, isPlaintext: boolean) {
+  /** All connections together keep unused writers of about a sixteenth of `budgetBytes`. */
+  constructor(socket: Socket<unknown>, isPlaintext: boolean, budgetBytes = Infinity) {
+    this.#poolBytesMax = Math.min(poolBytesMax, budgetBytes / 16);
     this.#isPlaintext = isPlaintext;
     this.#socket = socket;
   }
@@ -117,7 +120,7 @@ export class Output {
     this.heldBytes = 0;
     this.#writer = null;
     if (writer.bytes.byteLength > pooledBytesMax) spare = new WeakRef(writer.bytes);
-    else if (poolBytes < poolBytesMax) {
+    else if (poolBytes < this.#poolBytesMax) {
       poolBytes += writer.bytes.length;
       pool.push(writer);
     }
