@@ -9,7 +9,7 @@ import type { TxnOffsetCommitResponse } from "../../proto/kafka/28_txn_offset_co
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { groupBytesMax } from "../../src/base/limits.ts";
 import { NameMap } from "../../src/base/name_map.ts";
-import type { PoolName } from "../../src/contracts/host/memory_plan.ts";
+import { type PoolName, planMemory } from "../../src/contracts/host/memory_plan.ts";
 import { ShardMemory } from "../../src/core/coordinator/runtime/shard_memory.ts";
 import { sampleGroups } from "../../src/server/observability/group_sampler.ts";
 import { History } from "../../src/server/observability/history.ts";
@@ -248,6 +248,12 @@ test("memory: one user's groups do not displace another's from the lag samples",
   commitAs(node, "other", { groupId: "late" });
   const samples = await sampleGroups(node.node.broker, async () => ({ kind: "lost" }));
   expect([samples.length, samples.some(([{ id }]) => id === "late")]).toEqual([2000, true]);
+  const { broker } = node.node;
+  Object.assign(broker.image.settings, { memory: planMemory(512e6) });
+  const history = new History(broker, () => null);
+  await history.sample({ count: 0, buckets: [] }, async () => ({ kind: "lost" }));
+  const tracked = samples.map(([{ id }]) => id).filter((id) => history.progressOf(id) !== null);
+  expect([tracked.length, tracked.includes("late")]).toEqual([512, true]);
 });
 
 test("memory: a lag sample looks up no group by its ID, which a long prefix makes slow", async () => {

@@ -23,20 +23,20 @@ export type ListOffsetsAt = (
 ) => Promise<{ readonly kind: string; readonly body?: ListOffsetsResponse }>;
 
 /** Bound the size and the duration of a sample. A series is one topic of one group. */
-const seriesMax = 2000;
-const offsetsMax = 20_000;
+const limits = { seriesMax: 2000, offsetsMax: 20_000 } as const;
 const timeoutMs = 1000;
 const latestTimestamp = -1;
 
 type Shard = Broker["groups"]["loadedShards"][number];
 export type SampledGroup = NonNullable<ReturnType<Shard["byId"]["get"]>>;
 
-/** Returns the groups that have committed offsets. */
+/** Returns the groups that have committed offsets. `fraction` lowers the limits of the sample. */
 export async function sampleGroups(
   broker: Broker,
   request: ListOffsetsAt,
+  fraction = 1,
 ): Promise<readonly (readonly [SampledGroup, GroupSample])[]> {
-  const groups = committedOffsets(broker);
+  const groups = committedOffsets(broker, fraction);
   const slots = groups.flatMap(({ offsets }) => offsets.map(({ slot }) => slot));
   const ends = await endOffsets(broker, slots, request);
   for (const { offsets } of groups) for (const each of offsets) each.end = ends.get(each.slot);
@@ -54,7 +54,9 @@ function selectSeries<Group extends { readonly writer: string | null }, Topic, S
   { groups }: Broker,
   groupsOf: (shard: Shard) => Iterable<Group>,
   topicsOf: (group: Group) => ReadonlyMap<Topic, ReadonlyMap<PartitionIndex, State>>,
+  fraction = 1,
 ): Series<Group, Topic, State>[] {
+  const [seriesMax, offsetsMax] = [fraction * limits.seriesMax, fraction * limits.offsetsMax];
   type Demand = { series: Series<Group, Topic, State>[]; offsetCount: number };
   const owners = new NameMap<string | null, Demand>();
   for (const shard of groups.loadedShards)
@@ -90,13 +92,14 @@ function selectSeries<Group extends { readonly writer: string | null }, Topic, S
   return selected;
 }
 
-function committedOffsets(broker: Broker) {
+function committedOffsets(broker: Broker, fraction: number) {
   type Offset = Omit<OffsetSample, "end"> & { readonly slot: Slot; end: number | undefined };
   const { image } = broker;
   const selected = selectSeries(
     broker,
     (shard) => shard.byId.values(),
     ({ offsets }) => offsets,
+    fraction,
   );
   return [...NameMap.groupBy(selected, ({ group }) => group)].flatMap(([group, series]) => {
     const offsets: Offset[] = [];
