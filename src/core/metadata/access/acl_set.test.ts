@@ -1,4 +1,6 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { NameMap } from "../../../base/name_map.ts";
+import type { Acl } from "../../../contracts/access/acls.ts";
 import { AclSet } from "./acl_set.ts";
 
 const types = ["Topic", "Group", "TransactionalId"] as const;
@@ -35,4 +37,37 @@ test("acls: the cache of lookups follows the memory limit", () => {
     return acls.patternsOf("Topic", "t") === first;
   };
   expect([5000, 8000].map(isCachedAfter)).toEqual([true, false]);
+});
+
+function prefixed(resourceName: string): Acl {
+  const acl = { host: "*", operation: "All", permission: "Allow", resourceType: "Group" } as const;
+  return { ...acl, principal: `User:${resourceName}`, resourceName, patternType: "Prefixed" };
+}
+
+test("ACL set: a name matches exactly the prefixes that it starts with", () => {
+  // All 126 strings of up to six binary digits.
+  const names = Array.from({ length: 126 }, (_, i) => (i + 2).toString(2).slice(1));
+  for (const step of [2, 3, 5, 200]) {
+    const acls = new AclSet();
+    for (const name of names) acls.add(prefixed(name));
+    const kept = names.filter((_, i) => i % step === 0);
+    for (const name of names) if (!kept.includes(name)) acls.delete(prefixed(name));
+    for (const name of names) {
+      const found = acls.patternsOf("Group", name).flatMap((pattern) => [...pattern.keys()]);
+      const expected = kept.filter((prefix) => name.startsWith(prefix));
+      expect(found.sort()).toEqual(expected.map((prefix) => `User:${prefix}`));
+    }
+  }
+});
+
+test("ACL set: the lookups for a name do not grow with the lengths of other prefixes", () => {
+  const acls = new AclSet();
+  for (let length = 10; length < 210; length += 1)
+    acls.add(prefixed(`team-${length}`.padEnd(length, "x")));
+  const lookups = spyOn(NameMap.prototype, "get");
+  const patterns = acls.patternsOf("Group", "team-100".padEnd(255, "x"));
+  const lookupCount = lookups.mock.calls.length;
+  lookups.mockRestore();
+  expect(patterns).toHaveLength(1);
+  expect(lookupCount).toBeLessThan(10);
 });

@@ -144,3 +144,25 @@ test("authorizer: a search for any allowed name checks each name with an Allow o
   authorizer.apply([{ ...write, patternType: "Prefixed" }], []);
   expect(authorizer.isAllowedOnAny(caller, "Write", "Topic")).toBe(true);
 });
+
+test("authorizer: a decision does not visit the ACLs of other hosts", () => {
+  let visits = 0;
+  const blocked = Array.from({ length: 2000 }, (_, i) => ({
+    ...deny,
+    principal: "User:*",
+    host: `10.${i >> 8}.${i & 255}.0/${24 + (i % 4)}`,
+    get operation() {
+      visits += 1;
+      return deny.operation;
+    },
+  }));
+  const authorizer = withAcls(allow, ...blocked);
+  visits = 0;
+  expect([canRead(authorizer, "10.8.2.3"), canRead(authorizer, "10.1.2.3")]).toEqual([true, false]);
+  expect(visits).toBe(1);
+  authorizer.apply([], blocked);
+  expect(canRead(authorizer, "10.1.2.3")).toBe(true);
+  // The address is that of the previous decision, and the range has a new length.
+  authorizer.apply([{ ...deny, host: "10.0.0.0/8" }], []);
+  expect(canRead(authorizer, "10.1.2.3")).toBe(false);
+});

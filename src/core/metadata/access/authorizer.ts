@@ -3,16 +3,14 @@
 // deny. Decisions are not cached, so a change applies to the next request.
 
 import { NameSet } from "../../../base/name_map.ts";
-import { trackedKeysMaxOf } from "../../../contracts/host/memory_plan.ts";
 import type { Acl, AclOperation, GuardedType } from "../../../contracts/access/acls.ts";
-import { addressBits, rangeBits } from "../../../contracts/access/ip_bits.ts";
 import { type Caller, internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 import { AclSet } from "./acl_set.ts";
 
 const everyone = "User:*";
-const parsedRangesMax = 10_000;
+const noAcls: ReadonlySet<Acl> = new Set();
 
 /** Allowing the key also allows the value. Denying it does not deny the value. */
 const implied: Partial<Record<AclOperation, AclOperation>> = {
@@ -46,8 +44,6 @@ export class Authorizer {
   readonly #allowsUnprotected: boolean;
   /** The ACLs of a snapshot that is loading. Half of them could hold an Allow without its Deny. */
   #loading: AclSet | null = null;
-  readonly #rangeBits = memoize(rangeBits, parsedRangesMax);
-  readonly #addressBits: typeof addressBits;
   readonly #memoryLimit: number;
 
   constructor({
@@ -57,7 +53,6 @@ export class Authorizer {
   }: Pick<Settings, "authorization" | "isAuthenticationEnabled" | "memory">) {
     this.#memoryLimit = memory?.limit ?? Infinity;
     this.acls = new AclSet(this.#memoryLimit);
-    this.#addressBits = memoize(addressBits, trackedKeysMaxOf(memory) / 10);
     const mode = authorization?.mode ?? "auto";
     this.isEnabled = mode === "auto" ? isAuthenticationEnabled === true : mode === "on";
     this.#superUsers = new Set([internalCaller.principal, ...(authorization?.superUsers ?? [])]);
@@ -91,14 +86,21 @@ export class Authorizer {
     const patterns = this.acls.patternsOf(type, name);
     const isReserved = needsOwnAcl(operation, type, name);
     if (patterns.length === 0) return this.#allowsUnprotected && !isReserved;
+    const ranges = this.acls.rangesOf(caller.clientAddress);
     let isAllowed = false;
     for (const pattern of patterns)
-      for (const principal of [caller.principal, everyone])
-        for (const acl of pattern.get(principal) ?? []) {
-          if (!this.#isApplicable(acl, caller, operation)) continue;
-          if (acl.permission === "Deny") return false;
-          if (!isReserved || acl.resourceName === name) isAllowed = true;
-        }
+      for (const principal of [caller.principal, everyone]) {
+        const byRange = pattern.get(principal);
+        if (byRange === undefined) continue;
+        // A client whose address is unknown must not evade a Deny, and gains nothing from a host's Allow.
+        for (const range of ranges ?? byRange.keys())
+          for (const acl of byRange.get(range) ?? noAcls) {
+            if (!coversOperation(acl, operation)) continue;
+            if (acl.permission === "Deny") return false;
+            if (ranges === null && acl.host !== "*") continue;
+            if (!isReserved || acl.resourceName === name) isAllowed = true;
+          }
+      }
     return isAllowed;
   }
 
@@ -111,7 +113,7 @@ export class Authorizer {
     for (const acl of this.acls.values()) {
       if (acl.resourceType !== type || acl.permission !== "Allow") continue;
       if (acl.principal !== caller.principal && acl.principal !== everyone) continue;
-      if (!this.#isApplicable(acl, caller, operation)) continue;
+      if (!coversOperation(acl, operation)) continue;
       const name = acl.patternType === "Prefixed" ? acl.resourceName + unnamed : acl.resourceName;
       if (checked.has(name)) continue;
       if (this.isAllowed(caller, operation, type, name)) return true;
@@ -119,24 +121,9 @@ export class Authorizer {
     }
     return false;
   }
-
-  #isApplicable(acl: Acl, { clientAddress }: Caller, operation: AclOperation): boolean {
-    const isImplied = acl.permission === "Allow" && implied[acl.operation] === operation;
-    if (acl.operation !== operation && acl.operation !== "All" && !isImplied) return false;
-    if (acl.host === "*") return true;
-    const address = this.#addressBits(clientAddress);
-    // A client whose address is unknown must not evade a Deny.
-    if (address === null) return acl.permission === "Deny";
-    const range = this.#rangeBits(acl.host);
-    return range !== null && address.startsWith(range);
-  }
 }
 
-function memoize(parse: typeof addressBits, countMax: number): typeof addressBits {
-  const results = new Map<string, string | null>();
-  return (text) => {
-    if (results.size > countMax) results.clear();
-    if (!results.has(text)) results.set(text, parse(text));
-    return results.get(text) ?? null;
-  };
+function coversOperation(acl: Acl, operation: AclOperation): boolean {
+  const isImplied = acl.permission === "Allow" && implied[acl.operation] === operation;
+  return acl.operation === operation || acl.operation === "All" || isImplied;
 }
