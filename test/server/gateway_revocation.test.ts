@@ -26,7 +26,12 @@ const { node, gateway, handle, post, writer } = await startGateway();
 /** The resource on which the client has no permission. */
 let revoked: string | null = null;
 gateway.authorizer.isAllowed = (_caller, _operation, _type, name) => name !== revoked;
-afterEach(() => (revoked = null));
+afterEach(() => revoke(null));
+
+function revoke(name: string | null): void {
+  revoked = name;
+  gateway.authorizer.version += 1;
+}
 
 const registered = await post("/registry/subjects/secret-value/versions", {
   schemaType: "PROTOBUF",
@@ -50,7 +55,7 @@ function revokeAfterTasks(taskCount: number) {
   let count = 0;
   return spyOn(WorkerPool.prototype, "run").mockImplementation(function (this: unknown, ...args) {
     return run.apply(this, args).finally(() => {
-      if ((count += 1) === taskCount) revoked = "secret";
+      if ((count += 1) === taskCount) revoke("secret");
     });
   });
 }
@@ -102,7 +107,7 @@ test.each([
     this: unknown,
     ...args
   ) {
-    revoked = name;
+    revoke(name);
     const result = run.apply(this, args);
     results.push(result);
     return result;
@@ -144,7 +149,7 @@ test.each(["application/octet-stream", "application/json"])(
       this: unknown,
       ...args
     ) {
-      return run.apply(this, args).finally(() => (revoked = "large"));
+      return run.apply(this, args).finally(() => revoke("large"));
     });
     const path = `/v1/topics/large/partitions/0/records/${baseOffset}`;
     expect((await handle(path, { headers: { accept } })).status).toBe(403);
@@ -184,6 +189,22 @@ test("registry: a lookup by ID checks the login after its wait", async () => {
   expect((await handle(`/registry/schemas/ids/${id}?format=plain`)).status).toBe(401);
 });
 
+test("registry: a lookup by ID checks the login also without authorization", async () => {
+  expect((await handle(`/registry/schemas/ids/${id}`)).status).toBe(200);
+  using _isValid = spyOn(writer.identity, "isValid").mockReturnValue(false);
+  expect((await handle(`/registry/schemas/ids/${id}`)).status).toBe(401);
+});
+
+test("gateway: a request repeats its ACL checks only after the ACLs have changed", () => {
+  const session = new Session(gateway, caller);
+  for (let i = 0; i < 100; i += 1) session.authorize("Describe", "Subject", `s${i}`);
+  using checks = spyOn(session, "isAllowed");
+  for (let i = 0; i < 100; i += 1) session.checkAccess();
+  expect(checks).toHaveBeenCalledTimes(100);
+  revoke("s99");
+  for (let i = 0; i < 2; i += 1) expect(() => session.checkAccess()).toThrow("not authorized");
+});
+
 test("http: /metrics checks the login and the ACL after its wait", async () => {
   const statusAfter = async (revoke: () => void) => {
     const metrics = () =>
@@ -195,8 +216,8 @@ test("http: /metrics checks the login and the ACL after its wait", async () => {
   };
   using isValid = spyOn(writer.identity, "isValid");
   expect(await statusAfter(() => {})).toBe(200);
-  expect(await statusAfter(() => (revoked = clusterResource))).toBe(403);
-  revoked = null;
+  expect(await statusAfter(() => revoke(clusterResource))).toBe(403);
+  revoke(null);
   expect(await statusAfter(() => isValid.mockReturnValue(false))).toBe(401);
 });
 
@@ -217,7 +238,7 @@ test.each([
     Buffer.from(JSON.stringify({ op: "consume", id: 1, from: "0:0", ...fields })),
   );
   await until("the first record", () => sent.length > 0);
-  revoked = name;
+  revoke(name);
   connection.onDrain();
   await until("the next message", () => sent.length > 1);
   connection.onClose();
@@ -264,14 +285,14 @@ test("gateway: a redrive stops when its client disconnects, and the next one con
 
 test("gateway: a redrive stops when it may no longer read the dead letters", async () => {
   await createQueue("denied");
-  expect(await redriveUntil("denied", () => (revoked = "dlq.denied"))).toBe(1);
+  expect(await redriveUntil("denied", () => revoke("dlq.denied"))).toBe(1);
 });
 
 test("gateway: a result is withheld if an ACL is removed while the route waits", async () => {
   const session = new Session(gateway, caller);
   session.authorize("Describe", "Topic", "wide");
   using _slice = spyOn(gateway, "nextSlice").mockImplementation(async () => {
-    revoked = "wide";
+    revoke("wide");
   });
   const error = await rejectionOf(session.request("ListTopics", { from: "" }));
   session.release();
@@ -282,7 +303,7 @@ test("http: a response that is built in slices is withheld if an ACL is removed"
   const session = new Session(gateway, caller);
   session.authorize("Describe", "Group", "g");
   const response = respondInSlices(session, { items: new Array(100).fill("x".repeat(1000)) });
-  revoked = "g";
+  revoke("g");
   const error = await rejectionOf(response);
   session.release();
   expect(error).toMatchObject({ slug: "forbidden" });

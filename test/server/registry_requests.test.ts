@@ -99,6 +99,7 @@ test("registry: a request whose ACL is removed during a task fails", async () =>
   const registry = await registryOf(session);
   const running = registry.run("digest", { schemaType: "JSON", text: "{}", dependencies: [] });
   session.isAllowed = () => false;
+  gateway.authorizer.version += 1;
   expect(await rejectionOf(running)).toMatchObject({ slug: "forbidden" });
   session.release();
 });

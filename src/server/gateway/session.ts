@@ -99,6 +99,8 @@ export class Session implements Endpoint, Cluster {
   #releasedBytes = 0;
   /** The operations that this request relies on. `checkAccess` checks them again. */
   readonly #grants = new NameMap<string, readonly [AclOperation, ResourceType, string]>();
+  /** The version of the ACLs that allows all of those, or -1. A request can wait once for each. */
+  #grantedVersion = -1;
   /** By slot, while it has batches in flight. */
   readonly #queues = new NameMap<number | undefined, ProduceQueue>();
 
@@ -230,8 +232,11 @@ export class Session implements Endpoint, Cluster {
   /** Call after a wait that the client can prolong. Like `checkLogin`, and also throws `forbidden`. */
   checkAccess(): void {
     this.checkLogin();
+    const { version } = this.gateway.authorizer;
+    if (version === this.#grantedVersion) return;
     for (const grant of this.#grants.values())
       if (!this.isAllowed(...grant)) this.authorize(...grant);
+    this.#grantedVersion = version;
   }
 
   /** Call before a queued worker task starts. Like `checkAccess`, and also throws after a disconnect. */

@@ -80,8 +80,8 @@ export function lookupRoute(gateway: Gateway) {
   const bodies = new WeakMap<SchemaVersion, Uint8Array<ArrayBuffer>>();
   const findUnrestricted = (request: Request, id: string): SchemaVersion | undefined => {
     if (gateway.authorizer.isEnabled || gateway.quotas.isActive) return undefined;
-    // Throws if the request bypassed authentication.
-    identityOf(request);
+    // Throws if the request bypassed authentication. It may have waited since its login.
+    if (!identityOf(request).isValid()) return undefined;
     return loadedRegistry(gateway)?.store.state.versionsWithId(Number(id)).values().next().value;
   };
   return new Elysia({ detail: { tags } }).get(
