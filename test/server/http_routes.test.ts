@@ -11,6 +11,7 @@ import { Users } from "../../src/core/metadata/metadata.ts";
 import { Authenticator, type LoginAttempt } from "../../src/server/access/auth/authenticator.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { newUser } from "../../src/server/access/auth/scram.ts";
+import { awaitCoordinator } from "../../src/server/gateway/groups/requests.ts";
 import { busy, Problem } from "../../src/server/gateway/problems.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { authentication } from "../../src/server/listeners/http/authentication.ts";
@@ -20,6 +21,7 @@ import { Rpc } from "../../src/server/listeners/rpc/rpc.ts";
 import { recordStats } from "../../src/server/observability/record_stats.ts";
 import { TcpSockets } from "../../src/storage/storage.ts";
 import { buildBatch } from "../../src/wire/records.ts";
+import { BodyWriter } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
 
@@ -376,4 +378,33 @@ test.each(["GET", "HEAD"])("http: a %s checks access again before it responds", 
     throw new Problem("forbidden", "the ACL was removed.");
   });
   expect((await handle("/v1/whoami", { method })).status).toBe(403);
+});
+
+test("http: a lag report looks up the topics of an assignment in slices", async () => {
+  const session = new Session(gateway, writer.caller);
+  const assignment = new BodyWriter().int16(0).int32(300);
+  for (let i = 0; i < 300; i += 1) assignment.string(`missing-${i}`).int32(1).int32(0);
+  await awaitCoordinator(session, "assigned");
+  const group = { groupId: "assigned", groupInstanceId: null };
+  const protocols = [{ name: "range", metadata: new Uint8Array(10) }];
+  const timeouts = { sessionTimeoutMs: 30_000, rebalanceTimeoutMs: 1 };
+  const join = { ...group, ...timeouts, memberId: "", protocolType: "consumer", protocols };
+  // Skips group.initial.rebalance.delay.ms.
+  const clock = setInterval(() => node.tick(200), 1);
+  const { memberId, generationId } = await session.call("JoinGroup", { ...join, reason: null }, 3);
+  clearInterval(clock);
+  const assignments = [{ memberId, assignment: assignment.done() }];
+  const sync = { ...group, memberId, generationId, assignments };
+  await session.call("SyncGroup", { ...sync, protocolType: null, protocolName: null }, 3);
+  session.release();
+  using nextSlice = spyOn(gateway, "nextSlice");
+  expect(await (await handle("/v1/groups/assigned/lag")).json()).toMatchObject({ items: [] });
+  expect(nextSlice.mock.calls.length).toBeGreaterThan(300);
+});
+
+test("http: a reset does not look up its topic for each partition", async () => {
+  using lookups = spyOn(gateway, "describeTopic");
+  const response = await post("/v1/groups/once/reset", { to: "latest", topics: ["wide"] });
+  expect(await response.json()).toMatchObject({ lag: 0 });
+  expect(lookups.mock.calls.length).toBeLessThan(10);
 });

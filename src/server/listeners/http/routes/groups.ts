@@ -177,13 +177,19 @@ async function describe(session: Session, group: string): Promise<GroupDescripti
 }
 
 /** The leader of a classic group can assign anything, and the lag of each entry takes work. */
-function withExistingPartitions(session: Session, group: GroupDescription): GroupDescription {
+async function withExistingPartitions(
+  session: Session,
+  group: GroupDescription,
+): Promise<GroupDescription> {
   const counts = new NameMap<string, number>();
-  const exists = ({ topic, partition }: PartitionId): boolean => {
-    const count = counts.get(topic) ?? session.findVisibleTopic(topic)?.slots.length ?? 0;
-    counts.set(topic, count);
-    return partition >= 0 && partition < count;
-  };
+  for (const { assigned } of group.members)
+    for (const { topic } of assigned) {
+      if (counts.has(topic)) continue;
+      await session.gateway.nextSlice(session.owner);
+      counts.set(topic, session.findVisibleTopic(topic)?.slots.length ?? 0);
+    }
+  const exists = ({ topic, partition }: PartitionId): boolean =>
+    partition >= 0 && partition < (counts.get(topic) ?? 0);
   const members = group.members.map((each) => ({
     ...each,
     assigned: each.assigned.filter(exists),
@@ -207,7 +213,7 @@ async function explain(session: Session, group: string): Promise<Response> {
   const pause = () => session.gateway.nextSlice(session.owner);
   const { partitions, ...report } = await explainLag(
     session,
-    withExistingPartitions(session, await describe(session, group)),
+    await withExistingPartitions(session, await describe(session, group)),
     (all) => listEndOffsets(session, all),
     { admit: (count) => session.reserve(count * lagPartitionBytes), pause },
   );
@@ -236,11 +242,12 @@ async function resetOffsets(
 ): Promise<void> {
   if ((await describeShareProgress(session, group)) !== null)
     return alterShareOffsets(session, group, offsets);
+  const byName = NameMap.groupBy(offsets, ({ topic }) => topic);
   const errorCode = await commitOffsets(
     session,
     group,
     { id: "", epoch: none },
-    NameMap.groupBy(offsets, ({ topic }) => session.topic(topic)),
+    Array.from(byName, ([name, each]) => [session.topic(name), each] as const),
   );
   if (errorCode === ErrorCode.UNKNOWN_MEMBER_ID) {
     const detail = `group "${group}" has active members. Stop them before resetting offsets.`;
