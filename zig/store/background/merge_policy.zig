@@ -6,9 +6,10 @@
 //! 3. A segment that keeps truncations or deleted stream ids in use, when those are running out.
 //!    This takes turns with 2, because a client can keep either from ever ending.
 //!    The same goes for 1, so 2 or 3 goes first once sparse merges have copied a whole segment,
-//!    unless space is low. Sparse merges thus keep at least half of the rate limit.
-//! 4. Eight or more small merged segments, none larger than the others together. A byte is then
-//!    copied at most once each time its file doubles.
+//!    unless space is low. Merges for 1 and 4 thus keep at least half of the rate limit.
+//! 4. Eight or more small or merged segments, none larger than the others together. A byte is then
+//!    copied at most once each time its file doubles. Unless space is low, they go before 1 and use
+//!    its turns, because every erasure deadline can add a segment, and a cold read may search all.
 //! 5. A fragmented segment, which is rewritten once, in partition order.
 
 const segments = @import("../segments.zig");
@@ -23,9 +24,9 @@ pub const file_overhead_bytes = 24 << 10;
 /// The indexes [first, end) of the live segment list.
 pub const Inputs = struct { first: u32, end: u32 };
 
-/// What decides the turns of 1, 2 and 3.
+/// What decides the turns of 1 to 4.
 pub const Turns = struct {
-    /// Copied by sparse merges since the last merge for 2 or 3.
+    /// Copied by merges for 1 and 4 since the last merge for 2 or 3.
     sparse_bytes: u64 = 0,
     is_tables_turn: bool = false,
 };
@@ -47,19 +48,19 @@ pub const Policy = struct {
     /// Updates `turns`. Returns null if no merge is worthwhile. Requires the store's lock.
     pub fn choose(policy: *const Policy, turns: *Turns) ?Inputs {
         const sparse = policy.find_sparse();
-        const needs_space = policy.is_space_low or policy.is_disk_full;
-        if (sparse == null or (!needs_space and turns.sparse_bytes >= policy.segment_bytes)) {
+        const needs_space = sparse != null and (policy.is_space_low or policy.is_disk_full);
+        const next = if (needs_space) sparse else policy.find_small() orelse sparse;
+        if (next == null or (!needs_space and turns.sparse_bytes >= policy.segment_bytes)) {
             if (policy.find_due(turns.is_tables_turn)) |inputs| {
                 turns.* = .{ .is_tables_turn = !turns.is_tables_turn };
                 return inputs;
             }
         }
-        if (sparse) |inputs| {
+        if (next) |inputs| {
             turns.sparse_bytes +|= file_overhead_bytes;
             for (inputs.first..inputs.end) |index| turns.sparse_bytes +|= policy.at(index).usage.?.live;
             return inputs;
         }
-        if (policy.find_small()) |inputs| return inputs;
         return if (policy.is_disk_full) null else policy.find_single(is_fragmented);
     }
 
@@ -165,7 +166,9 @@ pub const Policy = struct {
                 const segment = policy.at(last);
                 const usage = policy.usage_of(last) orelse break;
                 total += usage.live;
-                if (!segment.is_merged() or total > policy.segment_bytes) break;
+                // Erasure cuts a reused file after its last frame, so that it is not sparse.
+                const is_small = segment.is_merged() or segment.allocated() <= policy.segment_bytes / small_inputs_min;
+                if (!is_small or total > policy.segment_bytes) break;
                 largest = @max(largest, usage.live);
                 const inputs: Inputs = .{ .first = @intCast(first), .end = @intCast(last + 1) };
                 if (count >= small_inputs_min and largest <= total / 2 and policy.can_merge(inputs)) return inputs;

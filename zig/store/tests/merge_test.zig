@@ -66,6 +66,14 @@ const Node = struct {
         return stream.end > base;
     }
 
+    fn roll(node: *Node) !void {
+        const store = node.model.log();
+        store.lock.lock();
+        defer store.lock.unlock();
+
+        try Store.Append.roll_now(store);
+    }
+
     /// Six rounds fill about one segment.
     fn interleave(node: *Node, rounds: u32) !void {
         for (0..rounds) |_| {
@@ -673,6 +681,65 @@ test "merge: small outputs are combined, and deleted once they are dead" {
     try testing.expectEqual(1, node.stats().segments_live);
     try testing.expect(node.stats().disk_bytes <= 2 * segment_bytes);
     try node.restart(.none);
+}
+
+test "merge: small outputs are combined although erasure deadlines keep recurring" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    const rounds = 32;
+    // Each of these streams is stored in one of the two oldest segments.
+    const recurring = [_]*Stream{ (try model.open_stream(2)).?, (try model.open_stream(3)).? };
+    for (recurring) |stream| {
+        for (0..rounds + 1) |_| try testing.expect(try node.append(stream, 10));
+        for (0..6) |_| try testing.expect(try node.append(node.slow, 9000));
+    }
+    // Copying one segment takes longer than a round.
+    model.log().options.merge_bytes_per_s = 10_000;
+    model.log().options.erasure_interval_s = 10;
+    for (1..rounds + 1) |round| {
+        // The deadline of the trimmed batch rolls the log, and the other batch keeps the file.
+        try testing.expect(try node.append(node.slow, 10) and try node.append(node.busy, 10));
+        try model.trim(node.busy, node.busy.end);
+        for (recurring) |stream| try model.trim(stream, @intCast(round));
+        node.run(25);
+        model.wall.store(model.wall.load(.monotonic) + 10_000, .monotonic);
+        node.run(25);
+    }
+    try testing.expect(node.stats().segments_live < 14);
+    try model.check_all();
+}
+
+test "merge: small segments that erasure has cut are combined" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    node.enable_merges();
+    const store = model.log();
+    store.options.segment_bytes = 2 * segment_bytes;
+    store.options.erasure_interval_s = 10;
+    // Records that are about to expire keep a sparse segment from being merged.
+    _ = store.stream_configure(node.slow.id, std.time.ms_per_hour / 2, -1);
+    for (0..24) |_| {
+        // A dead segment is recycled before its deadline, and its file is used again.
+        for (0..3) |_| {
+            try testing.expect(try node.append(node.busy, 10));
+            try model.trim(node.busy, node.busy.end);
+            try node.roll();
+            node.run(25);
+        }
+        try testing.expect(try node.append(node.slow, 7000));
+        model.wall.store(model.wall.load(.monotonic) + 10_000, .monotonic);
+        node.run(70);
+    }
+    _ = store.stream_configure(node.slow.id, -1, -1);
+    node.run(700);
+    try testing.expect(node.stats().segments_live < 14);
+    try model.check_all();
 }
 
 test "merge: dead runs count toward the memory of a merge, which can always take one segment" {
