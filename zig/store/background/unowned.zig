@@ -86,7 +86,8 @@ pub const Table = struct {
         table.free_below(id, std.math.maxInt(i64));
     }
 
-    fn free_below(table: *Table, id: u32, offset: i64) void {
+    /// For offsets that are trimmed or deleted. They never return, so a merge in progress stays valid.
+    pub fn free_below(table: *Table, id: u32, offset: i64) void {
         var link = &table.heads[id];
         while (link.* != 0) {
             const index = link.*;

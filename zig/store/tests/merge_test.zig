@@ -192,6 +192,25 @@ test "merge: unowned batches leave the disk, and the others stay" {
     }
 }
 
+test "merge: the rules of trimmed epochs are reused by other streams" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const store = node.model.log();
+    const epochs = 4;
+    for ([_]*Stream{ node.slow, node.busy }) |stream| {
+        for (0..epochs) |_| {
+            try testing.expect(try node.append(stream, 10));
+            const rule: Rule = .{ .start = stream.end - 1, .end = stream.end, .shift = 0, .salt = 0, .copyset_count = 2 };
+            try testing.expectEqual(.ok, store.stream_disown(stream.id, rule));
+        }
+        try node.model.trim(stream, stream.end - 1);
+        try testing.expect(store.find_rule(stream.id, stream.end - 1, stream.end) != null);
+    }
+    try testing.expectEqual(epochs + 1, store.unowned.count);
+}
+
 test "merge: only the unowned batches of an index run are left out" {
     var node: Node = undefined;
     try node.init(1, 1 << 30);
@@ -240,6 +259,25 @@ test "merge: no batch disappears after a revocation or a crash at any step" {
             try testing.expect(steps < 100);
         }
     }
+}
+
+test "merge: deletions of other streams with rules discard no merge" {
+    var node: Node = undefined;
+    try init_striped(&node, 1);
+    defer node.model.deinit();
+
+    const store = node.model.log();
+    // Copying one segment takes longer than a round.
+    store.options.merge_bytes_per_s = 20_000;
+    for (0..35) |_| {
+        const stream = (try node.model.open_stream(2)).?;
+        const rule: Rule = .{ .start = 0, .end = 1, .shift = 0, .salt = 0, .copyset_count = 2 };
+        try testing.expectEqual(.ok, store.stream_disown(stream.id, rule));
+        try node.model.delete(stream);
+        node.run(10);
+    }
+    try testing.expectEqual(owned_batches, try readable(&node, node.busy));
+    try testing.expectEqual(2, store.unowned.count);
 }
 
 /// Appends a batch and returns some bytes of it, by which it can be found in the files.

@@ -236,6 +236,7 @@ pub fn AppendType(comptime Store: type) type {
             if (!can_use_reserve(store, request.kind)) {
                 if (request.kind != .trim) return .disk_full;
                 stream.apply_trim(request.base);
+                store.unowned.free_below(request.stream, request.base);
                 _ = store.changes.fetchAdd(1, .release);
                 out.* = result_of(store, store.staged.load(.monotonic));
                 return .ok;
@@ -322,6 +323,7 @@ pub fn AppendType(comptime Store: type) type {
                 },
                 .trim => if (store.streams.get(header.stream)) |stream| {
                     stream.apply_trim(header.base);
+                    store.unowned.free_below(header.stream, header.base);
                 },
                 .truncate => if (store.streams.get(header.stream)) |stream| {
                     const added = store.truncations.add(&stream.truncations, .{
@@ -340,7 +342,7 @@ pub fn AppendType(comptime Store: type) type {
                 .delete => {
                     if (store.streams.get(header.stream)) |stream| {
                         store.truncations.forget(&stream.truncations, std.math.maxInt(u64));
-                        store.unowned.revoke(header.stream);
+                        store.unowned.free_below(header.stream, std.math.maxInt(i64));
                     }
                     store.streams.delete(header.stream, position);
                 },
