@@ -1,12 +1,19 @@
 // Old chunks move into manifests in the bucket, and everything keeps working through them.
 
 import { describe, expect, test } from "bun:test";
-import { elementAt } from "../../src/base/arrays.ts";
+import { elementAt, noBytes } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, offset, partitionIndex } from "../../src/base/ids.ts";
-import { objectKey, objectOf } from "../../src/contracts/host/remote_tasks.ts";
+import { run } from "../../src/base/steps.ts";
+import { objectKey, objectOf, type RemoteTask } from "../../src/contracts/host/remote_tasks.ts";
 import { chunkCount } from "../../src/contracts/log/remote_log.ts";
 import { newClusterImage } from "../../src/core/disaster_recovery/new_metadata.ts";
+import {
+  decodeManifest,
+  type LoadManifest,
+  visitObjects,
+} from "../../src/server/background/tiered_storage/manifests.ts";
+import { buildBatch } from "../../src/wire/records.ts";
 import { batchOf, fetchPartition, listOffset, produceBatch } from "./data_requests.ts";
 import { allRemote, slot, Tiered } from "./tiered_fixture.ts";
 
@@ -207,6 +214,115 @@ describe("manifests", () => {
     const clusterId = "B".repeat(22);
     const recovered = newClusterImage(image, new Map([[slot, log]]), { clusterId, node, memberId });
     expect(recovered.remoteLogOf(slot).chunks).toMatchObject([{ end: 3, origin: 1, level: 2 }]);
+  });
+});
+
+describe("manifests: the upload of a compacted prefix", () => {
+  const count = 20;
+
+  /** A table that is not tiered yet. Each record will have its own chunk. */
+  function compacted(nodes = 1): Tiered {
+    const log = new Tiered({ ...small, chunkBytes: 1000 }, nodes).create({
+      ...forever,
+      "remote.storage.enable": "false",
+      "cleanup.policy": "compact,delete",
+      "segment.ms": "1",
+      "min.cleanable.dirty.ratio": "0",
+    });
+    for (const key of range(0, count)) {
+      const record = { key: Buffer.from(`${key}`), value: Buffer.alloc(1000), timestamp: 0 };
+      produceBatch(log.leader, buildBatch([record]));
+    }
+    expect(log.wait().cluster.image.prefixOf(slot).end).toBe(count);
+    return log;
+  }
+
+  /** Enables tiering. Returns the sizes of the leader's commits, which grow as it continues. */
+  function upload(log: Tiered): number[] {
+    const { leader } = log;
+    const propose = leader.propose.bind(leader);
+    const sizes: number[] = [];
+    leader.propose = (request, command) => {
+      if (command.kind === "commit-upload") sizes.push(command.change.chunks.length);
+      propose(request, command);
+    };
+    log.configure({ "remote.storage.enable": "true" });
+    return sizes;
+  }
+
+  /** Stops the upload before its third fold. Returns that task and a function that runs it. */
+  function uploadPartly(log: Tiered) {
+    const { leader } = log;
+    const runTask = leader.runRemoteTask.bind(leader);
+    const folds: { task: Extract<RemoteTask, { kind: "fold" }>; resume: () => void }[] = [];
+    leader.runRemoteTask = (request, task) => {
+      const resume = () => runTask(request, task);
+      if (task.kind !== "fold" || folds.push({ task, resume }) !== 3) resume();
+    };
+    const sizes = upload(log);
+    // Cleanup runs several times, and keeps 11 chunks and 4 manifests.
+    expect([log.wait().objects.length, sizes]).toEqual([15, []]);
+    return elementAt(folds, 2);
+  }
+
+  /** The bucket has a complete copy, and nothing else. */
+  function expectBackup(log: Tiered, start = 0): void {
+    expect(log.wait().offsets).toEqual([start, start, count]);
+    const { bucket, image } = log.cluster;
+    const listed: string[] = [];
+    const load: LoadManifest = function* (object) {
+      yield (resume) => resume();
+      return decodeManifest(object, bucket.objects.get(objectKey(object)) ?? noBytes);
+    };
+    run(
+      visitObjects(load, image.remoteRangeOf(slot), (key) => listed.push(key)),
+      () => {},
+    );
+    expect(log.objects).toEqual(listed.sort());
+    const next = log.successor(small);
+    expect([next.restore({ replicationFactor: 1 }), next.read()]).toEqual([
+      "completed",
+      range(start, count),
+    ]);
+  }
+
+  test("the commit lists a manifest and the last chunks", () => {
+    const log = compacted();
+    const sizes = upload(log);
+    expectBackup(log);
+    expect(sizes).toEqual([2]);
+  });
+
+  test("it lists every chunk before the upgrade is finalized", () => {
+    const log = compacted();
+    Object.defineProperty(log.leader.image, "featureLevel", { value: 2 });
+    const sizes = upload(log);
+    expect([log.wait().objects.length, sizes]).toEqual([count, [count]]);
+  });
+
+  test.each([1, 3])("a crash before the commit leaves no garbage (%d nodes)", (nodes) => {
+    const log = compacted(nodes);
+    uploadPartly(log);
+    log.leader.powerCut();
+    expectBackup(log.wait());
+  });
+
+  test("it starts over if its manifest is lost before the commit", () => {
+    const log = compacted();
+    const { task, resume } = uploadPartly(log);
+    const root = objectOf(task.range, elementAt(task.range.chunks, 0));
+    log.cluster.bucket.objects.delete(objectKey(root));
+    resume();
+    expectBackup(log);
+  });
+
+  test("the log start offset may pass its manifest", () => {
+    const log = compacted();
+    const { task, resume } = uploadPartly(log);
+    const trim = { topic: task.range.topic, partition: partitionIndex(0), offset: offset(11) };
+    log.cluster.commit({ kind: "trim", trims: [{ ...trim, intoBatch: 0, target: 0 }] });
+    resume();
+    expectBackup(log, 11);
   });
 });
 

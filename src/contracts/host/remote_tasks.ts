@@ -147,6 +147,8 @@ export type RemoteTask =
       readonly ids: readonly ChunkId[];
       readonly metadataIndex: number;
       readonly fanout: number;
+      /** Lists a missing or corrupt manifest of the range as it is, instead of failing. */
+      readonly keepsUnreadable: boolean;
     }
   /** Checks that the bucket is reachable. "absent": `marker` is not empty, and is missing. */
   | { readonly kind: "probe"; readonly marker: string }

@@ -31,8 +31,10 @@ function canCommit(image: ClusterImage, slot: Slot, { parent, change }: CommitUp
   if (compareIds(parent, image.remoteLogOf(slot).version) !== 0) return false;
   const isTruncation = change.chunks.length === 0 && change.from < change.to;
   if (isTruncation && change.from < image.localStartOf(slot)) return false;
-  // Disabling tiering removes chunks without a new version, and a manifest must not bring them back.
-  if (change.chunks.some(isManifest) && change.to > image.remoteEndOf(slot)) return false;
+  // Disabling tiering removes chunks without a new version, and a fold must not bring them back.
+  // The upload of a prefix ends with a chunk, and its manifest lists only new objects.
+  const last = change.chunks.at(-1);
+  if (last !== undefined && isManifest(last) && change.to > image.remoteEndOf(slot)) return false;
   // Tiering may have been disabled, and even enabled again, during the upload.
   return (
     (change.chunks.length === 0 || image.isTiered(slot)) && change.from <= image.remoteEndOf(slot)

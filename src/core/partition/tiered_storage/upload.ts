@@ -7,7 +7,7 @@ import type { AbortedRange, ChunkId } from "../../../contracts/host/chunk_tasks.
 import { offset, type Slot } from "../../../base/ids.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
-import { objectOf } from "../../../contracts/host/remote_tasks.ts";
+import { objectOf, type RemoteRange } from "../../../contracts/host/remote_tasks.ts";
 import { type RemoteChunk, singleChunk } from "../../../contracts/log/remote_log.ts";
 import { run, type Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import {
@@ -17,6 +17,7 @@ import {
   batchesOf,
 } from "../../../wire/batch.ts";
 import { BatchFilter } from "../../../wire/markers.ts";
+import { boundedMetadataLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import { replayRuns } from "../producer_loader.ts";
 import type { ProducerStates } from "../producer_state.ts";
@@ -56,6 +57,8 @@ const readSizes = {
 const strideRatio = 0.8;
 const catchUpBacklogChunks = 1.5;
 const transactionsTimeoutMs = 10_000;
+/** One fold writes at most this many manifests. */
+const manifestsPerFoldMax = 4;
 
 /** Consecutive runs of whole batches. */
 interface Runs {
@@ -65,8 +68,9 @@ interface Runs {
 
 export class Upload {
   readonly id: number;
+  /** The entries to commit. The first can be a manifest, but the last is always a chunk. */
   readonly chunks: RemoteChunk[] = [];
-  /** The last chunk that may exist in the bucket. */
+  /** The last object that may exist in the bucket. */
   lastWritten: ChunkId | null = null;
   /** The size of the uploaded batches, and of the producer snapshot that was stored with them. */
   readonly totals = { batchBytes: 0, snapshotBytes: 0 };
@@ -126,7 +130,7 @@ export class Upload {
   }
 
   /** Uploads the whole result of the last compaction pass. Returns an error message or null. */
-  *copyPrefix(): Steps<JobError> {
+  *copyPrefix(fanout: number): Steps<JobError> {
     const { env, logs } = this.#host;
     const slot = this.#slot;
     const { end, chunks, version } = env.image.prefixOf(slot);
@@ -150,7 +154,27 @@ export class Upload {
       let error = yield* this.#append(read.runs);
       if (next === end) error ??= yield* this.#put(next, producers);
       else if (this.#bytes >= this.#chunkBytes) error ??= yield* this.#put(next, noBytes);
+      error ??= yield* this.#fold(fanout);
       if (error !== null) return error;
+    }
+    return null;
+  }
+
+  /**
+   * Keeps the list short, because it stays in memory and must fit in one metadata entry. Each fold
+   * replaces the previous manifest, which becomes garbage with the commit.
+   */
+  *#fold(fanout: number): Steps<JobError> {
+    const { env, io } = this.#host;
+    while (this.chunks.length > fanout + 1 && env.image.featureLevel >= boundedMetadataLevel) {
+      const chunks = this.chunks.slice(0, fanout + 1);
+      // The log start offset may have passed some of them.
+      const range = { ...env.image.remoteRangeOf(this.#slot, 0, chunks), from: 0 };
+      const task = foldTaskOf(this.#host, this.#slot, range, fanout);
+      this.lastWritten = elementAt(task.ids, task.ids.length - 1);
+      const result = yield* io.run({ ...task, keepsUnreadable: false });
+      if (result.kind === "error") return result.message;
+      this.chunks.splice(0, chunks.length, result.manifest);
     }
     return null;
   }
@@ -284,6 +308,12 @@ export class Upload {
     this.memory.releaseLarge();
     return null;
   }
+}
+
+/** Takes new IDs for the manifests. */
+export function foldTaskOf(host: UploadHost, slot: Slot, range: RemoteRange, fanout: number) {
+  const ids = Array.from({ length: manifestsPerFoldMax }, () => host.logs.chunks.nextId(slot));
+  return { kind: "fold", range, ids, metadataIndex: host.env.image.index, fanout } as const;
 }
 
 /** Returns the first part, and the batches of later parts that continue it without a gap. */

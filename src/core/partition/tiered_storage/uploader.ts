@@ -23,7 +23,7 @@ import { Backlog } from "./backlog.ts";
 import { ManifestCursor } from "./manifest_cursor.ts";
 import type { RemoteIo } from "./remote_io.ts";
 import { expiredTo, localTime, recordTime, type Retention } from "./retention.ts";
-import { Upload, type UploadHost } from "./upload.ts";
+import { foldTaskOf, Upload, type UploadHost } from "./upload.ts";
 import { ordinaryBytesMaxOf, UploadMemory, UploadTurn } from "./upload_memory.ts";
 
 type UploadedLogs = UploadHost["logs"] & {
@@ -66,13 +66,11 @@ const roundIntervalMsMax = 1_000;
 const backoffExponentMax = 4;
 /** In rounds. It exceeds the longest backoff of the partition. */
 const manifestBackoffRounds = 2 * 2 ** backoffExponentMax;
-/** One fold writes at most this many manifests. */
-const manifestsPerFoldMax = 4;
 /** After a small upload, a partition waits one round, and one more for this much of its snapshot. */
 const snapshotBytesPerRound = 256 * 1024;
 /** segment.bytes cannot make a chunk smaller than this multiple of its producer snapshot. */
 const chunkToSnapshotRatio = 4;
-/** Nor can it split a prefix into more chunks than this, because one metadata entry lists them all. */
+/** Nor can it split a prefix into more chunks than this, because every pass uploads all of them. */
 const prefixChunksMax = 256;
 
 export class Uploader implements PartitionFeature, UploadHost {
@@ -226,11 +224,9 @@ export class Uploader implements PartitionFeature, UploadHost {
     const { slot } = led;
     const parent = image.remoteLogOf(slot);
     const chunks = parent.chunks.slice(0, Math.min(parent.chunks.length - 1, fanout + 1));
-    const ids = Array.from({ length: manifestsPerFoldMax }, () => this.logs.chunks.nextId(slot));
-    led.lastWritten = elementAt(ids, ids.length - 1);
-    const range = image.remoteRangeOf(slot, 0, chunks);
-    const task = { kind: "fold", range, ids, metadataIndex: image.index, fanout } as const;
-    const result = yield* this.io.run(task);
+    const task = foldTaskOf(this, slot, image.remoteRangeOf(slot, 0, chunks), fanout);
+    led.lastWritten = elementAt(task.ids, task.ids.length - 1);
+    const result = yield* this.io.run({ ...task, keepsUnreadable: true });
     if (result.kind === "error")
       return yield* this.io.onManifestError(slot, elementAt(chunks, 0), result);
     const { manifest } = result;
@@ -407,7 +403,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     const parent = { ...image.remoteLogOf(led.slot), compactedTo: dirtyStart < 0 ? end : 0 };
     const upload = this.#beginUpload(led, chunkBytes, chunkBytes);
     const error =
-      (yield* upload.copyPrefix()) ??
+      (yield* upload.copyPrefix(settings.manifests.fanout)) ??
       (yield* this.#commit(led, parent, { from: 0, to: end, chunks: upload.chunks }));
     if (error === null) this.#onUploaded(led, upload, chunkBytes, startedAt);
     return error;

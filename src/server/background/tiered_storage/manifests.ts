@@ -133,7 +133,7 @@ export function* visitObjects(
 export function* foldRange(
   bucket: Pick<Bucket, "put">,
   load: LoadManifest,
-  { range, ids, metadataIndex, fanout }: Extract<RemoteTask, { kind: "fold" }>,
+  { range, ids, metadataIndex, fanout, keepsUnreadable }: Extract<RemoteTask, { kind: "fold" }>,
 ): Steps<RemoteChunk> {
   const unused = [...ids];
   function* write(chunks: readonly RemoteChunk[]): Steps<RemoteChunk> {
@@ -144,10 +144,10 @@ export function* foldRange(
     return entry;
   }
   const entries: RemoteChunk[] = [];
-  for (const entry of range.chunks)
-    entries.push(
-      ...(yield* unfold(load, { ...range, from: entries.at(-1)?.end ?? range.from }, entry)),
-    );
+  for (const entry of range.chunks) {
+    const from = entries.at(-1)?.end ?? range.from;
+    entries.push(...(yield* unfold(load, { ...range, from }, entry, keepsUnreadable)));
+  }
   for (let at = 0; at + fanout <= entries.length && unused.length > 1; at += 1) {
     const run = entries.slice(at, at + fanout);
     if (run.some(({ level }) => level !== elementAt(run, 0).level)) continue;
@@ -158,17 +158,27 @@ export function* foldRange(
 }
 
 /** Opens a truncated manifest as far as necessary, because retention relies on exact sizes. */
-function* unfold(load: LoadManifest, range: RemoteRange, entry: RemoteChunk): Steps<RemoteChunk[]> {
+function* unfold(
+  load: LoadManifest,
+  range: RemoteRange,
+  entry: RemoteChunk,
+  keepsUnreadable: boolean,
+): Steps<RemoteChunk[]> {
   if (!isManifest(entry)) return [entry];
   const entries = yield* attempt(entriesOf(load, range, entry));
   if (entries instanceof ChunkFailure) {
-    if (entries.status === "failed") throw entries;
+    if (entries.status === "failed" || !keepsUnreadable) throw entries;
     // The operator may put it back. Until then, it must not stop later chunks from being folded.
     return [entry];
   }
   const last = elementAt(entries, entries.length - 1);
   if (last.end === entry.end) return entries;
   const from = entries.at(-2)?.end ?? range.from;
-  const truncated = yield* unfold(load, { ...range, from }, { ...last, end: entry.end });
+  const truncated = yield* unfold(
+    load,
+    { ...range, from },
+    { ...last, end: entry.end },
+    keepsUnreadable,
+  );
   return [...entries.slice(0, -1), ...truncated];
 }
