@@ -4,12 +4,13 @@
 //   S2  At any moment, the newest snapshot restores a committed prefix of each tiered partition.
 //   S3  After the faults, everything is uploaded and all garbage is deleted.
 //   S4  After the faults, the metadata has few entries for each partition, and manifests have the rest.
+//   S5  A commit lists few entries, however large the compacted prefix that it uploads.
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
 import { decodeManifest } from "../../../src/server/background/tiered_storage/manifests.ts";
 import { localEndOf } from "../../../src/contracts/log/prefix.ts";
-import type { RemoteChunk } from "../../../src/contracts/log/remote_log.ts";
+import { isManifest, type RemoteChunk } from "../../../src/contracts/log/remote_log.ts";
 import { objectKey, objectOf } from "../../../src/contracts/host/remote_tasks.ts";
 import { IsolationLevel } from "../../../src/wire/markers.ts";
 import { readMetadata } from "../../../src/wire/metadata_records.ts";
@@ -47,6 +48,19 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
       if (!bucket.objects.has(object)) fail(`S2: ${key} lists ${object}, which is missing`);
     if (clock.now >= disasterAt) survivingObjects ??= new Map(bucket.objects);
   };
+
+  cluster.observers.push({
+    onCommitted(_node, batches, _index, isSnapshot) {
+      if (isSnapshot) return;
+      readMetadata(batches, (record) => {
+        if (record.kind !== "remote-log") return;
+        const { chunks } = record.change;
+        if (chunks.length > remoteSettings.manifests.fanout + 1)
+          fail(`S5: a commit lists ${chunks.length} entries`);
+        if (chunks.length > 1 && chunks.some(isManifest)) scenario.count("foldedUploads");
+      });
+    },
+  });
 
   function* verify(): Task {
     watchProgress(scenario);

@@ -85,6 +85,13 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
     overrides: oneNode,
   },
   {
+    name: "prefix-upload-lists-every-chunk",
+    description: "the commit of a compacted prefix grows with its size",
+    edits: [[upload, "error ??= yield* this.#fold(fanout);", ""]],
+    violation: /S5:/,
+    overrides: { ...oneNode, workloads: "compaction", chunkBytes: 300 },
+  },
+  {
     name: "objects-named-by-offset",
     description: "a repeated upload reuses the key of an attempt that may still complete",
     edits: [
