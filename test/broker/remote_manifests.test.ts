@@ -293,6 +293,27 @@ describe("manifests: the upload of a compacted prefix", () => {
     expect(sizes).toEqual([2]);
   });
 
+  test("a large producer snapshot is charged when the last chunk stores it", () => {
+    const log = compacted();
+    const { leader } = log;
+    const { budgets, partitions } = leader.node.broker;
+    const bytes = new Uint8Array(3 * 1024 * 1024);
+    budgets.uploads.capacity = 4 * bytes.length;
+    partitions.reads.prefix.readProducers = function* () {
+      yield (resume) => resume();
+      return { status: "ok", bytes, searchedTo: count };
+    };
+    const runTask = leader.runRemoteTask.bind(leader);
+    const isCharged: boolean[] = [];
+    leader.runRemoteTask = (request, task) => {
+      if (task.kind === "put") isCharged.push(budgets.uploads.used > bytes.length);
+      runTask(request, task);
+    };
+    upload(log);
+    log.wait();
+    expect(isCharged).toEqual(range(0, count).map((i) => i === count - 1));
+  });
+
   test("it lists every chunk before the upgrade is finalized", () => {
     const log = compacted();
     Object.defineProperty(log.leader.image, "featureLevel", { value: 2 });

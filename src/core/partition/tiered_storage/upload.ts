@@ -131,7 +131,7 @@ export class Upload {
 
   /** Uploads the whole result of the last compaction pass. Returns an error message or null. */
   *copyPrefix(fanout: number): Steps<JobError> {
-    const { env, logs } = this.#host;
+    const { env } = this.#host;
     const slot = this.#slot;
     const { end, chunks, version } = env.image.prefixOf(slot);
     const isReplaced = (): boolean => {
@@ -140,11 +140,11 @@ export class Upload {
       if (retained.length === 0 || current.chunks.length !== retained.length) return true;
       return current.chunks.some((chunk) => compareIds(chunk, version) > 0);
     };
-    const state = yield* logs.reads.prefix.readProducers(slot);
-    if (isReplaced()) return interrupted;
-    if (state.status !== "ok") return `the producer snapshot cannot be read (${state.status})`;
-    const producers = new Uint8Array(state.bytes);
-    this.memory.chargeIfLarge(producers.byteLength);
+    // This finds an unreadable snapshot before the chunks are uploaded. Only a small one is kept.
+    let producers: Uint8Array | string | null = yield* this.#readSnapshot(isReplaced);
+    if (typeof producers === "string") return producers;
+    if (this.memory.isLarge(producers.byteLength)) producers = null;
+    this.memory.releaseLarge();
     for (let next = 0; next < end; ) {
       yield* this.memory.takeTurn();
       const read = yield* this.#read(Math.max(next, env.image.logStartOf(slot)), end);
@@ -152,12 +152,24 @@ export class Upload {
       if (typeof read === "string") return read;
       next = read.nextOffset;
       let error = yield* this.#append(read.runs);
-      if (next === end) error ??= yield* this.#put(next, producers);
-      else if (this.#bytes >= this.#chunkBytes) error ??= yield* this.#put(next, noBytes);
+      if (error === null && next === end) {
+        producers ??= yield* this.#readSnapshot(isReplaced);
+        error = typeof producers === "string" ? producers : yield* this.#put(next, producers);
+      } else if (this.#bytes >= this.#chunkBytes) error ??= yield* this.#put(next, noBytes);
       error ??= yield* this.#fold(fanout);
       if (error !== null) return error;
     }
     return null;
+  }
+
+  /** Returns the prefix's producer snapshot, or an error message. It is charged until `releaseLarge`. */
+  *#readSnapshot(isReplaced: () => boolean): Steps<Uint8Array | string> {
+    yield* this.memory.takeTurn();
+    const { status, bytes } = yield* this.#host.logs.reads.prefix.readProducers(this.#slot);
+    if (isReplaced()) return interrupted;
+    if (status !== "ok") return `the producer snapshot cannot be read (${status})`;
+    this.memory.chargeIfLarge(bytes.byteLength);
+    return new Uint8Array(bytes);
   }
 
   /**

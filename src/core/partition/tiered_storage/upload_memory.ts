@@ -49,9 +49,13 @@ export class UploadMemory {
     turn.holder = this;
   }
 
+  isLarge(bytes: number): boolean {
+    return bytes > ordinaryBytesMaxOf(this.#pool);
+  }
+
   /** Charges a batch or snapshot if it is large. */
   chargeIfLarge(bytes: number): void {
-    if (bytes <= ordinaryBytesMaxOf(this.#pool)) return;
+    if (!this.isLarge(bytes)) return;
     this.#largeBytes += copyCount * bytes;
     this.#pool.charge(nodeOwner, copyCount * bytes);
     this.#keepsTurn = true;
