@@ -128,3 +128,37 @@ test.each(["user", "admin"])(
     expect(budget.shareMaxOf(owner)).toBe(budget.roomFor(owner));
   },
 );
+
+test("budget: a series of evictions does not visit every owner each time", () => {
+  const budget = new Budget(1000);
+  for (let i = 0; i < 1000; i += 1) budget.claim(`user ${i}`, () => {}).resize(1);
+  using scans = spyOn(Map.prototype, Symbol.iterator);
+  using rebuilds = spyOn(Map.prototype, "keys");
+  for (let i = 0; i < 500; i += 1) budget.claim("flood", () => {}).resize(1);
+  const ofAllOwners = (spy: typeof scans | typeof rebuilds) =>
+    spy.mock.contexts.filter((map) => map instanceof Map && map.size > 900).length;
+  expect(ofAllOwners(scans) + ofAllOwners(rebuilds)).toBeLessThan(5);
+  expect(budget.evictions).toBe(500);
+});
+
+test("budget: among many owners, the oldest of the largest loses a claim", () => {
+  const random = new Random([1, 2, 3, 4], 1);
+  const budget = new Budget(Infinity);
+  const claims = Array.from({ length: 600 }, (_, i) => claimOf(`user ${i % 200}`));
+  function claimOf(owner: string) {
+    const evict = () => {
+      expect(owner).toBe(expected);
+      entry.claim = budget.claim(owner, evict);
+    };
+    const entry = { claim: budget.claim(owner, evict) };
+    return entry;
+  }
+  let expected = "";
+  for (let i = 0; i < 3000; i += 1) {
+    claims[random.below(claims.length)]?.claim.resize(random.below(4));
+    if (i < 500 || i % 3 !== 0) continue;
+    expected = budget.holders()[0]?.owner ?? "";
+    budget.evictTo(budget.used - 1);
+  }
+  expect(budget.evictions).toBeGreaterThan(800);
+});

@@ -5,6 +5,7 @@
 // the pool is short anyway, the largest owner loses its largest claim (`makeRoom`, `Claim.resize`).
 // Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches".
 
+import { countLeading, elementAt } from "./arrays.ts";
 import { assert } from "./assert.ts";
 
 const freeMultiple = 4;
@@ -21,6 +22,8 @@ export interface Claim {
 }
 
 interface Account {
+  /** Increases with each new account. Of two equal owners, the older one is evicted first. */
+  readonly sequence: number;
   held: number;
   /** The part of `held` that is in claims. */
   claimed: number;
@@ -28,6 +31,28 @@ interface Account {
   isLarge: boolean;
   /** The claims that hold something, oldest first, by `sizeClassOf`. No list is empty. */
   readonly claims: Map<number, ClaimList>;
+}
+
+/** What an owner held when it was ranked. */
+interface Rank {
+  readonly owner: string;
+  readonly excess: number;
+  readonly sequence: number;
+}
+
+/** Lets a series of evictions find the largest of many owners. One request can cause thousands. */
+interface Ranking {
+  readonly capacity: number;
+  /** Largest last. Each owner with a claim has a current rank or is in `changed`. Others are stale. */
+  readonly ranks: Rank[];
+  readonly changed: Set<string>;
+}
+
+/** Up to this many owners are compared for each eviction, without a `Ranking`. */
+const scannedOwnersMax = 64;
+
+function compareRanks(a: Rank, b: Rank): number {
+  return a.excess - b.excess || b.sequence - a.sequence;
 }
 
 /** A linked list, because finding the first element of a Set takes linear time after deletions. */
@@ -86,6 +111,9 @@ export class Budget {
   readonly #largeOwners = new Set<string>();
   readonly #allowsOverdraft: boolean;
   #used = 0;
+  #accountSequence = 0;
+  /** Built by an eviction, and dropped once it has twice as many entries as there are owners. */
+  #ranking: Ranking | null = null;
 
   /**
    * With `allowsOverdraft`, what an owner is charged beyond `shareMaxOf` takes no room from the others,
@@ -183,6 +211,7 @@ export class Budget {
   charge(owner: string, amount: number): void {
     if (amount === 0) return;
     const account = this.#accounts.get(owner) ?? {
+      sequence: this.#accountSequence++,
       held: 0,
       claimed: 0,
       isLarge: false,
@@ -193,6 +222,10 @@ export class Budget {
     this.#used += amount;
     assert(account.held >= 0, "an owner releases no more than it holds");
     if (account.held === 0) this.#accounts.delete(owner);
+    if (this.#ranking !== null) {
+      const { ranks, changed } = this.#ranking;
+      if (ranks.length + changed.add(owner).size > 2 * this.#accounts.size) this.#ranking = null;
+    }
     if (account.isLarge === account.held > this.smallHoldingMax) return;
     account.isLarge = !account.isLarge;
     if (account.isLarge) this.#largeOwners.add(owner);
@@ -262,6 +295,7 @@ export class Budget {
 
   /** Among the owners that have a claim. */
   #largestOwner(): string | undefined {
+    if (this.#accounts.size > scannedOwnersMax) return this.#largestRanked();
     let largest: string | undefined;
     let excessMax = -Infinity;
     for (const [owner, { held, claims }] of this.#accounts) {
@@ -269,6 +303,35 @@ export class Budget {
         [largest, excessMax] = [owner, this.#excessOf(owner)];
     }
     return largest;
+  }
+
+  #largestRanked(): string | undefined {
+    const { capacity } = this;
+    if (this.#ranking?.capacity !== capacity) {
+      const all = [...this.#accounts.keys()].flatMap((owner) => this.#rankOf(owner) ?? []);
+      this.#ranking = { capacity, ranks: all.sort(compareRanks), changed: new Set() };
+    }
+    const { ranks, changed } = this.#ranking;
+    for (const owner of changed) {
+      const rank = this.#rankOf(owner);
+      if (rank === null) continue;
+      const at = countLeading(ranks.length, (i) => compareRanks(elementAt(ranks, i), rank) < 0);
+      ranks.splice(at, 0, rank);
+    }
+    changed.clear();
+    for (let last = ranks.at(-1); last !== undefined; last = ranks.at(-1)) {
+      const current = this.#rankOf(last.owner);
+      if (current !== null && compareRanks(current, last) === 0) return last.owner;
+      ranks.pop();
+    }
+    return undefined;
+  }
+
+  /** Null if the owner has no claim. */
+  #rankOf(owner: string): Rank | null {
+    const account = this.#accounts.get(owner);
+    if (account === undefined || account.claims.size === 0) return null;
+    return { owner, excess: this.#excessOf(owner), sequence: account.sequence };
   }
 
   #evictFrom(owner: string): void {
