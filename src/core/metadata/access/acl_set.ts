@@ -29,6 +29,8 @@ class TypeIndex {
   readonly Prefixed = new NameMap<string, PatternAcls>();
   /** The keys of `Prefixed`, sorted. */
   readonly prefixes: string[] = [];
+  /** The Allow ACLs by principal. No set is empty. */
+  readonly allows = new NameMap<string, Set<Acl>>();
   /** Results of `patternsOf` since the last change. The keys are copies, because a name can be a slice. */
   readonly matches = new NameMap<string, readonly PatternAcls[]>();
 }
@@ -82,6 +84,8 @@ export class AclSet {
     const range = rangeOf(acl);
     byRange.set(range, (byRange.get(range) ?? new Set<Acl>()).add(acl));
     pattern.set(acl.principal, byRange);
+    if (acl.permission === "Allow")
+      index.allows.set(acl.principal, (index.allows.get(acl.principal) ?? new Set<Acl>()).add(acl));
     if (!range.startsWith(hostNamePrefix)) this.#rangeLengths.add(range.length);
     this.#hasHosts ||= range !== anyHost;
     this.#last = null;
@@ -98,6 +102,9 @@ export class AclSet {
     this.weight -= aclWeightOf(acl);
     const index = this.#byType.get(acl.resourceType);
     index?.matches.clear();
+    const allows = index?.allows.get(acl.principal);
+    allows?.delete(stored);
+    if (allows?.size === 0) index?.allows.delete(acl.principal);
     const patterns = index?.[acl.patternType];
     const pattern = patterns?.get(acl.resourceName);
     const [byRange, range] = [pattern?.get(acl.principal), rangeOf(acl)];
@@ -119,6 +126,11 @@ export class AclSet {
         .toArray();
     const acl = this.#byKey.get(keyOf(filter));
     return acl === undefined ? [] : [acl];
+  }
+
+  /** The Allow ACLs that name exactly this principal. */
+  allowsOf(type: Acl["resourceType"], principal: string): Iterable<Acl> {
+    return this.#byType.get(type)?.allows.get(principal) ?? [];
   }
 
   /** The ranges that contain a client's address and may have ACLs. Null if the address is unknown. */

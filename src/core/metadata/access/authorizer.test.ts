@@ -166,3 +166,26 @@ test("authorizer: a decision does not visit the ACLs of other hosts", () => {
   authorizer.apply([{ ...deny, host: "10.0.0.0/8" }], []);
   expect(canRead(authorizer, "10.1.2.3")).toBe(false);
 });
+
+test("authorizer: a search for any allowed name does not visit the ACLs of other principals", () => {
+  let visits = 0;
+  const others = Array.from({ length: 100 }, (_, i) => ({
+    ...allow,
+    get principal() {
+      visits += 1;
+      return `User:${i}`;
+    },
+  }));
+  const authorizer = withAcls(...others);
+  const canReadAny = () =>
+    authorizer.isAllowedOnAny({ principal: "User:alice", clientAddress: "::1" }, "Read", "Topic");
+  visits = 0;
+  for (const principal of ["User:alice", "User:*"]) {
+    expect(canReadAny()).toBe(false);
+    authorizer.apply([{ ...allow, principal }], []);
+    expect(canReadAny()).toBe(true);
+    authorizer.apply([], [{ ...allow, principal }]);
+    expect([...authorizer.acls.allowsOf("Topic", principal)]).toEqual([]);
+  }
+  expect(visits).toBe(0);
+});

@@ -110,15 +110,14 @@ export class Authorizer {
     const unnamed = "\0";
     if (this.isAllowed(caller, operation, type, unnamed)) return true;
     const checked = new NameSet<string>();
-    for (const acl of this.acls.values()) {
-      if (acl.resourceType !== type || acl.permission !== "Allow") continue;
-      if (acl.principal !== caller.principal && acl.principal !== everyone) continue;
-      if (!coversOperation(acl, operation)) continue;
-      const name = acl.patternType === "Prefixed" ? acl.resourceName + unnamed : acl.resourceName;
-      if (checked.has(name)) continue;
-      if (this.isAllowed(caller, operation, type, name)) return true;
-      checked.add(name);
-    }
+    for (const principal of [caller.principal, everyone])
+      for (const acl of this.acls.allowsOf(type, principal)) {
+        if (!coversOperation(acl, operation)) continue;
+        const name = acl.patternType === "Prefixed" ? acl.resourceName + unnamed : acl.resourceName;
+        if (checked.has(name)) continue;
+        if (this.isAllowed(caller, operation, type, name)) return true;
+        checked.add(name);
+      }
     return false;
   }
 }
