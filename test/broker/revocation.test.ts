@@ -358,3 +358,19 @@ test("revocation: a request that starts again within a step records its first gr
   remove(node, acls.group);
   expect(access.hasLostGrant(call)).toBe(true);
 });
+
+test.each(["user", "token"] as const)(
+  "revocation: CreateTopics returns no configs if it loses its %s while it waits",
+  (removed) => {
+    const { node } = start();
+    node.cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "new")] });
+    const topic = { name: "new", numPartitions: 1, replicationFactor: 1 };
+    const call = send(node, "CreateTopics", 7, { topics: [topic] });
+    expect(node.responseTo(call)).toBeUndefined();
+    revocations[removed](node);
+    node.cluster.tick(200);
+    expect(node.responseTo(call)).toMatchObject({
+      topics: [{ errorCode: NONE, topicConfigErrorCode: TOPIC_AUTHORIZATION_FAILED, configs: [] }],
+    });
+  },
+);

@@ -48,6 +48,7 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
     broker.reply(call, { throttleTimeMs: 0, topics: [...errors.values(), ...responses] });
   };
   if (requested.length === 0) return reply([]);
+  const isLoggedIn = broker.access.watchLogin(call);
   broker.clientProposals.propose(
     call,
     { kind: "create-topics", topics: requested.map(toCreate), validateOnly },
@@ -64,9 +65,12 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
         documentation: false,
         defaults: new NameMap(),
       };
+      // The result of a write reaches a client whose login has ended, but the configs must not.
+      const canDescribe = (name: string): boolean =>
+        isLoggedIn() && broker.image.authorizer.isAllowed(call, "DescribeConfigs", "Topic", name);
       reply(
         outcome.topics.map((created, i) =>
-          topicResponse(broker, call, created, requested[i], options),
+          topicResponse(broker, canDescribe, created, requested[i], options),
         ),
       );
     },
@@ -118,14 +122,14 @@ function overridesOf(topic: RequestTopic | undefined): Map<string, string> {
 
 function topicResponse(
   broker: Broker,
-  call: Call,
+  canDescribe: (name: string) => boolean,
   created: CreatedTopic,
   requested: RequestTopic | undefined,
   options: EntryOptions,
 ): TopicResponse {
   if (created.code !== ErrorCode.NONE) return errorResponse(created.name, created);
   const overrides = overridesOf(requested);
-  if (!broker.image.authorizer.isAllowed(call, "DescribeConfigs", "Topic", created.name))
+  if (!canDescribe(created.name))
     return {
       ...errorResponse(created.name, created),
       topicId: created.id ?? noTopicId,

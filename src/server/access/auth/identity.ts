@@ -47,8 +47,9 @@ export type Login = { readonly kind: "accepted"; readonly identity: Identity } |
 
 /**
  * Whether a response must be withheld because the client's login has ended since the request. The
- * result of a write reveals nothing, and a client that misses it would repeat the write.
+ * result of a write reveals nothing, and a client that misses it would repeat the write. DeleteAcls
+ * is the exception: it returns the ACLs that it finds, and repeating it is harmless.
  */
 export function isResponseWithheld(identity: Identity | null | undefined, api: string): boolean {
-  return identity?.isValid() === false && !isWrite(api);
+  return identity?.isValid() === false && (!isWrite(api) || api === "DeleteAcls");
 }
