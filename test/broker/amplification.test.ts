@@ -11,7 +11,7 @@ import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import { responseBytesMax, responseEntriesMax } from "../../src/base/limits.ts";
-import { apis } from "../../src/wire/apis.ts";
+import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { encodeResponseFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import {
@@ -73,6 +73,23 @@ describe("amplification: repeated entries get one response", () => {
       topic.partitions.map((each) => each.partitionIndex as number),
     );
     expect(indexes).toEqual([0, 1]);
+  });
+
+  test("partitions of topics (OffsetForLeaderEpoch, DescribeQuorum)", () => {
+    const node = startCoordinator();
+    const countOf = (api: ApiName, version: number, request: object) =>
+      roundTrip<{ topics: { partitions: object[] }[] }>(node, api, version, request).topics.flatMap(
+        ({ partitions }) => partitions,
+      ).length;
+    const partitions = [0, 0, 1].map((partition, leaderEpoch) => ({
+      partition,
+      leaderEpoch,
+      currentLeaderEpoch: -1,
+    }));
+    const topics = repeated({ topic: "t", partitions });
+    expect(countOf("OffsetForLeaderEpoch", 4, { replicaId: -1, topics })).toBe(2);
+    const quorum = { topicName: "__cluster_metadata", partitions: repeated({ partitionIndex: 0 }) };
+    expect(countOf("DescribeQuorum", 2, { topics: [quorum, quorum] })).toBe(1);
   });
 
   test("groups, and partitions of groups (OffsetFetch)", () => {

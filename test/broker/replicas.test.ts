@@ -200,6 +200,8 @@ describe("replicas", () => {
     };
     expect(list()).toEqual([{ name: "t", partitions: [moving] }] as never);
     expect(list([{ name: "t", partitionIndexes: [0, 1] }])).toEqual(list());
+    const repeated = { name: "t", partitionIndexes: [0, 0] };
+    expect(list([repeated, repeated])).toEqual(list());
     expect(list([{ name: "t", partitionIndexes: [1] }])).toEqual([]);
     expect(place(node, null)).toMatchObject({ errorCode: 0 });
     expect(list()).toEqual([]);

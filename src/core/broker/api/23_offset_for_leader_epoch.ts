@@ -1,6 +1,7 @@
 // OffsetForLeaderEpoch (23), v2-4: consumers use it to detect truncation after a leader change
 // (KIP-320). Returns the highest epoch that is not above the requested one and its end offset, from
-// the metadata's epoch chain, or -1 for both if the epoch is unknown.
+// the metadata's epoch chain, or -1 for both if the epoch is unknown. A repeated partition is returned
+// once, because each search can visit the whole chain.
 //
 // Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH,
 // UNKNOWN_LEADER_EPOCH.
@@ -13,6 +14,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type LeaderEpoch, none, type None, type Offset } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { PartitionSet } from "./partition_set.ts";
 
 type RequestPartition = OffsetForLeaderEpochRequest["topics"][number]["partitions"][number];
 type PartitionResponse = OffsetForLeaderEpochResponse["topics"][number]["partitions"][number];
@@ -21,7 +23,12 @@ function handle(
   broker: Broker,
   call: Call<OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse>,
 ): void {
-  const topics = call.request.topics.map(({ topic, partitions }) => ({
+  const seen = new PartitionSet();
+  const requested = call.request.topics.map(({ topic, partitions }) => ({
+    topic,
+    partitions: partitions.filter(({ partition }) => seen.add(topic, partition)),
+  }));
+  const topics = requested.map(({ topic, partitions }) => ({
     topic,
     partitions: new Array<PartitionResponse>(partitions.length),
   }));
@@ -30,7 +37,7 @@ function handle(
     pending -= 1;
     if (pending === 0) broker.reply(call, { throttleTimeMs: 0, topics });
   };
-  for (const [t, { topic, partitions }] of call.request.topics.entries()) {
+  for (const [t, { topic, partitions }] of requested.entries()) {
     for (const [p, query] of partitions.entries()) {
       pending += 1;
       findEpochEnd(broker, call, topic, query, (response) => {

@@ -1,5 +1,6 @@
 // ListPartitionReassignments (46), v0: the partitions whose older records are still being copied to
-// new replicas, including moves caused by a drained or lost node.
+// new replicas, including moves caused by a drained or lost node. A repeated partition is returned once,
+// because describing it visits all of its epochs.
 
 import type {
   ListPartitionReassignmentsRequest,
@@ -10,6 +11,7 @@ import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ReplicaStates } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { PartitionSet } from "./partition_set.ts";
 
 type ListCall = Call<ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse>;
 type Reassignment = ListPartitionReassignmentsResponse["topics"][number]["partitions"][number];
@@ -18,10 +20,13 @@ function handle(broker: Broker, call: ListCall): void {
   const { image } = broker;
   const { topics: requested } = call.request;
   const states = new ReplicaStates(image);
+  const seen = new PartitionSet();
   const candidates =
     requested?.map(({ name, partitionIndexes }) => ({
       name,
-      slots: partitionIndexes.flatMap((each) => image.topicByName(name)?.slotOf(each) ?? []),
+      slots: partitionIndexes
+        .filter((each) => seen.add(name, each))
+        .flatMap((each) => image.topicByName(name)?.slotOf(each) ?? []),
     })) ?? [...image.topics()].map(({ name, slots }) => ({ name, slots: [...slots] as Slot[] })); // proof: the image stores only valid slots
   const topics = candidates.map(({ name, slots }) => ({
     name,

@@ -1,5 +1,6 @@
 // DescribeQuorum (55), v0-2: the active controller and the progress of each voter and observer. Any
-// node forwards the request to the controller.
+// node forwards the request to the controller. A repeated partition is returned once, because its
+// result lists every node.
 //
 // Errors: REQUEST_TIMED_OUT. Per partition: UNKNOWN_TOPIC_OR_PARTITION for anything other than
 // __cluster_metadata-0.
@@ -13,6 +14,7 @@ import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { leaderEpoch, none, noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { PartitionSet } from "./partition_set.ts";
 
 /** Kafka's name for the metadata log. */
 const metadataTopic = "__cluster_metadata";
@@ -33,14 +35,17 @@ function handle(broker: Broker, call: Call<DescribeQuorumRequest, DescribeQuorum
       return broker.reply(call, response);
     }
     const quorum = quorumState(outcome);
+    const seen = new PartitionSet();
     const topics = call.request.topics.map(
       ({ topicName, partitions }): Topic => ({
         topicName,
-        partitions: partitions.map(({ partitionIndex }) =>
-          topicName === metadataTopic && partitionIndex === 0
-            ? { partitionIndex, ...quorum }
-            : { partitionIndex, ...unknownPartition },
-        ),
+        partitions: partitions
+          .filter(({ partitionIndex }) => seen.add(topicName, partitionIndex))
+          .map(({ partitionIndex }) =>
+            topicName === metadataTopic && partitionIndex === 0
+              ? { partitionIndex, ...quorum }
+              : { partitionIndex, ...unknownPartition },
+          ),
       }),
     );
     const response = { errorCode: ErrorCode.NONE, errorMessage: null, topics };
