@@ -146,6 +146,8 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (try Store.Recycle.shrink(store, try Store.Allocation.spares_max(store))) return true;
             // A file that cannot be erased must not block the work below. The next pass tries again.
             if (Store.Erasure.step(store) catch false) return true;
+            // Merges that are slower than their rate limit never pause, and a client can keep them due.
+            if (Store.Scrub.is_overdue(store) and (Store.Scrub.step(store) catch false)) return true;
             if (Store.Merge.step(store)) return true;
             if (try store.reserve_file.restore()) return true;
             if (try Store.Prezero.step(store)) return true;

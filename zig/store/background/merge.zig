@@ -168,7 +168,7 @@ pub fn MergeType(comptime Store: type) type {
             }
             copy.correct_stream_sizes();
             Store.UsageScan.update(store, output);
-            Store.Scrub.restart_segment(store, output.generation);
+            Store.Scrub.skip_segment(store, output.generation);
         }
 
         fn claim_output(store: *Store, copy: *const Copy) error{TooManyFiles}!*segments.Segment {

@@ -7,6 +7,7 @@
 //!
 //! A pass can take longer than the time between restarts. So the first one begins at a random
 //! segment and wraps around, which gives every segment the same chance without any state on disk.
+//! A pass leaves out newer segments, because the log can grow faster than the scrubber reads.
 
 const std = @import("std");
 const abi = @import("../../abi/abi_types.zig");
@@ -32,9 +33,9 @@ pub fn ScrubType(comptime Store: type) type {
 
         /// The pass is at the first sealed segment at or above this generation. 0 between passes.
         generation: u32 = 0,
-        /// The generation at which this pass began, and whether it has since passed the newest.
+        /// The generations that the pass visits before it ends or, unless the first is 1, wraps around.
         first_generation: u32 = 1,
-        has_wrapped: bool = false,
+        last_generation: u32 = 0,
         part: enum { headers, frames, index } = .headers,
         /// Offset in the file being scrubbed.
         offset: u32 = 0,
@@ -81,17 +82,17 @@ pub fn ScrubType(comptime Store: type) type {
             if (now < scrub.next_ns or !can_read(store, now)) return false;
             if (scrub.generation == 0) {
                 scrub.enter(scrub.first_generation);
+                scrub.last_generation = open_generation(store);
                 scrub.pass_ns = now;
             }
             const target = find(store) orelse {
-                if (scrub.first_generation > 1 and !scrub.has_wrapped) {
-                    scrub.has_wrapped = true;
+                if (scrub.first_generation > 1) {
+                    scrub.last_generation = scrub.first_generation - 1;
+                    scrub.first_generation = 1;
                     scrub.enter(1);
                     return true;
                 }
                 scrub.generation = 0;
-                scrub.first_generation = 1;
-                scrub.has_wrapped = false;
                 scrub.next_ns = @max(now, scrub.pass_ns + store.options.scrub_interval_ns);
                 count(store, "scrub_passes", 1);
                 return true;
@@ -127,9 +128,16 @@ pub fn ScrubType(comptime Store: type) type {
             return false;
         }
 
-        /// Called when a merge replaces the file of this generation.
-        pub fn restart_segment(store: *Store, generation: u32) void {
-            if (store.scrub.generation == generation) store.scrub.enter(generation);
+        /// Called when a merge replaces the file of this generation. The pass does not start over
+        /// with the new file, because erasure can replace that again before it has been read.
+        pub fn skip_segment(store: *Store, generation: u32) void {
+            const scrub = &store.scrub;
+            if (scrub.generation == generation and scrub.part != .headers) scrub.enter(generation + 1);
+        }
+
+        /// Whether other maintenance has delayed the next chunk for as long as foreground I/O may.
+        pub fn is_overdue(store: *Store) bool {
+            return store.io.now_ns() -| store.scrub.next_ns >= limits.scrub_yield_ns_max;
         }
 
         fn enter(scrub: *Scrub, generation: u32) void {
@@ -137,6 +145,13 @@ pub fn ScrubType(comptime Store: type) type {
             scrub.part = .headers;
             scrub.offset = 0;
             scrub.boot_count = null;
+        }
+
+        fn open_generation(store: *Store) u32 {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            return store.segments.segments[store.open_file_id].generation;
         }
 
         fn random_generation(store: *Store) u32 {
@@ -157,7 +172,7 @@ pub fn ScrubType(comptime Store: type) type {
             const from = table.live_from(store.scrub.generation);
             for (table.live[from..table.live_count]) |file_id| {
                 const segment = &table.segments[file_id];
-                if (store.scrub.has_wrapped and segment.generation >= store.scrub.first_generation) break;
+                if (segment.generation > store.scrub.last_generation) break;
                 if (segment.state != .sealed) continue;
                 return .{
                     .file_id = file_id,

@@ -662,6 +662,69 @@ test "merge: the output is scrubbed, and its index is rebuilt when missing or co
     try node.expect_merged();
 }
 
+/// Lets the scrubber, which is otherwise paused, read one chunk.
+fn scrub_once(store: *Store) !void {
+    store.options.scrub_bytes_per_s = 1 << 20;
+    store.scrub.next_ns = 1;
+    try testing.expect(try Store.Scrub.step(store));
+    store.options.scrub_bytes_per_s = 0;
+}
+
+test "merge: the scrubber gets past a segment that erasure keeps rewriting" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    const rounds = 16;
+    for (0..rounds + 1) |_| try testing.expect(try node.append(node.busy, 10));
+    for (0..16) |_| try testing.expect(try node.append(node.slow, 9000));
+    node.enable_merges();
+    model.log().options.erasure_interval_s = 10;
+    for (1..rounds + 1) |round| {
+        try scrub_once(model.log());
+        try model.trim(node.busy, @intCast(round));
+        node.run(25);
+        model.wall.store(model.wall.load(.monotonic) + 10_000, .monotonic);
+        node.run(25);
+    }
+    try testing.expect(node.stats().merges >= rounds);
+    try testing.expect(node.stats().scrub_passes > 0);
+}
+
+test "merge: the scrubber gets a turn although a merge never reaches its rate limit" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const store = node.model.log();
+    try node.interleave(18);
+    try node.model.delete(node.busy);
+    node.run(20);
+    node.enable_merges();
+    while (store.merge.copy == null) try testing.expect(Store.Maintenance.step(store));
+    store.options.scrub_bytes_per_s = 1 << 20;
+    store.scrub.next_ns = node.model.disk.clock_ns - limits.scrub_yield_ns_max;
+    while (store.merge.copy != null) {
+        node.model.disk.clock_ns += 10 * std.time.ns_per_ms;
+        try testing.expect(Store.Maintenance.step(store));
+    }
+    try testing.expect(node.stats().scrubbed_bytes > 0);
+}
+
+test "merge: a scrub pass ends although the log grows faster than it is read" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    try node.interleave(14);
+    for (0..16) |_| {
+        try scrub_once(node.model.log());
+        try node.interleave(6);
+    }
+    try testing.expect(node.stats().scrub_passes > 0);
+}
+
 test "merge: interleaved streams are rewritten once, in order and within the rate limit" {
     var node: Node = undefined;
     try node.init(5, 8 << 20);
