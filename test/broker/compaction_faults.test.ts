@@ -4,9 +4,11 @@ import { describe, expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import type { Slot } from "../../src/base/ids.ts";
 import { run } from "../../src/base/steps.ts";
+import { buildBatch } from "../../src/wire/records.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { fetchPartition } from "./data_requests.ts";
+import { createTopic, fetchPartition, produceBatch } from "./data_requests.ts";
 import { slot, Table, filesOf, mediumValue, steppedTable } from "./compaction_fixture.ts";
 
 describe("compaction: faults", () => {
@@ -70,6 +72,46 @@ describe("compaction: faults", () => {
     table.write("b=1");
     table.wait();
     expect(table.prefix.end).toBe(2);
+  });
+
+  test("a chunk is repaired although another topic keeps the replica busy with new chunks", () => {
+    const table = new Table({}, 3);
+    const { cluster } = table;
+    const configs = {
+      "cleanup.policy": "compact",
+      "segment.ms": "1",
+      "max.compaction.lag.ms": "1",
+    };
+    createTopic(
+      cluster.node(1),
+      "busy",
+      9,
+      Object.entries(configs).map(([name, value]) => ({ name, value })),
+    );
+    table.write("a=1");
+    table.wait();
+    const replica = table.leader;
+    const batch = buildBatch([{ key: Buffer.from("k"), value: null, timestamp: cluster.wall }]);
+    const load = (ticks: number): void => {
+      for (let i = 0; i < ticks; i += 1) {
+        for (const [index, each] of cluster.image.topicByName("busy")?.slots.entries() ?? [])
+          produceBatch(cluster.node(cluster.image.leaderOf(each as Slot)), batch, {
+            name: "busy",
+            index,
+          });
+        // The replica's disk completes one task per tick.
+        const task = replica.heldReads?.shift();
+        if (task !== undefined) replica.step(task());
+        table.wait(100);
+      }
+    };
+    const intact = structuredClone(elementAt(filesOf(replica), 0));
+    replica.machine.drive.chunks.files.clear();
+    replica.heldReads = [];
+    load(8);
+    fetchPartition(replica, 0);
+    load(32);
+    expect(filesOf(replica)).toContainEqual(intact);
   });
 
   test("the scrubber begins with another file after a restart", () => {

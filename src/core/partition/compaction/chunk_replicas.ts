@@ -37,9 +37,12 @@ interface ChunkFile {
   generation: number;
 }
 
-/** Concurrent pulls and deletions. Repair leaves capacity for the chunks that leaders offer. */
-const jobsMax = 8;
-const repairJobsMax = 2;
+/**
+ * Concurrent jobs. Repair has its own, because a client can keep passes running, and with them the pulls
+ * of offered chunks and the deletions of replaced ones.
+ */
+const jobsMax = { pass: 8, repair: 2 } as const;
+type JobKind = keyof typeof jobsMax;
 const partitionsPerTick = 64;
 /** How many partitions a finished repair searches for the next one. */
 const partitionsPerRepair = 8;
@@ -79,7 +82,7 @@ export class ChunkReplicas implements PartitionFeature {
   readonly #ticked = new Signal();
   #isListed = false;
   /** Running pulls and deletions. */
-  #jobCount = 0;
+  readonly #jobCounts: Record<JobKind, number> = { pass: 0, repair: 0 };
   /** Raised by `nextId`, so the chunks of one epoch are numbered in the order of their writing. */
   #sequence = 0;
   /** The last pull that reached this node's disk could not write its file. */
@@ -196,8 +199,8 @@ export class ChunkReplicas implements PartitionFeature {
       if (file.state === "stored")
         this.#peers.send(leader, { kind: "chunk-stored", slot, chunk, incarnation });
     };
-    if (file.state === "missing" && now >= file.retryAt && this.#jobCount < jobsMax)
-      this.#startJob(file, this.#pull(slot, name, bytes, [leader]), acknowledge);
+    if (file.state === "missing" && now >= file.retryAt && this.#canStart("pass"))
+      this.#startJob("pass", file, this.#pull(slot, name, bytes, [leader]), acknowledge);
     else acknowledge();
   }
 
@@ -239,11 +242,11 @@ export class ChunkReplicas implements PartitionFeature {
       this.#visit(slot);
   }
 
-  /** Waiting for the next tick instead would limit repair to `repairJobsMax` small chunks per tick. */
+  /** Waiting for the next tick instead would limit repair to `jobsMax.repair` small chunks per tick. */
   #continueRepair(slot: Slot, file: ChunkFile): void {
     if (file.state !== "stored" || this.#env.image.isLoadingSnapshot) return;
     for (const next of [slot, ...this.#unsettled.values().take(partitionsPerRepair)])
-      if (this.#jobCount < repairJobsMax) this.#visit(next);
+      if (this.#canStart("repair")) this.#visit(next);
   }
 
   #visit(slot: Slot): void {
@@ -267,11 +270,14 @@ export class ChunkReplicas implements PartitionFeature {
       isSettled = false;
       if (chunk !== undefined && state === "missing") this.#leaveIsr(slot);
       if (state === "busy" || this.#env.now < retryAt) continue;
-      if (chunk === undefined && canDelete && this.#jobCount < jobsMax)
-        this.#startJob(file, this.#delete(slot, name));
-      else if (chunk !== undefined && this.#jobCount < repairJobsMax)
-        this.#startJob(file, this.#pull(slot, name, chunk.bytes, this.sourcesOf(slot, chunk)), () =>
-          this.#continueRepair(slot, file),
+      if (chunk === undefined && canDelete && this.#canStart("pass"))
+        this.#startJob("pass", file, this.#delete(slot, name));
+      else if (chunk !== undefined && this.#canStart("repair"))
+        this.#startJob(
+          "repair",
+          file,
+          this.#pull(slot, name, chunk.bytes, this.sourcesOf(slot, chunk)),
+          () => this.#continueRepair(slot, file),
         );
     }
     return isSettled;
@@ -299,14 +305,23 @@ export class ChunkReplicas implements PartitionFeature {
     return compareIds(id, image.prefixOf(slot).version) > 0;
   }
 
-  #startJob(file: ChunkFile, job: Steps<ChunkFile["state"]>, done?: () => void): void {
+  #canStart(kind: JobKind): boolean {
+    return this.#jobCounts[kind] < jobsMax[kind];
+  }
+
+  #startJob(
+    kind: JobKind,
+    file: ChunkFile,
+    job: Steps<ChunkFile["state"]>,
+    done?: () => void,
+  ): void {
     assert(file.state !== "busy", "a chunk file has one job at a time");
-    assert(this.#jobCount < jobsMax, "chunk jobs are bounded");
-    this.#jobCount += 1;
+    assert(this.#canStart(kind), "chunk jobs are bounded");
+    this.#jobCounts[kind] += 1;
     file.state = "busy";
     file.generation += 1;
     run(job, (state) => {
-      this.#jobCount -= 1;
+      this.#jobCounts[kind] -= 1;
       file.state = state;
       if (state !== "stored")
         file.retryAt = this.#env.now + (state === "lost" ? lostRetryMs : retryMs);
