@@ -40,6 +40,7 @@ import {
   planningWorkOf,
   replicationFactorOf,
   requestedPartitions,
+  restartsReassignment,
   splitCommand,
   type Topic,
   validateAddedPartitions,
@@ -577,6 +578,10 @@ export class ClientProposals {
       topic !== undefined &&
       !image.authorizer.isAllowed(call, "Alter", "Cluster", clusterResource)
     ) {
+      if (restartsReassignment(image, topic, change)) {
+        const message = `The copyset strategy of ${name} cannot change, and its write quorum cannot rise, while its replicas are moving; wait for the reassignment, or make the change as a user with Alter on the cluster`;
+        return { code: ErrorCode.POLICY_VIOLATION, message };
+      }
       const sealedCount = topic.slots.reduce(
         (max, each) => Math.max(max, image.sealedEpochCountOf(slotOf(each))),
         0,

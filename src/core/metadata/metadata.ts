@@ -73,7 +73,7 @@ export {
   splitCommand,
   validateResourceSizes,
 } from "./plan/bulk_commands.ts";
-export { configsOf } from "./plan/plan_configs.ts";
+export { configsOf, restartsReassignment } from "./plan/plan_configs.ts";
 export {
   partitionLimitOf,
   replicationFactorOf,

@@ -184,10 +184,11 @@ export function stripesOf(
   return new Stripes(fenceImpaired(nodes), nodesetSize);
 }
 
-/** Converts a manual replica assignment. The first node of each list is the leader. */
+/** Converts a manual replica assignment. By default, the first node of each list is the leader. */
 export function assignManually(
   replicaLists: readonly (readonly number[])[],
   writeQuorum: number,
+  leaderOf = (nodes: readonly NodeId[]): NodeId => elementAt(nodes, 0),
 ): Assignments {
   const list = new PlacementListBuilder();
   const byNodes = new Map<string, Assignments["assignments"][number]>();
@@ -197,7 +198,7 @@ export function assignManually(
     let assignment = byNodes.get(text);
     if (assignment === undefined) {
       assignment = {
-        leader: nodeId(elementAt(nodes, 0)),
+        leader: leaderOf(nodes.map(nodeId)),
         placement: list.add(placementOn(nodes, writeQuorum)),
       };
       byNodes.set(text, assignment);

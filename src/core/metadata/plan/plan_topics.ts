@@ -1,6 +1,7 @@
 // Plans topic creation, deletion and partition increases. The checks run in the order of Kafka
 // 4.4's ReplicationControlManager, so a request with several errors gets the same code as in Kafka.
 
+import { elementAt } from "../../../base/arrays.ts";
 import type {
   Command,
   CreatedTopic,
@@ -9,7 +10,7 @@ import type {
   CommandResult,
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { topicId, type TopicId } from "../../../base/ids.ts";
+import { nodeId, topicId, type TopicId } from "../../../base/ids.ts";
 import { partitionsMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Random } from "../../../base/random.ts";
@@ -19,8 +20,11 @@ import { metadataWeightMaxOf, partitionWeight, textWeightOf } from "../metadata_
 import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
 import { mirrorLevel } from "./plan_features.ts";
+import { leaderCandidates } from "./plan_partitions.ts";
 import { excessCharsOf, internalTopicLayout } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
+import type { Node } from "../image/metadata_view.ts";
+import { storageNodes } from "../placement/node_roles.ts";
 import {
   validateReplicaList,
   invalidAssignment,
@@ -255,7 +259,7 @@ function validateAssignments(image: ClusterImage, topic: TopicToCreate): Command
   for (const { partition, nodes } of topic.assignments) {
     if (seen.has(partition)) return invalidAssignment(`partition ${partition} is assigned twice`);
     seen.add(partition);
-    const error = validateReplicaList(image, nodes, seen.size === 1 ? -1 : expected);
+    const error = validateNewReplicas(image, nodes, seen.size === 1 ? -1 : expected);
     if (error !== null) return error;
   }
   for (let i = 0; i < topic.assignments.length; i += 1) {
@@ -263,6 +267,43 @@ function validateAssignments(image: ClusterImage, topic: TopicToCreate): Command
       return invalidAssignment("Assigned partitions must be numbered consecutively from 0");
   }
   return null;
+}
+
+function isDrained({ state }: Pick<Node, "state">): boolean {
+  return state === "draining" || state === "retired";
+}
+
+/** As in Kafka, the list may have fenced nodes, but not only those, and no cordoned one (KIP-1066). */
+function validateNewReplicas(
+  image: ClusterImage,
+  ids: readonly number[],
+  expected: number,
+): CommandResult | null {
+  const error = validateReplicaList(image, ids, expected);
+  if (error !== null) return error;
+  const nodes = ids.flatMap((id) => image.nodeOf(nodeId(id)) ?? []);
+  const drained = nodes.find(isDrained);
+  if (drained !== undefined)
+    return invalidAssignment(`The assignment lists node ${drained.node}, which is being drained`);
+  if (nodes.some(({ state }) => state === "active")) return null;
+  return invalidAssignment("The assignment lists only nodes that are offline");
+}
+
+/**
+ * A topic that needs a drained node keeps that drain from finishing. The cluster's own replication
+ * factors stay allowed, so that applications can create topics while a node is being replaced.
+ */
+function validateRemainingNodes(image: ClusterImage, factor: number): CommandResult | null {
+  const { configs } = image;
+  const { length } = storageNodes(image.nodes()).filter((node) => !isDrained(node));
+  const factorMax = Math.max(
+    length,
+    configs.brokerNumber("default.replication.factor"),
+    configs.brokerNumber("offsets.topic.replication.factor"),
+  );
+  if (factor <= factorMax) return null;
+  const message = `Replication factor ${factor} is larger than the number of nodes that are not being drained (${length})`;
+  return { code: ErrorCode.INVALID_REPLICATION_FACTOR, message };
 }
 
 function validateCounts(image: ClusterImage, topic: TopicToCreate): CommandResult | null {
@@ -274,7 +315,11 @@ function validateCounts(image: ClusterImage, topic: TopicToCreate): CommandResul
     const message = "The number of partitions must be positive, or -1 for the default";
     return { code: ErrorCode.INVALID_PARTITIONS, message };
   }
-  return validateReplicationFactor(image, replicationFactorOf(image, topic));
+  const factor = replicationFactorOf(image, topic);
+  return (
+    validateReplicationFactor(image, factor) ??
+    (topic.internal ? null : validateRemainingNodes(image, factor))
+  );
 }
 
 function valuesOf({ configs }: TopicToCreate): Map<string, string> {
@@ -314,7 +359,9 @@ function assignPartitions(
 ): Assignments {
   return assignments === null
     ? assignRoundRobin(image, rules, count, random)
-    : assignManually(assignments, rules.writeQuorum);
+    : assignManually(assignments, rules.writeQuorum, (nodes) =>
+        elementAt(leaderCandidates(image, nodes), 0),
+      );
 }
 
 /** Returns a random, unused ID, avoiding those that Kafka reserves (0 and 1). */
@@ -417,7 +464,7 @@ function validateIncrease(image: ClusterImage, increase: PartitionIncrease): Com
     );
   }
   for (const nodes of increase.assignments) {
-    const error = validateReplicaList(image, nodes, topic.replicationFactor);
+    const error = validateNewReplicas(image, nodes, topic.replicationFactor);
     if (error !== null) return error;
   }
   return null;
