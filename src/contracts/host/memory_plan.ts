@@ -124,12 +124,21 @@ export function storedRecordsBytesMaxOf(memory: MemoryPlan | undefined): number 
   return Math.min(decompressedBatchBytesMax, acceptedBytesMax);
 }
 
+/** From this limit on, the buffers and tables outside the pools have their full size. */
+const fullSizeLimitMin = 2e9;
+
+/** The size of such a buffer or table, in any unit. It is about a quarter at the lowest limit. */
+export function scaleToLimit(fullSize: number, memory: MemoryPlan | undefined): number {
+  const limit = Math.min(fullSizeLimitMin, memory?.limit ?? Infinity);
+  return Math.floor((fullSize * limit) / fullSizeLimitMin);
+}
+
 /**
  * The entries of a table outside the pools that has a number for each key, at about 70 bytes each. A
  * table of objects gets a tenth as many.
  */
 export function trackedKeysMaxOf(memory: MemoryPlan | undefined): number {
-  return Math.min(trackedKeysMax, Math.floor((memory?.limit ?? Infinity) / 20_000));
+  return scaleToLimit(trackedKeysMax, memory);
 }
 
 /** Entries that a handler may build for a response that is not bounded by its request. */

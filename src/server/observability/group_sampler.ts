@@ -11,6 +11,7 @@ import type {
 import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, none, type PartitionIndex, type Slot } from "../../base/ids.ts";
 import { NameMap } from "../../base/name_map.ts";
+import { type MemoryPlan, scaleToLimit } from "../../contracts/host/memory_plan.ts";
 import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import { IsolationLevel } from "../../wire/markers.ts";
@@ -30,13 +31,13 @@ const latestTimestamp = -1;
 type Shard = Broker["groups"]["loadedShards"][number];
 export type SampledGroup = NonNullable<ReturnType<Shard["byId"]["get"]>>;
 
-/** Returns the groups that have committed offsets. `fraction` lowers the limits of the sample. */
+/** Returns the groups that have committed offsets. A small `memory` lowers the limits of the sample. */
 export async function sampleGroups(
   broker: Broker,
   request: ListOffsetsAt,
-  fraction = 1,
+  memory?: MemoryPlan,
 ): Promise<readonly (readonly [SampledGroup, GroupSample])[]> {
-  const groups = committedOffsets(broker, fraction);
+  const groups = committedOffsets(broker, memory);
   const slots = groups.flatMap(({ offsets }) => offsets.map(({ slot }) => slot));
   const ends = await endOffsets(broker, slots, request);
   for (const { offsets } of groups) for (const each of offsets) each.end = ends.get(each.slot);
@@ -54,9 +55,10 @@ function selectSeries<Group extends { readonly writer: string | null }, Topic, S
   { groups }: Broker,
   groupsOf: (shard: Shard) => Iterable<Group>,
   topicsOf: (group: Group) => ReadonlyMap<Topic, ReadonlyMap<PartitionIndex, State>>,
-  fraction = 1,
+  memory?: MemoryPlan,
 ): Series<Group, Topic, State>[] {
-  const [seriesMax, offsetsMax] = [fraction * limits.seriesMax, fraction * limits.offsetsMax];
+  const seriesMax = scaleToLimit(limits.seriesMax, memory);
+  const offsetsMax = scaleToLimit(limits.offsetsMax, memory);
   type Demand = { series: Series<Group, Topic, State>[]; offsetCount: number };
   const owners = new NameMap<string | null, Demand>();
   for (const shard of groups.loadedShards)
@@ -92,14 +94,14 @@ function selectSeries<Group extends { readonly writer: string | null }, Topic, S
   return selected;
 }
 
-function committedOffsets(broker: Broker, fraction: number) {
+function committedOffsets(broker: Broker, memory: MemoryPlan | undefined) {
   type Offset = Omit<OffsetSample, "end"> & { readonly slot: Slot; end: number | undefined };
   const { image } = broker;
   const selected = selectSeries(
     broker,
     (shard) => shard.byId.values(),
     ({ offsets }) => offsets,
-    fraction,
+    memory,
   );
   return [...NameMap.groupBy(selected, ({ group }) => group)].flatMap(([group, series]) => {
     const offsets: Offset[] = [];

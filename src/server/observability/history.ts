@@ -13,9 +13,6 @@ import type { Broker } from "../../core/broker/broker.ts";
 import { type ListOffsetsAt, type SampledGroup, sampleGroups } from "./group_sampler.ts";
 import { GroupTracker } from "./group_tracker.ts";
 
-/** The history of a full sample takes up to 18 MB outside the pools, so a smaller node keeps less. */
-const fullHistoryLimitMin = 2e9;
-
 export class History implements RecentActivity {
   readonly traffic: TrafficSample[] = [];
   readonly throttleOf: RecentActivity["throttleOf"];
@@ -46,9 +43,9 @@ export class History implements RecentActivity {
 
     // The tick that called this may be running at the start of another request.
     await Promise.resolve();
-    const memoryLimit = this.#broker.image.settings.memory?.limit ?? Infinity;
-    const fraction = Math.min(1, memoryLimit / fullHistoryLimitMin);
-    const samples = await sampleGroups(this.#broker, request, fraction);
+    // The history of a full sample takes up to 18 MB outside the pools.
+    const { memory } = this.#broker.image.settings;
+    const samples = await sampleGroups(this.#broker, request, memory);
     const previous = this.#groups;
     this.#groups = new WeakMap();
     for (const [group, sample] of samples) {
