@@ -36,7 +36,13 @@ import { PeriodicGc } from "./process/periodic_gc.ts";
 import { Dispatcher } from "./requests/dispatcher.ts";
 import type { PeerRequests } from "./requests/peer_requests.ts";
 import { Host } from "./host/host.ts";
-import { createLog, createSharedLog, type NodeLog, type Log } from "./observability/log.ts";
+import {
+  createLog,
+  createSharedLog,
+  type NodeLog,
+  type Log,
+  standardError,
+} from "./observability/log.ts";
 import type { Monitoring } from "./listeners/http/routes/monitoring.ts";
 import type { Registry } from "prom-client";
 import type { Startup } from "./startup.ts";
@@ -132,7 +138,9 @@ class Node {
   ): Promise<Node> {
     const { config, directory, settings, control } = startup;
     const level = config.observability.log_level;
-    const log = machine === null ? createLog(level) : createSharedLog(level, settings.nodeId);
+    const sink = standardError(machine !== null, config.memory);
+    const log =
+      machine === null ? createLog(level, sink) : createSharedLog(level, settings.nodeId, sink);
     const { opened } = directory;
     const { bootstrapPassword: password, security } = config;
     const bootstrapUsers =

@@ -1,11 +1,12 @@
 import { expect, test } from "bun:test";
 import { auditBacklogBytesMax } from "../../base/limits.ts";
+import { planMemory } from "../../contracts/host/memory_plan.ts";
 import { isWrite } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
 import { hasSplitter } from "./audit_changes.ts";
 import { createSharedLog } from "../observability/log.ts";
 import { AuditLog } from "./audit_log.ts";
-import { createLog, unwrittenChangeBytesMax } from "../observability/log.ts";
+import { createLog } from "../observability/log.ts";
 
 const alice = { principal: "User:alice", clientAddress: "10.0.0.1" };
 
@@ -137,7 +138,12 @@ function resetOffsets(audit: AuditLog, principal: string, connection: number, gr
 }
 
 test("audit: the series of commits are bounded, and a forgotten one is recorded again", () => {
-  const audit = new AuditLog(createLog("error", { write() {} }), () => 0, undefined, 100);
+  const audit = new AuditLog(
+    createLog("error", { write() {} }),
+    () => 0,
+    undefined,
+    planMemory(2e6),
+  );
   for (let i = 0; i <= 60; i += 1) resetOffsets(audit, alice.principal, 1, `${i % 60}`);
   expect(audit.counts.get("offsets-reset")).toBe(61);
 });
@@ -268,9 +274,15 @@ test.each(["a", '"', "\u0001", "\u3000", "\u{1f600}"])(
   },
 );
 
-test.each([0, 48])(
-  "audit: users share what %d MiB of other lines leave of a stalled log",
-  (mebibytes) => {
+test.each([
+  [0, 2e9, 64],
+  [48, 2e9, 64],
+  [0, 512e6, 16.4],
+  [12, 512e6, 16.4],
+])(
+  "audit: users share what %d MiB of other lines leave of a stalled log (limit %d)",
+  (mebibytes, limit, mebibytesMax) => {
+    const bytesMax = mebibytesMax * 2 ** 20;
     const progress = { queuedBytes: mebibytes * 2 ** 20, writtenBytes: 0 };
     const write = () => void (progress.queuedBytes += 2 ** 16);
     const log = createLog("info", { write, progress, once() {} });
@@ -278,15 +290,16 @@ test.each([0, 48])(
       log,
       () => 0,
       (owner) => owner === "User:admin",
+      planMemory(limit),
     );
     const callerOf = (name: string) => ({ ...alice, principal: `User:${name}` });
     const isAdmitted = (name: string) => audit.backlogOf(callerOf(name)) <= auditBacklogBytesMax;
     const change = (name: string) => audit.record("admin-change", callerOf(name), {});
     for (let i = 0; i < 2000; i += 1) if (isAdmitted(`${i % 12}`)) change(`${i % 12}`);
-    expect(progress.queuedBytes).toBeLessThan(unwrittenChangeBytesMax);
+    expect(progress.queuedBytes).toBeLessThan(bytesMax);
     expect(["0", "other"].map(isAdmitted)).toEqual([false, true]);
     // A large request that was admitted earlier takes the rest.
-    while (progress.queuedBytes < unwrittenChangeBytesMax) change("large");
+    while (progress.queuedBytes < bytesMax) change("large");
     expect(["other", "admin"].map(isAdmitted)).toEqual([false, true]);
     progress.writtenBytes = progress.queuedBytes;
     expect(isAdmitted("0")).toBe(true);

@@ -10,9 +10,14 @@ import { denialCodes } from "../../contracts/access/acls.ts";
 import { countLeading, elementAt } from "../../base/arrays.ts";
 import { Budget } from "../../base/budget.ts";
 import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
-import { aclNameCharsMax, trackedKeysMax } from "../../base/limits.ts";
+import { aclNameCharsMax } from "../../base/limits.ts";
 import { NameSet } from "../../base/name_map.ts";
-import { ownerOf } from "../../contracts/host/memory_plan.ts";
+import {
+  type MemoryPlan,
+  ownerOf,
+  scaleToLimit,
+  trackedKeysMaxOf,
+} from "../../contracts/host/memory_plan.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
@@ -61,15 +66,18 @@ export class AuditLog {
   readonly #unwritten: { readonly owner: string; readonly bytes: number; readonly end: number }[] =
     [];
   readonly #backlog: Budget;
+  readonly #unwrittenBytesMax: number;
 
   constructor(
     log: Log,
     now = () => performance.now(),
     isPrivileged?: (owner: string) => boolean,
-    keysMax = trackedKeysMax,
+    memory?: MemoryPlan,
   ) {
+    const keysMax = trackedKeysMaxOf(memory);
     this.#log = log;
-    this.#backlog = new Budget(unwrittenChangeBytesMax, isPrivileged);
+    this.#unwrittenBytesMax = scaleToLimit(unwrittenChangeBytesMax, memory);
+    this.#backlog = new Budget(this.#unwrittenBytesMax, isPrivileged);
     this.#now = now;
     this.#limiter = new RateLimiter(burstMs, now, keysMax);
     this.#committersMax = keysMax;
@@ -89,7 +97,7 @@ export class AuditLog {
     const [backlog, owner] = [this.#backlog, ownerOf(caller)];
     const { queuedBytes = 0, writtenBytes = 0 } = this.#log.progress ?? {};
     const otherBytes = Math.max(0, queuedBytes - writtenBytes - backlog.used);
-    backlog.capacity = unwrittenChangeBytesMax - otherBytes;
+    backlog.capacity = this.#unwrittenBytesMax - otherBytes;
     const hasRoom = backlog.isPrivileged(owner) || backlog.roomFor(owner) > 0;
     return hasRoom ? backlog.heldBy(owner) : Infinity;
   }

@@ -41,7 +41,7 @@ import type {
 import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
-import { type Budgets, nodeOwner, trackedKeysMaxOf } from "../../contracts/host/memory_plan.ts";
+import { type Budgets, nodeOwner } from "../../contracts/host/memory_plan.ts";
 import { AbandonedRequests } from "../access/abandoned_requests.ts";
 import { ConnectionSlots } from "../access/connection_slots.ts";
 import { SocketTable } from "../access/socket_table.ts";
@@ -210,8 +210,8 @@ export class Host implements Effects {
       whenWritable: (owner, bytes, submit) => this.#whenWritable(owner, bytes, submit),
       measure: (owner, run) => this.slices.measure(owner, run),
     });
-    const keysMax = trackedKeysMaxOf(this.node.broker.image.settings.memory);
-    this.audit = new AuditLog(log, undefined, this.budgets.requests.isPrivileged, keysMax);
+    const { memory } = this.node.broker.image.settings;
+    this.audit = new AuditLog(log, undefined, this.budgets.requests.isPrivileged, memory);
     this.quotas = new ClientQuotas(this.node.broker.image);
     this.disk = disk;
     this.history = new History(this.node.broker, (...client) =>

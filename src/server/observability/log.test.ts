@@ -148,3 +148,23 @@ test("server: an immediate exit writes the queued lines, or gives up if it canno
   closeSync(stderr);
   expect(exitCode).toBe(7);
 }, 90_000);
+
+test("server: a small node buffers fewer lines, and the largest change displaces none", () => {
+  const script = `
+    import { planMemory } from "../../contracts/host/memory_plan.ts";
+    import { createLog, standardError } from "./log.ts";
+    const request = "x".repeat(2 ** 16);
+    // No write completes in this turn.
+    for (const changeCount of [0, 128]) {
+      const log = createLog("info", standardError(false, planMemory(512e6)));
+      for (let i = 0; i < changeCount; i += 1) log.info("admin-change", { logger: "audit", request });
+      for (const logger of ["root", "audit"]) {
+        for (let i = 0; i < 256; i += 1) log.info("other", { logger, request });
+        console.log(Math.round(log.progress.queuedBytes / 2 ** 20));
+      }
+    }
+    process.kill(process.pid, "SIGKILL");`;
+  const command = [process.execPath, "-e", script];
+  const { stdout } = Bun.spawnSync(command, { cwd: import.meta.dir, stderr: "ignore" });
+  expect(stdout.toString()).toBe("4\n12\n9\n12\n");
+});

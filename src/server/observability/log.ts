@@ -6,6 +6,7 @@
 
 import { writeSync } from "node:fs";
 import pino from "pino";
+import { type MemoryPlan, scaleToLimit } from "../../contracts/host/memory_plan.ts";
 import { Loggers } from "../../contracts/operations/loggers.ts";
 import { atomicWriteBytes, fitLine } from "./log_size.ts";
 
@@ -40,17 +41,25 @@ export interface NodeLog extends Log {
 const flushTimeoutMs = 1000;
 const flushPollMs = 10;
 const writeRetryMs = 1000;
-/** While the destination is stalled, lines beyond this are dropped. */
+/** While the destination is stalled, lines beyond this are dropped. A small node scales all three. */
 const unwrittenBytesMax = 16 * 1024 * 1024;
 /** Audit lines may use more, so that other lines cannot crowd them out. */
 const unwrittenAuditBytesMax = 3 * unwrittenBytesMax;
 /** A committed change is never dropped. `AuditLog.backlogOf` stops new ones before this size. */
 export const unwrittenChangeBytesMax = 4 * unwrittenBytesMax;
 
-function unwrittenBytesMaxOf(line: string): number {
+function isChange(line: string): boolean {
   const isEvent = (event: string): boolean => line.endsWith(`"event":"${event}"}\n`);
-  if (isEvent("admin-change") || isEvent("offsets-reset")) return Infinity;
-  return line.includes('"logger":"audit"') ? unwrittenAuditBytesMax : unwrittenBytesMax;
+  return isEvent("admin-change") || isEvent("offsets-reset");
+}
+
+/**
+ * One change can exceed the limits of a small node, however fast the log is read. Other lines then
+ * still have some room beyond the `changeBytes` that are unwritten.
+ */
+function unwrittenBytesMaxOf(line: string, changeBytes: number, memory?: MemoryPlan): number {
+  const fullSize = line.includes('"logger":"audit"') ? unwrittenAuditBytesMax : unwrittenBytesMax;
+  return Math.min(fullSize, Math.max(scaleToLimit(fullSize, memory), changeBytes + fullSize / 16));
 }
 
 /** The destination of log lines. */
@@ -100,7 +109,7 @@ function writeAtExit(texts: readonly string[]): void {
   }
 }
 
-function standardError(isShared: boolean): Sink {
+export function standardError(isShared: boolean, memory?: MemoryPlan): Sink {
   // The banner and warnings bypass the log. Losing them must not end the node.
   process.stderr.on("error", () => {});
   if (!process.stderr.isTTY) {
@@ -112,9 +121,12 @@ function standardError(isShared: boolean): Sink {
     const progress = { queuedBytes: 0, writtenBytes: 0, isFailing: false };
     const events: NodeJS.EventEmitter = stream;
     let retry: Timer | null = null;
+    /** An upper bound for the unwritten lines of changes. */
+    let changeBytes = 0;
     events.on("write", (bytes: number) => {
       progress.writtenBytes += bytes;
       progress.isFailing = false;
+      changeBytes = Math.min(changeBytes, progress.queuedBytes - progress.writtenBytes);
     });
     events.on("drop", (line: string) => (progress.queuedBytes -= Buffer.byteLength(line)));
     events.on("error", ({ code }: NodeJS.ErrnoException) => {
@@ -135,8 +147,12 @@ function standardError(isShared: boolean): Sink {
     return {
       progress,
       write(line) {
-        progress.queuedBytes += Buffer.byteLength(line);
-        Object.assign(stream, { maxLength: unwrittenBytesMaxOf(line) });
+        const bytes = Buffer.byteLength(line);
+        progress.queuedBytes += bytes;
+        let maxLength = Infinity;
+        if (isChange(line)) changeBytes += bytes;
+        else maxLength = unwrittenBytesMaxOf(line, changeBytes, memory);
+        Object.assign(stream, { maxLength });
         stream.write(line);
       },
       once: (event, drained) => stream.once(event, drained),
@@ -147,11 +163,7 @@ function standardError(isShared: boolean): Sink {
 }
 
 /** For one of the nodes that share a machine's standard error. Every line has its `nodeId`. */
-export function createSharedLog(
-  level: LogLevel,
-  nodeId: number,
-  sink = standardError(true),
-): NodeLog {
+export function createSharedLog(level: LogLevel, nodeId: number, sink: Sink): NodeLog {
   return createLog(level, sink, { nodeId }, fitLine);
 }
 
