@@ -47,7 +47,7 @@ import {
   type Leader,
   type AppendWaiter,
   type Proposal,
-  replicationLimits,
+  replicationLimitsOf,
   Replicator,
 } from "../replication/replication.ts";
 import { BatchBuffers } from "./batch_buffers.ts";
@@ -700,7 +700,7 @@ export class Partitions {
     if (node !== settings.nodeId || record.bootId !== settings.bootId) return;
     // A snapshot lists the nodes before the partitions, which must all be known to enter limbo.
     if (image.isLoadingSnapshot) return;
-    const replicator = new Replicator(record, replicationLimits, []);
+    const replicator = new Replicator(record, replicationLimitsOf(settings.memory), []);
     this.#replicator = replicator;
     this.hasServed = true;
     replicator.onDiskProgress(this.#progress.written, this.#progress.durable, this.#host);

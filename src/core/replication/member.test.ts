@@ -3,7 +3,9 @@
 import { expect, test } from "bun:test";
 import { offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import { peerRequestMsMax, transferBytesPerMs } from "../../base/limits.ts";
+import { largestBatchOf, planMemory } from "../../contracts/host/memory_plan.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
+import { replicationLimitsOf } from "./settings.ts";
 
 const store = { kind: "store", slot, epoch: e1, highWatermark: offset(0), ...batchAt(0) } as const;
 const seal = { kind: "seal", slot, by: e2, target: e1 } as const;
@@ -46,6 +48,18 @@ test("replication: early messages are buffered per partition, up to a count and 
   node.apply(epochsOf(), three);
   expect(node.appended).toHaveLength(4);
 });
+
+test.each([512e6, 2 ** 30])(
+  "replication: a small node buffers one largest early batch (limit %d)",
+  (limit) => {
+    const memory = planMemory(limit);
+    const node = new Fixture(null, replicationLimitsOf(memory));
+    for (const base of [10, 11])
+      node.receive(1, { ...store, ...batchAt(base, largestBatchOf(memory)) });
+    node.apply(epochsOf());
+    expect(node.appended).toEqual([10]);
+  },
+);
 
 test("replication: removing a partition cancels its pending seal", () => {
   const node = new Fixture(null);

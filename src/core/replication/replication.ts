@@ -15,5 +15,5 @@ export type { AppendWaiter, Proposal, ReplicationEffects } from "./effects.ts";
 export type { Leader } from "./leader.ts";
 export { type PeerMessage, replicationTables } from "./messages.ts";
 export { Replicator } from "./replicator.ts";
-export { replicationLimits } from "./settings.ts";
+export { replicationLimits, replicationLimitsOf } from "./settings.ts";
 export { Throttle } from "./throttle.ts";

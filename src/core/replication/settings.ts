@@ -2,6 +2,7 @@
 // ones.
 
 import * as limits from "../../base/limits.ts";
+import { largestBatchOf, type MemoryPlan, scaleToLimit } from "../../contracts/host/memory_plan.ts";
 
 export interface ReplicationLimits {
   readonly blocksInFlightMax: number;
@@ -67,3 +68,17 @@ export const replicationLimits: ReplicationLimits = {
   repairTailOffsets: limits.repairTailOffsets,
   repairTurnMs: limits.repairTurnMs,
 };
+
+/** The limits of a node with this memory. Recovery and repair progress with buffers of any size. */
+export function replicationLimitsOf(memory: MemoryPlan | undefined): ReplicationLimits {
+  if (memory === undefined) return replicationLimits;
+  // An early batch that does not fit has to wait for the leader's resend timeout.
+  const earlyBytesMin = Math.min(limits.earlyBytesMax, largestBatchOf(memory));
+  return {
+    ...replicationLimits,
+    earlyBytesMax: Math.max(earlyBytesMin, scaleToLimit(limits.earlyBytesMax, memory)),
+    recoveryBytesMax: scaleToLimit(limits.recoveryBytesMax, memory),
+    recoveryOffsetBytesMax: scaleToLimit(limits.recoveryOffsetBytesMax, memory),
+    repairWaitingBytesMax: scaleToLimit(limits.repairWaitingBytesMax, memory),
+  };
+}
