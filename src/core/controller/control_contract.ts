@@ -3,6 +3,7 @@
 import type { Command, Outcome } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId, LogPosition } from "../../base/ids.ts";
 import { metadataSliceBytes, snapshotAfterBytes, snapshotAfterEntries } from "../../base/limits.ts";
+import { type MemoryPlan, scaleToLimit } from "../../contracts/host/memory_plan.ts";
 import { type Index, type RaftLimits, raftLimits } from "../raft/raft.ts";
 
 export interface ControlLimits {
@@ -24,6 +25,12 @@ export const controlLimits: ControlLimits = {
   journalChunkBytes: 256 * 1024,
   raft: raftLimits,
 };
+
+/** The entries in flight are in the leader's send buffers, or wait for a member's journal. */
+export function controlLimitsOf(memory: MemoryPlan | undefined): ControlLimits {
+  const inflightBytesMax = scaleToLimit(raftLimits.inflightBytesMax, memory);
+  return { ...controlLimits, raft: { ...raftLimits, inflightBytesMax } };
+}
 
 export interface ControlOptions {
   /** The ID of the data directory, which is the node's identity in Raft. */

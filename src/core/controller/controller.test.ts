@@ -22,6 +22,7 @@ import {
   partitionWeight,
   planningWorkPerTick,
 } from "../../base/limits.ts";
+import { planMemory } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { ClusterImage, ConfigResource, outdated, splitCommandLevel } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
@@ -31,6 +32,7 @@ import {
   type ControlEffects,
   type ControlInput,
   controlLimits,
+  controlLimitsOf,
   ControlNode,
   type PeerEndpoint,
   type ControlOptions,
@@ -724,4 +726,10 @@ describe("controller", () => {
       }),
     );
   });
+});
+
+test("controller: a small node has fewer entries in flight to a member", () => {
+  const { raft } = controlLimitsOf(planMemory(512e6));
+  expect(raft.inflightBytesMax).toBeWithin(raft.appendBytes, 5e6);
+  expect(controlLimitsOf(planMemory(2e9))).toEqual(controlLimits);
 });

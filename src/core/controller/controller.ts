@@ -83,7 +83,7 @@ import { Snapshots } from "./snapshots.ts";
 export { encodeImage } from "./image_codec.ts";
 
 export type * from "./control_contract.ts";
-export { controlLimits } from "./control_contract.ts";
+export { controlLimits, controlLimitsOf } from "./control_contract.ts";
 
 /** Keeps the control thread's random streams separate from the data thread's. */
 const randomStream = 0x10000;

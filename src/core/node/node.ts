@@ -9,6 +9,7 @@ export {
   type ControlEffects,
   type ControlInput,
   controlLimits,
+  controlLimitsOf,
   ControlNode,
   type PeerEndpoint,
   encodeImage,

@@ -22,7 +22,7 @@ import { featureLevelMax, machineLevel, stripingLevel } from "../../core/metadat
 import {
   type ControlEffects,
   type ControlInput,
-  controlLimits,
+  controlLimitsOf,
   ControlNode,
 } from "../../core/node/node.ts";
 import {
@@ -139,7 +139,7 @@ class ControlServer implements ControlEffects, PeerSink {
       electionTimeoutMs,
       heartbeatMs,
       rebuildDelayMs,
-      limits: controlLimits,
+      limits: controlLimitsOf(settings.memory),
     });
     this.#loopMonitor = new EventLoopMonitor(start.loopStats);
     const watchdog = new AcceptWatchdog(start.dataListeners);

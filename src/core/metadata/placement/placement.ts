@@ -9,6 +9,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId } from "../../../base/ids.ts";
 import { blockShift, replicationFactorMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
+import { scaleToLimit } from "../../../contracts/host/memory_plan.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { type Candidate, generateTable } from "./copyset_tables.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -158,7 +159,7 @@ function cacheOf(
   const known = caches.get(image);
   if (
     known?.nodesetSize === nodesetSize &&
-    known.bytes <= cacheBytesMax &&
+    known.bytes <= scaleToLimit(cacheBytesMax, image.settings.memory) &&
     known.nodes.length === nodes.length &&
     known.nodes.every((node, i) => node === nodes[i])
   )

@@ -1,9 +1,11 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { nodeId } from "../../../base/ids.ts";
+import { planMemory } from "../../../contracts/host/memory_plan.ts";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { MetadataFixture } from "../fixture.ts";
 import { isSpread, locationLookup } from "./failure_domains.ts";
+import { Placer } from "./placement.ts";
 
 const partitions = 500;
 
@@ -97,4 +99,18 @@ test("stripes: a node with replicas cannot become a dedicated coordinator", () =
   ).toMatchObject({
     topics: [{ code: ErrorCode.INVALID_REPLICATION_FACTOR }],
   });
+});
+
+test.each([
+  [512e6, false],
+  [2e9, true],
+])("stripes: the cache of placements follows the memory limit (%d)", (limit, isKept) => {
+  const { image, settings } = new MetadataFixture({}, 9);
+  Object.assign(settings, { memory: planMemory(limit) });
+  const placerOf = (width: number) =>
+    new Placer(image, { strategy: "per_record_hybrid", width, writeQuorum: 1 });
+  const first = placerOf(1).at(nodeId(1), 0);
+  for (const placer of [1, 2, 3, 4, 5, 6, 7].map(placerOf))
+    for (let i = 0; i < 9 * 128; i += 1) placer.at(nodeId(1 + (i % 9)), i);
+  expect(placerOf(1).at(nodeId(1), 0) === first).toBe(isKept);
 });
