@@ -36,3 +36,19 @@ test("peers: small frames have a bounded reserve in a full send buffer", () => {
   while (put(100));
   expect(Math.round((outbox.pending - full) / kibibyte)).toBe(256);
 });
+
+test("peers: an empty send buffer that is large for its budget can be collected", async () => {
+  const { outbox, put } = setUp();
+  const buffers: WeakRef<Uint8Array>[] = [];
+  const write = (bytes: Uint8Array): number => {
+    buffers.push(new WeakRef(bytes));
+    return outbox.pending;
+  };
+  put(mebibyte);
+  outbox.flush({ write } as unknown as Socket<unknown>);
+  for (let i = 0; i < 10 && buffers[0]?.deref() !== undefined; i += 1) {
+    await Bun.sleep(0);
+    Bun.gc(true);
+  }
+  expect([buffers[0]?.deref()?.length, outbox.pending]).toEqual([undefined, 0]);
+});

@@ -17,8 +17,8 @@ import type { TransportShared } from "./contract.ts";
 import { descriptorOf } from "../sockets/descriptor.ts";
 
 const bytesMin = 16 * 1024;
-/** A larger buffer is released once it is empty. */
-const retainedBytesMax = 4 * 1024 * 1024;
+/** An empty buffer is not charged. It is kept up to 1/16 of the budget, within this range. */
+const retainedBytes = { min: 256 * 1024, max: 4 * 1024 * 1024 };
 /** Parts of at least this size are written without waiting for the flush. */
 const directWriteBytesMin = 64 * 1024;
 /** A connection may always queue this much. */
@@ -37,6 +37,7 @@ export class Outbox {
   readonly #isPlaintext: boolean;
   readonly #budget: Budget | undefined;
   readonly #owner: string;
+  readonly #retainedBytesMax: number;
   #chargedBytes = 0;
   /** The size of the last overdraft, what was queued after it, and how much of that used the reserve. */
   #overdraft = { bytes: 0, laterBytes: 0, reserveUsedBytes: 0 };
@@ -47,6 +48,8 @@ export class Outbox {
     this.#isPlaintext = self.tls === null;
     this.#budget = budget;
     this.#owner = owner;
+    const { min, max } = retainedBytes;
+    this.#retainedBytesMax = Math.min(max, Math.max(min, (budget?.capacity ?? 0) / 16));
   }
 
   get pending(): number {
@@ -152,7 +155,7 @@ export class Outbox {
     if (this.#start < this.#end) return;
     this.#start = 0;
     this.#end = 0;
-    if (this.#bytes.byteLength <= retainedBytesMax) return;
+    if (this.#bytes.byteLength <= this.#retainedBytesMax) return;
     this.#spare = new WeakRef(this.#bytes);
     this.#bytes = new Uint8Array(bytesMin);
   }
