@@ -26,7 +26,7 @@ const formats: Readonly<Record<Source["schemaType"], Format<unknown>>> = {
 
 /** A parsed schema can be thousands of times as large as its text, so the heap also limits the cache. */
 const cachedCharsMax = 1_000_000;
-const heapBytesMax = heapSize() + 32 * 1024 * 1024;
+const initialHeapBytes = heapSize();
 const incompatibilitiesMax = 100;
 const cache = new NameMap<string, unknown>();
 let cachedChars = 0;
@@ -34,6 +34,7 @@ let cachedChars = 0;
 function parse(source: Source): unknown {
   const key = JSON.stringify(source);
   let parsed = cache.get(key);
+  const heapBytesMax = initialHeapBytes + threadLimits.cacheBytesMax;
   if ((parsed === undefined && cachedChars > cachedCharsMax) || heapSize() > heapBytesMax) {
     cache.clear();
     cachedChars = 0;

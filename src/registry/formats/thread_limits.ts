@@ -15,6 +15,8 @@ function limitsAt(scale: number) {
     jsonValuesMax: Math.floor(scale * registryLimits.valuesMax),
     /** Compiling a validator takes up to 25 bytes for each. */
     codeCharsMax: Math.floor((scale * registryLimits.repeatedCharsMax) / 2),
+    /** The growth of the heap at which the cache of parsed schemas is cleared. */
+    cacheBytesMax: scale * 32 * 1024 * 1024,
   };
 }
 
