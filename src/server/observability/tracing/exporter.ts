@@ -10,12 +10,14 @@ import {
   type SpanExporter,
   TracerProvider,
 } from "@opentelemetry/sdk-trace";
+import { scaleToLimit } from "../../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import type { Log } from "../log.ts";
 
 const grpcPort = "4317";
 /** An export is serialized on the data thread, so it is kept small. */
 const spansPerExportMax = 128;
+/** Each takes up to 1.7 KB outside the pools. */
 const spansQueuedMax = 4096;
 const exportIntervalMs = 5000;
 
@@ -28,7 +30,7 @@ export interface ExportOptions {
 
 export async function createProvider(
   options: ExportOptions,
-  { nodeId, version }: Settings,
+  { nodeId, version, memory }: Settings,
   log: Log,
 ): Promise<TracerProvider> {
   const exporter = withReporting(await createExporter(options), options, log);
@@ -48,7 +50,7 @@ export async function createProvider(
       new BatchSpanProcessor({
         exporter,
         maxExportBatchSize: spansPerExportMax,
-        maxQueueSize: spansQueuedMax,
+        maxQueueSize: scaleToLimit(spansQueuedMax, memory),
         scheduledDelayMillis: exportIntervalMs,
       }),
     ],

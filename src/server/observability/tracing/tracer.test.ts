@@ -1,5 +1,7 @@
 import { expect, test } from "bun:test";
 import { nodeId, offset, slot } from "../../../base/ids.ts";
+import { planMemory } from "../../../contracts/host/memory_plan.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { Tracer } from "./tracer.ts";
 
 test("tracing: a batch that a follower stages in a later step keeps the leader's trace", async () => {
@@ -27,4 +29,27 @@ test("tracing: a batch that a follower stages in a later step keeps the leader's
   await tracer.stop();
   while (tracer.spans.exported + tracer.spans.failed === 0) await Bun.sleep(10);
   expect(tracer.spans).toEqual({ exported: 1, failed: 0 });
+});
+
+test("tracing: a small node keeps fewer open and queued spans", async () => {
+  using collector = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => new Response() });
+  const tracer = await Tracer.start({
+    endpoint: collector.url.href,
+    protocol: "auto",
+    sampleRatio: 1,
+    image: { settings: { nodeId: 1, memory: planMemory(512e6) } } as never,
+    log: console,
+    send() {},
+  });
+  for (let round = 0; round < 2; round += 1) {
+    const calls = Array.from({ length: 1500 }, () => {
+      tracer.sweep();
+      return tracer.onRequest({ apiKey: 18, connection: 1 } as Call);
+    });
+    expect(calls.filter(({ traceparent }) => traceparent)).toHaveLength(1048);
+    tracer.onInput({ kind: "closed", connection: 1 } as never);
+  }
+  await tracer.stop();
+  // One export had started before the queue was full.
+  expect(tracer.spans.exported).toBeLessThanOrEqual(1048 + 128);
 });

@@ -21,6 +21,7 @@ import { parseTraceParent } from "@opentelemetry/core";
 import type { TracerProvider } from "@opentelemetry/sdk-trace";
 import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
 import type { LogPosition, NodeId, Offset, Slot } from "../../../base/ids.ts";
+import { scaleToLimit } from "../../../contracts/host/memory_plan.ts";
 import type { BatchTracer, Call, Input } from "../../../contracts/host/node_contract.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
@@ -66,6 +67,7 @@ export class Tracer implements BatchTracer {
   /** By slot and base offset. */
   readonly #batches = new Map<Slot, Map<Offset, TracedBatch>>();
   #batchCount = 0;
+  readonly #openMax: number;
   readonly #writes = new Set<{
     readonly span: Span;
     readonly position: number;
@@ -89,6 +91,7 @@ export class Tracer implements BatchTracer {
     this.#options = options;
     this.#provider = provider;
     this.spans = spans;
+    this.#openMax = scaleToLimit(openMax, options.image.settings.memory);
   }
 
   /** Returns the call, with a new `traceparent` if it is sampled. A client's decision takes priority. */
@@ -102,7 +105,7 @@ export class Tracer implements BatchTracer {
       parent === null
         ? Math.random() < this.#options.sampleRatio
         : (parent.traceFlags & TraceFlags.SAMPLED) !== 0;
-    if (!isSampled || this.#requests.size >= openMax) return call;
+    if (!isSampled || this.#requests.size >= this.#openMax) return call;
     this.#budget -= 1;
     const span = this.#startSpan(apiOf(call.apiKey)?.name ?? "", SpanKind.SERVER, parent, {
       "messaging.system": "kafka",
@@ -132,7 +135,7 @@ export class Tracer implements BatchTracer {
     if (
       request === undefined ||
       request.batches === batchesPerTraceMax ||
-      this.#batchCount >= openMax
+      this.#batchCount >= this.#openMax
     )
       return;
     request.batches += 1;
@@ -140,7 +143,7 @@ export class Tracer implements BatchTracer {
   }
 
   onReceive(slot: Slot, base: Offset): void {
-    if (this.#frameParent !== undefined && this.#batchCount < openMax)
+    if (this.#frameParent !== undefined && this.#batchCount < this.#openMax)
       this.#addBatch(slot, base, this.#frameParent);
   }
 
@@ -194,7 +197,7 @@ export class Tracer implements BatchTracer {
     const batch = this.#batches.get(slot)?.get(base);
     if (batch === undefined) return;
     batch.isStarted = true;
-    if (this.#writes.size >= openMax) return;
+    if (this.#writes.size >= this.#openMax) return;
     const { parent } = batch;
     const kind = parent.isRemote ? SpanKind.SERVER : SpanKind.INTERNAL;
     this.#writes.add({
