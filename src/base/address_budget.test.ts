@@ -1,4 +1,4 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { AddressBudget } from "./address_budget.ts";
 
 test.each([
@@ -22,4 +22,20 @@ test("address budget: a flood from one address evicts none of its neighbors", ()
   for (let i = 0; i < 1000; i += 1) budget.claim(`10.1.0.${i < 40 ? i : 0}`, () => {}).resize(1);
   expect(budget.heldBy("10.1.0.1")).toBe(1);
   expect(budget.heldBy("10.1.*")).toBe(24);
+});
+
+test("address budget: a claim does not visit the owners of other networks", () => {
+  const budget = new AddressBudget(1000);
+  using comparisons = spyOn(String.prototype, "startsWith");
+  for (let i = 0; i < 200; i += 1) budget.claim(`10.${i}.0.1`, () => {}).resize(1);
+  expect(comparisons.mock.calls.length).toBeLessThan(200);
+});
+
+test("address budget: an address gets its own share once another of its network has left", () => {
+  const budget = new AddressBudget(1000);
+  const claims = Array.from({ length: 16 }, (_, i) => budget.claim(`10.1.0.${i}`, () => {}));
+  for (const amount of [1, 2]) for (const claim of claims) claim.resize(amount);
+  expect(budget.ownerOf("10.1.1.1")).toBe("10.1.*");
+  claims[0]?.resize(0);
+  expect(budget.ownerOf("10.1.1.1")).toBe("10.1.1.1");
 });

@@ -8,14 +8,25 @@ const ownersPerNetworkMax = 16;
 const networkPattern = /^(?:\d+\.\d+\.|(?:[^:]*:){3})/;
 
 export class AddressBudget extends Budget {
+  /** By network, the number of owners that hold something. */
+  readonly #ownerCounts = new Map<string, number>();
+
   /** The owner of the address's next claim: the address itself, or its network, such as `10.1.*`. */
   ownerOf(address: string): string {
     const network = this.heldBy(address) > 0 ? undefined : networkPattern.exec(address)?.[0];
     if (network === undefined) return address;
-    let count = 0;
-    for (const owner of this.owners())
-      if (owner.startsWith(network) && (count += 1) === ownersPerNetworkMax) return `${network}*`;
-    return address;
+    return (this.#ownerCounts.get(network) ?? 0) < ownersPerNetworkMax ? address : `${network}*`;
+  }
+
+  override charge(owner: string, amount: number): void {
+    const wasHolding = this.heldBy(owner) > 0;
+    super.charge(owner, amount);
+    const isHolding = this.heldBy(owner) > 0;
+    const network = isHolding === wasHolding ? undefined : networkPattern.exec(owner)?.[0];
+    if (network === undefined) return;
+    const count = (this.#ownerCounts.get(network) ?? 0) + (isHolding ? 1 : -1);
+    if (count === 0) this.#ownerCounts.delete(network);
+    else this.#ownerCounts.set(network, count);
   }
 
   override makeRoom(address: string, amount: number, margin?: number): boolean {

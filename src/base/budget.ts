@@ -277,11 +277,6 @@ export class Budget {
     }
   }
 
-  /** The owners that hold something. */
-  protected owners(): Iterable<string> {
-    return this.#accounts.keys();
-  }
-
   /** The owners with what they hold, largest first. */
   holders(): { readonly owner: string; readonly held: number }[] {
     const all = Array.from(this.#accounts, ([owner, { held }]) => ({ owner, held }));
