@@ -245,3 +245,15 @@ test("producers: an open transaction is charged until its marker, also after a l
   );
   expect(total.bytes).toBe(producerBytes);
 });
+
+test("partition: the new producers of one request search the owners once", () => {
+  const table = new ProducerTable();
+  const charged = new Map<string, number>();
+  table.chargeTo((owner, bytes) => charged.set(owner, (charged.get(owner) ?? 0) + bytes));
+  const add = (id: number, owner: string) => table.recordBatch(id, 0, 0, 1, id, 0, 0, owner);
+  for (let id = 0; id < 10; id += 1) add(id, `user ${id}`);
+  using searches = spyOn(Array.prototype, "findIndex");
+  for (let id = 10; id < 110; id += 1) add(id, "user 3");
+  expect(searches.mock.calls.length).toBe(1);
+  expect(charged.get("user 3")).toBe(101 * (rowBytes + cellBytes));
+});

@@ -93,6 +93,8 @@ export class ProducerTable {
   #batchCount = 0;
   /** Who is charged for rows, and for how many bytes. Index 0 has the rows that were loaded. */
   readonly #owners = [{ name: nodeOwner, bytes: 0 }];
+  /** Of the last new producer. One request can add thousands, and a table can have as many owners. */
+  #lastOwnerIndex = 0;
   #onResize: ((owner: string, bytes: number) => void) | null = null;
 
   /** Bytes appended to the partition since the last snapshot, plus `evictedKeyBytes` per eviction. */
@@ -129,6 +131,12 @@ export class ProducerTable {
   }
 
   #ownerIndex(name: string): number {
+    if (elementAt(this.#owners, this.#lastOwnerIndex).name !== name)
+      this.#lastOwnerIndex = this.#findOrAddOwner(name);
+    return this.#lastOwnerIndex;
+  }
+
+  #findOrAddOwner(name: string): number {
     const known = this.#owners.findIndex((each) => each.name === name);
     if (known >= 0) return known;
     const unused = this.#owners.findIndex(({ bytes }, i) => i > 0 && bytes === 0);
