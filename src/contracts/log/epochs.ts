@@ -4,6 +4,7 @@
 // ends; at most one epoch has a start and no end.
 
 import { hasReplica, nodesetOf, type Placement, samePlacement } from "./copyset.ts";
+import { countLeading, elementAt } from "../../base/arrays.ts";
 import type { LeaderEpoch, NodeId, None, Offset } from "../../base/ids.ts";
 
 /** A `recovering` epoch has no start offset yet, and a `sealed` one has its end offset. */
@@ -145,23 +146,31 @@ export function isAssignedTo(partition: PartitionEpochs, node: NodeId): boolean 
   );
 }
 
-export function epochRecord(partition: PartitionEpochs, epoch: number): EpochRecord | undefined {
-  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
-    const record = partition.epochs[at];
-    if (record === undefined || record.epoch < epoch) return undefined;
-    if (record.epoch === epoch) return record;
-  }
-  return undefined;
+/** Callers look up every epoch of a partition, which can have thousands. */
+export function epochRecord({ epochs }: PartitionEpochs, epoch: number): EpochRecord | undefined {
+  // Each stored batch looks up the newest one.
+  const newest = epochs[epochs.length - 1];
+  const record = newest?.epoch === epoch ? newest : lastUpTo(epochs, "epoch", epoch);
+  return record?.epoch === epoch ? record : undefined;
 }
 
 /** Returns the epoch whose range contains the offset. */
-export function ownerOf(partition: PartitionEpochs, offset: number): EpochRecord | undefined {
-  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
-    const record = partition.epochs[at];
-    if (record === undefined || record.start < 0 || record.start > offset) continue;
-    return record.end < 0 || offset < record.end ? record : undefined;
-  }
-  return undefined;
+export function ownerOf({ epochs }: PartitionEpochs, offset: number): EpochRecord | undefined {
+  const record = lastUpTo(epochs, "start", offset);
+  return record !== undefined && (record.end < 0 || offset < record.end) ? record : undefined;
+}
+
+/** Returns the last epoch whose field is known and at most `max`. Only the newest can lack a start. */
+function lastUpTo(
+  epochs: readonly EpochRecord[],
+  field: "epoch" | "start",
+  max: number,
+): EpochRecord | undefined {
+  const count = countLeading(epochs.length, (at) => {
+    const value = elementAt(epochs, at)[field];
+    return value >= 0 && value <= max;
+  });
+  return count === 0 ? undefined : epochs[count - 1];
 }
 
 /** Returns the epoch that has a start and no end, which epoch recovery seals. */
