@@ -62,6 +62,20 @@ test("gateway: routes whose responses arrive together continue in time slices", 
   expect(continued).toBeLessThanOrEqual(8);
 });
 
+test("gateway: the requests to all nodes of a large cluster start in time slices", async () => {
+  using _slices = useRealSlices();
+  const session = new Session(gateway, caller);
+  const brokers = Array.from({ length: 30 }, (_, i) => ({ brokerId: i + 1 }));
+  using _nodes = spyOn(session, "request").mockResolvedValue({ brokers } as never);
+  await gateway.endOfTurn;
+  let startedCount = 0;
+  const results = session.eachNode(async () => (startedCount += 1));
+  for (let i = 0; i < 20; i += 1) await Promise.resolve();
+  expect(startedCount).toBeLessThanOrEqual(8);
+  expect(await results).toHaveLength(30);
+  session.release();
+});
+
 test("gateway: a result is withheld if the login ends while the route waits for a slice", async () => {
   const identity = { ...anonymousIdentity, isValid: () => true };
   const session = new Session(gateway, caller, identity);

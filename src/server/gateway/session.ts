@@ -386,6 +386,9 @@ export class Session implements Endpoint, Cluster {
       includeFencedBrokers: false,
     });
     const results = brokers.map(async ({ brokerId }) => {
+      // Each node's request is measured and validated at once, and can list every partition.
+      const slice = this.gateway.nextSlice(this.owner);
+      if (slice !== null) await slice;
       try {
         return [await use(this.at(nodeId(brokerId)))];
       } catch (error) {
