@@ -114,6 +114,50 @@ describe("compaction: faults", () => {
     expect(filesOf(replica)).toContainEqual(intact);
   });
 
+  test.each([
+    ["succeed", 100_000],
+    ["fail", 200],
+  ])("a partition that keeps missing chunks does not block repair (pulls %s)", (_, pageBytes) => {
+    const table = new Table({}, 3, { kafka: { "log.cleaner.io.buffer.size": "1" } });
+    const { cluster } = table;
+    createTopic(cluster.node(1), "quiet", 1, [
+      { name: "cleanup.policy", value: "compact" },
+      { name: "segment.ms", value: "1" },
+    ]);
+    const quiet = elementAt([...(cluster.image.topicByName("quiet")?.partitionSlots() ?? [])], 0);
+    const quietLeader = cluster.node(cluster.image.leaderOf(quiet));
+    const replica = elementAt(
+      table.followers.filter((node) => node !== quietLeader),
+      0,
+    );
+    // The replica misses all offers, as if its jobs for them were in use.
+    for (const leader of new Set([table.leader, quietLeader])) {
+      const { cleaner, peers } = leader.node.broker.partitions;
+      cleaner.limits = { chunkBytes: 1000, replicaTimeoutMs: 100 };
+      const send = peers.send.bind(peers);
+      peers.send = (to, message) => {
+        if (to !== replica.machine.id || message.kind !== "chunk-offer") send(to, message);
+      };
+    }
+    const { chunks } = replica.node.broker.partitions;
+    chunks.pageBytes = pageBytes;
+    replica.heldReads = [];
+    const load = (ticks: number): void => {
+      for (let i = 0; i < ticks; i += 1) {
+        if (i % 2 === 0) for (const key of "abcd") table.write(`${key}=${"v".repeat(1000)}`);
+        // The replica's disk completes one task per tick.
+        const task = replica.heldReads?.shift();
+        if (task !== undefined) replica.step(task());
+        table.wait(100);
+      }
+    };
+    load(6);
+    const batch = buildBatch([{ key: Buffer.from("k"), value: null, timestamp: cluster.wall }]);
+    produceBatch(quietLeader, batch, { name: "quiet" });
+    load(40);
+    expect([chunks.isComplete(slot), chunks.bytesOf(quiet) > 0]).toEqual([false, true]);
+  });
+
   test("the scrubber begins with another file after a restart", () => {
     const table = steppedTable();
     const firstFiles = new Set<unknown>();

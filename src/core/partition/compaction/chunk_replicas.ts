@@ -242,10 +242,24 @@ export class ChunkReplicas implements PartitionFeature {
       this.#visit(slot);
   }
 
-  /** Waiting for the next tick instead would limit repair to `jobsMax.repair` small chunks per tick. */
-  #continueRepair(slot: Slot, file: ChunkFile): void {
-    if (file.state !== "stored" || this.#env.image.isLoadingSnapshot) return;
-    for (const next of [slot, ...this.#unsettled.values().take(partitionsPerRepair)])
+  #startRepair(slot: Slot, file: ChunkFile, chunk: Chunk): void {
+    const { version } = this.#env.image.prefixOf(slot);
+    const pull = this.#pull(slot, file.name, chunk.bytes, this.sourcesOf(slot, chunk));
+    this.#startJob("repair", file, pull, () => this.#continueRepair(slot, file, version));
+  }
+
+  /**
+   * Waiting for the next tick instead would limit repair to `jobsMax.repair` small chunks per tick.
+   * A partition keeps the job, because it frees its replaced chunks only once it is complete. But a new
+   * prefix version or a failed pull ends its turn, because passes can add missing chunks forever.
+   */
+  #continueRepair(slot: Slot, file: ChunkFile, version: ChunkId): void {
+    const { image } = this.#env;
+    if (this.#unsettled.delete(slot)) this.#unsettled.add(slot);
+    if (file.state !== "stored" || image.isLoadingSnapshot) return;
+    const waiting = this.#unsettled.values().take(partitionsPerRepair);
+    const keepsJob = compareIds(image.prefixOf(slot).version, version) === 0;
+    for (const next of keepsJob ? [slot, ...waiting] : [...waiting, slot])
       if (this.#canStart("repair")) this.#visit(next);
   }
 
@@ -273,12 +287,7 @@ export class ChunkReplicas implements PartitionFeature {
       if (chunk === undefined && canDelete && this.#canStart("pass"))
         this.#startJob("pass", file, this.#delete(slot, name));
       else if (chunk !== undefined && this.#canStart("repair"))
-        this.#startJob(
-          "repair",
-          file,
-          this.#pull(slot, name, chunk.bytes, this.sourcesOf(slot, chunk)),
-          () => this.#continueRepair(slot, file),
-        );
+        this.#startRepair(slot, file, chunk);
     }
     return isSettled;
   }
