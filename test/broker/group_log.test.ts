@@ -358,4 +358,20 @@ describe("group log", () => {
     findCoordinator(again);
     expect([committedOffset(again), describeGroup(again).groupState]).toEqual([-1, "Dead"]);
   });
+
+  test("offsets expire although another shard writes tombstones in every tick", () => {
+    const node = startCoordinator({
+      "offsets.topic.num.partitions": "2",
+      "offsets.retention.check.interval.ms": "10",
+    });
+    const [busy, quiet] = [0, 1].map((shard) =>
+      ["a", "b"].find((groupId) => shardOf(groupId, 2) === shard),
+    );
+    commit(node, 2, 5, { groupId: quiet, retentionTimeMs: 50 });
+    for (let i = 0; i < 10; i += 1) {
+      commit(node, 2, 5, { groupId: busy, retentionTimeMs: 0 });
+      node.tick(10);
+    }
+    expect(committedOffset(node, quiet)).toBe(-1);
+  });
 });

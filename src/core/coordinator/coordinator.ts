@@ -432,7 +432,9 @@ export class Shard {
   sweep(operation: Operation): void {
     if (this.#sweep === null) {
       if (!this.shares.sweep(operation)) return;
-      this.#sweep = this.#state.groups.values();
+      // A client could add groups as fast as the scan removes them, so that it would never end.
+      const { groups } = this.#state;
+      this.#sweep = groups.values().take(groups.size);
       this.#nextSweep = operation.now + this.#state.settings.retentionCheckMs;
     }
     this.#continueSweep(operation, this.#sweep);

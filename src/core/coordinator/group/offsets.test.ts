@@ -341,6 +341,26 @@ test("coordinator: the expiration scan is spread over several ticks", () => {
   expect(left()).toBe(0);
 });
 
+test("coordinator: the expiration scan ends although new groups fill every step", () => {
+  const fixture = new ShardFixture();
+  const { retentionCheckMs } = fixture.settings;
+  fixture.commit(1);
+  const partitions = Array.from({ length: 40 }, (_, i) => ({
+    partition: partitionIndex(i),
+    offset: offset(i),
+    leaderEpoch: none,
+    metadata: "",
+  }));
+  const topics = [{ name: "t", topicId: noTopicId, partitions }];
+  for (let i = 0; i < 10; i += 1) {
+    fixture.commit(0, { groupId: `${i}`.padEnd(32_000), retentionMs: 0, topics });
+    fixture.now += retentionCheckMs;
+    fixture.wall += day;
+    fixture.tick();
+  }
+  expect(fixture.committed("t")).toBeNull();
+});
+
 test("coordinator: ListGroups filters by state", () => {
   const fixture = new ShardFixture();
   fixture.stable(1);

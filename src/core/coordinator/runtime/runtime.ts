@@ -4,6 +4,7 @@
 // The first FindCoordinator request creates the coordinator's topic. Shards load on first use, and
 // one at a time in the background, so that timeouts and expiry also work without requests.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
@@ -51,6 +52,8 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   readonly #postponed = new Map<Call, ShardRequest<S, R, E>[]>();
   /** A Produce request looks up its transactional ID, of up to 32 KB, for each partition. */
   #last = { key: "", partitions: 0, shard: 0 };
+  /** The shard that last had its turn to expire state. */
+  #sweptIndex = -1;
 
   constructor(host: CoordinatorHost, spec: CoordinatorSpec<S, R>) {
     this.#host = host;
@@ -222,19 +225,27 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   tick(now: number): void {
     let loading = false;
-    let hasSwept = false;
     let next: ShardLog<S, R, E> | undefined;
     for (const log of this.#allLogs()) {
       if (!log.isLeader) continue;
       log.tick();
-      // Only one shard per tick writes tombstones, which cost far more than the scan.
-      hasSwept ||= log.sweep();
       if (log.isLoading) loading = true;
       // A shard whose load failed does not block the others.
       else if (log.canLoad(now)) next ??= log;
     }
+    this.#sweep();
     if (!loading) next?.loadInBackground();
     this.background.tick();
+  }
+
+  /** Only one shard per tick writes tombstones, which cost far more than the scan. They take turns. */
+  #sweep(): void {
+    const logs = this.#logs;
+    for (let i = 0; i < logs.length; i += 1) {
+      this.#sweptIndex = (this.#sweptIndex + 1) % logs.length;
+      const log = elementAt(logs, this.#sweptIndex);
+      if (log.isLeader && log.sweep()) return;
+    }
   }
 
   get loadedShards(): S[] {
