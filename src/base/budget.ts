@@ -104,6 +104,10 @@ export class Budget {
   evictions = 0;
   /** The owner that lost the last of them. */
   lastEvicted = "";
+  /** Calls of `recordRejection` since the start. */
+  rejections = 0;
+  /** The owner of the last of them. */
+  lastRejected = "";
   readonly isPrivileged: (owner: string) => boolean;
   /** Only owners that hold something. */
   readonly #accounts = new Map<string, Account>();
@@ -187,6 +191,12 @@ export class Budget {
   /** If this is false, the caller rejects the owner's request or makes it wait. */
   canCharge(owner: string, amount: number): boolean {
     return amount <= this.roomFor(owner);
+  }
+
+  /** Counts something that the owner was denied for lack of room, so that the node can report it. */
+  recordRejection(owner: string): void {
+    this.rejections += 1;
+    this.lastRejected = owner;
   }
 
   /** Like `canCharge`, after evicting claims of owners that hold `margin` more than this one would. */

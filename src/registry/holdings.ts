@@ -75,11 +75,13 @@ export class Holdings {
       // node A and replace them through node B without end, because that frees its share on A.
       if (bytes > 0 || previous?.owner === owner) growth += bytes - (previous?.bytes ?? 0);
     }
-    if (growth > 0 && !canAddState(this.#budget, owner, growth))
+    if (growth > 0 && !canAddState(this.#budget, owner, growth)) {
+      this.#budget.recordRejection(owner);
       throw new RegistryError(
         RegistryCode.notPermitted,
         `${owner} has used its share of the memory for schemas. Delete unused versions permanently, or raise server.memory_limit.`,
       );
+    }
     const addsEntry = entries.some(({ key, bytes }) => bytes > 0 && !this.#entries.has(key));
     if (addsEntry && !canAddState(this.#tombstones, owner, tombstoneBytes))
       throw new RegistryError(

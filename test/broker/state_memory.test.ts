@@ -13,6 +13,10 @@ import { type PoolName, planMemory } from "../../src/contracts/host/memory_plan.
 import { ShardMemory } from "../../src/core/coordinator/runtime/shard_memory.ts";
 import { sampleGroups } from "../../src/server/observability/group_sampler.ts";
 import { History } from "../../src/server/observability/history.ts";
+import {
+  followStateRejections,
+  stateRejectionCounts,
+} from "../../src/server/observability/state_rejections.ts";
 import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { complete } from "../differential/session.ts";
@@ -102,6 +106,11 @@ test.each([
     const held = pool.heldBy("User:hog");
     expect(held / capacity).toBeWithin(0.6, 0.76);
     expect([add(node, "hog", 0), add(node, "other", 0)]).toEqual([0, 0]);
+    const { budgets } = node.node.broker;
+    const takeRejections = followStateRejections(budgets);
+    expect(takeRejections()).toMatchObject([{ count: 1, owner: "User:hog", pool: name }]);
+    expect(takeRejections()).toEqual([]);
+    expect(stateRejectionCounts(budgets)).toContainEqual([`${name} memory exhausted`, 1]);
 
     node = node.powerCut();
     pool = poolOf(node, name, capacity / 2);

@@ -205,7 +205,7 @@ test("verification: a malformed peer message is logged and dropped", () => {
   expect(node.logs.at(-1)).toEqual({ level: "error", event: "peer-message-malformed" });
 });
 
-test("verification: it is not resent if the coordinator lacks memory, and retries are not logged", () => {
+test("verification: it is not resent if the coordinator lacks memory, which counts the rejections", () => {
   const { cluster, producer, partition } = startWithOtherLeader(2);
   const { budgets } = producer.coordinator.node.broker;
   const { capacity } = budgets.transactions;
@@ -214,9 +214,7 @@ test("verification: it is not resent if the coordinator lacks memory, and retrie
   for (let i = 0; i < 3; i += 1)
     expect(producer.produce(partition)).toBe(ErrorCode.NOT_ENOUGH_REPLICAS);
   expect(cluster.wall - wall).toBeLessThan(1000);
-  expect(
-    producer.coordinator.logs.filter(({ event }) => event === "transaction-rejected"),
-  ).toHaveLength(1);
+  expect(budgets.transactions.rejections).toBe(3);
   budgets.transactions.capacity = capacity;
   expect(producer.produce(partition)).toBe(0);
 });

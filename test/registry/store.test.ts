@@ -382,6 +382,7 @@ test("registry: an owner's schemas and settings stop at its share, and stored on
   };
   for (const i of [1, 2, 3]) await add("eve", i);
   expect(await add("eve", 4).catch(String)).toContain("eve has used its share");
+  expect(memory).toMatchObject({ rejections: 1, lastRejected: "eve" });
   const settings = Array.from({ length: 10 }, (_, i) =>
     registry.setMode(`${i}`.repeat(1000), "IMPORT", false, writerOf("eve")),
   );

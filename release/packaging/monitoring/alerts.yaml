@@ -48,6 +48,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps rejecting the connections of a client that has used its share"
           runbook: docs/operations/runbook.md#pyralogconnectionsrejected
+      - alert: PyralogStateRejected
+        expr: increase(pyralog_rejections_total{reason=~"(producers|groups|transactions|schemas) memory exhausted"}[15m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} rejects a client that has used its share: {{ $labels.reason }}"
+          runbook: docs/operations/runbook.md#pyralogstaterejected
       - alert: PyralogUnderReplicated
         expr: max by (job) (pyralog_partitions{state="under_replicated"}) > 0
         for: 15m

@@ -70,6 +70,16 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogConnectionsRejected"}', value: 1 }]
   - interval: 1m
     input_series:
+      # One rejection fires, because it can be fatal to a producer.
+      - series: 'pyralog_rejections_total{job="a",instance="n",reason="producers memory exhausted"}'
+        values: 0x30 1x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogStateRejected"}', value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'pyralog_partitions{state="under_replicated",job="a",instance="n"}'
         values: 0x30 3x90
     promql_expr_test:

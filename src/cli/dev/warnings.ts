@@ -1,9 +1,9 @@
-// Finds the warnings in a node's log that explain why a client was disconnected. The client itself sees
-// only a closed connection.
+// Finds the warnings in a node's log that explain why a client was disconnected or rejected. The client
+// itself sees only a closed connection or an error code.
 
 import { closeSync, openSync, readSync, statSync } from "node:fs";
 
-const events = ["request-too-large", "connections-rejected", "memory-evicted"];
+const events = ["request-too-large", "connections-rejected", "memory-evicted", "state-rejected"];
 /** A killed node can leave part of a line, so lines are not parsed as JSON. */
 const warningPattern = /^\{"level":"warn","time":"[^"]*",(.*),"event":"([^"]*)"\}$/;
 /** If the log has grown by more since the last call, the older lines are skipped. */

@@ -276,6 +276,8 @@ export class ProducerStates implements PartitionFeature {
       table.snapshotDueAt = Math.min(table.snapshotDueAt, this.#env.now);
       return null;
     }
+    // A marker is appended anyway.
+    if (!isFull && owner !== markerOwner) budgets.producers.recordRejection(owner);
     const remedy = "reuse producers or lower producer.id.expiration.ms";
     return isFull
       ? `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`

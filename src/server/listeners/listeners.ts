@@ -21,6 +21,7 @@ import { acceptGate } from "../process/accept_gate.ts";
 import { connectionLimit, reserveForPeers } from "../process/fd_limit.ts";
 import { bindFailure, portSetting } from "../process/ports.ts";
 import type { Log } from "../observability/log.ts";
+import { followStateRejections } from "../observability/state_rejections.ts";
 import type { GrpcListener } from "./rpc/grpc_listener.ts";
 
 export class Listeners {
@@ -32,12 +33,14 @@ export class Listeners {
   readonly #http: HttpListener[] = [];
   readonly #grpc: GrpcListener[] = [];
   readonly #descriptorLimit = connectionLimit();
+  readonly #takeStateRejections: ReturnType<typeof followStateRejections>;
   #clusterSecrets: readonly string[];
   #metrics: MetricsListener | null = null;
 
   constructor(config: Config, host: Host, diskId: string, log: Log) {
     this.#config = config;
     this.#host = host;
+    this.#takeStateRejections = followStateRejections(host.budgets);
     this.#clusterSecrets = config.peerCredentials.secrets;
     this.kafka = new KafkaListener(host, limitsOf(config));
     this.#updateDescriptorLimit();
@@ -212,7 +215,7 @@ export class Listeners {
     for (const http of this.#http) http.idleMsMax = config.kafka.connections_max_idle_ms;
   }
 
-  /** Closes idle and slow connections. Call about once a second. */
+  /** Closes idle and slow connections, and logs rejections. Call about once a second. */
   sweep(now: number): void {
     this.#updateDescriptorLimit();
     for (const each of [this.kafka, ...this.#http, ...this.#grpc]) each.sweep(now);
@@ -220,6 +223,7 @@ export class Listeners {
     if (rejections !== null) this.#host.log("warn", "connections-rejected", rejections);
     for (const each of this.#host.slots.takeEvictions())
       this.#host.log("warn", "memory-evicted", each);
+    for (const each of this.#takeStateRejections()) this.#host.log("warn", "state-rejected", each);
   }
 
   #updateDescriptorLimit(): void {

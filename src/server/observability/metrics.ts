@@ -24,6 +24,7 @@ import { storageMetrics, cleanerMetrics, remoteMetrics } from "./storage_metrics
 import { mirrorMetrics } from "./mirror_metrics.ts";
 import { shareMetrics } from "./share_metrics.ts";
 import { processMetrics } from "./process_metrics.ts";
+import { stateRejectionCounts } from "./state_rejections.ts";
 
 export function createRegistry(sources: MetricSources): Registry {
   const registry = new Registry();
@@ -218,8 +219,8 @@ function requestMetrics({
     counter("steps_total", "Inputs processed by the node's state machine.", () => counters.steps),
     counter(
       "rejections_total",
-      "Connections and requests rejected by a listener.",
-      () => counters.rejections,
+      "Connections and requests rejected by a listener, and state that exceeded its owner's share of a pool.",
+      () => [...counters.rejections, ...stateRejectionCounts(broker.budgets)],
       "reason",
     ),
     counter(

@@ -13,7 +13,6 @@ export interface GroupEvent {
     | "group-empty"
     | "group-migrated"
     | "group-metadata-too-large"
-    | "group-memory-exhausted"
     | "member-expired"
     | "member-left"
     | "group-loaded";

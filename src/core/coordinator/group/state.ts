@@ -77,7 +77,7 @@ export function createGroup(state: ShardState, id: string): Group {
   return group;
 }
 
-/** Whether the group may take `bytes` more memory. Logs the reason if not. */
+/** Whether the group may take `bytes` more memory. */
 export function canGrow(
   state: ShardState,
   operation: Operation,
@@ -86,14 +86,9 @@ export function canGrow(
 ): boolean {
   const group = state.groups.get(id);
   const owner = operation.owner ?? group?.writer ?? null;
-  if (state.settings.memory.admit(owner, id, bytes, group === undefined)) {
-    if (group !== undefined) group.writer = owner;
-    return true;
-  }
-  const reason =
-    "the client has used up its memory for groups; delete unused groups or raise server.memory_limit";
-  logEvent(operation, "group-memory-exhausted", group ?? new Group(id), reason);
-  return false;
+  if (!state.settings.memory.admit(owner, id, bytes, group === undefined)) return false;
+  if (group !== undefined) group.writer = owner;
+  return true;
 }
 
 /** The owner whose turn the group's timers and jobs take. */

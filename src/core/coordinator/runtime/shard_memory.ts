@@ -60,11 +60,14 @@ export class ShardMemory {
     return this.#budget.canCharge(nodeOwner, bytes);
   }
 
-  /** Whether `caller` may add `bytes` to the key. */
+  /** Whether `caller` may add `bytes` to the key. The pool counts a rejection if not. */
   admit(caller: string | null, key: string, bytes: number, isNew: boolean): boolean {
     const owner = caller ?? this.payerOf(key);
     const reserve = isNew ? this.#budget.heldBy(owner) * growthReserve + this.surchargeOf(key) : 0;
-    if (bytes > 0 && !canAddState(this.#budget, owner, bytes + reserve)) return false;
+    if (bytes > 0 && !canAddState(this.#budget, owner, bytes + reserve)) {
+      this.#budget.recordRejection(owner);
+      return false;
+    }
     this.#writer = { key, owner };
     return true;
   }

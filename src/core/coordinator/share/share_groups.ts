@@ -79,7 +79,9 @@ export class ShareGroups {
   open(operation: Operation, id: string, bytes: number): ShareGroup | number {
     const { groups, pendingOffsets, settings } = this.state;
     const group = this.byId.get(id);
-    if (group !== undefined && settings.memory.admit(operation.owner, id, bytes, false)) {
+    if (group !== undefined) {
+      if (!settings.memory.admit(operation.owner, id, bytes, false))
+        return ErrorCode.COORDINATOR_NOT_AVAILABLE;
       group.writer = operation.owner ?? group.writer;
       return group;
     }

@@ -135,8 +135,8 @@ export class TransactionShard {
   /** When the next scan for expired ids starts, in monotonic ms. */
   #nextSweep = 0;
   #sweep: Iterator<[string, Transaction]> | null = null;
-  /** By remedy, in monotonic ms. */
-  readonly #rejectionLoggedAt = new NameMap<string, number>();
+  /** Monotonic ms. */
+  #rejectionLoggedAt = -Infinity;
 
   constructor(host: ShardHost) {
     this.#host = host;
@@ -208,12 +208,8 @@ export class TransactionShard {
     timeoutMs: number,
     producerId: ProducerId | null,
   ): Result {
-    if (!this.#host.memory.admit(operation.owner, id, idBytes(id), true)) {
-      const remedy =
-        "the client has used up its memory for transactional ids; reuse them, lower transactional.id.expiration.ms or raise server.memory_limit";
-      this.#logRejection(operation, id, remedy);
+    if (!this.#host.memory.admit(operation.owner, id, idBytes(id), true))
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
-    }
     if (producerId === null) return "needs-producer-id";
     return this.#store(operation, id, {
       state: "Empty",
@@ -265,11 +261,8 @@ export class TransactionShard {
       this.#logRejection(operation, id, remedy);
       return ErrorCode.POLICY_VIOLATION;
     }
-    if (!this.#host.memory.admit(operation.owner, id, growth, false)) {
-      const remedy = 'ongoing transactions have used up their memory; check "pyralog txn list"';
-      this.#logRejection(operation, id, remedy);
+    if (!this.#host.memory.admit(operation.owner, id, growth, false))
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
-    }
     operation.builtBytes = transactionBytes(id, current) - idBytes(id);
     const partitions = new NameMap(current.partitions);
     for (const { topic, ids } of missing)
@@ -370,8 +363,8 @@ export class TransactionShard {
   }
 
   #logRejection({ now, events }: Operation, id: string, remedy: string): void {
-    if (now < (this.#rejectionLoggedAt.get(remedy) ?? -Infinity) + rejectionLogIntervalMs) return;
-    this.#rejectionLoggedAt.set(remedy, now);
+    if (now < this.#rejectionLoggedAt + rejectionLogIntervalMs) return;
+    this.#rejectionLoggedAt = now;
     events.push({ event: "transaction-rejected", transactionalId: id, remedy });
   }
 
