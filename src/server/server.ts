@@ -10,7 +10,11 @@ import { assert } from "../base/assert.ts";
 import type { ChunkTask } from "../contracts/host/chunk_tasks.ts";
 import { internalCaller } from "../contracts/host/node_contract.ts";
 import { nodeId, type NodeId, none, type Slot, toRegisteredPosition } from "../base/ids.ts";
-import { featureLevelMax } from "../core/metadata/metadata.ts";
+import {
+  featureLevelMax,
+  metadataWeightMaxOf,
+  totalMetadataWeightOf,
+} from "../core/metadata/metadata.ts";
 import type { Completion, Directory } from "../storage/storage.ts";
 import { ChunkWorkers } from "./background/chunks/chunk_workers.ts";
 import { newUser } from "./access/auth/scram.ts";
@@ -230,6 +234,7 @@ class Node {
       if (Buffer.compare(stored, elementAt(user.credentials, 0).salt) === 0)
         host.audit.recordChange(internalCaller, "CreateBootstrapUser", { user: user.name }, {});
     }
+    reportExcessMetadata(host, log);
     const listeners = new Listeners(config, host, opened.diskId, log);
     node.#listeners = listeners;
     node.#dataPeers = dataPeers;
@@ -630,6 +635,21 @@ function certificatesOf({ certificates: client, peerCredentials: { tls: peer } }
   return Object.entries({ client, peer }).flatMap(([use, pair]) =>
     pair === null ? [] : { use, ...describeCertificate(pair.cert) },
   );
+}
+
+/** Such metadata loads, for example after an upgrade or with a lower limit. */
+function reportExcessMetadata(host: Host, log: Log): void {
+  const { image, settings } = host.node.broker;
+  const weightBytes = totalMetadataWeightOf(image);
+  const limitBytes = Math.floor(metadataWeightMaxOf(settings));
+  if (weightBytes <= limitBytes) return;
+  log.warn("metadata-over-limit", {
+    weightBytes,
+    limitBytes,
+    impact:
+      "this node may exceed server.memory_limit, and rejects new topics and partitions while it is the controller",
+    remedy: 'raise server.memory_limit, or delete what "pyralog health --memory" shows as metadata',
+  });
 }
 
 function reportCertificates(host: Host, log: Log, config: Config): void {

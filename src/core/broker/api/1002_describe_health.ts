@@ -7,6 +7,11 @@ import type {
 } from "../../../../proto/kafka/1002_describe_health.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import {
+  metadataWeightMaxOf,
+  metadataWeightsOf,
+  totalMetadataWeightOf,
+} from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 const holdersMax = 5;
@@ -29,17 +34,34 @@ function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): 
     ...health.repairProgress(),
     cluster: call.request.includeCluster ? clusterHealth.describe() : null,
     problems: clusterHealth.problems(scope),
-    pools: Object.entries(broker.budgets).map(([name, budget]) => ({
-      name,
-      capacity: budget.capacity,
-      used: Math.ceil(budget.used),
-      evictions: budget.evictions,
-      holders: budget
-        .holders()
-        .slice(0, holdersMax)
-        .map(({ owner, held }) => ({ owner, held: Math.ceil(held) })),
-    })),
+    pools: [
+      ...Object.entries(broker.budgets).map(([name, budget]) => ({
+        name,
+        capacity: budget.capacity,
+        used: Math.ceil(budget.used),
+        evictions: budget.evictions,
+        holders: budget
+          .holders()
+          .slice(0, holdersMax)
+          .map(({ owner, held }) => ({ owner, held: Math.ceil(held) })),
+      })),
+      describeMetadata(broker),
+    ],
   });
+}
+
+/** The metadata does not record who created it, so its holders are its kinds. */
+function describeMetadata({ image, settings }: Broker): DescribeHealthResponse["pools"][number] {
+  return {
+    name: "metadata",
+    capacity: Math.min(Math.floor(metadataWeightMaxOf(settings)), Number.MAX_SAFE_INTEGER),
+    used: totalMetadataWeightOf(image),
+    evictions: 0,
+    holders: Object.entries(metadataWeightsOf(image))
+      .flatMap(([owner, held]) => (held > 0 ? { owner, held } : []))
+      .sort((a, b) => b.held - a.held)
+      .slice(0, holdersMax),
+  };
 }
 
 export const describeHealth = defineHandler("DescribeHealth", handle);

@@ -81,10 +81,14 @@ const healthSchema = Type.Object({
           used: Type.Integer(),
           evictions: Type.Integer({ description: "Since the node started." }),
           holders: Type.Array(Type.Object({ owner: Type.String(), held: Type.Integer() }), {
-            description: "The five largest. An owner is a principal or an address.",
+            description:
+              "The five largest. An owner is a principal or an address, or a kind of `metadata`.",
           }),
         }),
-        { description: "The memory pools in bytes, and the count of `descriptors`." },
+        {
+          description:
+            "The memory pools and the `metadata` in bytes, and the count of `descriptors`.",
+        },
       ),
     }),
   ),
