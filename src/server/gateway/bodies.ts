@@ -2,7 +2,7 @@
 
 import type { Budget, Claim } from "../../base/budget.ts";
 import { gatewayRequestBytes, receiveTimeoutMs } from "../../base/limits.ts";
-import { busy, exceedsShare, Problem } from "./problems.ts";
+import { exceedsShare, noRequestMemory, Problem, requestShareUsed } from "./problems.ts";
 
 /** A client may send one byte per chunk. */
 const chunkOverheadBytes = 128;
@@ -41,7 +41,7 @@ export class PendingBody {
     const { gateway, owner } = session;
     this.#session = session;
     this.since = gateway.now();
-    this.#claim = gateway.budgets.requests.claim(owner, () => this.fail(busy()));
+    this.#claim = gateway.budgets.requests.claim(owner, () => this.fail(requestShareUsed(owner)));
   }
 
   /** Charges Bun's stream reader until the body is complete. Throws like `add`. */
@@ -59,9 +59,10 @@ export class PendingBody {
     const { gateway, owner } = this.#session;
     if (this.#isReleased) return;
     gateway.checkMemory();
-    const bytesMax = gateway.budgets.requests.shareMaxOf(owner);
+    const { requests } = gateway.budgets;
+    const bytesMax = requests.shareMaxOf(owner);
     if (this.#claim.amount + bytes > bytesMax) throw exceedsShare(bytesMax);
-    if (!gateway.budgets.requests.makeRoom(owner, bytes)) throw busy();
+    if (!requests.makeRoom(owner, bytes)) throw noRequestMemory(requests, owner);
     this.#claim.resize(this.#claim.amount + bytes);
   }
 

@@ -22,7 +22,7 @@ import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
 import { estimateSize } from "../requests/request.ts";
 import { expireBodies, type PendingBody } from "./bodies.ts";
-import { busy, shuttingDown, tooManyStreams } from "./problems.ts";
+import { noRequestMemory, shuttingDown, tooManyStreams } from "./problems.ts";
 import { Router } from "./router.ts";
 
 /** A long-lived request or response: NDJSON, server-sent events, a WebSocket or an RPC stream. */
@@ -241,7 +241,7 @@ export class Gateway {
     if (this.#isStopped) throw shuttingDown();
     const { requests } = this.budgets;
     const charged = gatewayRequestBytes + bytes;
-    if (!requests.makeRoom(owner, charged)) throw busy();
+    if (!requests.makeRoom(owner, charged)) throw noRequestMemory(requests, owner);
     this.#requestsInFlight += 1;
     requests.charge(owner, charged);
     try {

@@ -1,6 +1,7 @@
 // Errors of the HTTP and RPC APIs, as RFC 9457 problem details. One table defines the status and
 // title of each problem type, and another maps Kafka error codes to them.
 
+import type { Budget } from "../../base/budget.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
@@ -54,7 +55,7 @@ export const problems = {
   "not-enough-replicas": [503, "Not enough in-sync replicas"],
   "coordinator-loading": [503, "The coordinator is unavailable"],
   "shutting-down": [503, "The node is shutting down"],
-  busy: [503, "The node is overloaded"],
+  busy: [503, "The client or the node is at capacity"],
   "storage-failed": [503, "Storage error"],
   "timed-out": [504, "The request timed out and its outcome is unknown"],
   "disk-full": [507, "The disk is full"],
@@ -276,6 +277,26 @@ export function busy(): Problem {
   return new Problem("busy", "too many requests are in flight. Retry after a short delay.", {
     retryable: true,
   });
+}
+
+/** For an owner that holds too much of `requests`. Other owners may still have room. */
+export function requestShareUsed(owner: string): Problem {
+  return new Problem(
+    "busy",
+    `${owner} has used its share of this node's request memory. Retry after a short delay, send fewer or smaller requests at a time, or raise server.memory_limit.`,
+    { retryable: true },
+  );
+}
+
+/** Call after `makeRoom` has failed. If the owner holds little of the use, others have filled the pool. */
+export function noRequestMemory(requests: Budget, owner: string): Problem {
+  const held = requests.heldBy(owner);
+  if (held > requests.smallHoldingMax || 2 * held >= requests.used) return requestShareUsed(owner);
+  return new Problem(
+    "busy",
+    "the node is overloaded: the requests of other clients leave too little memory for this one. Retry after a short delay.",
+    { retryable: true },
+  );
 }
 
 export function tooManyStreams(owner: string): Problem {

@@ -49,9 +49,9 @@ import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
 import {
   adminProblem,
-  busy,
   exceedsShare,
   loginEnded,
+  noRequestMemory,
   Problem,
   problemOf,
   unknownOutcome,
@@ -150,7 +150,8 @@ export class Session implements Endpoint, Cluster {
     if (this.#retainedBytes === null) return;
     const excess = this.#findExcess(bytes);
     if (excess !== null) throw excess;
-    if (!this.gateway.budgets.requests.makeRoom(this.owner, bytes)) throw busy();
+    const { requests } = this.gateway.budgets;
+    if (!requests.makeRoom(this.owner, bytes)) throw noRequestMemory(requests, this.owner);
     this.retain(bytes);
   }
 
@@ -202,7 +203,8 @@ export class Session implements Endpoint, Cluster {
     if (this.#retainedBytes === null) return result;
     // Its reader charges the records of a ShareFetch.
     const bytes = estimateSize(result, api !== "ShareFetch");
-    if (!this.#retainResult(api, bytes)) throw busy();
+    if (!this.#retainResult(api, bytes))
+      throw noRequestMemory(this.gateway.budgets.requests, this.owner);
     const slice = changesState(api) ? null : this.gateway.sliceFor(this.owner, bytes);
     if (slice === null) return result;
     return slice.then(() => {

@@ -177,3 +177,12 @@ test("http: JSON depth is checked before parsing, ignoring brackets in strings",
   expect(() => parseJson(nested(jsonDepthMax + 1))).toThrow(Problem);
   expect(parseJson(Buffer.from(`["${"[".repeat(1000)}\\"["]`))).toBeArray();
 });
+
+test("http: a 503 says whether the client's own requests or those of others are the cause", async () => {
+  const sessionOf = sessionsOf(1e6);
+  sessionOf("hog").gateway.budgets.requests.charge("hog", 750_000);
+  const detailOf = (owner: string) =>
+    withBody(sessionOf(owner), post("x".repeat(300_000)), 1e6, () => "").catch(String);
+  expect(await detailOf("hog")).toContain("hog has used its share");
+  expect(await detailOf("other")).toContain("the node is overloaded");
+});

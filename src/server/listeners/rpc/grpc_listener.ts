@@ -31,7 +31,7 @@ import { hasIntegerName } from "../../requests/integer_names.ts";
 import { Rpc } from "./rpc.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { anonymousIdentity } from "../../access/auth/identity.ts";
-import { busy, Problem } from "../../gateway/problems.ts";
+import { noRequestMemory, Problem } from "../../gateway/problems.ts";
 import { authenticate } from "../../gateway/login.ts";
 import { errorOf } from "./errors.ts";
 import { FrameRelay, type RelayHost } from "./frame_relay.ts";
@@ -248,10 +248,10 @@ export class GrpcListener {
       session.socket = this.#gateway.sockets.identify(localPort, { address, port }, session);
       if (isFirstLogin) endWait?.();
       if (response.stream.destroyed) return;
-      const isRejected =
-        session.socket?.isClosed ||
-        !this.#gateway.budgets.requests.makeRoom(session.owner, callBytes);
-      if (isRejected) return rejectCall(request, response, socket, busy());
+      const { requests } = this.#gateway.budgets;
+      const isRejected = session.socket?.isClosed || !requests.makeRoom(session.owner, callBytes);
+      if (isRejected)
+        return rejectCall(request, response, socket, noRequestMemory(requests, session.owner));
       const overhead = session.hold("requests", () => response.stream.destroy());
       const unsent = session.hold("responses", () => response.stream.destroy());
       let messageBytes = 0;

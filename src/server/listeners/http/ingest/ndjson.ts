@@ -10,7 +10,7 @@ import {
   streamLinesInFlightMax,
 } from "../../../../base/limits.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
-import { busy, loginEnded, Problem, shuttingDown } from "../../../gateway/problems.ts";
+import { loginEnded, Problem, requestShareUsed, shuttingDown } from "../../../gateway/problems.ts";
 import {
   problemBytesOf,
   ProduceResults,
@@ -135,7 +135,7 @@ class ProduceStream implements Stream {
     const { gateway } = session;
     this.#session = session;
     this.#gateway = gateway;
-    this.#memory = session.hold("requests", () => this.#abort(busy()));
+    this.#memory = session.hold("requests", () => this.#abort(requestShareUsed(session.owner)));
     this.#batcher = batcher;
     this.#defaultPartition = defaultPartition;
     this.#body = new BodyReader(session, request);
@@ -256,7 +256,10 @@ class ProduceStream implements Stream {
       const chunk = await this.#body.read();
       this.#lastActive = this.#gateway.now();
       const chunkBytes = chunk?.byteLength ?? 0;
-      const nextSlice = () => this.#session.nextSlice(chunkBytes, () => this.#abort(busy()));
+      const nextSlice = () =>
+        this.#session.nextSlice(chunkBytes, () =>
+          this.#abort(requestShareUsed(this.#session.owner)),
+        );
       await nextSlice();
       this.#chunkBytes = chunkBytes;
       // The last line may lack its newline.
