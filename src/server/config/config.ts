@@ -180,8 +180,9 @@ class ConfigBuilder {
     const isText = typeof plain === "string" && (fromText || plain !== raw);
     const read = key.read(isText ? key.fromText(plain) : raw);
     if (read.kind === "invalid") {
+      const actual = read.actual === undefined ? "" : `, which is ${read.actual}`;
       throw new ConfigError(
-        `${rawPath} must be ${read.expected}${key.isSecret ? "" : `, not ${formatValue(raw)}`}`,
+        `${rawPath} must be ${read.expected}${key.isSecret ? "" : `, not ${formatValue(raw)}${actual}`}`,
         location,
       );
     }

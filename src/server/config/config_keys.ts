@@ -17,8 +17,8 @@ import { bytesOf } from "../../text/units.ts";
 /** The result of validating one value. */
 export type Parsed<T> =
   | { readonly kind: "value"; readonly value: T }
-  /** `expected` completes the sentence "... must be". */
-  | { readonly kind: "invalid"; readonly expected: string };
+  /** `expected` completes the sentence "... must be". `actual` is what the text was read as. */
+  | { readonly kind: "invalid"; readonly expected: string; readonly actual?: string };
 
 export interface Key<T> {
   readonly default: T;
@@ -137,10 +137,14 @@ function byteSize(
       ? `of at least ${sizeText(min)}`
       : `from ${sizeText(min)} to ${sizeText(max)}`;
   const read = (raw: unknown): Parsed<number> => {
-    const size = readInteger({ min, max }, typeof raw === "string" ? bytesOf(raw) : raw);
-    return size.kind === "value"
-      ? value(size.value - (size.value % step))
-      : invalid(`a size ${bounds}, in bytes or as a string with a unit such as KiB, MB or GiB`);
+    const bytes = typeof raw === "string" ? bytesOf(raw) : raw;
+    const size = readInteger({ min, max }, bytes);
+    if (size.kind === "value") return value(size.value - (size.value % step));
+    const error = invalid(
+      `a size ${bounds}, in bytes or as a string with a unit such as KiB, MB or GiB`,
+    );
+    if (typeof bytes !== "number" || sizeText(bytes) === String(raw)) return error;
+    return { ...error, actual: sizeText(bytes).replace(/\d$/, "$& bytes") };
   };
   const schema = { ...integerSchema({ min, max }), type: ["integer", "string"] };
   const note = step === 1 ? "" : ` Rounded down to a multiple of ${step}.`;
@@ -400,7 +404,7 @@ export const configKeys = {
     ),
     memory_limit: optionalByteSize(
       { min: memoryLimitMin },
-      "Memory that the node may use, in bytes or as text such as \"2GiB\". The nodes of a machine divide it equally. Every pool and cache takes its size from it. Defaults to 75% of the container's limit, or half of the machine's memory, and is at least 512 MB per node.",
+      "Memory that the node may use, in bytes or as text such as \"2GiB\". MB and GB are decimal, while MiB, GiB and the single letters M and G, in either case, are binary. The nodes of a machine divide it equally. Every pool and cache takes its size from it. Defaults to 75% of the container's limit, or half of the machine's memory, and is at least 512 MB per node.",
     ),
     producer_state_size: optionalByteSize(
       { min: 1_000_000 },

@@ -57,7 +57,8 @@ test("memory: producer state can get a larger part of the limit", () => {
 });
 
 test("memory: a limit that is too small is rejected", () => {
-  expect(() => planOf("server.memory_limit=256MB")).toThrow("at least 512MB");
+  expect(() => planOf("server.memory_limit=256MB")).toThrow(/at least 512MB.*not "256MB"$/);
+  expect(() => planOf("server.memory_limit=0.5GB")).toThrow('not "0.5GB", which is 500MB');
   expect(() => planOf("server.memory_limit=512MB", "storage.cache.max_size=268435456")).toThrow(
     /^server.memory_limit = 512MB is too small for storage.cache.max_size = 256MiB; raise it to \d+MB, or lower that setting$/,
   );
