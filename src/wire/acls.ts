@@ -29,6 +29,27 @@ function nameOf<T>(names: readonly T[], code: number): T | null | undefined {
   return code === anyCode ? null : names[code - firstCode];
 }
 
+const namesByField: Readonly<Record<string, readonly string[]>> = {
+  resourceType: resourceTypes,
+  resourceTypeFilter: resourceTypes,
+  resourcePatternType: patternTypes,
+  patternType: patternTypes,
+  patternTypeFilter: patternTypes,
+  operation: aclOperations,
+  permissionType: permissions,
+};
+
+/** Returns an encoded ACL or filter with names in place of its codes. An unknown code stays. */
+export function withCodeNames(wire: object): Record<string, unknown> {
+  const named: Record<string, unknown> = { ...wire };
+  for (const [field, names] of Object.entries(namesByField)) {
+    const code = named[field];
+    if (typeof code !== "number") continue;
+    named[field] = code === anyCode ? "Any" : (nameOf(names, code) ?? code);
+  }
+  return named;
+}
+
 export function encodeAcl(acl: Acl): WireAcl {
   return {
     resourceType: codeOf(resourceTypes, acl.resourceType),

@@ -6,9 +6,14 @@ import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { NameMap, NameSet } from "../../base/name_map.ts";
+import { withCodeNames } from "../../wire/acls.ts";
 import type { ApiName, apis } from "../../wire/apis.ts";
 
-export type Change = readonly [change: unknown, errorCode: number];
+export type Change = readonly [
+  change: unknown,
+  errorCode: number,
+  errorMessage?: string | null | undefined,
+];
 
 type Splitters = {
   readonly [N in ApiName]?: (
@@ -19,11 +24,12 @@ type Splitters = {
 
 interface Result {
   readonly errorCode: number;
+  readonly errorMessage?: string | null;
 }
 
 /** For a response whose results are in request order. */
 function byIndex(entries: readonly unknown[], results: readonly Result[]): Change[] {
-  return results.map(({ errorCode }, i) => [entries[i], errorCode]);
+  return results.map(({ errorCode, errorMessage }, i) => [entries[i], errorCode, errorMessage]);
 }
 
 /** For a response with one result per name. A name that is repeated is never committed. */
@@ -32,14 +38,20 @@ function byName(
   results: readonly (Result & { name: string })[],
 ) {
   const entryOf = new NameMap(entries.map((entry) => [entry.name, entry]));
-  return results.map(({ name, errorCode }): Change => [entryOf.get(name), errorCode]);
+  return results.map(
+    ({ name, errorCode, errorMessage }): Change => [entryOf.get(name), errorCode, errorMessage],
+  );
 }
 
 const splitters: Splitters = {
   CreateTopics: (request, response) => byName(request.topics, response.topics),
   CreatePartitions: ({ topics }, { results }) => byName(topics, results),
   DeleteTopics: (_, { responses }) =>
-    responses.map(({ name, topicId, errorCode }) => [{ name, topicId }, errorCode]),
+    responses.map(({ name, topicId, errorCode, errorMessage }) => [
+      { name, topicId },
+      errorCode,
+      errorMessage,
+    ]),
   DeleteRecords: (request, { topics }) =>
     topics.flatMap(({ name, partitions }, t) => {
       // A timeout has no low watermark. The last entry of a repeated partition takes effect.
@@ -53,15 +65,15 @@ const splitters: Splitters = {
         ],
       );
     }),
-  CreateAcls: ({ creations }, { results }) => byIndex(creations, results),
+  CreateAcls: ({ creations }, { results }) => byIndex(creations.map(withCodeNames), results),
   DeleteAcls: ({ filters }, { filterResults }) =>
-    filterResults.flatMap(({ errorCode, matchingAcls }, i): Change[] =>
+    filterResults.flatMap(({ errorCode, errorMessage, matchingAcls }, i): Change[] =>
       errorCode === ErrorCode.NONE
         ? matchingAcls.map((acl) => [
-            { ...acl, errorCode: undefined, errorMessage: undefined },
+            { ...withCodeNames(acl), errorCode: undefined, errorMessage: undefined },
             errorCode,
           ])
-        : [[filters[i], errorCode]],
+        : [[withCodeNames(filters[i] ?? {}), errorCode, errorMessage]],
     ),
   AlterConfigs: ({ resources }, { responses }) => byIndex(resources, responses),
   IncrementalAlterConfigs: ({ resources }, { responses }) => byIndex(resources, responses),

@@ -313,3 +313,32 @@ test("audit: an offset reset counts toward its owner's backlog", () => {
   audit.recordCommit({ ...alice, connection: 1, request }, { topics });
   expect(audit.backlogOf(alice)).toBeGreaterThan(0);
 });
+
+test("audit: ACLs have the names that denials use, and a failed change has its reason", () => {
+  const { lines, audit } = setUp();
+  const acl = { resourceType: 2, resourcePatternType: 3, operation: 4, permissionType: 3 };
+  audit.recordChange(alice, "CreateAcls", { creations: [acl] }, { results: [{ errorCode: 0 }] });
+  const filters = [{}, { resourceTypeFilter: 1, operation: 99 }];
+  const filterResults = [
+    { errorCode: 0, matchingAcls: [{ patternType: 4, permissionType: 2 }] },
+    { errorCode: 42, errorMessage: "unknown operation" },
+  ];
+  audit.recordChange(alice, "DeleteAcls", { filters }, { filterResults });
+  const topics = [{ name: "t", errorCode: 44, errorMessage: "too many partitions" }];
+  audit.recordChange(alice, "CreateTopics", { topics: [{ name: "t" }] }, { topics });
+  expect(lines.flatMap((line) => JSON.parse(String(line["request"])))).toEqual([
+    {
+      resourceType: "Topic",
+      resourcePatternType: "Literal",
+      operation: "Write",
+      permissionType: "Allow",
+    },
+    { patternType: "Prefixed", permissionType: "Deny" },
+    { resourceTypeFilter: "Any", operation: 99 },
+    { name: "t" },
+  ]);
+  expect(lines.slice(2)).toMatchObject([
+    { reason: "unknown operation" },
+    { reason: "too many partitions" },
+  ]);
+});

@@ -21,7 +21,7 @@ import {
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
-import { changesOf } from "./audit_changes.ts";
+import { type Change, changesOf } from "./audit_changes.ts";
 import { keyIdOf } from "./key_id.ts";
 import { RateLimiter } from "./quotas/rate_limiter.ts";
 import { type Fields, type Log, unwrittenChangeBytesMax } from "../observability/log.ts";
@@ -144,7 +144,7 @@ export class AuditLog {
         for (const line of linesOf(changes))
           this.record("admin-change", caller, { ...fields, ...line });
       else if (!denials.has(code))
-        this.record("admin-change-failed", caller, { ...fields, request: summarize(changes) });
+        this.record("admin-change-failed", caller, { ...fields, ...summarize(changes) });
     }
   }
 
@@ -221,9 +221,8 @@ function mayTakeEffect(code: number): boolean {
   return code === ErrorCode.NONE || code === ErrorCode.REQUEST_TIMED_OUT;
 }
 
-function changesByResult(api: string, request: unknown, response: unknown): Map<number, unknown[]> {
-  const byCode = Map.groupBy(changesOf(api, request, response), ([, code]) => code);
-  return new Map(Array.from(byCode, ([code, all]) => [code, all.map(([change]) => change)]));
+function changesByResult(api: string, request: unknown, response: unknown): Map<number, Change[]> {
+  return Map.groupBy(changesOf(api, request, response), ([, code]) => code);
 }
 
 function resultOf(code: number): string {
@@ -231,11 +230,11 @@ function resultOf(code: number): string {
 }
 
 /** Each line is a JSON array of whole changes. Only a change that exceeds a line is split. */
-function* linesOf(changes: readonly unknown[]): Iterable<Fields> {
+function* linesOf(changes: readonly Change[]): Iterable<Fields> {
   let line = "";
   let lineBytes = 0;
   // Of identical entries, the last one takes effect.
-  const texts = [...new NameSet(changes.map((change) => serialize(change)).reverse())].reverse();
+  const texts = [...new NameSet(changes.map(([change]) => serialize(change)).reverse())].reverse();
   for (const text of texts) {
     const bytes = 1 + loggedBytesOf(text);
     if (line !== "" && lineBytes + bytes + 1 > requestBytesMax) {
@@ -262,8 +261,13 @@ function* partsOf(text: string): Iterable<Fields> {
 }
 
 /** About one line. A request that fails needs no permission, and may have 100 MiB. */
-function summarize(changes: readonly unknown[]): string {
-  return serialize(changes, requestBytesMax);
+function summarize(changes: readonly Change[]): Fields {
+  const request = serialize(
+    changes.map(([change]) => change),
+    requestBytesMax,
+  );
+  const [, , reason] = elementAt(changes, 0);
+  return reason ? { reason, request } : { request };
 }
 
 function serialize(change: unknown, charsMax = Infinity): string {
