@@ -342,3 +342,10 @@ test("audit: ACLs have the names that denials use, and a failed change has its r
     { reason: "too many partitions" },
   ]);
 });
+
+test("audit: the reason of a failed change is as short as any other string", () => {
+  const { lines, audit } = setUp();
+  const results = [{ errorCode: 42, errorMessage: "x".repeat(32_000) }];
+  audit.recordChange(alice, "CreateAcls", { creations: [{}] }, { results });
+  expect(String(lines[0]?.["reason"]).length).toBeWithin(100, 2000);
+});

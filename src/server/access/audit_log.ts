@@ -267,7 +267,7 @@ function summarize(changes: readonly Change[]): Fields {
     requestBytesMax,
   );
   const [, , reason] = elementAt(changes, 0);
-  return reason ? { reason, request } : { request };
+  return reason ? { reason: truncate(reason, stringCharsMax), request } : { request };
 }
 
 function serialize(change: unknown, charsMax = Infinity): string {
