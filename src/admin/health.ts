@@ -1,8 +1,10 @@
 // Collects and combines the health reports of all nodes. Kafka brokers do not support this.
 
+import { batchBytesMax } from "../base/limits.ts";
 import { NameMap } from "../base/name_map.ts";
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
 import { isOffline } from "../contracts/host/commands.ts";
+import { largestBatchOf, type ListenerPools } from "../contracts/host/memory_plan.ts";
 import { type HealthReason, statusOf } from "../contracts/operations/health.ts";
 
 type ClusterView = NonNullable<DescribeHealthResponse["cluster"]>;
@@ -67,10 +69,46 @@ export function combineHealth(cluster: ClusterView, responses: readonly Describe
     reasons: reasons
       .sort((a, b) => rank(a) - rank(b))
       .map((reason) => ({ ...reason, node: known(reason.node) })),
+    /** They do not affect the status, because a rolling change of a setting causes them too. */
+    warnings: compareLargestBatches(nodes),
     partitions: { ...cluster.partitions, unavailable },
     problems,
     nodes,
   };
+}
+
+interface NodePools {
+  readonly node: number;
+  readonly pools: DescribeHealthResponse["pools"];
+}
+
+/** The smallest first. A node of version 0.2.0 reports no pools and is left out, like an unreachable one. */
+export function largestBatchesOf(nodes: readonly NodePools[]) {
+  const batches = nodes.flatMap(({ node, pools }) => {
+    const sizeOf = (pool: string) => pools.find(({ name }) => name === pool)?.capacity;
+    const [requests, responses] = [sizeOf("requests"), sizeOf("responses")];
+    if (requests === undefined || responses === undefined) return [];
+    const memory: ListenerPools = { pools: { requests, responses } };
+    return [{ node, memory, bytes: Math.min(batchBytesMax, largestBatchOf(memory)) }];
+  });
+  return batches.sort((a, b) => a.bytes - b.bytes);
+}
+
+/** The default limit follows the memory that the kernel reports, which varies among equal machines. */
+const equalBatchRatio = 1.05;
+
+function compareLargestBatches(nodes: readonly NodePools[]) {
+  const batches = largestBatchesOf(nodes);
+  const [smallest, largest] = [batches[0], batches.at(-1)];
+  if (smallest === undefined || largest === undefined) return [];
+  if (largest.bytes <= equalBatchRatio * smallest.bytes) return [];
+  return [
+    {
+      code: "memory-limits-differ",
+      message: `node ${largest.node} accepts batches of up to ${largest.bytes} bytes, but node ${smallest.node} only ${smallest.bytes}, so it may be unable to serve what node ${largest.node} has acknowledged`,
+      remedy: "set the same server.memory_limit on every node",
+    },
+  ];
 }
 
 /** The nodes report different partitions: one its view of the cluster, the others what they lead. */

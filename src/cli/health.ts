@@ -16,7 +16,7 @@ import { type Target, type Endpoints, resolveEndpoints, withClient } from "./con
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, formatPartitions, milliseconds } from "./format.ts";
 import { toCommandError } from "./error_advice.ts";
-import { type Format, colorize, show, showOne } from "./terminal.ts";
+import { type Format, colorize, printMessage, show, showOne } from "./terminal.ts";
 
 /** A node that takes longer to respond counts as unreachable. */
 const probeTimeoutMs = 3000;
@@ -61,6 +61,8 @@ export async function health(target: Target, format: Format): Promise<void> {
         ["response time", `${milliseconds(responseMs)} ms`],
       ],
     );
+    for (const { message, remedy } of report.warnings)
+      printMessage(`warning: ${message}; ${remedy}`);
     if (reasons[0] === undefined) return;
     throw new CommandError(
       CommandExit.failed,
@@ -230,7 +232,7 @@ async function checkReachable(
 async function cluster(target: Target, endpoints: Endpoints): Promise<readonly Finding[]> {
   return withClient(target, async (client) => {
     const metadata = await client.admin.cluster([]);
-    const { reasons } = await client.admin.health(probeTimeoutMs);
+    const { reasons, warnings } = await client.admin.health(probeTimeoutMs);
     const next =
       "start the node, or set its server.advertised_addr to an address that clients can reach";
     // A node stays in the metadata for a while after it goes offline.
@@ -253,6 +255,8 @@ async function cluster(target: Target, endpoints: Endpoints): Promise<readonly F
     );
     if (findings.length === 0)
       findings.push(ok(check, "all have a leader and are fully replicated"));
+    for (const { message, remedy } of warnings)
+      findings.push({ check: "nodes", status: "warn", result: message, next: remedy });
     return [...advertised, ...findings];
   });
 }

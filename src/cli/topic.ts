@@ -11,6 +11,7 @@ import {
   type TopicStorage,
   UnreachableError,
 } from "../client/client.ts";
+import { largestBatchesOf } from "../admin/admin.ts";
 import { largestBatchOf, memoryLimitMin, planMemory } from "../contracts/host/memory_plan.ts";
 import { sizeWarning, topicConfigWarning } from "../contracts/operations/ineffective_configs.ts";
 import { bytesOf } from "../text/units.ts";
@@ -156,7 +157,7 @@ export async function warnIneffective(
   }
 }
 
-/** Warns if a node has too little memory for a batch of this size. Null `node` checks all nodes. */
+/** Warns if a node has too little memory for a batch of this size. Null `node` checks the smallest. */
 export async function warnBatchSize(
   client: Client,
   name: string,
@@ -170,11 +171,8 @@ export async function warnBatchSize(
     if (error instanceof KafkaError || error instanceof UnreachableError) return null;
     throw error;
   });
-  for (const each of report?.nodes ?? []) {
-    const sizeOf = (pool: string): number =>
-      each.pools.find(({ name }) => name === pool)?.capacity ?? Infinity;
-    const pools = { requests: sizeOf("requests"), responses: sizeOf("responses") };
-    const warning = sizeWarning("batch", name, size, `node ${each.node}`, { pools });
+  for (const each of largestBatchesOf(report?.nodes ?? [])) {
+    const warning = sizeWarning("batch", name, size, `node ${each.node}`, each.memory);
     if (warning !== null && (node ?? each.node) === each.node) return printMessage(warning);
   }
 }

@@ -42,6 +42,14 @@ const healthSchema = Type.Object({
     }),
     { description: "Everything that is wrong, the most severe first." },
   ),
+  warnings: Type.Array(
+    Type.Object({
+      code: Type.String({ examples: ["memory-limits-differ"] }),
+      message: Type.String(),
+      remedy: Type.String(),
+    }),
+    { description: "Risks that do not affect the status." },
+  ),
   partitions: Type.Object({
     total: Type.Integer(),
     leaderless: Type.Integer(),
