@@ -10,6 +10,7 @@ import {
   UnreachableError,
   UsageError,
 } from "../client/client.ts";
+import { isNodeLimit, oversizedBatchCode } from "../contracts/operations/batch_limits.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 
 const inSyncAdvice =
@@ -75,6 +76,12 @@ function adviceFor({ codeName, subject, message }: KafkaError): string | null {
     return "an administrator can grant access: pyralog acl add --help";
   if (codeName === "INVALID_RECORD" && message.includes("schema ID"))
     return "encode the records: --schema SUBJECT or --key-schema SUBJECT";
+  if (codeName === "MESSAGE_TOO_LARGE" && isNodeLimit(message))
+    return "no topic config raises this limit · a node's setting takes effect when it restarts";
+  if (codeName === "UNKNOWN_SERVER_ERROR" && message.includes("cannot be read"))
+    return message.includes("server.memory_limit")
+      ? "restart the nodes with that limit, or continue at a later offset"
+      : `if the node logs "${oversizedBatchCode}", raise server.memory_limit as it says`;
   return advice[codeName] ?? null;
 }
 

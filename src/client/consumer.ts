@@ -31,6 +31,7 @@ import { DecodeRejection } from "../wire/rejection.ts";
 import { CorruptBatchError, decompressSection } from "./compression.ts";
 import { isRetriable, isStale, isTransient, KafkaError, UsageError } from "./errors.ts";
 import { Copysets, type Source } from "./copysets.ts";
+import { describeOversizedBatch } from "./health.ts";
 import { backoffMs, type Network, type Purpose } from "./network.ts";
 import {
   keyOf,
@@ -539,6 +540,9 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       // Every node would reject a stale epoch, so that is no reason to avoid this one.
       if (state.epoch >= 0 && code !== ErrorCode.FENCED_LEADER_EPOCH) this.#copysets.avoid(node);
       this.#backOff(state);
+    } else if (code === ErrorCode.UNKNOWN_SERVER_ERROR) {
+      const reason = await describeOversizedBatch(this.#network, node, key, state.position);
+      throw new KafkaError(code, key, reason === null ? message : `${message}: ${reason}`, false);
     } else {
       throw new KafkaError(code, key, message, false);
     }

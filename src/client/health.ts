@@ -2,12 +2,40 @@
 
 import { apis } from "../wire/apis.ts";
 import { collectHealth } from "../admin/admin.ts";
+import { oversizedBatchCode } from "../contracts/operations/batch_limits.ts";
 import type { Connection } from "./connection.ts";
-import { KafkaError } from "./errors.ts";
+import { KafkaError, UnreachableError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { check } from "./responses.ts";
 
 export type HealthReport = Awaited<ReturnType<typeof describeHealth>>;
+
+/**
+ * Returns why the node cannot serve `offset` of `partition` ("orders/3"), because a Fetch error has no
+ * message. Null if its health report does not say, or the user may not describe the cluster.
+ */
+export async function describeOversizedBatch(
+  network: Network,
+  node: number,
+  partition: string,
+  offset: number,
+): Promise<string | null> {
+  try {
+    const [connection, api] = [await network.node(node), apis.DescribeHealth];
+    const body = { includeCluster: false };
+    const { reasons } = await connection.request(api, connection.versionOf(api), body);
+    const batches = reasons.flatMap(({ code, message }) => {
+      const [, name, base, reason] =
+        /(\S+) at offset (\d+) cannot be served: (.*)/.exec(message) ?? [];
+      const isMatch = code === oversizedBatchCode && name === partition && Number(base) <= offset;
+      return isMatch ? [{ base: Number(base), reason }] : [];
+    });
+    return batches.sort((a, b) => b.base - a.base)[0]?.reason ?? null;
+  } catch (error) {
+    if (error instanceof KafkaError || error instanceof UnreachableError) return null;
+    throw error;
+  }
+}
 
 export async function describeHealth(network: Network, timeoutMs: number) {
   const request = async (connection: Connection, includeCluster: boolean) => {

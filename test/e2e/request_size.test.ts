@@ -70,6 +70,21 @@ test("produce: a batch that memory does not allow is rejected, whatever its topi
   const send = (bytes: number) => producer.send({ topic: "capped", value: new Uint8Array(bytes) });
   expect(await send(3_500_000)).toMatchObject({ offset: 0 });
   expect(await send(4_000_000).catch(String)).toContain("server.memory_limit");
+  await until("the node logs the limit", () =>
+    /"topic":"capped".*3634790 bytes.*at least 576MiB.*"batch-rejected"/.test(server.log()),
+  );
+});
+
+test("cli: a record above the largest batch gets advice on the limit that it exceeds", async () => {
+  const produce = async (topic: string, limit: string) => {
+    await cli(["topic", "create", topic, "-c", `max.message.bytes=${limit}`, "-b", server.address]);
+    const args = ["produce", topic, "--compression", "none", "-b", server.address];
+    return (await cli(args, { input: "x".repeat(4_000_000) })).err;
+  };
+  const message = await produce("high", "20MB");
+  expect(message).toContain("set a server.memory_limit of at least 576MiB");
+  expect(message).not.toContain("raise the topic's limit");
+  expect(await produce("low", "1MB")).toMatch(/max.message.bytes \(1000000\).*raise the topic's/s);
 });
 
 test("http: a raw body above the largest batch is too large, whatever its topic allows", async () => {
@@ -82,6 +97,8 @@ test("http: a raw body above the largest batch is too large, whatever its topic 
       body: new Uint8Array(4_000_000),
     });
     expect(response.status).toBe(413);
-    expect(await response.text()).toContain("server.memory_limit");
+    const text = await response.text();
+    expect(text).toContain("set a server.memory_limit of at least 576MiB");
+    expect(text).not.toContain("octet-stream");
   }
 });

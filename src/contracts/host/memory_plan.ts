@@ -59,6 +59,8 @@ export interface MemoryPlan {
   /** The in-memory index of the newest segments, which is also part of what the runtime keeps. */
   readonly activeIndex: number;
   readonly pools: Readonly<Record<PoolName, number>>;
+  /** The sizes that the operator has set, which stay the same with another limit. */
+  readonly fixed: Readonly<Partial<Record<PoolName | "staging", number | null>>>;
 }
 
 function mapPools<T>(valueOf: (name: PoolName) => T): Record<PoolName, T> {
@@ -66,11 +68,8 @@ function mapPools<T>(valueOf: (name: PoolName) => T): Record<PoolName, T> {
   return Object.fromEntries(names.map((name) => [name, valueOf(name)])) as Record<PoolName, T>; // proof: one entry per key
 }
 
-/** `fixed` has the sizes that the operator has set. The other pools share the rest. */
-export function planMemory(
-  limit: number,
-  fixed: Readonly<Partial<Record<PoolName | "staging", number | null>>> = {},
-): MemoryPlan {
+/** The pools that are not in `fixed` share the rest. */
+export function planMemory(limit: number, fixed: MemoryPlan["fixed"] = {}): MemoryPlan {
   // The lowest limits need most of their memory for the runtime.
   const isSmall = limit < 768 * mebibyte;
   // Code, worker threads and metadata, and garbage that has not been collected yet.
@@ -85,7 +84,7 @@ export function planMemory(
     (name) => fixed[name] ?? Math.floor((percent * shares[name]) / 4096) * 4096,
   );
   const readSlots = Math.min(64, Math.ceil(limit / (32 * mebibyte)));
-  return { limit, staging, readSlots, activeIndex: Math.floor(limit / 36), pools };
+  return { limit, staging, readSlots, activeIndex: Math.floor(limit / 36), pools, fixed };
 }
 
 export interface ListenerPools {
@@ -104,6 +103,11 @@ export function largestRequestOf({ pools }: ListenerPools): number {
 export function largestBatchOf(memory: ListenerPools): number {
   const requestBytes = largestRequestOf(memory);
   return Math.floor(Math.max(requestBytes / 4, 0.4 * (requestBytes - 5 * mebibyte)));
+}
+
+/** The most record bytes of a response. The rest of the pool is for its other fields. */
+export function servedBytesMaxOf(responsesBytes: number): number {
+  return Math.floor((responsesBytes * 63) / 64);
 }
 
 /**

@@ -39,6 +39,7 @@ import { ProducerIds } from "./producer_ids.ts";
 import { Handover } from "./rebalance/handover.ts";
 import { Rebalancer } from "./rebalance/rebalancer.ts";
 import { Shares } from "./share/shares.ts";
+import { OversizedBatches } from "./oversized_batches.ts";
 import { TopicCounts } from "./topic_counts.ts";
 import { TransactionalBatches } from "./transactional_batches.ts";
 
@@ -94,6 +95,7 @@ export class Broker implements Environment, PartitionListener {
     new PeerProbes(this, this.partitions.peers),
   );
   readonly availability: Availability = new Availability(this);
+  readonly oversized: OversizedBatches = new OversizedBatches(this);
   readonly otherLeaders: OtherLeaders = new OtherLeaders(this);
   readonly health: NodeHealth = new NodeHealth(this);
   readonly clusterHealth: ClusterHealth = new ClusterHealth(this);
@@ -258,6 +260,7 @@ export class Broker implements Environment, PartitionListener {
     this.deferred.tick();
     this.partitions.tick(intervalMs);
     this.clientProposals.tick();
+    this.oversized.tick();
     this.health.tick();
     this.clusterHealth.tick();
     this.rebalancer.tick();

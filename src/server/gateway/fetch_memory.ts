@@ -12,6 +12,11 @@ const pageRatio = 5;
 const recordOverheadBytes = 256;
 const roomCheckMs = 50;
 
+/** What a stored batch and the page that was cut from it take of the `responses` pool. */
+export function heldBytesOf(stored: Uint8Array, page: Uint8Array): number {
+  return stored.length + 2 * page.length;
+}
+
 export class FetchMemory {
   /** The largest response of one leader in the current fetch, in bytes. A page may be this large. */
   largestBytes = 0;
@@ -81,7 +86,7 @@ export class FetchMemory {
 
   /** Whether the page that was cut from a stored batch fits in an idle pool. If not, it evicts itself. */
   canHold(stored: Uint8Array, page: Uint8Array): boolean {
-    return stored.length + 2 * page.length <= this.#budget.capacity;
+    return heldBytesOf(stored, page) <= this.#budget.capacity;
   }
 
   /**

@@ -12,6 +12,7 @@ import {
 } from "../../contracts/host/memory_plan.ts";
 import type { SocketTable } from "../access/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host/host.ts";
 import type { AuditLog } from "../access/audit_log.ts";
@@ -61,6 +62,7 @@ export class Gateway {
   readonly budgets: Budgets;
   /** server.memory_limit in bytes. */
   readonly memoryLimit: number;
+  readonly sizes: Pick<Settings, "memory" | "segmentBytes">;
   /** Limits the decompressed size of a stored batch. */
   readonly recordsBytesMax: number;
   readonly sockets: SocketTable;
@@ -98,6 +100,7 @@ export class Gateway {
     this.quotas = host.quotas;
     this.budgets = host.budgets;
     this.recordsBytesMax = storedRecordsBytesMaxOf(settings.memory);
+    this.sizes = settings;
     this.memoryLimit = settings.memory?.limit ?? Number.POSITIVE_INFINITY;
     this.sockets = host.sockets;
     this.#host = host;

@@ -6,15 +6,22 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../base/limits.ts";
 import { NameMap } from "../../base/name_map.ts";
+import { type MemoryPlan, servedBytesMaxOf } from "../../contracts/host/memory_plan.ts";
+import { Codec } from "../../contracts/log/batch_summary.ts";
+import {
+  describeLimitToServe,
+  describeNeededLimit,
+} from "../../contracts/operations/batch_limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import {
   batchBaseOffset,
   batchBytes,
+  batchCodec,
   batchHeaderBytes,
   batchLastOffsetDelta,
 } from "../../wire/batch.ts";
-import { FetchMemory } from "./fetch_memory.ts";
+import { FetchMemory, heldBytesOf } from "./fetch_memory.ts";
 import { formatPositions, Page } from "./page.ts";
 import { type DecompressError, decompressReasons } from "../validation/compression.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
@@ -293,10 +300,12 @@ export class Poll {
             this.#fetchedBytes + page.size,
             runOnWorker(task, this.#session.owner, () => this.#session.checkAccess()),
           ));
-        if (typeof part === "string")
-          throw new UndecodableRecord(part, this.positions, partition, next);
-        if (!this.#memory.canHold(batch, part.batch))
-          throw new UndecodableRecord("oversized", this.positions, partition, part.next ?? next);
+        if (typeof part === "string" || !this.#memory.canHold(batch, part.batch)) {
+          const [found, after] =
+            typeof part === "string" ? [part, next] : [part.batch, part.next ?? next];
+          const cause = causeOf(this.#session.gateway.sizes.memory, batch, found);
+          throw new UndecodableRecord(cause, this.positions, partition, after);
+        }
         budget.records -= part.count;
         budget.bytes -= part.decompressedBytes;
         budget.headers -= part.headerCount;
@@ -309,6 +318,33 @@ export class Poll {
   }
 }
 
+interface Cause {
+  readonly slug: "corrupt-batch" | "too-expensive";
+  /** Completes "the record is in a batch". */
+  readonly reason: string;
+  readonly remedy: string;
+}
+
+/** `found` is the page that was cut from `batch` and does not fit, or why there is none. */
+function causeOf(
+  memory: MemoryPlan | undefined,
+  batch: Uint8Array,
+  found: Uint8Array | DecompressError,
+): Cause {
+  if (found === "malformed")
+    return { slug: "corrupt-batch", reason: `that ${decompressReasons[found]}`, remedy: "" };
+  const isServed = batch.length <= servedBytesMaxOf(memory?.pools.responses ?? Infinity);
+  const remedy = isServed
+    ? " To read it, raise that limit or use a Kafka client."
+    : ` A Kafka client needs ${describeLimitToServe(memory, batch.length)}.`;
+  if (found === "too-large" && batchCodec(batch) !== Codec.none)
+    return { slug: "too-expensive", reason: `that ${decompressReasons[found]}`, remedy };
+  const bytes = heldBytesOf(batch, found === "too-large" ? batch : found);
+  const limit = describeNeededLimit(memory, ({ pools }) => bytes <= pools.responses);
+  const reason = `of ${batch.length} bytes, for which an HTTP or RPC read needs ${limit}`;
+  return { slug: "too-expensive", reason, remedy };
+}
+
 /** The record at a partition's position is stored intact, but cannot be decoded. */
 export class UndecodableRecord extends Problem {
   /** The message without its remedy. */
@@ -318,28 +354,18 @@ export class UndecodableRecord extends Problem {
   readonly next: number;
 
   constructor(
-    error: DecompressError | "oversized",
+    { slug, reason, remedy }: Cause,
     positions: Positions,
     partition: PartitionIndex,
     next: number,
   ) {
     const at = positions.get(partition) ?? 0;
-    const reason =
-      error === "oversized"
-        ? "needs more response memory than server.memory_limit allows"
-        : `is in a batch that ${decompressReasons[error]}`;
-    const summary = `the record at offset ${at} of partition ${partition} ${reason}`;
+    const summary = `the record at offset ${at} of partition ${partition} is in a batch ${reason}`;
     const from = formatPositions(new NameMap(positions).set(partition, next));
-    const remedy =
-      error === "malformed" ? "" : " To read it, raise that limit or use a Kafka client.";
-    super(
-      error === "oversized" ? "too-expensive" : "corrupt-batch",
-      `${summary}.${remedy} To skip it, continue at offset ${next} (from=${from}).`,
-      {
-        partition,
-        next,
-      },
-    );
+    super(slug, `${summary}.${remedy} To skip it, continue at offset ${next} (from=${from}).`, {
+      partition,
+      next,
+    });
     this.summary = summary;
     this.partition = partition;
     this.next = next;

@@ -4,6 +4,7 @@
 import type { Budget } from "../../base/budget.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
+import { isNodeLimit } from "../../contracts/operations/batch_limits.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
 
 export const problems = {
@@ -238,6 +239,8 @@ export function problemOf(code: number, message: string): Problem {
     message === diskFullMessage && code === ErrorCode.KAFKA_STORAGE_ERROR
       ? "disk-full"
       : (mapping?.[0] ?? "rejected");
+  if (code === ErrorCode.MESSAGE_TOO_LARGE && isNodeLimit(message))
+    return new Problem(slug, `${message}.`, { kafkaCode: code, retryable: false });
   const remedy =
     slug === "disk-full"
       ? "Free disk space, or delete topics or records; writes resume automatically."

@@ -144,6 +144,8 @@ function planPartition(
     // The client retries this, for too few replicas, an unavailable registry or a lack of memory.
     if (result.errorCode === ErrorCode.NOT_ENOUGH_REPLICAS)
       reserveSequenceOf(broker, pending, slot, summaries, at);
+    else if (result.errorCode === ErrorCode.MESSAGE_TOO_LARGE)
+      broker.oversized.logRejection(slot, records?.byteLength ?? 0, result.errorMessage ?? "");
     return;
   }
   if (!broker.partitions.isLeader(slot)) {

@@ -132,7 +132,7 @@ function responseOf(
     partitions.push({
       partitionIndex: at.partition,
       errorCode,
-      errorMessage: null,
+      errorMessage: part?.message ?? null,
       acknowledgeErrorCode: code,
       acknowledgeErrorMessage: message,
       currentLeader: leaderOf(broker, at, errorCode, code),

@@ -6,7 +6,7 @@
 // fetch holds none. A read_committed fetch stops at the last stable offset. An incremental fetch skips
 // the idle partitions of its session (fetch_sessions.ts).
 
-import { elementAt } from "../../../base/arrays.ts";
+import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
@@ -33,6 +33,7 @@ import type { Random } from "../../../base/random.ts";
 import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
 import type { DeferredWork } from "../deferred_work.ts";
+import { type OversizedBatches, oversizedErrorCode } from "../oversized_batches.ts";
 import { releaseRequest } from "../release_request.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf } from "../api/leader_hints.ts";
@@ -41,13 +42,14 @@ import { type FetchCall, FetchJob } from "./fetch_job.ts";
 import { type FetchPartition, hasChanged } from "./fetch_partition.ts";
 import { type PartitionResponse, partitionResponse } from "./partition_response.ts";
 import { type FetchSession, FetchSessions } from "./fetch_sessions.ts";
-import { batchHeaderBytes, mayLackRecords } from "../../../wire/batch.ts";
+import { batchBytes, batchHeaderBytes, mayLackRecords } from "../../../wire/batch.ts";
 import { IsolationLevel } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
   readonly partitions: Partitions;
   readonly access: Access;
   readonly deferred: DeferredWork;
+  readonly oversized: OversizedBatches;
   readonly random: Random;
   readonly topicCounts: TopicCounts;
   readonly shares: { wake(slot: Slot, bytes: number): number };
@@ -301,9 +303,18 @@ export class Fetches {
       if (part.fetchOffset >= limit && this.#isIdle(part, job)) job.session?.markIdle(part);
       if (job.ranges !== null && !this.#chargeAborted(job, job.ranges, part)) continue;
       if (part.fetchOffset >= limit) continue;
+      const slot = part.slot as Slot; // proof: a validated partition
+      // The fetch still waits for its other partitions, or the client would repeat it at once.
+      if (
+        job.call.isEvictable === true &&
+        broker.oversized.recall(slot, part.fetchOffset) !== null
+      ) {
+        part.code = oversizedErrorCode;
+        continue;
+      }
       requested.push(part);
       reads.push({
-        slot: part.slot as Slot, // proof: a validated partition
+        slot,
         offset: offset(part.fetchOffset),
         limit: offset(limit),
         bytesMax: part.bytesMax,
@@ -474,7 +485,7 @@ export class Fetches {
       case "ok":
         if (job.acceptsLoneEmptyBatch || outcome.records.byteLength !== batchHeaderBytes)
           part.records = outcome.records;
-        return false;
+        return this.#rejectOversized(job, part, outcome.records);
       case "out-of-range":
         part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
         return true;
@@ -486,6 +497,19 @@ export class Fetches {
         part.code = ErrorCode.KAFKA_STORAGE_ERROR;
         return true;
     }
+  }
+
+  /** Returns true if the first batch would get the connection evicted. HTTP reports that by itself. */
+  #rejectOversized({ call }: FetchJob, part: FetchPartition, records: Uint8Array): boolean {
+    const { oversized } = this.#broker;
+    if (records.byteLength <= oversized.servedBytesMax) return false;
+    const slot = part.slot as Slot; // proof: read from it
+    const isOversized = oversized.detect(slot, part.fetchOffset, records) !== null;
+    if (call.isEvictable !== true) return false;
+    if (isOversized) [part.code, part.records] = [oversizedErrorCode, null];
+    // A read continues past a compacted batch, and the next one may be the large one.
+    else part.records = records.subarray(0, batchBytes(viewOf(records), 0));
+    return isOversized;
   }
 
   #validatePartition(part: FetchPartition, job: FetchJob): void {

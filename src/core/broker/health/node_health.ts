@@ -2,6 +2,7 @@
 // second it samples the work in flight, so the cost does not depend on the number of idle partitions.
 
 import { isOffline } from "../../../contracts/host/commands.ts";
+import { oversizedBatchCode } from "../../../contracts/operations/batch_limits.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import {
   localProblems,
@@ -19,6 +20,7 @@ import {
   totalMetadataWeightOf,
 } from "../../metadata/metadata.ts";
 import { type Availability, sampleMs, stallSamples } from "./availability.ts";
+import type { OversizedBatches } from "../oversized_batches.ts";
 import type { Shares } from "../share/shares.ts";
 import { type ClusterHealth, nameOf } from "./cluster_health.ts";
 
@@ -37,12 +39,15 @@ const longLivedPools = [
   "schemas",
 ] as const;
 const fullPoolRatio = 0.85;
+/** The log has the others. */
+const oversizedReasonsMax = 10;
 
 interface Host extends Environment {
   readonly hasController: boolean;
   readonly partitions: Partitions;
   readonly availability: Availability;
   readonly clusterHealth: ClusterHealth;
+  readonly oversized: OversizedBatches;
   readonly shares: Shares;
 }
 
@@ -241,6 +246,13 @@ export class NodeHealth {
       const message = `${pluralWithExample(slots.length, "partition", example)} ${problem.reason}`;
       yield reason(problem.code, "unavailable", message, problem.remedy);
     }
+    for (const batch of this.#host.oversized.requested().take(oversizedReasonsMax))
+      yield reason(
+        oversizedBatchCode,
+        "unavailable",
+        `${nameOf(image, batch.slot)} at offset ${batch.offset} cannot be served: ${batch.reason}`,
+        "restart the nodes with that limit, or move the consumers past the batch",
+      );
     for (const name of longLivedPools) {
       const budget = this.#host.budgets[name];
       if (budget.used < fullPoolRatio * budget.capacity) continue;

@@ -10,6 +10,7 @@ import {
 } from "../../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { batchRecordsMax } from "../../../base/limits.ts";
+import { describeBatchLimit } from "../../../contracts/operations/batch_limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 import {
@@ -34,6 +35,16 @@ export function isTransactional(summaries: Float64Array, at: number): boolean {
 export function fail(result: PartitionResult, code: number, message: string | null): false {
   reject(result, code, message);
   return false;
+}
+
+export function failTooLarge(
+  { settings }: Broker,
+  topic: Topic,
+  result: PartitionResult,
+  bytes: number,
+): false {
+  const limit = describeBatchLimit(settings, topic.maxMessageBytes, bytes);
+  return fail(result, ErrorCode.MESSAGE_TOO_LARGE, `the record batch is larger than ${limit}`);
 }
 
 /** Request-level checks. On failure, sets the error in `result` and returns false. */
@@ -134,13 +145,7 @@ export function validateBatch(
   if (f64At(summaries, at + BatchSummary.baseOffset) !== 0) {
     return fail(result, invalid, "the base offset of a produced batch must be 0");
   }
-  if (bytes > topic.maxMessageBytes) {
-    return fail(
-      result,
-      ErrorCode.MESSAGE_TOO_LARGE,
-      `the record batch is larger than max.message.bytes (${topic.maxMessageBytes}, at most half of storage.segment_max_size and what server.memory_limit allows)`,
-    );
-  }
+  if (bytes > topic.maxMessageBytes) return failTooLarge(broker, topic, result, bytes);
   if ((errors & BatchError.crc) !== 0) {
     return fail(result, ErrorCode.CORRUPT_MESSAGE, "the record batch failed its CRC-32C check");
   }

@@ -17,7 +17,7 @@ import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 import { errorsOf } from "../../../wire/record_validation.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
-import { fail, notMirroredMessage } from "./batch_checks.ts";
+import { fail, failTooLarge, notMirroredMessage } from "./batch_checks.ts";
 import type { PartitionResult, PendingProduce } from "./pending_produce.ts";
 
 /** The records are not validated, so permissions on the topic are not enough. */
@@ -27,7 +27,7 @@ export function checkMirrorAccess(access: Broker["access"], call: Call) {
 }
 
 export function validateMirroredBatch(
-  { access }: Broker,
+  broker: Broker,
   { call, validationResults }: PendingProduce,
   topic: Topic,
   result: PartitionResult,
@@ -40,14 +40,12 @@ export function validateMirroredBatch(
     return fail(result, ErrorCode.POLICY_VIOLATION, message);
   }
   if (!topic.isMirrored) return fail(result, ErrorCode.POLICY_VIOLATION, notMirroredMessage);
-  const denial = checkMirrorAccess(access, call);
+  const denial = checkMirrorAccess(broker.access, call);
   if (denial !== null) return fail(result, denial.code, denial.message);
   const rejection = validationResults?.get(at);
   if (rejection) return fail(result, rejection.code, rejection.message);
-  if (field(BatchSummary.bytes) > topic.maxMessageBytes) {
-    const message = `the record batch is larger than ${topic.maxMessageBytes} bytes, which is at most half of storage.segment_max_size and what server.memory_limit allows`;
-    return fail(result, ErrorCode.MESSAGE_TOO_LARGE, message);
-  }
+  if (field(BatchSummary.bytes) > topic.maxMessageBytes)
+    return failTooLarge(broker, topic, result, field(BatchSummary.bytes));
   if ((field(BatchSummary.errors) & BatchError.crc) !== 0)
     return fail(result, ErrorCode.CORRUPT_MESSAGE, "the record batch failed its CRC-32C check");
   const [attributes, count] = [field(BatchSummary.attributes), field(BatchSummary.recordsCount)];

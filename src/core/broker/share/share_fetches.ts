@@ -11,7 +11,7 @@
 // A fetch uses a partition's state only after the coordinator has confirmed it to that session. A group
 // is reset only while it has no members, so no session acquires from a state that was reset.
 
-import { elementAt, viewOf } from "../../../base/arrays.ts";
+import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
 import { Budget } from "../../../base/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -29,6 +29,7 @@ import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.t
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import { Delivery } from "../../partition/partition.ts";
 import { abortedEntryBytes, freeWakesMax, unchargedAbortedMax } from "../fetch/fetches.ts";
+import { oversizedErrorCode } from "../oversized_batches.ts";
 import { releaseRequest } from "../release_request.ts";
 import { type Acquisition, acquireRead, type PlannedRead } from "./acquisition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
@@ -40,6 +41,7 @@ import type { SessionPartition, ShareSession } from "./share_sessions.ts";
 export interface FetchedPartition {
   readonly source: SessionPartition;
   code: number;
+  message?: string;
   /** The error is that this node does not serve the partition to the client. */
   isRefused: boolean;
   acquisition: Acquisition | null;
@@ -321,6 +323,11 @@ export class ShareFetches {
         this.#confirm(job, source, loaded);
       isPending ||= isBusy || source.confirmation === "pending";
       if (planned === null) continue;
+      const reason = this.#host.oversized.recall(loaded.slot, planned.read.offset);
+      if (reason !== null) {
+        failOversized(part, planned.read.offset, reason);
+        continue;
+      }
       wanted -= planned.read.limit - planned.read.offset;
       if (source.confirmation !== "done") continue;
       const { length } = planned.aborted;
@@ -480,7 +487,7 @@ export class ShareFetches {
         loaded.markChanged();
       }
       if (job.done === null) return;
-      if (this.#isAuthorized(job)) this.#onRead(job, reads, outcomes);
+      if (this.#isAuthorized(job)) this.#onRead(job, reads, this.#dropOversized(reads, outcomes));
       else this.#complete(job);
     };
     this.#host.partitions.reads.read(
@@ -489,6 +496,17 @@ export class ShareFetches {
       onRead,
       job.call,
     );
+  }
+
+  /** Records that cannot be sent must not be acquired, or they would use up their deliveries. */
+  #dropOversized(reads: readonly Read[], outcomes: readonly ReadOutcome[]): readonly ReadOutcome[] {
+    return reads.map(({ part, read }, i) => {
+      const outcome = elementAt(outcomes, i);
+      const reason = this.#host.oversized.detect(read.slot, read.offset, outcome.records);
+      if (reason === null) return outcome;
+      failOversized(part, read.offset, reason);
+      return { ...outcome, records: noBytes, nextOffset: read.offset };
+    });
   }
 
   #onRead(job: Job, reads: readonly Read[], outcomes: readonly ReadOutcome[]): void {
@@ -562,6 +580,11 @@ export class ShareFetches {
     if (job.isReading)
       releaseRequest(job.call, { ...job.call.request, topics: [], forgottenTopicsData: [] });
   }
+}
+
+function failOversized(part: FetchedPartition, at: number, reason: string): void {
+  part.code = oversizedErrorCode;
+  part.message = `offset ${at} cannot be read: ${reason}`;
 }
 
 function bytesPerOffset({ records, nextOffset }: ReadOutcome): number {

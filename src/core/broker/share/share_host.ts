@@ -8,6 +8,7 @@ import type { ClientLookups, Environment, Partitions } from "../../partition/par
 import type { Access } from "../access/access.ts";
 import type { ClientProposals } from "../client_proposals.ts";
 import type { DeferredWork } from "../deferred_work.ts";
+import type { OversizedBatches } from "../oversized_batches.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 
 export interface ShareHost extends Environment {
@@ -18,6 +19,7 @@ export interface ShareHost extends Environment {
   readonly clientLookups: ClientLookups;
   readonly clientProposals: ClientProposals;
   readonly deferred: DeferredWork;
+  readonly oversized: OversizedBatches;
   readonly pendingResults: PendingResults;
 }
 

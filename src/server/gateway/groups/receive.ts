@@ -264,12 +264,12 @@ export class Receive {
     for (const fetched of partitionsIn(responses)) await this.#fill(page, receipts, topic, fetched);
     this.#memory.holdPage(page);
     if (receipts.size > 0) return { page, receipts, expiresAt: sentAt + acquisitionLockTimeoutMs };
-    for (const { errorCode, partitionIndex: index } of partitionsIn(responses))
-      this.#note(errorCode, index);
+    for (const { errorCode, errorMessage, partitionIndex: index } of partitionsIn(responses))
+      this.#note(errorCode, errorMessage, index);
     return null;
   }
 
-  #note(code: number, partition: number): void {
+  #note(code: number, message: string | null, partition: number): void {
     if (code === ErrorCode.NONE) return void (this.#isServed = true);
     if (code === ErrorCode.GROUP_ID_NOT_FOUND)
       throw new Problem(
@@ -283,6 +283,12 @@ export class Receive {
         kafkaCode: code,
         partition,
       });
+    else if (code === ErrorCode.UNKNOWN_SERVER_ERROR && message !== null)
+      this.#failure = new Problem(
+        "too-expensive",
+        `in partition ${partition} of "${this.#topicName}", ${message}.`,
+        { kafkaCode: code, partition },
+      );
     else if (transientCodes.has(code)) this.#failure = problemOf(code, detail);
     else throw problemOf(code, detail);
   }

@@ -43,6 +43,9 @@ function codingOf(request: Request): Coding | null {
   throw new Problem("unsupported-media-type", detail, {}, { "accept-encoding": supported });
 }
 
+/** Returns the detail of the problem for a body that is too large and has at least `bytes`. */
+type Explain = (bytes: number) => string;
+
 /**
  * The decoded chunks of a body. Decoding runs on Bun's thread pool, where owners take turns, and only
  * as fast as the chunks are read. The caller must call `close`.
@@ -93,11 +96,11 @@ export class BodyReader {
   }
 
   /** Returns the whole body, which counts as request memory until the request ends. */
-  readAll(bytesMax: number): Promise<Bytes> {
-    return this.#pending.complete(() => this.#collect(bytesMax));
+  readAll(bytesMax: number, explain?: Explain): Promise<Bytes> {
+    return this.#pending.complete(() => this.#collect(bytesMax, explain));
   }
 
-  async #collect(bytesMax: number): Promise<Bytes> {
+  async #collect(bytesMax: number, explain?: Explain): Promise<Bytes> {
     const chunks: Bytes[] = [];
     let length = 0;
     for (let chunk = await this.read(); chunk !== null; chunk = await this.read()) {
@@ -111,7 +114,8 @@ export class BodyReader {
         );
         throw new Problem(
           "body-too-large",
-          `the body exceeds ${bytesMax} bytes. Send one large record as application/octet-stream (up to the topic's max.message.bytes, and the largest batch that server.memory_limit allows), or many records as application/x-ndjson, which has no limit.`,
+          explain?.(Math.max(length, this.#receivedBytes)) ??
+            `the body exceeds ${bytesMax} bytes. Send one large record as application/octet-stream (up to the topic's max.message.bytes, and the largest batch that server.memory_limit allows), or many records as application/x-ndjson, which has no limit.`,
           { bytesMax },
         );
       }
@@ -212,6 +216,7 @@ export async function withBody<T>(
   request: Request,
   bytesMax: number,
   use: (body: Bytes) => T | Promise<T>,
+  explain?: Explain,
 ): Promise<T> {
   const length = Number(request.headers.get("content-length") ?? Number.NaN);
   // The common case avoids the cost of creating a stream.
@@ -229,7 +234,7 @@ export async function withBody<T>(
   }
   const reader = new BodyReader(session, request);
   try {
-    return await use(await reader.readAll(bytesMax));
+    return await use(await reader.readAll(bytesMax, explain));
   } finally {
     reader.close();
   }

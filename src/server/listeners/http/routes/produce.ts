@@ -7,6 +7,7 @@ import { viewOf } from "../../../../base/arrays.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../../base/ids.ts";
 import { jsonBytesMax } from "../../../../base/limits.ts";
+import { describeBatchLimit, isNodeLimit } from "../../../../contracts/operations/batch_limits.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import {
   conditionsOf,
@@ -122,6 +123,29 @@ interface Produce {
   readonly acks: number;
 }
 
+/** Covers the batch header, and a key and record headers, which come from the request's head. */
+const rawOverheadBytes = 64 * 1024;
+
+/** Reads a body that becomes one batch. */
+function withRawBody<T>(
+  { session, request, topic }: Produce,
+  use: (body: Uint8Array<ArrayBuffer>) => Promise<T>,
+): Promise<T> {
+  const explain = (receivedBytes: number): string => {
+    const bytes = Math.max(receivedBytes, Number(request.headers.get("content-length")) || 0);
+    const limit = describeBatchLimit(
+      session.gateway.sizes,
+      topic.maxMessageBytes,
+      bytes + rawOverheadBytes,
+    );
+    const remedy = isNodeLimit(limit)
+      ? ""
+      : " Send a smaller one, or raise that config of the topic.";
+    return `the body is larger than ${limit}.${remedy}`;
+  };
+  return withBody(session, request, topic.maxMessageBytes, use, explain);
+}
+
 export function produceRoutes(gateway: Gateway) {
   const coalescer = new Coalescer();
   return routeGroup(gateway, { tags: ["Records"] }).post(
@@ -138,9 +162,7 @@ export function produceRoutes(gateway: Gateway) {
           `keySubject and valueSubject do not apply to ${mediaType}. Send ${json}.`,
         );
       if (mediaType === binary || mediaType === text)
-        return withBody(session, request, topic.maxMessageBytes, (bytes) =>
-          produceValue(produce, bytes),
-        );
+        return withRawBody(produce, (bytes) => produceValue(produce, bytes));
       if (query.key !== undefined || query.timestamp !== undefined)
         throw new Problem(
           "validation",
@@ -151,10 +173,7 @@ export function produceRoutes(gateway: Gateway) {
           hasSubject ? produceEncoded(produce, bytes) : produceDocument(produce, bytes, coalescer),
         );
       rejectConditions(request, `${mediaType} bodies`);
-      if (mediaType === batch)
-        return withBody(session, request, topic.maxMessageBytes, (bytes) =>
-          produceBatch(produce, bytes),
-        );
+      if (mediaType === batch) return withRawBody(produce, (bytes) => produceBatch(produce, bytes));
       disableTimeout();
       return produceNdjson(
         session,
