@@ -1,10 +1,9 @@
 // Collects and combines the health reports of all nodes. Kafka brokers do not support this.
 
-import { batchBytesMax } from "../base/limits.ts";
 import { NameMap } from "../base/name_map.ts";
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
 import { isOffline } from "../contracts/host/commands.ts";
-import { largestBatchOf, type ListenerPools } from "../contracts/host/memory_plan.ts";
+import { largestBatchesOf, type NodePools } from "../contracts/operations/batch_limits.ts";
 import { type HealthReason, statusOf } from "../contracts/operations/health.ts";
 
 type ClusterView = NonNullable<DescribeHealthResponse["cluster"]>;
@@ -75,23 +74,6 @@ export function combineHealth(cluster: ClusterView, responses: readonly Describe
     problems,
     nodes,
   };
-}
-
-interface NodePools {
-  readonly node: number;
-  readonly pools: DescribeHealthResponse["pools"];
-}
-
-/** The smallest first. A node of version 0.2.0 reports no pools and is left out, like an unreachable one. */
-export function largestBatchesOf(nodes: readonly NodePools[]) {
-  const batches = nodes.flatMap(({ node, pools }) => {
-    const sizeOf = (pool: string) => pools.find(({ name }) => name === pool)?.capacity;
-    const [requests, responses] = [sizeOf("requests"), sizeOf("responses")];
-    if (requests === undefined || responses === undefined) return [];
-    const memory: ListenerPools = { pools: { requests, responses } };
-    return [{ node, memory, bytes: Math.min(batchBytesMax, largestBatchOf(memory)) }];
-  });
-  return batches.sort((a, b) => a.bytes - b.bytes);
 }
 
 /** The default limit follows the memory that the kernel reports, which varies among equal machines. */

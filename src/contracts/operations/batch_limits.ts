@@ -3,6 +3,7 @@
 import { batchBytesMax } from "../../base/limits.ts";
 import {
   largestBatchOf,
+  type ListenerPools,
   type MemoryPlan,
   planMemory,
   servedBytesMaxOf,
@@ -63,4 +64,22 @@ export function describeBatchLimit(
 /** Whether a MESSAGE_TOO_LARGE error names a limit that no topic config raises. It then has a remedy. */
 export function isNodeLimit(message: string): boolean {
   return /server\.memory_limit|half of storage\.segment_max_size;|that a node stores/.test(message);
+}
+
+/** From a health report. */
+export interface NodePools {
+  readonly node: number;
+  readonly pools: readonly { readonly name: string; readonly capacity: number }[];
+}
+
+/** The smallest first. A node of version 0.2.0 reports no pools and is left out, like an unreachable one. */
+export function largestBatchesOf(nodes: readonly NodePools[]) {
+  const batches = nodes.flatMap(({ node, pools }) => {
+    const sizeOf = (pool: string) => pools.find(({ name }) => name === pool)?.capacity;
+    const [requests, responses] = [sizeOf("requests"), sizeOf("responses")];
+    if (requests === undefined || responses === undefined) return [];
+    const memory: ListenerPools = { pools: { requests, responses } };
+    return [{ node, memory, bytes: Math.min(batchBytesMax, largestBatchOf(memory)) }];
+  });
+  return batches.sort((a, b) => a.bytes - b.bytes);
 }
