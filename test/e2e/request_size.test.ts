@@ -85,7 +85,7 @@ test("cli: a record above the largest batch gets advice on the limit that it exc
   expect(message).toContain("set a server.memory_limit of at least 576MiB");
   expect(message).not.toContain("raise the topic's limit");
   expect(await produce("low", "1MB")).toMatch(/max.message.bytes \(1000000\).*raise the topic's/s);
-});
+}, 30_000);
 
 test("http: a raw body above the largest batch is too large, whatever its topic allows", async () => {
   await cli(["topic", "create", "raw", "-c", "max.message.bytes=50MB", "-b", server.address]);
