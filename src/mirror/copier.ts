@@ -8,6 +8,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { FairQueue } from "../base/fair_queue.ts";
 import { NameMap } from "../base/name_map.ts";
 import { KafkaError, UnreachableError } from "../client/client.ts";
+import { oversizedBatchCode } from "../contracts/operations/batch_limits.ts";
 import { batchEndOffset } from "../wire/batch.ts";
 import { buildGap, convertBatches } from "../wire/mirrored_batches.ts";
 import { appendBatches, type Clusters, fetchBatches, messageOf } from "./cluster.ts";
@@ -153,7 +154,7 @@ export class Copier {
     if (errorCode !== ErrorCode.NONE || divergingEpoch.endOffset >= 0) {
       // The source may have been truncated. `resume` compares the records to find out.
       if (errorCode === ErrorCode.NONE) copy.suspect(divergingEpoch.endOffset);
-      this.#fail(part, new KafkaError(errorCode || ErrorCode.OFFSET_OUT_OF_RANGE, "the source"));
+      this.#fail(part, fetchErrorOf(errorCode || ErrorCode.OFFSET_OUT_OF_RANGE, part.offset));
       return [];
     }
     copy.onSourceRange({ start, end });
@@ -240,6 +241,13 @@ function hasTaskDue({ state, start, end, sourceStart, retryAt }: PartitionCopy):
 
 function isLarge({ batch }: Append): boolean {
   return batch.byteLength > sharedBatchBytesMax;
+}
+
+/** A Fetch error has no message, and Pyralog uses this code for a batch that exceeds its memory. */
+function fetchErrorOf(code: number, offset: number): KafkaError {
+  if (code !== ErrorCode.UNKNOWN_SERVER_ERROR) return new KafkaError(code, "the source");
+  const message = `offset ${offset} cannot be read; if the source logs ${oversizedBatchCode}, raise its server.memory_limit`;
+  return new KafkaError(code, "the source", message);
 }
 
 function withSizeAdvice(error: unknown, appends: readonly Append[]): unknown {
