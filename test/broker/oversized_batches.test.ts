@@ -3,15 +3,24 @@
 import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import type { ScriptedNode } from "../sim/scripted.ts";
-import { baseOffsets, batchOf, fetchRequest, produceBatch, withTopic } from "./data_requests.ts";
+import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
+import { convertBatches } from "../../src/wire/mirrored_batches.ts";
+import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
+import {
+  baseOffsets,
+  batchOf,
+  createTopic,
+  fetchRequest,
+  produceBatch,
+  withTopic,
+} from "./data_requests.ts";
 import { acquiredIn, enqueue, startQueue, Worker } from "./share_requests.ts";
 
 const poolBytes = 400_000;
 const large = () => batchOf(["x".repeat(poolBytes)]);
 
 /** Fetches partitions 0 and 1. Returns a function that gives their error codes and batches. */
-function startFetch(node: ScriptedNode, offsets: readonly number[], maxWaitMs = 0) {
+function startFetch(node: ScriptedNode, offsets: readonly number[], maxWaitMs = 0, version = 12) {
   const request = fetchRequest(0, { maxBytes: 1000, maxWaitMs });
   const [topic] = request.topics;
   const partitions = offsets.map((fetchOffset, partition) => ({
@@ -21,7 +30,7 @@ function startFetch(node: ScriptedNode, offsets: readonly number[], maxWaitMs = 
     partitionMaxBytes: 1,
   }));
   const body = { ...request, topics: [{ ...topic, partitions }] };
-  const call = { ...node.createCall("Fetch", 12, body, 1), isEvictable: true };
+  const call = { ...node.createCall("Fetch", version, body, 1), isEvictable: true };
   node.step({ kind: "request", call });
   node.runUntilIdle();
   return () =>
@@ -56,6 +65,25 @@ test("fetch: a batch that exceeds the response pool fails its partition, and is 
   ]);
   node.tick(16_000);
   expect([...health.reasons()]).toEqual([]);
+});
+
+test("fetch: a client that advances only by records does not spin before such a batch", () => {
+  const node = new ScriptedCluster(1).node(1);
+  createTopic(node, "t", 1, [{ name: mirrorSourceConfig, value: "cluster/topic" }]);
+  // The first batch also covers offsets 1 to 4, as after compaction.
+  const second = batchOf(["x".repeat(poolBytes)], { baseOffset: 5 });
+  const records = Buffer.concat([batchOf(["a"]), second]);
+  for (const batch of convertBatches({ records, abortedTransactions: null }, 0).batches)
+    produceBatch(node, batch);
+  const { budgets, health } = node.node.broker;
+  budgets.responses.capacity = poolBytes;
+  const kafkajsVersion = 11;
+  const waiting = startFetch(node, [1], 500, kafkajsVersion);
+  expect(waiting()).toBeUndefined();
+  node.tick(600);
+  expect(waiting()).toEqual([[0, [0]]]);
+  expect([...health.reasons()]).toMatchObject([{ message: expect.stringContaining("offset 5") }]);
+  expect(startFetch(node, [1], 500)()).toEqual([[0, [0]]]);
 });
 
 test("share fetch: a batch that exceeds the response pool is not acquired", () => {

@@ -42,7 +42,12 @@ import { type FetchCall, FetchJob } from "./fetch_job.ts";
 import { type FetchPartition, hasChanged } from "./fetch_partition.ts";
 import { type PartitionResponse, partitionResponse } from "./partition_response.ts";
 import { type FetchSession, FetchSessions } from "./fetch_sessions.ts";
-import { batchBytes, batchHeaderBytes, mayLackRecords } from "../../../wire/batch.ts";
+import {
+  batchBytes,
+  batchEndOffset,
+  batchHeaderBytes,
+  mayLackRecords,
+} from "../../../wire/batch.ts";
 import { IsolationLevel } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
@@ -506,10 +511,16 @@ export class Fetches {
     const slot = part.slot as Slot; // proof: read from it
     const isOversized = oversized.detect(slot, part.fetchOffset, records) !== null;
     if (call.isEvictable !== true) return false;
-    if (isOversized) [part.code, part.records] = [oversizedErrorCode, null];
-    // A read continues past a compacted batch, and the next one may be the large one.
-    else part.records = records.subarray(0, batchBytes(viewOf(records), 0));
-    return isOversized;
+    if (isOversized) {
+      [part.code, part.records] = [oversizedErrorCode, null];
+      return true;
+    }
+    // A read continues past a compacted batch, and the next one may be the large one. A client that
+    // advances only by records never requests its offset, so it is reported here.
+    const view = viewOf(records);
+    part.records = records.subarray(0, batchBytes(view, 0));
+    oversized.detect(slot, batchEndOffset(view, 0), records.subarray(part.records.byteLength));
+    return false;
   }
 
   #validatePartition(part: FetchPartition, job: FetchJob): void {
@@ -695,8 +706,8 @@ function availableBytes(
   if (outcomes.every(({ records }) => records.byteLength === 0)) return 0;
   return parts.reduce((sum, part, i) => {
     const { records, bytesMax, fetchOffset } = part;
-    if (!job.skipsUnusedOffsets && mayLackRecords(elementAt(outcomes, i).records, fetchOffset))
-      return sum;
+    const batches = records ?? elementAt(outcomes, i).records;
+    if (!job.skipsUnusedOffsets && mayLackRecords(batches, fetchOffset)) return sum;
     const { limit } = elementAt(reads, i);
     const end = Math.max(limit, job.ranges?.get(part)?.lastStable ?? limit);
     const isComplete = elementAt(outcomes, i).nextOffset === end;
