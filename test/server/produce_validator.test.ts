@@ -25,10 +25,14 @@ import {
 } from "../../src/server/validation/produce_validator.ts";
 
 library(embedded);
-const metadata = new MetadataFixture();
+const metadata = new MetadataFixture({}, 1, { memory: planMemory(512e6) });
 metadata.create("plain", 3);
 metadata.create("checked", 1, { "confluent.value.schema.validation": "true" });
 metadata.create("converted", 60, { "compression.type": "uncompressed" });
+metadata.create("unlimited", 1, {
+  "compression.type": "uncompressed",
+  "max.message.bytes": "100000000",
+});
 metadata.create("compacted", 1, { "cleanup.policy": "compact" });
 
 const nextTurn = () => new Promise((resolve) => setTimeout(resolve, 1));
@@ -318,6 +322,17 @@ test("validator: a conversion fails retriably if its owner's other requests leav
     ...[ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_ENOUGH_REPLICAS],
   ]);
   expect(requests.used).toBe(0);
+});
+
+test("validator: a conversion that is too large names the limit that it exceeds", async () => {
+  send([0], zstd(batchOf(2_000_000)), "converted");
+  send([0], zstd(batchOf(4_000_000)), "unlimited");
+  send(new Array<number>(8).fill(0), zstd(batchOf(3_000_000)), "unlimited");
+  await drain();
+  const messages = validationResults().map((each) => each?.message ?? "");
+  expect(messages[0]).toMatch(/larger than max.message.bytes/);
+  expect(messages[1]).toMatch(/whatever max.message.bytes is.*at least 576MiB/);
+  expect(messages.at(-1)).toMatch(/request is larger than server.memory_limit allows/);
 });
 
 test("validator: the buffers that wait behind a conversion do not count against it", async () => {

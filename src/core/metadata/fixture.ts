@@ -31,8 +31,12 @@ export class MetadataFixture {
   #bootCount = 0;
 
   /** Registers nodes 1 to `nodes`. */
-  constructor(kafka: Readonly<Record<string, string>> = {}, nodes = 1) {
-    this.settings = { ...fixtureSettings, kafka: new Map(Object.entries(kafka)) };
+  constructor(
+    kafka: Readonly<Record<string, string>> = {},
+    nodes = 1,
+    overrides: Partial<Settings> = {},
+  ) {
+    this.settings = { ...fixtureSettings, ...overrides, kafka: new Map(Object.entries(kafka)) };
     this.image = new ClusterImage(this.settings);
     this.#random = new Random(this.settings.seed, 7);
     for (let node = 1; node <= nodes; node += 1) this.start(node);

@@ -2,7 +2,6 @@
 // the same code runs on the data thread and on a worker, and each returns only what its caller needs.
 
 import { type BatchRejection, Codec, BatchSummary } from "../../contracts/log/batch_summary.ts";
-import { ErrorCode } from "../../base/error_code.ts";
 import { decodedBytesMax, decodedHeadersMax, jsonHeadersMax } from "../../base/limits.ts";
 import type { LookupBy, PageBounds } from "../../contracts/host/node_contract.ts";
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
@@ -58,8 +57,8 @@ interface Outputs {
   readonly validate: {
     readonly summary: Float64Array;
     readonly rejection: BatchRejection | null;
-    /** Null if the batch is stored as it was sent. */
-    readonly converted: Uint8Array | null;
+    /** Null if the batch is stored as it was sent, and "too-large" if it would exceed `bytesMax`. */
+    readonly converted: Uint8Array | "too-large" | null;
     readonly schemaIds: SchemaIds | null;
   };
   readonly lookup: { readonly batch: Uint8Array };
@@ -115,10 +114,7 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
   };
   if (rejection !== null || codec === batchCodec(batch)) return result;
   const section = convertRecords(records, codec, { level, bytesMax: bytesMax - batchHeaderBytes });
-  if (section === null) {
-    const message = `in the topic's compression.type, the batch exceeds the limit of ${bytesMax} bytes; send smaller batches and requests, or raise max.message.bytes`;
-    return { ...result, rejection: { code: ErrorCode.MESSAGE_TOO_LARGE, message } };
-  }
+  if (section === null) return { ...result, converted: "too-large" };
   summary[BatchSummary.bytes] = batchHeaderBytes + section.length;
   const converted = replaceRecords(batch, section, codec, { checksum: nativeCrc32c });
   freeOutput(section, records);

@@ -30,6 +30,7 @@ import {
 import { clusterResource } from "../../contracts/access/acls.ts";
 import { type Budgets, limitsMirroredBatches, ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call, Caller } from "../../contracts/host/node_contract.ts";
+import { describeBatchLimit } from "../../contracts/operations/batch_limits.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
 import {
@@ -139,6 +140,10 @@ const rejections = {
     message:
       "the batch decompresses to more than server.memory_limit allows; raise it to at least 1GiB to mirror this batch",
   },
+  "converted-request": {
+    code: ErrorCode.MESSAGE_TOO_LARGE,
+    message: `in the topic's compression.type, the request is larger than server.memory_limit allows, at most ${requestBytesMax / mebibyte} MiB; send smaller requests`,
+  },
   "no-room": {
     code: ErrorCode.NOT_ENOUGH_REPLICAS,
     message:
@@ -211,7 +216,7 @@ export class ProduceValidator {
     for (const entry of entries) {
       const { task } = entry;
       const result = task === null ? null : this.tryInline(task);
-      if (result !== null) applyResult(entry, result, summaries, validationResults);
+      if (result !== null) this.#applyResult(entry, result, summaries, validationResults);
       // The IDs can take far more memory than their batch, so they are collected again after the wait.
       if (this.#hasUnknownSchemaId(entry)) [entry.task, entry.schemaIds] = [task, null];
       if (entry.task !== null || tails?.has(entry.slot)) isDeferred = true;
@@ -314,6 +319,37 @@ export class ProduceValidator {
     };
   }
 
+  #applyResult(
+    entry: Entry,
+    result: TaskResult<ValidateTask>,
+    summaries: Float64Array,
+    validationResults: ValidationResults,
+  ): void {
+    const { task, topic, at } = entry;
+    entry.task = null;
+    if (task?.isMirrored === true) {
+      // A malformed batch is copied as it is, as on a node that does not decompress it.
+      if (result === "too-large") validationResults.set(at, rejections["too-large-mirrored"]);
+      return;
+    }
+    if (typeof result === "string") return void validationResults.set(at, rejections[result]);
+    validationResults.set(at, result.rejection);
+    summaries.set(result.summary, at);
+    entry.schemaIds = result.schemaIds;
+    if (result.converted !== "too-large") entry.batch = result.converted ?? entry.batch;
+    else if (task !== null && task.bytesMax < topic.maxMessageBytes)
+      validationResults.set(at, rejections["converted-request"]);
+    else validationResults.set(at, this.#rejectConverted(topic, result.decompressedBytes));
+  }
+
+  /** The conversion stops at the limit, so the size of the records stands in for that of its result. */
+  #rejectConverted({ maxMessageBytes }: Topic, recordsBytes: number): BatchRejection {
+    const bytes = Math.max(maxMessageBytes + 1, batchHeaderBytes + recordsBytes);
+    const limit = describeBatchLimit(this.#host.broker.image.settings, maxMessageBytes, bytes);
+    const message = `in the topic's compression.type, the batch is larger than ${limit}`;
+    return { code: ErrorCode.MESSAGE_TOO_LARGE, message };
+  }
+
   /** Drops the entry's schema IDs if they are all known. */
   #hasUnknownSchemaId(entry: Entry): boolean {
     const { topic, schemaIds } = entry;
@@ -389,6 +425,7 @@ export class ProduceValidator {
       const { batch } = entry;
       const bytesMax = Math.min(entry.task.bytesMax, convertedBytesMax - bytes + batch.length);
       const task = { ...entry.task, batch, bytesMax };
+      entry.task = task;
       // Conversion can make a request grow, so only the oldest proceeds while memory is short.
       const growthMax = task.codec === batchCodec(batch) ? 0 : bytesMax;
       const mayExceed = backlog.bytes + backlog.convertingBytes + growthMax > requests.capacity / 4;
@@ -404,7 +441,7 @@ export class ProduceValidator {
       // A mirror's request has the batches of many producers, and one must not stop the others.
       if (!task.isMirrored)
         budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
-      applyResult(entry, result, call.summaries, validationResults);
+      this.#applyResult(entry, result, call.summaries, validationResults);
       if (!this.#canGrow(owner, backlog, entry.batch.length - batch.length)) {
         Object.assign(entry, { batch, schemaIds: null });
         summarizeBatch(batch, call.summaries, entry.at);
@@ -483,27 +520,4 @@ function detachRequest({ clientId, request }: ProduceCall): number {
       if (partition.records !== null) partition.records = rejectedBatch;
   }
   return bytes;
-}
-
-function applyResult(
-  entry: Entry,
-  result: TaskResult<ValidateTask>,
-  summaries: Float64Array,
-  validationResults: ValidationResults,
-): void {
-  const isMirrored = entry.task?.isMirrored === true;
-  entry.task = null;
-  if (isMirrored) {
-    // A malformed batch is copied as it is, as on a node that does not decompress it.
-    if (result === "too-large") validationResults.set(entry.at, rejections["too-large-mirrored"]);
-    return;
-  }
-  validationResults.set(
-    entry.at,
-    typeof result === "string" ? rejections[result] : result.rejection,
-  );
-  if (typeof result === "string") return;
-  summaries.set(result.summary, entry.at);
-  entry.schemaIds = result.schemaIds;
-  entry.batch = result.converted ?? entry.batch;
 }
