@@ -600,33 +600,6 @@ test("mirror: a subject that cannot be imported fails only its own topic", async
   expect(await call(to.server, "GET /subjects/typed-good-value/versions")).toEqual([1]);
 });
 
-test("mirror: a standby takes over after its source is destroyed, and its group resumes", async () => {
-  await source.admin.createTopic({ name: "events" });
-  await produce(source, "events", "abcd");
-  await source.admin.groups.commit("audit", [{ topic: "events", partition: 0, offset: 2 }]);
-  const mirror = startMirror("events");
-  await until(
-    "audit is copied",
-    async () => (await destination.admin.groups.offsets("audit"))[0]?.offset === 2,
-  );
-  await from.server.dispose();
-  const failover = await cli(command("failover", "events", "--skip-offsets", "1000", "--yes"));
-  expect(failover).toMatchObject({ code: 0, out: expect.stringMatching(/events +0 +1004/) });
-  await produce(destination, "events", "e");
-  const consumed = await cli([
-    "consume",
-    "events",
-    "-g",
-    "audit",
-    "--format",
-    "%o%s ",
-    "-b",
-    to.server.address,
-  ]);
-  expect(consumed.out).toBe("2c 3d 1004e ");
-  await until("the mirror lets go", () => mirror.err.includes("stopped mirroring events"));
-}, 120_000);
-
 test("mirror: a topic that is slow to create does not delay the others", async () => {
   for (const name of ["creation.fast", "creation.slow"]) {
     await source.admin.createTopic({ name, partitions: 1 });
@@ -661,3 +634,30 @@ test("mirror: a topic that is slow to create does not delay the others", async (
     await mirror;
   }
 }, 60_000);
+
+test("mirror: a standby takes over after its source is destroyed, and its group resumes", async () => {
+  await source.admin.createTopic({ name: "events" });
+  await produce(source, "events", "abcd");
+  await source.admin.groups.commit("audit", [{ topic: "events", partition: 0, offset: 2 }]);
+  const mirror = startMirror("events");
+  await until(
+    "audit is copied",
+    async () => (await destination.admin.groups.offsets("audit"))[0]?.offset === 2,
+  );
+  await from.server.dispose();
+  const failover = await cli(command("failover", "events", "--skip-offsets", "1000", "--yes"));
+  expect(failover).toMatchObject({ code: 0, out: expect.stringMatching(/events +0 +1004/) });
+  await produce(destination, "events", "e");
+  const consumed = await cli([
+    "consume",
+    "events",
+    "-g",
+    "audit",
+    "--format",
+    "%o%s ",
+    "-b",
+    to.server.address,
+  ]);
+  expect(consumed.out).toBe("2c 3d 1004e ");
+  await until("the mirror lets go", () => mirror.err.includes("stopped mirroring events"));
+}, 120_000);
