@@ -20,17 +20,14 @@ test.each([
   expect(acls.patternsOf("Topic", "t")).toEqual(first);
 });
 
-test("acls: the cache of lookups follows the memory limit", () => {
+function prefixed(resourceName: string): Acl {
+  const acl = { host: "*", operation: "All", permission: "Allow", resourceType: "Group" } as const;
+  return { ...acl, principal: `User:${resourceName}`, resourceName, patternType: "Prefixed" };
+}
+
+test("ACL set: the cache of lookups follows the memory limit", () => {
   const acls = new AclSet(512e6);
-  acls.add({
-    resourceType: "Topic",
-    resourceName: "t",
-    patternType: "Prefixed",
-    principal: "User:a",
-    host: "*",
-    operation: "Read",
-    permission: "Allow",
-  });
+  acls.add({ ...prefixed("t"), resourceType: "Topic" });
   const first = acls.patternsOf("Topic", "t");
   const isCachedAfter = (count: number) => {
     for (let i = 0; i < count; i += 1) acls.patternsOf("Topic", `t${i}`);
@@ -38,11 +35,6 @@ test("acls: the cache of lookups follows the memory limit", () => {
   };
   expect([5000, 8000].map(isCachedAfter)).toEqual([true, false]);
 });
-
-function prefixed(resourceName: string): Acl {
-  const acl = { host: "*", operation: "All", permission: "Allow", resourceType: "Group" } as const;
-  return { ...acl, principal: `User:${resourceName}`, resourceName, patternType: "Prefixed" };
-}
 
 test("ACL set: a name matches exactly the prefixes that it starts with", () => {
   // All 126 strings of up to six binary digits.
