@@ -265,6 +265,7 @@ export const suites: readonly Suite[] = [
     ...machine,
     needs: ["build", "kafka-jars"],
   }),
+  long.command("long-retention", "retention under faults", "bun test/chaos/retention.ts", machine),
   long.command("long-kill", "50 kills", "bun test/chaos/kill9.ts", machine),
   long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),
   long.command("long-cluster", "cluster faults", "bun test/chaos/cluster.ts", machine),
