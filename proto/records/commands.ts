@@ -25,6 +25,7 @@ import {
 } from "../schema.ts";
 import {
   acl,
+  bucketClaim,
   chunkId,
   gap,
   sealPlacement,
@@ -275,6 +276,7 @@ export const commandTables = {
   },
   restore: { type: 71, table: singleVersion("Restore", { records: bytes }) },
   "choose-bucket": { type: 72, table: singleVersion("ChooseBucket", { marker: string }) },
+  "claim-bucket": { type: 73, table: singleVersion("ClaimBucket", { claim: bucketClaim }) },
 } as const;
 
 const resultFields = { code: int16, message: string.nullable() };
@@ -347,6 +349,7 @@ export const outcomeTables = {
   "commit-upload": { type: 70, table: singleVersion("UploadCommitted", noFields) },
   restore: { type: 71, table: singleVersion("Restored", noFields) },
   "choose-bucket": { type: 72, table: singleVersion("BucketChosen", noFields) },
+  "claim-bucket": { type: 73, table: singleVersion("BucketClaimed", noFields) },
   rejected: { type: 100, table: singleVersion("Rejected", { result }) },
 } as const;
 

@@ -410,6 +410,19 @@ const SizesRecord = record("SizesRecord", {
 /** Identifies the cluster's bucket by the key of an object in it. */
 const BucketRecord = record("BucketRecord", { marker: string });
 
+/** src/contracts/log/bucket_claim.ts documents the fields. */
+export const bucketClaim = struct({
+  generation: int64,
+  node: int32,
+  bootId: int64,
+  wall: int64,
+  snapshotRetentionMs: int64,
+  retiredClusters: array(string),
+});
+
+/** From feature level 4: replaces the cluster's claim to its bucket. */
+const BucketClaimRecord = record("BucketClaimRecord", { claim: bucketClaim });
+
 /** Begins each entry of a restore. */
 const RestoreRecord = record("RestoreRecord", {
   state: struct({ ancestors: array(string), snapshot: int64, step: int32, stepCount: int32 }),
@@ -504,6 +517,7 @@ export const metadataTables = {
   "remote-log": { type: 70, table: RemoteLogRecord },
   restore: { type: 71, table: RestoreRecord },
   bucket: { type: 72, table: BucketRecord },
+  "bucket-claim": { type: 73, table: BucketClaimRecord },
   snapshot: { type: 100, table: SnapshotRecord },
   node: { type: 101, table: NodeRecord },
   "partition-states": { type: 102, table: PartitionStatesRecord },

@@ -227,6 +227,17 @@ const samples: readonly MetadataRecord[] = [
     },
   },
   { kind: "bucket", marker: "markers/a" },
+  {
+    kind: "bucket-claim",
+    claim: {
+      generation: 7,
+      node: 2,
+      bootId: 9,
+      wall: 5,
+      snapshotRetentionMs: 3,
+      retiredClusters: ["a"],
+    },
+  },
   { kind: "restore", state: { ancestors: ["a"], snapshot: 7, step: 1, stepCount: 2 } },
   { kind: "prefix", topicId: id, partition: partitionIndex(1), prefix },
   {

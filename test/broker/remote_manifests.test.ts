@@ -103,7 +103,7 @@ describe("manifests", () => {
       run(request, task);
     };
     log.wait();
-    expect([...kinds].sort()).toEqual(["cleanup", "probe", "snapshot"]);
+    expect([...kinds].sort()).toEqual(["cleanup", "probe", "put-marker", "snapshot"]);
     expect(log.deleteTopics().objects).toEqual([]);
   });
 

@@ -18,6 +18,7 @@ import type { QuotaChange } from "../access/quotas.ts";
 import type { NamedAddress } from "../../base/address.ts";
 import type { ScramUser } from "../access/sasl.ts";
 import type { RemoteLogChange } from "../log/remote_log.ts";
+import type { BucketClaim } from "../log/bucket_claim.ts";
 
 /**
  * - `fenced`: unreachable, or not yet stable after returning.
@@ -262,6 +263,8 @@ export type PlannedCommand =
   | { readonly kind: "elect-unclean"; readonly partitions: readonly PartitionName[] }
   /** Sets `ClusterImage.bucketMarker`, unless it is set. The proposer has stored that object. */
   | { readonly kind: "choose-bucket"; readonly marker: string }
+  /** Sets `ClusterImage.bucketClaim`, if this is its next generation. */
+  | { readonly kind: "claim-bucket"; readonly claim: BucketClaim }
   /** Changes a remote log. Skipped unless its version is `parent` and the proposer is still the leader. */
   | (PartitionName & {
       readonly kind: "commit-upload";
@@ -394,6 +397,7 @@ export type Outcome =
   | { readonly kind: "trim" }
   | { readonly kind: "commit-prefix" }
   | { readonly kind: "choose-bucket" }
+  | { readonly kind: "claim-bucket" }
   | { readonly kind: "commit-upload" }
   | { readonly kind: "restore" }
   | { readonly kind: "fence" }

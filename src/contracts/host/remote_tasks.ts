@@ -150,9 +150,10 @@ export type RemoteTask =
       /** Lists a missing or corrupt manifest of the range as it is, instead of failing. */
       readonly keepsUnreadable: boolean;
     }
-  /** Checks that the bucket is reachable. "absent": `marker` is not empty, and is missing. */
+  /** Lists the markers and claims. "absent": `marker` is not empty, and is missing. */
   | { readonly kind: "probe"; readonly marker: string }
-  | { readonly kind: "put-marker"; readonly marker: string }
+  /** Stores a marker or a claim, and then deletes the `replaced` ones. */
+  | { readonly kind: "put-marker"; readonly marker: string; readonly replaced: readonly string[] }
   /** Uploads the metadata, or deletes old snapshots and garbage. `wall` is Unix ms. */
   | { readonly kind: "snapshot" | "cleanup"; readonly wall: number }
   /** A restore is one open-restore, check-restore until it is done, and one plan-restore. */
@@ -167,15 +168,9 @@ export type RemoteQuery = Exclude<ChunkQuery, { kind: "file" }>;
 export type RemoteResult =
   | ChunkError
   | {
-      readonly kind:
-        | "append"
-        | "discard"
-        | "probe"
-        | "put-marker"
-        | "snapshot"
-        | "cleanup"
-        | "open-restore";
+      readonly kind: "append" | "discard" | "put-marker" | "snapshot" | "cleanup" | "open-restore";
     }
+  | { readonly kind: "probe"; readonly markers: readonly string[] }
   | { readonly kind: "put"; readonly bytes: number; readonly maxTimestamp: number }
   /** `bytes` is valid only during the step. */
   | { readonly kind: "read"; readonly bytes: Uint8Array }

@@ -134,6 +134,16 @@ const commands: ByKind<Command> = {
   "update-features": { level: 2, validateOnly: true },
   "caught-up": { ...incarnation, partitions: [{ ...partition, since: 2 ** 40 }] },
   "choose-bucket": { marker: "markers/a" },
+  "claim-bucket": {
+    claim: {
+      generation: 7,
+      node: 2,
+      bootId: 9,
+      wall: 5,
+      snapshotRetentionMs: 3,
+      retiredClusters: ["a"],
+    },
+  },
   "commit-upload": {
     ...partition,
     parent: { epoch: 1, sequence: 2 },
@@ -250,6 +260,7 @@ const outcomes: ByKind<Outcome> = {
   "caught-up": {},
   "commit-prefix": {},
   "choose-bucket": {},
+  "claim-bucket": {},
   "commit-upload": {},
   restore: {},
   drain: { result },

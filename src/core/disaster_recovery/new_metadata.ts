@@ -92,6 +92,7 @@ export function newClusterImage(
         const chunks = chunksBelow(log.chunks, localStart, record.change.from);
         return { ...record, change: { ...record.change, ...log, chunks } };
       }
+      case "bucket-claim":
       case "out-of-sync":
       case "restore":
       case "rebalance":

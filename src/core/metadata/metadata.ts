@@ -83,6 +83,7 @@ export {
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   boundedMetadataLevel,
+  bucketClaimLevel,
   deletionMarkLevel,
   diskMonitorLevel,
   isolationLevel,

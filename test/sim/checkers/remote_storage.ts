@@ -5,6 +5,7 @@
 //   S3  After the faults, everything is uploaded and all garbage is deleted.
 //   S4  After the faults, the metadata has few entries for each partition, and manifests have the rest.
 //   S5  A commit lists few entries, however large the compacted prefix that it uploads.
+//   S6  No fault makes a cluster take its own claim for a foreign one. error_logs.ts checks that.
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
@@ -49,10 +50,13 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
     if (clock.now >= disasterAt) survivingObjects ??= new Map(bucket.objects);
   };
 
+  /** The last record that is not a claim. Those never stop. */
+  let changedIndex = 0;
   cluster.observers.push({
     onCommitted(_node, batches, _index, isSnapshot) {
       if (isSnapshot) return;
-      readMetadata(batches, (record) => {
+      readMetadata(batches, (record, index) => {
+        if (record.kind !== "bucket-claim") changedIndex = Math.max(changedIndex, index);
         if (record.kind !== "remote-log") return;
         const { chunks } = record.change;
         if (chunks.length > remoteSettings.manifests.fanout + 1)
@@ -65,7 +69,7 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
   function* verify(): Task {
     watchProgress(scenario);
     yield* scenario.waitFor(() =>
-      indexOf(newest.key) === image.index
+      indexOf(newest.key) >= changedIndex
         ? findUnfinishedWork(scenario)
         : "S3: the snapshot is stale",
     );

@@ -21,10 +21,27 @@ const oneNode = {
 const faulty = { ...oneNode, faults: "bucketFaults", faultIntervalMs: 250 };
 
 const manifests = "src/server/background/tiered_storage/manifests.ts";
+const claims = "src/core/partition/tiered_storage/claims.ts";
+const remoteIo = "src/core/partition/tiered_storage/remote_io.ts";
+const claimTests = "test/broker/bucket_claims.test.ts";
 const manifestTests = "test/broker/remote_manifests.test.ts";
 const restoreTests = "test/broker/remote_storage.test.ts";
 
 export const scriptedRemoteBugs: readonly ScriptedBug[] = [
+  {
+    name: "copy-claims-at-once",
+    description: "a copy of a cluster claims the bucket before the running original can",
+    edits: [[claims, "starting: 3", "starting: 0"]],
+    test: [claimTests, "yields to an idle original"],
+    violation: /expect\(received\)/,
+  },
+  {
+    name: "cleanup-by-one-node",
+    description: "one node's clock expires the snapshots",
+    edits: [[cleanup, "needsSecondNode(image) ?", "false ?"]],
+    test: [claimTests, "by the clock of node 1"],
+    violation: /Expected length: 2/,
+  },
   {
     name: "truncation-drops-whole-manifest",
     description: "uploading a lost chunk again also forgets the offloaded chunks of its manifest",
@@ -77,6 +94,19 @@ export const scriptedRemoteBugs: readonly ScriptedBug[] = [
 ];
 
 export const remoteStorageBugs: readonly PlantedBug[] = [
+  {
+    name: "claim-checked-by-stale-metadata",
+    description: "a node that is behind in the metadata takes its cluster for a copy",
+    edits: [[remoteIo, "markers.some(isUnexplained) &&", "false &&"]],
+    violation: /bucket-conflict/,
+    overrides: {
+      ...oneNode,
+      nodes: 3,
+      faults: "partition",
+      faultIntervalMs: 250,
+      durationMs: 3000,
+    },
+  },
   {
     name: "cleanup-ignores-manifests",
     description: "a chunk counts as garbage once only a manifest lists it",

@@ -272,13 +272,13 @@ export class NodeHealth {
         `the cluster's metadata uses ${Math.floor(100 * metadataRatio)}% of its limit`,
         "raise server.memory_limit, or delete topics, configs, ACLs, quotas or users",
       );
-    const { error } = partitions.remote.health();
+    const { error, remedy } = partitions.remote.health();
     if (error !== null)
       yield reason(
         "remote-storage-failing",
         "degraded",
         `tiered storage is failing: ${error}`,
-        "check the bucket's endpoint, credentials and permissions",
+        remedy,
       );
     const [stuck] = [...this.#host.shares.deadLetters.failures].filter(
       ([, { since }]) => this.#host.now - since >= sampleMs * stallSamples,

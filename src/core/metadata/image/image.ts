@@ -237,6 +237,9 @@ export class ClusterImage extends MetadataView {
       case "bucket":
         this.values.bucketMarker = record.marker;
         return true;
+      case "bucket-claim":
+        this.values.bucketClaim = record.claim;
+        return true;
       case "restore":
         this.values.restoreState = record.state;
         return true;

@@ -50,6 +50,7 @@ import {
   type RemoteLog,
   type RestoreState,
 } from "../../../contracts/log/remote_log.ts";
+import { type BucketClaim, noClaim } from "../../../contracts/log/bucket_claim.ts";
 import type { RemoteRange } from "../../../contracts/host/remote_tasks.ts";
 
 export interface Node {
@@ -120,6 +121,7 @@ export abstract class MetadataView {
     topicNamesWeight: 0,
     nextProducerId: 0,
     bucketMarker: "",
+    bucketClaim: noClaim,
     restoreState: neverRestored,
   };
   protected readonly nodesById = new Map<NodeId, Node>();
@@ -175,6 +177,9 @@ export abstract class MetadataView {
   /** The key of an object that only the cluster's bucket has. Empty until the first upload. */
   get bucketMarker(): string {
     return this.values.bucketMarker;
+  }
+  get bucketClaim(): BucketClaim {
+    return this.values.bucketClaim;
   }
   get restoreState(): RestoreState {
     return this.values.restoreState;

@@ -32,6 +32,7 @@ export function* snapshotSteps(
   count({ kind: "cluster", clusterId: image.clusterId });
   count({ kind: "feature-level", level: image.featureLevel });
   if (image.bucketMarker !== "") count({ kind: "bucket", marker: image.bucketMarker });
+  if (image.bucketClaim.generation > 0) count({ kind: "bucket-claim", claim: image.bucketClaim });
   if (image.restoreCount > 0) count({ kind: "restore", state: image.restoreState });
   for (const node of image.nodes()) {
     const machine = node.machine === node.node ? none : node.machine;

@@ -38,7 +38,7 @@ import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan
 import { success, type Plan } from "./plan_result.ts";
 import { planUncleanElections } from "./plan_unclean.ts";
 import { planUsers } from "./plan_users.ts";
-import { planBucket, planUpload } from "./plan_remote.ts";
+import { planBucket, planClaim, planUpload } from "./plan_remote.ts";
 
 export function plan(image: ClusterImage, command: PlannedCommand, random: Random): Plan {
   switch (command.kind) {
@@ -107,6 +107,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planSizes(image, command);
     case "choose-bucket":
       return planBucket(image, command.marker);
+    case "claim-bucket":
+      return planClaim(image, command.claim);
     case "commit-upload":
       return planUpload(image, command);
     case "commit-prefix":

@@ -29,6 +29,8 @@ export const replacementLevel = 3;
 export const quorumRecoveryLevel = 3;
 /** From this level, old chunks move into manifests and compaction removes old epochs (ADR 84). */
 export const boundedMetadataLevel = 3;
+/** From this level, the cluster keeps a claim in its bucket (ADR 116). */
+export const bucketClaimLevel = 4;
 /** From this level, an imported schema keeps its GUID, which older versions drop (ADR 77). */
 export const importedGuidLevel = 3;
 /** From this level, a topic can be mirrored. Older versions would let any producer write to it (ADR 89). */

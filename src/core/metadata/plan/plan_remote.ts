@@ -3,6 +3,7 @@
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { Command } from "../../../contracts/host/commands.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
+import type { BucketClaim } from "../../../contracts/log/bucket_claim.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import { isManifest } from "../../../contracts/log/remote_log.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -15,6 +16,12 @@ type CommitUpload = Extract<Command, { kind: "commit-upload" }>;
 export function planBucket(image: ClusterImage, marker: string): Plan {
   const records: MetadataRecord[] = image.bucketMarker === "" ? [{ kind: "bucket", marker }] : [];
   return { records, outcome: { kind: "choose-bucket" } };
+}
+
+export function planClaim(image: ClusterImage, claim: BucketClaim): Plan {
+  const isNext = claim.generation === image.bucketClaim.generation + 1;
+  const records: MetadataRecord[] = isNext ? [{ kind: "bucket-claim", claim }] : [];
+  return { records, outcome: { kind: "claim-bucket" } };
 }
 
 export function planUpload(image: ClusterImage, command: CommitUpload): Plan {

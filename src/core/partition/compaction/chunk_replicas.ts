@@ -164,7 +164,9 @@ export class ChunkReplicas implements PartitionFeature {
   /** Names a new chunk or version. An epoch belongs to one process, so the id is unique. */
   nextId(slot: Slot): ChunkId {
     this.#sequence += 1;
-    return { epoch: this.#env.image.epochOf(slot), sequence: this.#sequence };
+    // A copy of this node reaches the same epochs, and must not overwrite its objects (ADR 116).
+    const base = this.#env.settings.bootId % 2 ** 30;
+    return { epoch: this.#env.image.epochOf(slot), sequence: base + this.#sequence };
   }
 
   /** From now on, an unknown topic is a deleted one. */

@@ -4,6 +4,7 @@ import { elementAt, noBytes } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { ChunkError } from "../../../contracts/host/chunk_tasks.ts";
+import { claimKey, claimPrefix, generationOf } from "../../../contracts/log/bucket_claim.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import {
   chunkIndexAt,
@@ -34,6 +35,10 @@ const followingMax = 8;
 /** Consumers repeat a failed fetch at once. */
 const logIntervalMs = 10_000;
 
+export function conflictRemedy(cluster: string): string {
+  return `if this is the copy, stop it, or make it a new cluster with "pyralog recover"; if the other one is gone for good, delete snapshots/${cluster}/ and then ${claimPrefix(cluster)} from storage.remote.url`;
+}
+
 export class RemoteIo implements PartitionFeature {
   readonly inputs: InputHandlers = {
     "remote-task-done": ({ request, result }) => this.tasks.complete(request, result),
@@ -44,6 +49,10 @@ export class RemoteIo implements PartitionFeature {
   lastUnreadable: { readonly at: number; readonly message: string } | null = null;
   /** The entries in which a read has found a missing or corrupt copy of local records. */
   readonly unreadable = new WeakSet<RemoteChunk>();
+  /** The keys of the markers and claims that the last successful probe found. */
+  markers: readonly string[] = [];
+  /** The error message while the bucket has a claim that this cluster did not commit. */
+  conflict: string | null = null;
   readonly #env: Environment;
   readonly #lease: ReadLease;
   readonly tasks = new Callbacks<RemoteResult>();
@@ -67,16 +76,41 @@ export class RemoteIo implements PartitionFeature {
     return this.#foundMarker === this.#env.image.bucketMarker;
   }
 
-  /** Checks that this node reaches the cluster's bucket. Returns an error message or null. */
+  /** Checks that this node reaches the cluster's bucket and may change it. Returns an error or null. */
   *probe(): Steps<string | null> {
-    const marker = this.#env.image.bucketMarker;
+    const { image, metadataBarrier } = this.#env;
+    const marker = image.bucketMarker;
     const result = yield* this.run({ kind: "probe", marker });
-    if (result.kind !== "error") {
-      if (marker !== "") this.#foundMarker = marker;
-      return null;
+    if (result.kind === "error") {
+      if (result.status === "absent") this.#foundMarker = null;
+      return result.message;
     }
-    if (result.status === "absent") this.#foundMarker = null;
-    return result.message;
+    const { markers } = result;
+    const isUnexplained = (key: string): boolean =>
+      generationOf(image.clusterId, key) >= image.bucketClaim.generation &&
+      key !== claimKey(image.clusterId, image.bucketClaim);
+    // This node may only be behind in the metadata.
+    if (
+      markers.some(isUnexplained) &&
+      !(yield* waitFor<boolean>((done) => metadataBarrier.wait(done)))
+    )
+      return "the controller is unavailable";
+    const foreign = markers.find(isUnexplained);
+    if (foreign !== undefined) return this.#onForeignClaim(foreign);
+    this.conflict = null;
+    this.markers = markers;
+    if (marker !== "") this.#foundMarker = marker;
+    return null;
+  }
+
+  #onForeignClaim(key: string): string {
+    const { image, effects } = this.#env;
+    const because = `another cluster with this cluster's ID has written ${key} to the bucket, so one of the two runs on a copy or backup of the other's disks; this one has stopped uploading and deleting objects`;
+    if (this.conflict === null)
+      effects.log("error", "bucket-conflict", { because, remedy: conflictRemedy(image.clusterId) });
+    this.#foundMarker = null;
+    this.conflict = because;
+    return because;
   }
 
   /** Like `probe`, but first proposes this node's bucket if the cluster has none. */
@@ -84,8 +118,10 @@ export class RemoteIo implements PartitionFeature {
     const { image, settings } = this.#env;
     const hasBucket = (): boolean => image.bucketMarker !== "";
     if (!hasBucket()) {
+      const error = yield* this.probe();
+      if (error !== null) return error;
       const marker = `markers/${image.clusterId}/${settings.nodeId}`;
-      const result = yield* this.run({ kind: "put-marker", marker });
+      const result = yield* this.run({ kind: "put-marker", marker, replaced: [] });
       if (result.kind === "error") return result.message;
       yield* waitFor((done) => this.#env.propose({ kind: "choose-bucket", marker }, done));
     }

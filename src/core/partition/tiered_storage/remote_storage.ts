@@ -5,6 +5,7 @@
 //   upload.ts           builds and stores the chunks
 //   remote_io.ts        reads them, for compaction/prefix_reads.ts
 //   bucket_fetches.ts   admits the reads of clients
+//   claims.ts           keeps a copy of the cluster from changing the bucket (ADR 116)
 //   restore.ts          restores another cluster's topics (ADR 44)
 //
 // The online node with the lowest ID also uploads metadata snapshots and deletes garbage. Both are safe
@@ -14,15 +15,18 @@
 // restores a committed prefix of every tiered partition (S2); garbage is eventually deleted (S3).
 
 import { run, type Steps } from "../../../base/steps.ts";
+import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
+import { needsSecondNode } from "../../../contracts/log/bucket_claim.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { ReplicaSizes } from "../replica_sizes.ts";
-import type { RemoteIo } from "./remote_io.ts";
+import { Claims } from "./claims.ts";
+import { conflictRemedy, type RemoteIo } from "./remote_io.ts";
 import { Restore } from "./restore.ts";
 import { type Uploader, urlNotSet } from "./uploader.ts";
 
 interface PeriodicTask {
-  readonly kind: "probe" | "snapshot" | "cleanup";
+  readonly kind: "probe" | "claim" | "snapshot" | "cleanup";
   /** Monotonic ms. Infinite while the task runs. */
   dueAt: number;
   error: string | null;
@@ -31,6 +35,7 @@ interface PeriodicTask {
 export interface RemoteHealth {
   /** Why this node cannot use the bucket, or null. */
   readonly error: string | null;
+  readonly remedy: string;
   /** The sums and the maximum over the partitions that this node leads; see `UploadStatus`. */
   readonly backlogRecords: number;
   readonly backlogBytes: number;
@@ -46,8 +51,10 @@ export class RemoteStorage implements PartitionFeature {
   readonly uploader: Uploader;
   readonly restore: Restore;
   readonly #env: Environment;
+  readonly #claims: Claims;
   readonly #tasks: readonly PeriodicTask[] = [
     { kind: "probe", dueAt: 0, error: null },
+    { kind: "claim", dueAt: 0, error: null },
     { kind: "snapshot", dueAt: 0, error: null },
     { kind: "cleanup", dueAt: 0, error: null },
   ];
@@ -57,13 +64,14 @@ export class RemoteStorage implements PartitionFeature {
   constructor(env: Environment, io: RemoteIo, uploader: Uploader, sizes: ReplicaSizes) {
     this.#env = env;
     this.io = io;
+    this.#claims = new Claims(env, io);
     this.uploader = uploader;
     this.restore = new Restore(env, io, sizes);
   }
 
   health(): RemoteHealth {
-    const { lastUnreadable } = this.io;
-    let error = this.#tasks.find((task) => task.error !== null)?.error ?? null;
+    const { lastUnreadable, conflict } = this.io;
+    let error = conflict ?? this.#tasks.find((task) => task.error !== null)?.error ?? null;
     if (lastUnreadable !== null && this.#env.now - lastUnreadable.at < unreadableReportMs)
       error ??= lastUnreadable.message;
     // Even if this node leads nothing, it may be the one that should upload the snapshots.
@@ -74,7 +82,11 @@ export class RemoteStorage implements PartitionFeature {
       [...image.topics()].some(({ configs }) => configs.isTiered)
     )
       error ??= urlNotSet;
-    const health = { error, backlogRecords: 0, backlogBytes: 0, backlogMs: 0 };
+    const remedy =
+      conflict === null
+        ? "check the bucket's endpoint, credentials and permissions"
+        : conflictRemedy(image.clusterId);
+    const health = { error, remedy, backlogRecords: 0, backlogBytes: 0, backlogMs: 0 };
     for (const slot of this.uploader.slots()) {
       const status = this.uploader.describe(slot);
       if (status === null || !image.isUploading(slot)) continue;
@@ -99,16 +111,25 @@ export class RemoteStorage implements PartitionFeature {
       this.#bucketMarker = image.bucketMarker;
       for (const task of this.#tasks) task.dueAt = now;
     }
+    this.#claims.tick();
     for (const task of this.#tasks) {
       if (now < task.dueAt) continue;
-      const intervalMs =
-        task.kind === "cleanup" ? settings.cleanupIntervalMs : settings.snapshotIntervalMs;
-      if (task.kind === "probe" || this.#isLowestOnline()) this.#run(task, intervalMs);
+      if (this.#canRun(task, settings)) this.#run(task, settings);
       else {
-        task.dueAt = now + Math.min(intervalMs, retryMs);
+        task.dueAt = now + pollMsOf(settings);
         task.error = null;
       }
     }
+  }
+
+  #canRun({ kind }: PeriodicTask, remote: RemoteSettings): boolean {
+    const { image, settings } = this.#env;
+    if (kind === "probe") return true;
+    if (kind === "claim") return this.#claims.isRenewalDue(remote);
+    if (!this.#claims.isConfirmed || !this.#isLowestOnline()) return false;
+    return (
+      kind === "snapshot" || !needsSecondNode(image) || image.bucketClaim.node !== settings.nodeId
+    );
   }
 
   #isLowestOnline(): boolean {
@@ -118,21 +139,31 @@ export class RemoteStorage implements PartitionFeature {
     );
   }
 
-  *#execute({ kind }: PeriodicTask): Steps<string | null> {
-    const error = kind === "probe" || !this.io.isBucketVerified ? yield* this.io.probe() : null;
+  *#execute({ kind }: PeriodicTask, settings: RemoteSettings): Steps<string | null> {
+    const error = yield* this.io.probe();
+    if (error !== null) this.#claims.onProbeFailed();
     if (kind === "probe" || error !== null) return error;
+    if (kind === "claim") return yield* this.#claims.renew(settings);
     const result = yield* this.io.run({ kind, wall: Math.floor(this.#env.wall) });
     return result.kind === "error" ? result.message : null;
   }
 
-  #run(task: PeriodicTask, intervalMs: number): void {
+  #run(task: PeriodicTask, settings: RemoteSettings): void {
     const env = this.#env;
+    const intervalMs =
+      task.kind === "cleanup" ? settings.cleanupIntervalMs : settings.snapshotIntervalMs;
+    const pauseMs = task.kind === "claim" ? pollMsOf(settings) : intervalMs;
     task.dueAt = Infinity;
-    run(this.#execute(task), (error) => {
-      if (error !== null && task.error === null)
+    run(this.#execute(task, settings), (error) => {
+      if (error !== null && task.error === null && this.io.conflict === null)
         env.effects.log("error", "remote-storage-failed", { task: task.kind, because: error });
       task.error = error;
-      task.dueAt = env.now + (error === null ? intervalMs : Math.min(intervalMs, retryMs));
+      task.dueAt = env.now + (error === null ? pauseMs : Math.min(intervalMs, retryMs));
     });
   }
+}
+
+/** How often a task that is due checks whether this node can run it. */
+function pollMsOf({ snapshotIntervalMs, cleanupIntervalMs }: RemoteSettings): number {
+  return Math.min(snapshotIntervalMs, cleanupIntervalMs, retryMs) / 10;
 }

@@ -4,9 +4,13 @@
 // The oldest retained snapshot decides. What was garbage then stays garbage, so no clock and no lock
 // is needed. A restored cluster protects the objects that it inherits with a hold:
 // `holds/<old cluster ID>/<new cluster ID>`.
+//
+// On three or more nodes, a snapshot expires and an ancestor is retired only if the clock and the file
+// of a second node agree. The cluster's claim carries them (ADR 116).
 
 import { elementAt } from "../../../base/arrays.ts";
 import { NameMap, NameSet } from "../../../base/name_map.ts";
+import { type CleanupTerms, needsSecondNode } from "../../../contracts/log/bucket_claim.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
 import type { Steps } from "../../../base/steps.ts";
@@ -15,7 +19,13 @@ import type { ObjectPage } from "../../../object_store/object_store.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
 import { attempt, type Bucket, listAll } from "./bucket.ts";
 import { manifestsIn, visitObjects } from "./manifests.ts";
-import { holdKey, listSnapshots, loadSnapshot, parseChunkKey } from "./snapshots.ts";
+import {
+  holdKey,
+  listSnapshots,
+  loadSnapshot,
+  parseChunkKey,
+  type SnapshotEntry,
+} from "./snapshots.ts";
 
 /** Takes keys of one partition, and returns those that can be deleted. */
 type FindGarbage = (keys: readonly string[]) => Steps<readonly string[]>;
@@ -35,18 +45,14 @@ export function* cleanUp(
   const holdsOn = (cluster: string) => holds.filter((key) => key.startsWith(holdKey(cluster, "")));
   if (snapshots.length === 0 || holdsOn(clusterId).length > 0) return holdsOn(clusterId);
 
-  // A snapshot is current until the next one is taken. A wrong clock must not stop the cleanup.
-  const expiredCount = Math.max(
-    0,
-    snapshots.findLastIndex(
-      ({ takenAt }) => Math.abs(wall - takenAt) >= settings.snapshotRetentionMs,
-    ),
-  );
-  const oldest = yield* loadSnapshot(bucket, elementAt(snapshots, expiredCount), image.settings);
+  const own = { ...settings, wall };
+  const other = needsSecondNode(image) ? image.bucketClaim : null;
+  if (other?.node === image.settings.nodeId) return [];
+  const [expiredCount, oldest] = yield* findOldestRetained(bucket, image, snapshots, own, other);
   yield* bucket.delete(snapshots.slice(0, expiredCount).map(({ key }) => key));
   const failures = new Set<ChunkFailure>();
   const unretained = unlistedBy(bucket, oldest, failures);
-  // After all nodes were rolled back to a backup, the snapshots describe another history.
+  // After a rollback to a backup that no claim revealed, the snapshots describe another history.
   const unused = unlistedBy(bucket, image, failures);
   // Each window walks its partitions' manifests again, so it has as many keys as two levels list.
   const windowKeys = settings.manifests.fanout ** 2;
@@ -56,7 +62,9 @@ export function* cleanUp(
     return yield* unused(expired.filter((key) => !canBeCommitted(image, key)));
   });
 
-  const { retiredClusters } = settings;
+  const retiredClusters = own.retiredClusters.filter((cluster) =>
+    (other ?? own).retiredClusters.includes(cluster),
+  );
   const foreignHolds: string[] = [];
   for (const ancestor of oldest.restoreState.ancestors) {
     if (!retiredClusters.includes(ancestor)) continue;
@@ -71,6 +79,28 @@ export function* cleanUp(
   if (failure !== undefined)
     throw new ChunkFailure("failed", `a partition keeps its expired objects: ${failure.message}`);
   return foreignHolds;
+}
+
+/** A snapshot is current until the next one is taken, so the newest one that is old is retained. */
+function* findOldestRetained(
+  bucket: Bucket,
+  { settings }: ClusterImage,
+  snapshots: readonly SnapshotEntry[],
+  own: CleanupTerms,
+  other: CleanupTerms | null,
+): Steps<[index: number, snapshot: ClusterImage]> {
+  for (let index = snapshots.length - 1; ; index -= 1) {
+    const entry = elementAt(snapshots, index);
+    if (index > 0 && ![own, other].every((terms) => isOld(entry.takenAt, terms))) continue;
+    const snapshot = yield* loadSnapshot(bucket, entry, settings);
+    // `takenAt` is from one clock too. The claim in the snapshot has the time on another node.
+    if (index === 0 || isOld(snapshot.bucketClaim.wall, other)) return [index, snapshot];
+  }
+}
+
+/** A time far in the future must not stop the cleanup. */
+function isOld(time: number, terms: CleanupTerms | null): boolean {
+  return terms === null || Math.abs(terms.wall - time) >= terms.snapshotRetentionMs;
 }
 
 /** Uses the image as of each call. An unreadable manifest could list any object of its partition. */

@@ -76,8 +76,8 @@ export class RemoteTasks {
       case "fold":
         return { kind: "fold", manifest: yield* foldRange(bucket, this.reads.loadManifest, task) };
       case "probe": {
-        const markers = yield* listAll(bucket, "markers/");
-        if (task.marker === "" || markers.some(({ key }) => key === task.marker)) break;
+        const markers = (yield* listAll(bucket, "markers/")).map(({ key }) => key);
+        if (task.marker === "" || markers.includes(task.marker)) return { kind: "probe", markers };
         throw new ChunkFailure(
           "absent",
           `storage.remote.url is not this cluster's bucket, because it lacks ${task.marker}; all nodes need the bucket that node ${task.marker.split("/").at(-1)} first uploaded to`,
@@ -88,6 +88,7 @@ export class RemoteTasks {
           task.marker,
           Buffer.from("Identifies the bucket of a Pyralog cluster.\n"),
         );
+        if (task.replaced.length > 0) yield* bucket.delete(task.replaced);
         break;
       case "snapshot":
         yield* uploadSnapshot(bucket, image, task.wall);
