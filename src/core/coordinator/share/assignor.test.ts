@@ -21,14 +21,15 @@ function pairsOf(members: Members): [string, number][] {
 }
 
 test("share assignor: uses every member and partition evenly, and moves little", () => {
-  for (const partitionCount of [1, 3, 7, 12]) {
+  for (const partitionCount of [1, 2, 3, 4, 7, 12]) {
     let members: Members = new Map();
     for (const memberCount of [1, 2, 3, 4, 5, 6, 7, 8, 20, 19, 8, 7, 6, 2]) {
       const before = pairsOf(members);
       const previousCount = members.size;
       members = resize(members, memberCount, partitionCount);
       const pairs = pairsOf(members);
-      expect(pairs).toHaveLength(Math.max(memberCount, partitionCount));
+      const pairCount = partitionCount * Math.ceil(memberCount / partitionCount);
+      expect([pairs.length, new Set(pairs.map(String)).size]).toEqual([pairCount, pairCount]);
       for (const [side, count] of [memberCount, partitionCount].entries()) {
         const loads = Array.from(
           Map.groupBy(pairs, (pair) => pair[side]).values(),

@@ -1,6 +1,6 @@
-// Assigns the partitions of each topic to its subscribers. With more partitions than subscribers, each
-// partition gets one subscriber. Otherwise each subscriber gets one partition. The counts differ by one
-// at most, and existing pairs are kept where that allows.
+// Assigns the partitions of each topic to its subscribers. As in Kafka, all partitions of a topic get the
+// same number of subscribers: the smallest that leaves none idle. The subscribers' partition counts differ
+// by one at most, and existing pairs are kept where that allows.
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
@@ -10,7 +10,6 @@ import type { Job } from "../runtime/background_work.ts";
 import type { ShareMember } from "./records.ts";
 
 type Assignment = ShareMember["assignment"];
-type Pair = readonly [number, number];
 
 export interface SubscribedTopic {
   readonly topicId: TopicId;
@@ -34,20 +33,8 @@ export function* assign(
     }
   }
   for (const { topicId, partitionCount, subscribers } of topics) {
-    const isShared = partitionCount < subscribers.length;
-    const before = function* (): Iterable<Pair> {
-      for (const [member, id] of subscribers.entries())
-        for (const partition of current.get(topicId)?.get(id) ?? [])
-          yield isShared ? [member, partition] : [partition, member];
-    };
-    const chosen = yield* isShared
-      ? spread(subscribers.length, partitionCount, before())
-      : spread(partitionCount, subscribers.length, before());
-    const own = subscribers.map((): number[] => []);
-    for (const [a, b] of chosen.entries()) {
-      elementAt(own, isShared ? a : b).push(isShared ? b : a);
-      yield lookupCost;
-    }
+    const before = subscribers.map((id) => current.get(topicId)?.get(id) ?? []);
+    const own = yield* spread(partitionCount, before);
     for (const [member, id] of subscribers.entries())
       result.get(id)?.push({ topicId, partitions: elementAt(own, member) });
     yield placementCost * subscribers.length;
@@ -55,27 +42,33 @@ export function* assign(
   return result;
 }
 
-/** Returns an index below `few` for each index below `many`. */
-function* spread(many: number, few: number, before: Iterable<Pair>): Job<Int32Array> {
-  const floor = Math.floor(many / few);
-  let extras = many % few;
-  const loads = new Int32Array(few);
-  const chosen = new Int32Array(many).fill(-1);
-  const tryPair = (a: number, b: number): boolean => {
-    const load = loads[b] ?? Infinity;
-    if (load > floor || (load === floor && extras === 0)) return false;
-    if (load === floor) extras -= 1;
-    loads[b] = load + 1;
-    chosen[a] = b;
+/** Takes and returns the partitions of each subscriber. */
+function* spread(partitionCount: number, before: readonly (readonly number[])[]): Job<number[][]> {
+  const sharing = Math.ceil(before.length / partitionCount);
+  const floor = Math.floor((sharing * partitionCount) / before.length);
+  let extras = (sharing * partitionCount) % before.length;
+  const vacancies = new Int32Array(partitionCount).fill(sharing);
+  const own = before.map((): number[] => []);
+  const tryPair = (member: number, partition: number): boolean => {
+    const held = elementAt(own, member);
+    if (held.length > floor || (held.length === floor && extras === 0)) return false;
+    // If partitions are shared, a subscriber has two at most.
+    if (held[0] === partition) return false;
+    if (held.length === floor) extras -= 1;
+    vacancies[partition] = elementAt(vacancies, partition) - 1;
+    held.push(partition);
     return true;
   };
-  for (const [a, b] of before) {
-    if (chosen[a] === -1) tryPair(a, b);
-    yield 2 * lookupCost;
-  }
-  for (let a = 0, next = 0; a < many; a += 1) {
-    while (chosen[a] === -1 && !tryPair(a, next)) next += 1;
-    yield lookupCost;
-  }
-  return chosen;
+  for (const [member, partitions] of before.entries())
+    for (const partition of partitions) {
+      if (vacancies[partition]) tryPair(member, partition);
+      yield 2 * lookupCost;
+    }
+  for (let partition = 0, next = 0; partition < partitionCount; partition += 1)
+    while (vacancies[partition]) {
+      if (!tryPair(next, partition)) next = (next + 1) % own.length;
+      yield lookupCost;
+    }
+  for (const held of own) yield lookupCost * held.sort((a, b) => a - b).length;
+  return own;
 }
