@@ -16,7 +16,11 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
   key: 1030,
   versions: [0, 0],
   flexible: 0,
-  request: { groupId: string },
+  request: {
+    groupId: string,
+    /** A dead-letter topic to validate instead of the group's. */
+    deadLetterTopic: string.tag(0),
+  },
   response: {
     errorCode: int16,
     /** The partitions that the group has used, in the topics that the caller may describe. */
@@ -35,7 +39,13 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
       archiving: int64,
       /** The records that were rejected or ran out of deliveries since the last reset. */
       dead: int64,
+      /** The offsets that were deleted from the log while unfinished, since the last reset. */
+      deleted: int64.tag(0),
+      /** Why the leader's last write of dead letters failed, or empty. */
+      deadLetterFailure: string.tag(1),
     }),
+    /** Why the dead-letter topic cannot be used, or empty. The group need not exist. */
+    deadLetterProblem: string.tag(0),
   },
 });
 export type DescribeShareProgressRequest = RequestOf<typeof DescribeShareProgress>;

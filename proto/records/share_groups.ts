@@ -5,6 +5,7 @@ import {
   type Fields,
   array,
   int8,
+  int16,
   int32,
   int64,
   message,
@@ -34,6 +35,9 @@ export const deliveryState = {
   deadCount: int64,
   /** The partition's leader epoch when the leader saved this state, or -1. */
   logEpoch: int32,
+  /** Replaces `runs` from feature level 4. See `packRuns`. */
+  packedRuns: array(int16).tag(0),
+  deletedCount: int64.tag(1),
 };
 
 /** Orders the loads and saves of one partition. `request` increases within a leader epoch. */

@@ -50,7 +50,7 @@ export const shareTables = {
   /** In request order. `end` is the high watermark, or -1 if the partition is not open there. */
   "share-surveyed": table(4, "ShareSurveyed", {
     request: int64,
-    partitions: array({ end: int64, inFlight: int64 }),
+    partitions: array({ end: int64, inFlight: int64, deadLetterFailure: string.tag(0) }),
   }),
   /** To the leader of the dead-letter partition in the envelope. */
   "dead-letters": table(5, "DeadLetters", { request: int64, owner: string, batch: bytes }),

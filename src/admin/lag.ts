@@ -18,9 +18,15 @@ import {
   positionsOf,
   startOffsetsOf,
 } from "./groups.ts";
-import { diagnose, isBlocked, type LagFinding, type PartitionFacts } from "./lag_rules.ts";
+import {
+  diagnose,
+  diagnoseQueue,
+  isBlocked,
+  type LagFinding,
+  type PartitionFacts,
+} from "./lag_rules.ts";
 import { PartitionMap } from "./partition_map.ts";
-import { countQueue, describeShareProgress, type QueueCounts } from "./share_groups.ts";
+import { countQueue, describeQueue, type QueueCounts } from "./share_groups.ts";
 import { listTransactions } from "./transactions.ts";
 
 export interface LagReport extends LagTrend {
@@ -30,7 +36,7 @@ export interface LagReport extends LagTrend {
   readonly seconds: number | null;
   /** Why the group lags. Empty for a healthy group. */
   readonly causes: LagFinding[];
-  /** Unread records that retention has deleted or will delete within a day. */
+  /** Unread records that retention has deleted or will delete within a day, or an unusable dead-letter topic. */
   readonly warnings: LagFinding[];
   /** The total lag in the last minutes, oldest first. */
   readonly history: { readonly ageMs: number; readonly lag: number }[];
@@ -133,17 +139,15 @@ export async function explainLag(
   };
 }
 
-/** A share group has no samples, so its report has no trend or causes. */
+/** A share group has no samples, so its report has no trend. */
 async function explainShareLag(
   cluster: Cluster,
   group: GroupDescription,
   endsOf: EndsOf,
   limits: LagLimits,
 ): Promise<LagReport> {
-  const progress =
-    (await cluster.atCoordinator(group.group, (node) =>
-      describeShareProgress(node, group.group),
-    )) ?? [];
+  const { partitions: progress = [], deadLetterProblem = "" } =
+    (await cluster.atCoordinator(group.group, (node) => describeQueue(node, group.group))) ?? {};
   const offsets = startOffsetsOf(progress);
   limits.admit(offsets.length);
   const responses = await describeBacklogs(cluster, offsets, group);
@@ -164,7 +168,8 @@ async function explainShareLag(
   return {
     lag: totalLag(partitions),
     seconds: oldestOf(partitions.map(({ seconds }) => seconds)),
-    ...{ trend: null, growthRate: 0, catchUpSeconds: null, causes: [], warnings: [], history: [] },
+    ...{ trend: null, growthRate: 0, catchUpSeconds: null, history: [] },
+    ...diagnoseQueue(group.group, progress, deadLetterProblem),
     queue: countQueue(progress),
     partitions,
   };

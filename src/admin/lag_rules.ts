@@ -15,6 +15,7 @@ import { count, roughDuration } from "../text/units.ts";
 import { keyOf, type PartitionId } from "./endpoint.ts";
 import type { GroupDescription, GroupLag, GroupMember } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
+import type { ShareProgress } from "./share_groups.ts";
 
 export const lagFindingCodes = [
   "unsubscribed-topic",
@@ -28,6 +29,7 @@ export const lagFindingCodes = [
   "slow-consumers",
   "records-deleted",
   "retention",
+  "dead-letters-failing",
 ] as const;
 
 export interface LagFinding {
@@ -463,6 +465,21 @@ export async function diagnose(
     warnings = warnings.concat(apply(rule, wanted, facts));
   }
   return { ...trend, causes, warnings };
+}
+
+/** An unusable dead-letter topic is a warning, and becomes a cause once dead letters wait for it. */
+export function diagnoseQueue(group: string, progress: ShareProgress, problem: string) {
+  const findingOf = (reason: string, ids: ShareProgress): LagFinding => ({
+    code: "dead-letters-failing",
+    reason: `dead letters cannot be written, and will stop the queue once they fill its locks: ${reason}`,
+    remedy: `fix the dead-letter topic, or discard such records: pyralog group config ${shellWord(group, "GROUP")} --unset errors.deadletterqueue.topic.name`,
+    partitions: ids.map(({ topic, partition }) => ({ topic, partition })),
+  });
+  const waiting = progress.filter(({ archiving }) => archiving > 0);
+  const byReason = NameMap.groupBy(waiting, (each) => problem || each.deadLetterFailure);
+  byReason.delete("");
+  const causes = Array.from(byReason, ([reason, ids]) => findingOf(reason, ids));
+  return { causes, warnings: problem && causes.length === 0 ? [findingOf(problem, [])] : [] };
 }
 
 /**

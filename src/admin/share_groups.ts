@@ -17,17 +17,37 @@ export interface QueueCounts {
   readonly retried: number;
   /** Records that were rejected or ran out of deliveries, since the last reset. */
   readonly dead: number;
+  /** Offsets that were deleted from the log while unfinished, since the last reset. */
+  readonly deleted: number;
 }
 
 /** Returns null if this is not a share group, or the cluster cannot tell, like Apache Kafka. */
+export async function describeQueue(node: Endpoint, group: string) {
+  if (node.newestVersion("DescribeShareProgress") < 0) return null;
+  const response = await node.call("DescribeShareProgress", {
+    groupId: group,
+    deadLetterTopic: "",
+  });
+  if (response.errorCode === ErrorCode.GROUP_ID_NOT_FOUND) return null;
+  return checkResult(node, response, `group ${group}`);
+}
+
 export async function describeShareProgress(
   node: Endpoint,
   group: string,
 ): Promise<ShareProgress | null> {
+  return (await describeQueue(node, group))?.partitions ?? null;
+}
+
+/** Returns why a topic cannot take the group's dead letters, or null if no reason is known. */
+export async function findDeadLetterProblem(
+  node: Endpoint,
+  groupId: string,
+  deadLetterTopic: string,
+): Promise<string | null> {
   if (node.newestVersion("DescribeShareProgress") < 0) return null;
-  const response = await node.call("DescribeShareProgress", { groupId: group });
-  if (response.errorCode === ErrorCode.GROUP_ID_NOT_FOUND) return null;
-  return checkResult(node, response, `group ${group}`).partitions;
+  const response = await node.call("DescribeShareProgress", { groupId, deadLetterTopic });
+  return response.deadLetterProblem || null;
 }
 
 /** Adds up the partitions. A record counts as dead while its dead letter is being written. */
@@ -42,6 +62,7 @@ export function countQueue(partitions: ShareProgress): QueueCounts {
     inFlight: sum(({ inFlight }) => inFlight),
     retried: sum(({ retried }) => retried),
     dead: sum(({ dead, archiving }) => dead + archiving),
+    deleted: sum(({ deleted }) => deleted),
   };
 }
 

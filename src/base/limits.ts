@@ -612,8 +612,10 @@ export const groupEpochMax = 0x7fffffff;
 /** From this epoch on, members cannot join or change. Departures and topic changes use the rest. */
 export const groupJoinEpochMax = groupEpochMax - 2 ** 24;
 
-/** Delivered but unfinished records of a share group in one partition, even to complete a batch. */
+/** The locks of a share group in one partition, even to complete a batch. */
 export const shareLocksMax = 10_000;
+/** Records in backoff that do not count as locks. Each can add two runs to every save (ADR 91). */
+export const shareBackoffsMax = 20_000;
 /** Dead letters in one batch. */
 export const deadLettersPerBatchMax = 500;
 

@@ -1,7 +1,13 @@
 // `pyralog topic config`, `pyralog group config` and `pyralog cluster config`: show and alter configs.
 
 import { withoutUnit } from "../text/units.ts";
-import type { Client, ConfigEntry, ConfigOwner } from "../client/client.ts";
+import {
+  type Client,
+  type ConfigEntry,
+  type ConfigOwner,
+  KafkaError,
+  UnreachableError,
+} from "../client/client.ts";
 import { configWarning } from "../contracts/operations/ineffective_configs.ts";
 import { nearestConfig } from "../text/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
@@ -132,6 +138,15 @@ export async function groupConfigs(
       const known = await groups.configs(group);
       for (const name of names) requireConfig(name, known, "pyralog group config NAME");
       await apply(client, notice, { owner: { group }, label: group }, options);
+      const letters = changesOf(options)["errors.deadletterqueue.topic.name"]?.trim();
+      // The change has succeeded, even if the group's coordinator is down or may not be described.
+      const problem =
+        letters &&
+        (await groups.findDeadLetterProblem(group, letters).catch((error: unknown) => {
+          if (error instanceof KafkaError || error instanceof UnreachableError) return null;
+          throw error;
+        }));
+      if (problem) printMessage(`warning: dead letters cannot be written yet: ${problem}`);
     }
     await showConfigs(format, await groups.configs(group), options);
   });

@@ -130,7 +130,8 @@ async function showQueue(
   group: GroupDescription,
   report: LagReport,
 ): Promise<void> {
-  if (format === "table" || format === "wide")
+  const isTable = format === "table" || format === "wide";
+  if (isTable)
     printMessage(
       `${group.group} · share group · ${plural(group.members.length, "member")} · ${formatLag(report)}`,
     );
@@ -143,8 +144,10 @@ async function showQueue(
     { header: "IN FLIGHT", value: ({ queue }) => queue?.inFlight ?? "-" },
     { header: "RETRIED", value: ({ queue }) => queue?.retried ?? "-" },
     { header: "DEAD", value: ({ queue }) => queue?.dead ?? "-" },
+    { header: "DELETED", value: ({ queue }) => queue?.deleted ?? "-" },
     { header: "SECONDS", value: ({ seconds }) => seconds ?? "-" },
   ]);
+  if (isTable) printFindings(report);
   printIncomplete(report);
 }
 

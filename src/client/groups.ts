@@ -95,6 +95,13 @@ export class Groups {
     return admin.explainLag(this.#network, group, (all) => this.#endsOf(all));
   }
 
+  /** Why a topic cannot take a share group's dead letters, or null if no reason is known. */
+  findDeadLetterProblem(group: string, topic: string): Promise<string | null> {
+    return this.#network.atCoordinator(group, (node) =>
+      admin.findDeadLetterProblem(node, group, topic),
+    );
+  }
+
   #shareProgress(group: string): Promise<admin.ShareProgress | null> {
     return this.#network.atCoordinator(group, (node) => admin.describeShareProgress(node, group));
   }

@@ -4,6 +4,8 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type Effects, internalCaller } from "../../src/contracts/host/node_contract.ts";
 import { slot } from "../../src/base/ids.ts";
+import { shareBackoffsMax } from "../../src/base/limits.ts";
+import { AcknowledgeType } from "../../src/contracts/log/share.ts";
 import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
 import { retriesPerSecondMax } from "../../src/core/broker/share/dead_letters.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
@@ -143,6 +145,52 @@ test("share state: offsets that the log lost and reused are delivered", () => {
   expect(new Worker(cluster, "b", index).take()).toBe("2-11");
 });
 
+test("share state: scattered backoffs do not block a new record, and take four bytes each", () => {
+  const cluster = startQueue({ ...earliest, "pyralog.share.retry.backoff.ms": "600000" }, 3);
+  const index = otherPartition(cluster);
+  const worker = new Worker(cluster, "a", index);
+  const types = Array.from(
+    { length: 2000 },
+    (_, i) => AcknowledgeType[i % 2 ? "accept" : "release"],
+  );
+  const end = 2 * shareBackoffsMax;
+  for (let first = 0; first < end; first += 2000) {
+    enqueue(cluster, 2000, index);
+    expect(worker.take(2000)).toBe(`${first}-${first + 1999}`);
+    const topics = worker.acknowledging(first, first + 1999, ...types);
+    worker.await(worker.start("ShareAcknowledge", { topics }));
+  }
+  enqueue(cluster, 2, index);
+  expect(worker.take(1)).toBe(`${end}-${end}`);
+  const saves = holdMessages(worker.node);
+  const accepted = worker.startSettle(end, end, "accept");
+  const [[, head, payload] = []] = saves.held;
+  expect((head?.length ?? 0) + (payload?.length ?? 0)).toBeWithin(2 * end, 2 * end + 300);
+  saves.stop();
+  saves.deliver();
+  expect(worker.await(accepted)).toBe(ErrorCode.NONE);
+  failOver(worker.node);
+  expect(new Worker(cluster, "b", index).take()).toBe(`${end + 1}-${end + 1}`);
+  expect(progressOf(cluster, index)?.retried).toBe(shareBackoffsMax);
+}, 60_000);
+
+test("share state: counts the unfinished records that the log deleted, with or without workers", () => {
+  const cluster = startQueue();
+  enqueue(cluster, 10);
+  const worker = new Worker(cluster, "a");
+  worker.take(3);
+  worker.settle(0, 0, "release");
+  worker.settle(1, 2);
+  const topics = [{ name: "t", partitions: [{ offset: 6 }] }];
+  ask(worker.node, "DeleteRecords", { topics, timeoutMs: 1000 });
+  expect(progressOf(cluster)).toMatchObject({ deleted: 4, lag: 4 });
+  expect(worker.take()).toBe("6-9");
+  worker.settle(6, 9);
+  cluster.restart(1);
+  new Worker(cluster, "b").take();
+  expect(progressOf(cluster)).toMatchObject({ deleted: 4, lag: 0 });
+});
+
 test("share state: lag is unknown while the leader does not respond", () => {
   const { cluster, index, worker } = startApart();
   holdMessages(worker.node);
@@ -200,6 +248,7 @@ test("dead letters: wait until the topic is usable, across a failover without wo
     return reasons.find(({ code }) => code === "dead-letters-failing")?.message;
   };
   expect(problem()).toContain("topic dlq.t does not exist");
+  expect(progressOf(cluster, index)?.deadLetterFailure).toContain("topic dlq.t does not exist");
   createTopic(cluster.node(1), "dlq.t", 1);
   expect(problem()).toContain("needs errors.deadletterqueue.group.enable=true");
   configure(cluster, { [enabled.name]: "true", "cleanup.policy": "compact" }, 2, "dlq.t");

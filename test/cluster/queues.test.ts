@@ -99,7 +99,7 @@ test(
     expect(
       Date.parse((await post(1, "renew", { receipts: [third.receipt] })).body.expiresAt),
     ).toBeGreaterThan(Date.now());
-    expect(await counts()).toEqual({ waiting: 1, inFlight: 1, retried: 1, dead: 0 });
+    expect(await counts()).toEqual({ waiting: 1, inFlight: 1, retried: 1, dead: 0, deleted: 0 });
     const [again] = await receive(1);
     expect(again).toMatchObject({ offset: 0, deliveryCount: 2 });
     await post(2, "reject", { receipts: [again.receipt] });
@@ -108,7 +108,7 @@ test(
       "the dead letter",
       async () => (await get(http(1, "/groups/curl/lag"))).body.lag === 0,
     );
-    expect(await counts()).toEqual({ waiting: 0, inFlight: 0, retried: 0, dead: 1 });
+    expect(await counts()).toEqual({ waiting: 0, inFlight: 0, retried: 0, dead: 1, deleted: 0 });
     expect(slugOf(await post(1, "accept", { receipts: ["forged"] }))).toBe("validation");
 
     expect((await post(3, "redrive", {})).body).toEqual({ sent: 1, missing: 0, remaining: 0 });
@@ -410,11 +410,19 @@ test(
       inFlight: 0,
       retried: 0,
       dead: 1,
+      deleted: 0,
     });
     expect(
       (await run(`group redrive shell --topic shell --yes --http ${http(1, "").slice(0, -3)}`)).err,
     ).toContain("sent 1 record back");
     expect(await consume()).toEqual([rejected.value]);
+    const misnamed = await run(
+      "group config shell --set errors.deadletterqueue.topic.name=dlq.typo",
+    );
+    expect(misnamed.err).toMatch(/warning: .*dlq.typo does not exist/);
+    await until("the warning", async () =>
+      /warning: .*dlq.typo does not exist/.test((await run("group describe shell -o table")).err),
+    );
     await run("group reset shell --all-topics --to earliest");
     expect(await consume()).toHaveLength(10);
     await run("group config shell --set share.auto.offset.reset=latest");
@@ -445,7 +453,7 @@ test(
       }
     });
     const isDone = async () =>
-      Bun.deepEquals(await counts(), { waiting: 0, inFlight: 0, retried: 0, dead: 2 });
+      Bun.deepEquals(await counts(), { waiting: 0, inFlight: 0, retried: 0, dead: 2, deleted: 0 });
     await Promise.race([
       Promise.all(workers),
       until(

@@ -100,6 +100,7 @@ function Queue({
           "In flight": count(queue.inFlight),
           Retried: count(queue.retried),
           Dead: count(queue.dead),
+          "Deleted unfinished": count(queue.deleted),
         }}
       />
     </Card>

@@ -18,6 +18,7 @@ export const findingTitles: Readonly<Record<Code, string>> = {
   "slow-consumers": "Slow consumers",
   "records-deleted": "Unread records deleted",
   retention: "Unread records will expire",
+  "dead-letters-failing": "Dead letters failing",
 };
 
 export function behind(seconds: number | null | undefined): string {

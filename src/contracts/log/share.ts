@@ -1,5 +1,7 @@
 // The vocabulary of share groups (KIP-932) that nodes and clients have in common.
 
+import { assert } from "../../base/assert.ts";
+
 /** `gap` is for an acquired offset that has no record. */
 export const AcknowledgeType = { gap: 0, accept: 1, release: 2, reject: 3, renew: 4 } as const;
 
@@ -40,21 +42,57 @@ export interface DeliveryState {
   }[];
   /** The records that were finished without being accepted. */
   readonly deadCount: number;
+  /** The offsets that were deleted from the log before they were finished. */
+  readonly deletedCount: number;
+}
+
+/** At most one of `runs` and `packedRuns` has elements. */
+type StoredState = DeliveryState & { readonly packedRuns: readonly number[] };
+
+/**
+ * Each element has 3 bits of state, 5 of count, and a base-128 digit of the length. Adjacent runs must
+ * differ in state or count, so that a longer run can repeat both with its higher digits.
+ */
+export function packRuns(runs: DeliveryState["runs"]): number[] {
+  const packed = [];
+  for (const { length, state, count } of runs) {
+    assert(count < 32, "a delivery count has five bits");
+    for (let rest = length; rest > 0; rest = Math.floor(rest / 128))
+      packed.push((state << 12) | (count << 7) | (rest % 128));
+  }
+  return packed;
+}
+
+export function runsOf(stored: Pick<StoredState, "runs" | "packedRuns">): DeliveryState["runs"] {
+  if (stored.packedRuns.length === 0) return stored.runs;
+  const runs: { length: number; state: number; count: number }[] = [];
+  let scale = 1;
+  for (const each of stored.packedRuns) {
+    const run = { length: each & 127, state: each >> 12, count: (each >> 7) & 31 };
+    const last = runs.at(-1);
+    const isDigit = last?.state === run.state && last.count === run.count;
+    scale = isDigit ? 128 * scale : 1;
+    if (isDigit) last.length += scale * run.length;
+    else runs.push(run);
+  }
+  return runs;
 }
 
 /** See DescribeShareProgress for the counts. `end` is the high watermark, or -1 if it is unknown. */
-export function countRecords(state: DeliveryState, logStart: number, end: number) {
+export function countRecords(state: StoredState, logStart: number, end: number) {
   const startOffset = state.startOffset < 0 ? -1 : Math.max(state.startOffset, logStart);
   let [at, finished, retried, archiving] = [state.startOffset, 0, 0, 0];
-  for (const run of state.runs) {
+  let deleted = state.deletedCount + startOffset - state.startOffset;
+  for (const run of runsOf(state)) {
     const retained = Math.max(0, at + run.length - Math.max(at, logStart));
     at += run.length;
+    if (run.state !== RecordState.available) deleted -= run.length - retained;
     if (run.state === RecordState.finished) finished += retained;
     else if (isArchiving(run)) archiving += run.length;
     else if (run.count > 0) retried += retained;
   }
   const lag = end < 0 || startOffset < 0 ? -1 : Math.max(0, end - startOffset - finished);
-  return { startOffset, lag, retried, archiving, dead: state.deadCount };
+  return { startOffset, lag, retried, archiving, dead: state.deadCount, deleted };
 }
 
 /** Forgets the offsets from `end` on, because the log has lost them and will reuse them. */

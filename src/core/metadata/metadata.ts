@@ -98,6 +98,7 @@ export {
   resumablePassLevel,
   sendWindowLevel,
   splitCommandLevel,
+  packedShareStateLevel,
   shareGroupLevel,
   stripingLevel,
   transactionOwnerLevel,

@@ -3,7 +3,7 @@
 
 import { topicMetricsMax } from "../../base/limits.ts";
 import { NameMap } from "../../base/name_map.ts";
-import { AcknowledgeType, countRecords, RecordState } from "../../contracts/log/share.ts";
+import { AcknowledgeType, countRecords, RecordState, runsOf } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { endOffsets, sampleQueues } from "./group_sampler.ts";
@@ -38,7 +38,7 @@ export function shareMetrics(sources: MetricSources): Metric[] {
     ),
     groupGauge(
       "share_records",
-      "Records of a share group that are in flight, retried, archiving or dead.",
+      "Records of a share group that are in flight, retried, archiving, dead or deleted.",
       () => recordsOf(broker),
       "state",
     ),
@@ -91,7 +91,7 @@ function* finishedOf(broker: Broker): Iterable<Sample> {
     let sum = 0;
     for (const { state } of partitions) {
       sum += state.startOffset;
-      for (const run of state.runs) if (run.state === RecordState.finished) sum += run.length;
+      for (const run of runsOf(state)) if (run.state === RecordState.finished) sum += run.length;
     }
     yield [group, topic, sum];
   }
@@ -103,7 +103,7 @@ function* recordsOf(broker: Broker): Iterable<Sample> {
     const counts = partitions.map(({ slot, state }) =>
       countRecords(state, image.logStartOf(slot), -1),
     );
-    for (const name of ["retried", "archiving", "dead"] as const)
+    for (const name of ["retried", "archiving", "dead", "deleted"] as const)
       yield [group, topic, name, counts.reduce((sum, each) => sum + each[name], 0)];
   }
   yield* inFlightOf(broker);

@@ -58,6 +58,13 @@ export const shareBugs: readonly PlantedBug[] = [
     overrides: calm,
   },
   {
+    name: "share-accepts-dead-record",
+    description: "a late accept of a dead letter succeeds",
+    edits: [[stateMachine, "of this.#dead)", "of this.#dead.slice(0, 0))"]],
+    violation: /Q5/,
+    overrides: calm,
+  },
+  {
     name: "share-dead-letter-of-other-record",
     description: "a dead letter copies the first record of its page",
     edits: [

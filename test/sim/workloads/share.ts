@@ -6,6 +6,7 @@
 //   Q3  The start offset reaches the log end, and passes only records that a worker accepted, that have
 //       a dead letter, or that were deleted.
 //   Q4  A dead letter has the value of a record that was rejected or ran out of deliveries.
+//   Q5  No record has both a confirmed accept and a dead letter.
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { partitionIndex, type Slot } from "../../../src/base/ids.ts";
@@ -314,6 +315,10 @@ function checkDeadLetter(queue: Queue, { headers, value }: StoredRecord): void {
   partition.check(
     job.isRejectSent || isExhausted,
     () => `Q4: offset ${offset} has a dead letter without a cause`,
+  );
+  partition.check(
+    job.confirmedAt === Infinity,
+    () => `Q5: offset ${offset} has a dead letter, but its accept was confirmed`,
   );
   const isCopy =
     value === null

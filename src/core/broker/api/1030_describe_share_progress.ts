@@ -10,15 +10,29 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { validateDeadLetterTopic } from "../share/dead_letters.ts";
 import { describeProgress } from "../share/progress.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
-  describeProgress(broker, call, call.request.groupId, (code, all) => {
+  const { groupId, deadLetterTopic } = call.request;
+  describeProgress(broker, call, groupId, (code, all) => {
     const isMissing = code === ErrorCode.NONE && all === null;
+    const own = broker.image.configs.shareRules(groupId).deadLetterTopic;
+    const name = deadLetterTopic || own;
+    const isVisible = (topic: string) =>
+      topic !== "" && broker.access.isVisible(call, "Topic", topic);
+    const hidden = isVisible(own) ? null : "the reason needs Describe on the dead-letter topic";
     const partitions = (all ?? [])
-      .filter(({ topic }) => broker.access.isVisible(call, "Topic", topic))
-      .map(({ topicId: _id, leaderEpoch: _epoch, ...counts }) => counts);
-    broker.reply(call, { errorCode: isMissing ? ErrorCode.GROUP_ID_NOT_FOUND : code, partitions });
+      .filter(({ topic }) => isVisible(topic))
+      .map(({ topicId: _id, leaderEpoch: _epoch, deadLetterFailure: failure, ...counts }) => ({
+        ...counts,
+        deadLetterFailure: failure && (hidden ?? failure),
+      }));
+    broker.reply(call, {
+      errorCode: isMissing ? ErrorCode.GROUP_ID_NOT_FOUND : code,
+      partitions,
+      deadLetterProblem: isVisible(name) ? (validateDeadLetterTopic(broker.image, name) ?? "") : "",
+    });
   });
 }
 

@@ -22,7 +22,11 @@ function acquire(count: number, from: number) {
     state: i % 2 === 0 ? RecordState.available : RecordState.finished,
     count: 0,
   }));
-  const state = new SharePartition({ startOffset: 0, runs, deadCount: 0 }, rules, 0);
+  const state = new SharePartition(
+    { startOffset: 0, runs, deadCount: 0, deletedCount: 0 },
+    rules,
+    0,
+  );
   const records = buildBatch([{ key: null, value: null, timestamp: 0 }]);
   new DataView(records.buffer, records.byteOffset).setBigInt64(0, BigInt(from));
   const read = { slot: slot(0), offset: offset(from), limit: offset(from + 1), bytesMax: 1 };
@@ -38,7 +42,11 @@ test("acquisition: a fragmented partition delivers its lowest available records 
 });
 
 test("acquisition: a run of aborted batches is finished in one change", () => {
-  const state = new SharePartition({ startOffset: 0, runs: [], deadCount: 0 }, rules, 0);
+  const state = new SharePartition(
+    { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 },
+    rules,
+    0,
+  );
   const batches = Array.from({ length: 100 }, (_, at) => {
     const producer = { producerId: 7, producerEpoch: 0, baseSequence: 0, attributes: 16 };
     const batch = buildBatch([{ key: null, value: null, timestamp: 0 }], at === 50 ? {} : producer);

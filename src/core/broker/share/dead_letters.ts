@@ -192,17 +192,12 @@ export class DeadLetters {
     return null;
   }
 
-  /** Returns the topic, or why it cannot be used. No ACL applies, so the topic has to opt in. */
+  /** Returns the topic, or why it cannot be used. */
   *#findTopic(name: string, { group, owner }: LoadedPartition): Steps<Topic | string> {
     const { image } = this.#host;
-    // Kafka accepts any text as the name. The other reasons repeat it, and are logged and kept.
-    if (validateTopicName(name) !== null)
-      return "errors.deadletterqueue.topic.name is not a valid topic name";
-    if (name === schemasTopic) return `topic ${name} belongs to the schema registry`;
-    const prefix = image.configs.brokerValue("errors.deadletterqueue.topic.name.prefix") ?? "";
-    if (!name.startsWith(prefix)) return `the name of topic ${name} must start with "${prefix}"`;
-    const creates = image.configs.brokerBoolean("errors.deadletterqueue.auto.create.topics.enable");
-    if (creates && image.topicByName(name) === undefined) {
+    const problem = validateDeadLetterTopic(image, name);
+    if (problem !== null) return problem;
+    if (image.topicByName(name) === undefined) {
       const configs = [{ name: enableConfig, value: "true" }];
       const layout = { partitions: -1, replicationFactor: -1, assignments: [] };
       const topics = [{ name, ...layout, configs, internal: false }];
@@ -220,13 +215,9 @@ export class DeadLetters {
       if (code !== ErrorCode.NONE && image.topicByName(name) === undefined)
         return `topic ${name} cannot be created: ${message ?? errorNameOf(code)}`;
     }
-    const topic = image.topicByName(name);
-    if (topic === undefined)
-      return `topic ${name} does not exist; create it with ${enableConfig}=true`;
-    if (!topic.configs.acceptsDeadLetters) return `topic ${name} needs ${enableConfig}=true`;
-    if (topic.isMirrored || topic.compacts || topic.internal)
-      return `topic ${name} must not be compacted, mirrored or internal`;
-    return topic;
+    return (
+      validateDeadLetterTopic(image, name) ?? image.topicByName(name) ?? `topic ${name} was deleted`
+    );
   }
 
   /**
@@ -369,6 +360,24 @@ export class DeadLetters {
     }
     return shareEnvelope(slot, { kind: "dead-letters-written", request, code });
   }
+}
+
+/** Returns why the topic cannot take dead letters, or null. No ACL applies, so it has to opt in. */
+export function validateDeadLetterTopic(image: ShareHost["image"], name: string): string | null {
+  // Kafka accepts any text as the name. The other reasons repeat it, and are logged and kept.
+  if (validateTopicName(name) !== null)
+    return "errors.deadletterqueue.topic.name is not a valid topic name";
+  if (name === schemasTopic) return `topic ${name} belongs to the schema registry`;
+  const prefix = image.configs.brokerValue("errors.deadletterqueue.topic.name.prefix") ?? "";
+  if (!name.startsWith(prefix)) return `the name of topic ${name} must start with "${prefix}"`;
+  const creates = image.configs.brokerBoolean("errors.deadletterqueue.auto.create.topics.enable");
+  const topic = image.topicByName(name);
+  if (topic === undefined)
+    return creates ? null : `topic ${name} does not exist; create it with ${enableConfig}=true`;
+  if (!topic.configs.acceptsDeadLetters) return `topic ${name} needs ${enableConfig}=true`;
+  if (topic.isMirrored || topic.compacts || topic.internal)
+    return `topic ${name} must not be compacted, mirrored or internal`;
+  return null;
 }
 
 function copyOf(bytes: Uint8Array | null | undefined): Uint8Array | null {

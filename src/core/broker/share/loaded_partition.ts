@@ -11,13 +11,13 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
-import { truncateState } from "../../../contracts/log/share.ts";
+import { packRuns, runsOf, truncateState } from "../../../contracts/log/share.ts";
 import { batchEndOffset } from "../../../wire/batch.ts";
 import { viewOf } from "../../../base/arrays.ts";
 import { findRecord } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
-import type { ShareRules } from "../../metadata/metadata.ts";
+import { packedShareStateLevel, type ShareRules } from "../../metadata/metadata.ts";
 import { logPartition, SharePartition } from "../../partition/partition.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
@@ -138,8 +138,7 @@ export class LoadedPartition {
     const { state } = this;
     if (state === null || this.#saving !== null) return;
     if (!state.isDirty && !this.#needsSync) return;
-    const logEpoch = this.#host.partitions.epochOf(this.slot);
-    const stored = state.isDirty ? { ...state.toStored(), logEpoch } : null;
+    const stored = state.isDirty ? this.#encode(state) : null;
     const save = { kind: "share-save", state: stored } as const;
     state.isDirty = false;
     const saving = this.#waiting;
@@ -153,6 +152,13 @@ export class LoadedPartition {
         for (const done of saving) done(code);
       },
     );
+  }
+
+  #encode(state: SharePartition): Response["state"] {
+    const stored = { ...state.toStored(), logEpoch: this.#host.partitions.epochOf(this.slot) };
+    return this.#host.image.featureLevel >= packedShareStateLevel
+      ? { ...stored, runs: [], packedRuns: packRuns(stored.runs) }
+      : { ...stored, packedRuns: [], deletedCount: 0 };
   }
 
   drop(code: number): void {
@@ -182,7 +188,7 @@ export class LoadedPartition {
     const logEnd = partitions.highWatermarkOf(slot);
     const epochEnd = image.epochEnd(slot, state.logEpoch, logEnd).end;
     const end = epochEnd < 0 ? logEnd : epochEnd;
-    const initial = truncateState({ ...state, startOffset }, end);
+    const initial = truncateState({ ...state, startOffset, runs: runsOf(state) }, end);
     this.state = new SharePartition(initial, this.rules, this.#host.now);
     this.state.isDirty = state.logEpoch !== partitions.epochOf(slot);
     return ErrorCode.NONE;

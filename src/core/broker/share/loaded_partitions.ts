@@ -211,6 +211,8 @@ export class LoadedPartitions implements Pacing {
       if (state !== null)
         this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));
       for (const claim of this.#claims.get(partition) ?? []) claim.resize(bytes);
+      // Backoffs stop growing well before they would evict the locks of other partitions.
+      if (state !== null) state.isMemoryShort = 2 * this.#memory.used > this.#memory.capacity;
       this.#dropEvicted();
       partition.flush();
       then(partition);

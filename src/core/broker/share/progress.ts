@@ -9,6 +9,7 @@ import { countRecords } from "../../../contracts/log/share.ts";
 import type { StoredPartition } from "../../coordinator/coordinator.ts";
 import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
 import { isOnline } from "../../partition/partition.ts";
+import type { DeadLetters } from "./dead_letters.ts";
 import type { LoadedPartitions } from "./loaded_partitions.ts";
 import type { ShareHost } from "./share_host.ts";
 
@@ -24,6 +25,8 @@ export interface PartitionProgress {
   readonly retried: number;
   readonly archiving: number;
   readonly dead: number;
+  readonly deleted: number;
+  readonly deadLetterFailure: string;
 }
 
 type Stored = {
@@ -36,7 +39,7 @@ type Surveyed = ShareMessage<"share-surveyed">["partitions"][number];
 
 const surveyResendMs = 500;
 const surveyTimeoutMs = 2000;
-const unknown: Surveyed = { end: -1, inFlight: 0 };
+const unknown: Surveyed = { end: -1, inFlight: 0, deadLetterFailure: "" };
 
 /**
  * Calls `done` with a coordinator error, or with NONE and null if this is not a share group. Returns the
@@ -57,7 +60,7 @@ export function describeProgress(
       return [...topics].flatMap(([topicId, partitions]) =>
         Array.from(partitions, ([partition, state]) => {
           count += 1;
-          host.pendingResults.addScan(call, state.runs.length);
+          host.pendingResults.addScan(call, state.runs.length + state.packedRuns.length);
           return { topicId, partition, stateOf: () => state };
         }),
       );
@@ -97,8 +100,8 @@ function survey(
   for (const [leader, led] of byLeader) {
     const finish = (surveyed: readonly Surveyed[]): void => {
       for (const [i, { topicId, topic, partition, epoch, stateOf, logStart }] of led.entries()) {
-        const { end, inFlight } = surveyed[i] ?? unknown;
-        const counts = { ...countRecords(stateOf(), logStart, end), inFlight };
+        const { end, ...atLeader } = surveyed[i] ?? unknown;
+        const counts = { ...countRecords(stateOf(), logStart, end), ...atLeader };
         results.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
       }
       finishOne();
@@ -135,6 +138,7 @@ function survey(
 export function onSurvey(
   { image, partitions }: ShareHost,
   loaded: LoadedPartitions,
+  { failures }: DeadLetters,
   from: NodeId,
   envelope: Slot,
   { group, request, partitions: requested }: ShareMessage<"share-survey">,
@@ -145,8 +149,10 @@ export function onSurvey(
   const onOpened = countdown(slots.length, () => {
     const surveyed = slots.map((slot) => {
       if (slot === undefined || !partitions.isOpen(slot)) return unknown;
-      const inFlight = loaded.find(group, slot)?.state?.inFlightCount ?? 0;
-      return { end: partitions.highWatermarkOf(slot), inFlight };
+      const found = loaded.find(group, slot);
+      const inFlight = found?.state?.inFlightCount ?? 0;
+      const deadLetterFailure = (found && failures.get(found)?.reason) ?? "";
+      return { end: partitions.highWatermarkOf(slot), inFlight, deadLetterFailure };
     });
     const response = { kind: "share-surveyed", request, partitions: surveyed } as const;
     partitions.peers.send(from, shareEnvelope(envelope, response));

@@ -449,7 +449,7 @@ export class ShareFetches {
     const logStart = partitions.logStartOf(slot);
     if (state.startOffset < logStart) {
       const wasDirty = state.isDirty;
-      state.skip(0, logStart);
+      state.trim(logStart);
       if (state.isDirty !== wasDirty) loaded.markChanged();
     }
     const from = state.nextOffset(rules);

@@ -241,7 +241,7 @@ export class Shares implements PartitionFeature {
       case "share-save":
         return this.#host.groups.onShareRequest(from, slot, message);
       case "share-survey":
-        return onSurvey(this.#host, this.loaded, from, slot, message);
+        return onSurvey(this.#host, this.loaded, this.deadLetters, from, slot, message);
       case "share-resume":
         if (this.#host.partitions.isLeader(slot))
           this.loaded.open(message.group, slot, message.owner, message.stateId);

@@ -58,7 +58,11 @@ export function planReset(
 ): number {
   if (groups.checkEmpty(group) === ErrorCode.NON_EMPTY_GROUP) return ErrorCode.NON_EMPTY_GROUP;
   const added = offsets.filter((each) => storedAt(groups, { ...each, group }) === undefined);
-  const opened = groups.open(operation, group, added.length * partitionBytes({ runs: [] }));
+  const opened = groups.open(
+    operation,
+    group,
+    added.length * partitionBytes({ runs: [], packedRuns: [] }),
+  );
   if (typeof opened === "number") return opened;
   for (const { topicId, partition, startOffset } of offsets) {
     const key = { group, topicId, partition };
@@ -90,7 +94,9 @@ function initialState(groups: ShareGroups, key: PartitionKey): StoredPartition {
     ...noFence,
     startOffset: key.partition < partitionCount ? -1 : 0,
     runs: [],
+    packedRuns: [],
     deadCount: 0,
+    deletedCount: 0,
     logEpoch: -1,
   };
 }

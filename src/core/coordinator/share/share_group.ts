@@ -74,8 +74,10 @@ export function shareMemberBytes(id: string, member: ShareMember | undefined): n
   return member === undefined ? 0 : 512 + sizeOf(id) + sizeOf(member);
 }
 
-export function partitionBytes(stored: Pick<StoredPartition, "runs"> | undefined): number {
-  return stored === undefined ? 0 : 384 + 48 * stored.runs.length;
+export function partitionBytes(
+  stored: Pick<StoredPartition, "runs" | "packedRuns"> | undefined,
+): number {
+  return stored === undefined ? 0 : 384 + 48 * stored.runs.length + 8 * stored.packedRuns.length;
 }
 
 /** Sets or deletes an entry, and returns the change in memory. */

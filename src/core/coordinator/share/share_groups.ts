@@ -12,7 +12,7 @@ import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import { groupEpochMax, groupRecordsPerStep, groupsPerShardMax } from "../../../base/limits.ts";
-import { isArchiving } from "../../../contracts/log/share.ts";
+import { isArchiving, runsOf } from "../../../contracts/log/share.ts";
 import { withTopicNames } from "../consumer/cluster_view.ts";
 import { Assignment } from "../consumer/assignment.ts";
 import { groupBytes } from "../group/memory.ts";
@@ -42,7 +42,7 @@ export class ShareGroups {
       const { topicId, partition, value } = record;
       const previous = group.partitions.get(topicId)?.get(partition);
       if (previous !== undefined) this.#archiving.delete(previous);
-      if (value?.runs.some(isArchiving))
+      if (value !== null && runsOf(value).some(isArchiving))
         this.#archiving.set(value, { group: group.id, topicId, partition });
     }
     group.apply(record);

@@ -37,6 +37,8 @@ export const importedGuidLevel = 3;
 export const mirrorLevel = 3;
 /** From this level, share groups have records and peer messages (ADR 91). */
 export const shareGroupLevel = 3;
+/** From this level, the state of a share group has packed runs and counts deleted records (ADR 91). */
+export const packedShareStateLevel = 4;
 /** Nodes forward DescribeProgress, DescribeBacklog and PreviewRetention to each other. */
 export const lagDiagnosisLevel = 3;
 /** From this level, the prefix has `cleanedTo`, `unreadableAt` and the start of its tombstones (ADR 82). */

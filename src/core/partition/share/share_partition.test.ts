@@ -1,8 +1,14 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { shareLocksMax } from "../../../base/limits.ts";
-import { AcknowledgeType, RecordState, truncateState } from "../../../contracts/log/share.ts";
+import { shareBackoffsMax, shareLocksMax } from "../../../base/limits.ts";
+import {
+  AcknowledgeType,
+  packRuns,
+  RecordState,
+  runsOf,
+  truncateState,
+} from "../../../contracts/log/share.ts";
 import {
   type AcquiredRange,
   Delivery,
@@ -23,7 +29,11 @@ const defaults: DeliveryRules = {
 /** A partition whose log is one batch. */
 function start(changes: Partial<DeliveryRules> = {}, end = 1000) {
   const rules = { ...defaults, ...changes };
-  const state = new SharePartition({ startOffset: 0, runs: [], deadCount: 0 }, rules, 0);
+  const state = new SharePartition(
+    { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 },
+    rules,
+    0,
+  );
   return {
     rules,
     state,
@@ -90,6 +100,24 @@ test("share partition: the backoff doubles up to its maximum", () => {
   expect(take("a", 1)).toEqual([[0, 0, 4]]);
 });
 
+test("share partition: records in backoff count as locks only beyond their own bound", () => {
+  const { state, take, settle } = start({ backoffMs: 10, backoffMsMax: 10, locksMax: 100 }, 1e6);
+  for (let first = 0; first <= shareBackoffsMax; first += 100) {
+    state.isMemoryShort = true;
+    if (first > 0) expect(take("a", 500)).toEqual([]);
+    state.isMemoryShort = false;
+    expect(take("a", 500)).toEqual([[first, first + 99, 1]]);
+    settle("a", first, first + 99, release);
+  }
+  expect(take("a", 500)).toEqual([]);
+});
+
+test("share partition: packed runs keep any length", () => {
+  const lengths = [1, 127, 128, 129, 128 ** 2, 2 ** 32, Number.MAX_SAFE_INTEGER];
+  const runs = lengths.map((length, i) => ({ length, state: i % 5, count: 25 * (i % 2) }));
+  expect(runsOf({ runs: [], packedRuns: [...Int16Array.from(packRuns(runs))] })).toEqual(runs);
+});
+
 test("share partition: offsets that were never acquired are an invalid request", () => {
   const { take, settle } = start();
   expect(settle("a", 0, 0, accept)).toBe(ErrorCode.INVALID_RECORD_STATE);
@@ -100,7 +128,12 @@ test("share partition: offsets that were never acquired are an invalid request",
 
 test("share partition: truncation keeps the state below the end", () => {
   const run = (length: number, state: number) => ({ length, state, count: 0 });
-  const state = { startOffset: 10, runs: [run(2, 0), run(5, 2), run(1, 0)], deadCount: 1 };
+  const state = {
+    startOffset: 10,
+    runs: [run(2, 0), run(5, 2), run(1, 0)],
+    deadCount: 1,
+    deletedCount: 0,
+  };
   expect(truncateState(state, 14)).toEqual({ ...state, runs: [run(2, 0), run(2, 2)] });
   expect(truncateState(state, 5)).toEqual({ ...state, startOffset: 5, runs: [] });
   expect(truncateState(state, 18)).toEqual(state);
@@ -143,7 +176,11 @@ test("share partition: agrees with a model that keeps one state per offset", () 
       locksMax: 12,
       deadLetterTopic: hasTopic ? "dlq.t" : "",
     };
-    let state = new SharePartition({ startOffset: 0, runs: [], deadCount: 0 }, rules, 0);
+    let state = new SharePartition(
+      { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 },
+      rules,
+      0,
+    );
     const model = Array.from({ length: size + 20 }, () => ({
       state: available as number,
       count: 0,
@@ -192,6 +229,8 @@ test("share partition: agrees with a model that keeps one state per offset", () 
         const targets = acknowledgeTypes.flatMap((type, i) =>
           firstOffset + i < first ? [] : { type, each: model[firstOffset + i] as Entry },
         );
+        // The next test covers the accept of a finished record.
+        if (dead > 0 && firstOffset < first && acknowledgeTypes.includes(accept)) continue;
         const isValid = targets.every(({ each }) => each.holder === holder);
         const code = state.acknowledge(
           holder,
@@ -249,4 +288,24 @@ test("share partition: agrees with a model that keeps one state per offset", () 
     }
   });
   fc.assert(property, { seed: 39, numRuns: 150 });
+});
+
+test("share partition: an accept can be repeated, but never succeeds for a dead record", () => {
+  const { state, rules, take, settle } = start();
+  take("a", 100);
+  for (let at = 0; at < 100; at += 1) if (at !== 10) settle("a", at, at, at % 2 ? reject : accept);
+  const accepts = (target: SharePartition, at: number, isRepeatable = true) =>
+    target.acknowledge(
+      "a",
+      [{ firstOffset: at, lastOffset: at, acknowledgeTypes: [accept] }],
+      rules,
+      0,
+      isRepeatable,
+    ) === ErrorCode.NONE;
+  const reloaded = new SharePartition(state.toStored(), rules, 0);
+  for (let at = 1; at < 100; at += 2)
+    expect([accepts(state, at), accepts(state, at, false), accepts(reloaded, at)]).not.toContain(
+      true,
+    );
+  expect([accepts(state, 10), accepts(state, 98)]).toEqual([true, true]);
 });

@@ -16,7 +16,7 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { shareLocksMax } from "../../../base/limits.ts";
+import { shareBackoffsMax, shareLocksMax } from "../../../base/limits.ts";
 import {
   AcknowledgeType,
   type DeliveryState,
@@ -29,7 +29,7 @@ import {
 export interface DeliveryRules {
   readonly lockMs: number;
   readonly deliveryLimit: number;
-  /** New records are acquired only while fewer than this many are delivered but unfinished. */
+  /** New records are acquired only while fewer than this many are delivered, unfinished and not in backoff. */
   readonly locksMax: number;
   /** The delay before the second delivery. It doubles each time, up to `backoffMsMax`. */
   readonly backoffMs: number;
@@ -86,6 +86,7 @@ export class Delivery {
   }
 }
 
+const deadRangesMax = 16;
 const finished = unowned(RecordState.finished, 0);
 const undelivered = unowned(RecordState.available, 0);
 
@@ -98,15 +99,23 @@ export class SharePartition {
   inFlightCount = 0;
   /** Records that are rejected or exhausted. */
   archivingCount = 0;
+  /** While the caller sets this, all records in backoff count as locks. */
+  isMemoryShort = false;
   #deadCount: number;
+  #deletedCount: number;
+  #backoffCount = 0;
+  /** Covers every dead record. The first range stands for all older ones, and covers other records too. */
+  readonly #dead = [{ from: 0, to: 0 }];
   /** Records that have been delivered and are not finished. */
   #unfinishedCount = 0;
   readonly #ranges: Range[];
 
   /** A backoff is not stored, so it starts again. */
-  constructor({ startOffset, runs, deadCount }: DeliveryState, rules: DeliveryRules, now: number) {
+  constructor(stored: DeliveryState, rules: DeliveryRules, now: number) {
+    const { startOffset, runs, deadCount, deletedCount } = stored;
     assert(startOffset >= 0, "the start offset is resolved");
     this.#deadCount = deadCount;
+    this.#deletedCount = deletedCount;
     this.#ranges = [{ from: startOffset, to: Infinity, status: undelivered }];
     let at = startOffset;
     for (const { length, state, count } of runs) {
@@ -114,6 +123,7 @@ export class SharePartition {
       this.#set(at, at + length, isRetry ? retry(count, rules, now) : unowned(state, count));
       at += length;
     }
+    if (deadCount > 0) elementAt(this.#dead, 0).to = at;
   }
 
   get startOffset(): number {
@@ -122,6 +132,11 @@ export class SharePartition {
 
   get rangeCount(): number {
     return this.#ranges.length;
+  }
+
+  get #lockCount(): number {
+    const exemptMax = this.isMemoryShort ? 0 : shareBackoffsMax;
+    return this.#unfinishedCount - Math.min(this.#backoffCount, exemptMax);
   }
 
   /** A delivery in progress is left out, so that a failover does not count against its records. */
@@ -135,12 +150,13 @@ export class SharePartition {
       if (last?.state === state && last.count === count) last.length += to - from;
       else runs.push({ length: to - from, state, count });
     }
-    return { startOffset: this.startOffset, runs: runs.slice(0, -1), deadCount: this.#deadCount };
+    const counts = { deadCount: this.#deadCount, deletedCount: this.#deletedCount };
+    return { startOffset: this.startOffset, runs: runs.slice(0, -1), ...counts };
   }
 
   /** The lowest offset that can be acquired once the log has it. Infinite if there is none. */
   nextOffset({ locksMax }: DeliveryRules): number {
-    const hasLocks = this.#unfinishedCount < locksMax;
+    const hasLocks = this.#lockCount < locksMax;
     for (const { from, status } of this.#ranges)
       if (isReady(status) && (hasLocks || status.count > 0)) return from;
     return Infinity;
@@ -193,9 +209,9 @@ export class SharePartition {
     }
     const room = delivery.isExact ? delivery.room : Infinity;
     if (status.count > 0) return room;
-    if (this.#unfinishedCount >= rules.locksMax) return 0;
+    if (this.#lockCount >= rules.locksMax) return 0;
     const locksMax = delivery.isExact ? rules.locksMax : shareLocksMax;
-    return Math.min(room, locksMax - this.#unfinishedCount);
+    return Math.min(room, locksMax - this.#lockCount);
   }
 
   /** Finishes the available offsets in [from, to), which have no record to deliver. */
@@ -205,11 +221,20 @@ export class SharePartition {
         this.#change(Math.max(from, range.from), Math.min(to, range.to), finished);
   }
 
+  /** Finishes and counts the available offsets that the log has deleted. */
+  trim(logStart: number): void {
+    for (const { from, to, status } of this.#overlapping(0, logStart))
+      if (status.state === RecordState.available)
+        this.#deletedCount += Math.min(to, logStart) - from;
+    this.skip(0, logStart);
+  }
+
   /**
    * Applies all acknowledgments or none. They must be ascending, with valid types. Offsets below the
    * start offset are ignored. Returns NONE, INVALID_RECORD_STATE if the member does not hold a record, or
    * INVALID_REQUEST for an offset after all that were delivered. With `isRepeatable`, every finished
-   * offset is ignored unless it is renewed, and the only error is INVALID_RECORD_STATE.
+   * offset is ignored unless it is renewed, and the only error is INVALID_RECORD_STATE. The accept of a
+   * record that may be dead is never ignored.
    */
   acknowledge(
     holder: string,
@@ -222,13 +247,16 @@ export class SharePartition {
       status.holder === holder || (isRepeatable && status.state === RecordState.finished);
     for (const { firstOffset, lastOffset, acknowledgeTypes } of acknowledgments) {
       const ranges = this.#overlapping(firstOffset, lastOffset + 1);
-      if (isRepeatable && acknowledgeTypes.includes(AcknowledgeType.renew)) {
-        const isHeld = ranges.every(({ status }) => status.holder === holder);
-        if (!isHeld || firstOffset < this.startOffset) return ErrorCode.INVALID_RECORD_STATE;
-      }
+      const isRenewal = isRepeatable && acknowledgeTypes.includes(AcknowledgeType.renew);
+      if (isRenewal && !this.#isHeld(holder, firstOffset, lastOffset + 1))
+        return ErrorCode.INVALID_RECORD_STATE;
       if (ranges.at(-1)?.to === Infinity && this.#ranges.length > 1 && !isRepeatable)
         return ErrorCode.INVALID_REQUEST;
       if (!ranges.every(isAllowed)) return ErrorCode.INVALID_RECORD_STATE;
+      if (!acknowledgeTypes.includes(AcknowledgeType.accept)) continue;
+      for (const { from, to } of this.#dead)
+        if (!this.#isHeld(holder, Math.max(from, firstOffset), Math.min(to, lastOffset + 1)))
+          return ErrorCode.INVALID_RECORD_STATE;
     }
     for (const { firstOffset, lastOffset, acknowledgeTypes: types } of acknowledgments)
       for (let first = 0, next = 1; first < types.length; first = next, next += 1) {
@@ -237,6 +265,12 @@ export class SharePartition {
         this.#apply(firstOffset + first, to, elementAt(types, first), rules, now);
       }
     return ErrorCode.NONE;
+  }
+
+  #isHeld(holder: string, from: number, to: number): boolean {
+    if (from >= to) return true;
+    const ranges = this.#overlapping(from, to);
+    return from >= this.startOffset && ranges.every(({ status }) => status.holder === holder);
   }
 
   #apply(from: number, to: number, type: number, rules: DeliveryRules, now: number): void {
@@ -290,8 +324,7 @@ export class SharePartition {
   archive(offset: number): void {
     const { status } = elementAt(this.#ranges, this.#indexOf(offset));
     assert(offset >= this.startOffset && isArchiving(status), "the record is archiving");
-    this.#deadCount += 1;
-    this.#change(offset, offset + 1, finished);
+    this.#finishDead(offset, offset + 1);
   }
 
   #release(range: Range, rules: DeliveryRules, now: number): void {
@@ -302,6 +335,17 @@ export class SharePartition {
 
   #giveUp({ from, to, status }: Range, state: number, rules: DeliveryRules): void {
     if (rules.deadLetterTopic !== "") return this.#change(from, to, unowned(state, status.count));
+    this.#finishDead(from, to);
+  }
+
+  #finishDead(from: number, to: number): void {
+    const last = this.#dead.at(-1);
+    if (last?.to === from) last.to = to;
+    else this.#dead.push({ from, to });
+    if (this.#dead.length > deadRangesMax) {
+      const end = Math.max(elementAt(this.#dead, 0).to, elementAt(this.#dead, 1).to);
+      this.#dead.splice(0, 2, { from: 0, to: end });
+    }
     this.#deadCount += to - from;
     this.#change(from, to, finished);
   }
@@ -335,6 +379,7 @@ export class SharePartition {
     if (status.count > 0) this.#unfinishedCount += records;
     if (status.state === RecordState.acquired) this.inFlightCount += records;
     else if (isArchiving(status)) this.archivingCount += records;
+    else if (status.until !== Infinity) this.#backoffCount += records;
   }
 
   /** A copy, so the caller may change the ranges while it iterates. */

@@ -125,6 +125,7 @@ const queue = Type.Optional(
         description: "Waiting or in-flight records with a failed delivery.",
       }),
       dead: Type.Integer({ description: "Rejected or out of deliveries, since the last reset." }),
+      deleted: Type.Integer({ description: "Deleted while unfinished, since the last reset." }),
     },
     { description: "The records of a share group by state." },
   ),
@@ -139,7 +140,8 @@ const lagReport = Type.Object({
   catchUpSeconds: nullable(Type.Integer(), "null unless the lag is shrinking."),
   causes: Type.Array(finding, { description: "Why the group lags. Empty for a healthy group." }),
   warnings: Type.Array(finding, {
-    description: "Unread records that retention has deleted, or will delete within a day.",
+    description:
+      "Unread records that retention has deleted, or will delete within a day, or an unusable dead-letter topic.",
   }),
   history: Type.Array(Type.Object({ ageMs: Type.Integer(), lag: Type.Integer() }), {
     description: "The total lag every 5 s for up to 10 minutes, oldest first.",
