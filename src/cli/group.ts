@@ -24,6 +24,7 @@ import { requirePartition, parseTopicPartition } from "./topic.ts";
 import { formatTrend } from "../text/lag_summary.ts";
 import { formatPartitions } from "../text/partitions.ts";
 import { plural } from "../text/plural.ts";
+import { redriveNotes } from "../text/redrive_summary.ts";
 import { roughDuration } from "../text/units.ts";
 import { colorize, confirm, escapeControls, type Format, show, printMessage } from "./terminal.ts";
 
@@ -171,12 +172,9 @@ export async function redrive(
   );
   const path = `/v1/groups/${encodeURIComponent(name)}/redrive`;
   const options = { method: "POST", json, timeoutMs: redriveTimeoutMs } as const;
-  const { sent, missing, remaining } = await callApi<RedriveResult>(target, address, path, options);
+  const { sent, remaining, ...rest } = await callApi<RedriveResult>(target, address, path, options);
   printMessage(`sent ${plural(sent, "record")} back`);
-  if (missing > 0)
-    printMessage(
-      `skipped ${plural(missing, "dead letter")} whose record was aborted or no longer exists`,
-    );
+  for (const note of redriveNotes(rest)) printMessage(note);
   if (remaining > 0) printMessage(`${count(remaining)} more to examine; run the command again`);
 }
 

@@ -111,8 +111,16 @@ test(
     expect(await counts()).toEqual({ waiting: 0, inFlight: 0, retried: 0, dead: 1, deleted: 0 });
     expect(slugOf(await post(1, "accept", { receipts: ["forged"] }))).toBe("validation");
 
-    expect((await post(3, "redrive", {})).body).toEqual({ sent: 1, missing: 0, remaining: 0 });
-    expect((await post(1, "redrive", {})).body).toEqual({ sent: 0, missing: 0, remaining: 0 });
+    expect((await post(3, "redrive", {})).body).toMatchObject({
+      sent: 1,
+      missing: 0,
+      remaining: 0,
+    });
+    expect((await post(1, "redrive", {})).body).toMatchObject({
+      sent: 0,
+      missing: 0,
+      remaining: 0,
+    });
     expect(await receive(1)).toMatchObject([
       { offset: 3, value: "job-0", headers: [{ key: "n", value: "0" }] },
     ]);
@@ -240,7 +248,11 @@ test(
     ]);
     expect(slugOf(await post(1, "redrive", {}))).toBe("rejected");
     await receive(1);
-    expect((await post(1, "redrive", {})).body).toEqual({ sent: 1, missing: 0, remaining: 0 });
+    expect((await post(1, "redrive", {})).body).toMatchObject({
+      sent: 1,
+      missing: 0,
+      remaining: 0,
+    });
   },
   timeoutMs,
 );
@@ -262,7 +274,7 @@ test(
       return (await send(http(1, "/topics/again/records"), "POST", { records })).status < 300;
     });
     const { body } = await post(1, "redrive", { topics: ["again"] });
-    expect(body).toEqual({ sent: 0, missing: 1, remaining: 0 });
+    expect(body).toMatchObject({ sent: 0, missing: 1, remaining: 0 });
   },
   timeoutMs,
 );
@@ -302,7 +314,7 @@ test(
       result = body;
       return status === 200;
     });
-    expect(result).toEqual({ sent: 0, missing: 1, remaining: 0 });
+    expect(result).toMatchObject({ sent: 0, missing: 1, remaining: 0 });
   },
   timeoutMs,
 );
@@ -330,8 +342,56 @@ test(
     await transaction.abort();
     await producer.disconnect();
     await client.admin.deleteRecords("marked", 0, 2);
-    expect((await post(1, "redrive", {})).body).toEqual({ sent: 1, missing: 1, remaining: 0 });
+    expect((await post(1, "redrive", {})).body).toMatchObject({
+      sent: 1,
+      withoutHeaders: 1,
+      missing: 1,
+    });
     expect(await receive(1, { waitMs: 30_000 })).toMatchObject([{ value: "job-0" }]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: concurrent and repeated redrives append each record once",
+  async () => {
+    const { post, receive, produce } = await createQueue("once");
+    const lag = async () => (await get(http(1, "/groups/once/lag"))).body.lag;
+    await produce(5, 1);
+    for (let i = 0; i < 5; i += 1)
+      await post(1, "reject", { receipts: [(await receive(1, { waitMs: 30_000 }))[0].receipt] });
+    await until("the dead letters", async () => (await lag()) === 0);
+    const responses = await Promise.all([1, 2, 3].map((node) => post(node, "redrive", {})));
+    expect(responses.map(({ status }) => status)).toEqual([200, 200, 200]);
+    await client.admin.groups.delete("once.redrive");
+    expect((await post(1, "redrive", {})).body).toMatchObject({ sent: 0, superseded: 5 });
+    expect(await lag()).toBe(5);
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: a redrive to a compacted topic sends only the latest value of a key",
+  async () => {
+    const { post, receive } = await createQueue("table");
+    const configs = { "cleanup.policy": "compact" };
+    await client.admin.createTopic({ name: "prices", partitions: 1, replicas: 3, configs });
+    await until("the topic", async () => (await get(http(1, "/topics/prices"))).status === 200);
+    const producer = client.producer();
+    for (const key of ["changed", "deleted", "same"]) {
+      await producer.send({ topic: "prices", key, value: "old" });
+      const [{ receipt }] = await receive(1, { topic: "prices", waitMs: 30_000 });
+      await post(1, "reject", { receipts: [receipt] });
+    }
+    await until(
+      "the dead letters",
+      async () => (await get(http(1, "/groups/table/lag"))).body.lag === 0,
+    );
+    await producer.send({ topic: "prices", key: "changed", value: "new" });
+    await producer.send({ topic: "prices", key: "deleted", value: null });
+    await producer.close();
+    expect((await post(1, "redrive", {})).body).toMatchObject({ sent: 1, superseded: 2 });
+    expect((await get(http(1, "/topics/prices/partitions/0/records/5"))).body.key).toBe("same");
   },
   timeoutMs,
 );

@@ -7,7 +7,7 @@ import { inlineBatchBytesMax } from "../../src/base/limits.ts";
 import { clusterResource } from "../../src/contracts/access/acls.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { DeadLetterHeader } from "../../src/contracts/log/share.ts";
-import { redrive } from "../../src/server/gateway/groups/redrive.ts";
+import { redrive } from "../../src/server/records/redrive.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { SessionThrottle } from "../../src/server/gateway/session_throttle.ts";
 import { createApi } from "../../src/server/listeners/http/api.ts";

@@ -5,6 +5,7 @@ import { useLocation } from "preact-iso/router";
 import { useMemo } from "preact/hooks";
 import { formatTrend } from "../../text/lag_summary.ts";
 import { plural } from "../../text/plural.ts";
+import { redriveNotes } from "../../text/redrive_summary.ts";
 import { useApi } from "../api/queries.ts";
 import { type Output, request } from "../api/request.ts";
 import { Chart } from "../ui/chart.tsx";
@@ -55,7 +56,7 @@ function DeleteOffsets({ group, topics }: { group: string; topics: readonly stri
 
 function Redrive({ group, topics }: { group: string; topics: readonly string[] }) {
   const submit = async (field: Fields) => {
-    const { sent, remaining } = await request("POST /v1/groups/:group/redrive", {
+    const { sent, remaining, ...rest } = await request("POST /v1/groups/:group/redrive", {
       params: { group },
       body: {
         topics: field("topics")
@@ -63,7 +64,8 @@ function Redrive({ group, topics }: { group: string; topics: readonly string[] }
           .filter(Boolean),
       },
     });
-    return `Sent ${plural(sent, "record")} back${remaining > 0 ? `; ${count(remaining)} remain` : ""}`;
+    const notes = [...redriveNotes(rest), ...(remaining > 0 ? [`${count(remaining)} remain`] : [])];
+    return [`Sent ${plural(sent, "record")} back`, ...notes].join("; ");
   };
   return (
     <Action label="Send dead letters back" title="Send dead letters back?">

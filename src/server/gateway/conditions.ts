@@ -39,7 +39,7 @@ export function rejectConditions(request: Request, what: string): void {
   }
 }
 
-function idempotencyOf(
+export function idempotencyOf(
   principal: string,
   key: string,
   payload: readonly (string | Uint8Array)[],

@@ -12,6 +12,8 @@ interface Result {
   readonly errorCode: number;
 }
 
+/** The last version of OffsetCommit with a retention time. */
+const retentionUntil = 4;
 const coordinatorTimeoutMs = 5000;
 const coordinatorBackoffMs = 20;
 const retriableErrors: ReadonlySet<number | undefined> = new Set([
@@ -77,30 +79,35 @@ export async function fetchStableOffsets(
   );
 }
 
-/** Returns the first error code, or NONE. */
+/** Returns the first error code, or NONE. A `retentionTimeMs` of -1 stands for the broker's. */
 export async function commitOffsets(
   session: Session,
   group: string,
   member: { readonly id: string; readonly epoch: number },
   byTopic: Iterable<readonly [Topic, readonly { partition: number; offset: number }[]]>,
+  retentionTimeMs = -1,
 ): Promise<number> {
-  const { topics } = await session.request("OffsetCommit", {
-    groupId: group,
-    generationIdOrMemberEpoch: member.epoch,
-    memberId: member.id,
-    groupInstanceId: null,
-    retentionTimeMs: -1,
-    topics: [...byTopic].map(([topic, commits]) => ({
-      name: topic.name,
-      topicId: topic.id,
-      partitions: commits.map((commit) => ({
-        partitionIndex: partitionOf(topic, commit.partition),
-        committedOffset: offset(commit.offset),
-        committedLeaderEpoch: none,
-        committedMetadata: null,
+  const { topics } = await session.request(
+    "OffsetCommit",
+    {
+      groupId: group,
+      generationIdOrMemberEpoch: member.epoch,
+      memberId: member.id,
+      groupInstanceId: null,
+      retentionTimeMs,
+      topics: [...byTopic].map(([topic, commits]) => ({
+        name: topic.name,
+        topicId: topic.id,
+        partitions: commits.map((commit) => ({
+          partitionIndex: partitionOf(topic, commit.partition),
+          committedOffset: offset(commit.offset),
+          committedLeaderEpoch: none,
+          committedMetadata: null,
+        })),
       })),
-    })),
-  });
+    },
+    retentionTimeMs < 0 ? {} : { version: retentionUntil },
+  );
   return (
     partitionsIn(topics).find(({ errorCode }) => errorCode !== ErrorCode.NONE)?.errorCode ??
     ErrorCode.NONE

@@ -6,7 +6,7 @@ import { AcknowledgeType } from "../../../../contracts/log/share.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { acknowledgeReceipts, receiptPattern } from "../../../gateway/groups/receipt.ts";
 import { Receive } from "../../../gateway/groups/receive.ts";
-import { redrive } from "../../../gateway/groups/redrive.ts";
+import { redrive } from "../../../records/redrive.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import { jsonParser } from "../json.ts";
@@ -27,7 +27,7 @@ import {
   topicNameSchema,
 } from "../schemas.ts";
 
-export type { RedriveResult } from "../../../gateway/groups/redrive.ts";
+export type { RedriveResult } from "../../../records/redrive.ts";
 
 const receiveBody = strictObject({
   topic: topicNameSchema,
@@ -78,6 +78,13 @@ const redriveBody = strictObject({
 });
 const redriven = Type.Object({
   sent: Type.Integer(),
+  withoutHeaders: Type.Integer({
+    description: "Of those, copies of deleted records, whose headers are gone.",
+  }),
+  superseded: Type.Integer({
+    description:
+      "Dead letters whose record was sent back before, or has a newer value in a compacted topic.",
+  }),
   missing: Type.Integer({
     description: "Dead letters whose record was aborted, or is gone without a usable copy.",
   }),

@@ -1,25 +1,37 @@
 // Sends the dead letters of a share group back to the partitions that they came from, as new records.
-// The committed offsets of the consumer group GROUP.redrive record how far that has got, so a failure can
-// repeat a record but not skip one.
+// The committed offsets of the consumer group GROUP.redrive record how far that has got. Each append has an
+// idempotency key from the original's offset, which covers a failure before the commit, concurrent
+// redrives, and a dead letter that was written twice.
 
-import { checkResult, describeConfigs, describeShareProgress } from "../../../admin/admin.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
-import { none, partitionIndex } from "../../../base/ids.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
-import { DeadLetterHeader } from "../../../contracts/log/share.ts";
-import type { Topic } from "../../../core/metadata/metadata.ts";
-import type { Isolation } from "../../../wire/markers.ts";
-import { buildBatch, type StoredRecord } from "../../../wire/records.ts";
-import { chargedRecordsOf } from "../page.ts";
-import { Poll } from "../poll.ts";
-import { startOf } from "../positions.ts";
-import { Problem, shuttingDown } from "../problems.ts";
-import { partitionOf, type Session } from "../session.ts";
-import { awaitCoordinator, commitOffsets, fetchStableOffsets } from "./requests.ts";
+import { checkResult, describeConfigs, describeShareProgress } from "../../admin/admin.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import {
+  none,
+  offset as offsetOf,
+  type PartitionIndex,
+  partitionIndex,
+} from "../../base/ids.ts";
+import { NameMap, NameSet } from "../../base/name_map.ts";
+import { DeadLetterHeader } from "../../contracts/log/share.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import type { Isolation } from "../../wire/markers.ts";
+import { buildBatch, type StoredRecord } from "../../wire/records.ts";
+import { Search } from "./search.ts";
+import { idempotencyOf } from "../gateway/conditions.ts";
+import { chargedRecordsOf } from "../gateway/page.ts";
+import { Poll } from "../gateway/poll.ts";
+import { startOf } from "../gateway/positions.ts";
+import { Problem, shuttingDown } from "../gateway/problems.ts";
+import { partitionOf, type Session } from "../gateway/session.ts";
+import { awaitCoordinator, commitOffsets, fetchStableOffsets } from "../gateway/groups/requests.ts";
 
 export interface RedriveResult {
   /** Records that were appended to their topic. */
   sent: number;
+  /** Of those, the copies of deleted records. A dead letter does not keep their headers. */
+  withoutHeaders: number;
+  /** Dead letters whose record was sent back before, or has a newer value in a compacted topic. */
+  superseded: number;
   /** Dead letters whose record was aborted, or is no longer in its topic and has no usable copy. */
   missing: number;
   /** Dead letters of any group that are left. */
@@ -29,9 +41,14 @@ export interface RedriveResult {
 const topicConfig = "errors.deadletterqueue.topic.name";
 const pageBytes = 1024 * 1024;
 const pageRecords = 100;
+/** The progress must outlast the dead letters. It is deleted with their topic. */
+const cursorRetentionMs = 100 * 365 * 86_400_000;
+/** How often an append to a compacted partition may lose the race against its producers. */
+const attemptsMax = 50;
 const decoder = new TextDecoder();
 
 type Decode = ReturnType<typeof chargedRecordsOf>;
+type Outcome = Exclude<keyof RedriveResult, "remaining">;
 
 /**
  * Examines up to `lettersMax` dead letters, and no more than existed when it started. It appends only to
@@ -79,7 +96,7 @@ export async function redrive(
       (sum, each) => sum + Math.max(0, endOf(each) - (positions.get(each) ?? 0)),
       0,
     );
-  const result = { sent: 0, missing: 0, remaining: 0 };
+  const result = { sent: 0, withoutHeaders: 0, superseded: 0, missing: 0, remaining: 0 };
   const [lettersOf, originalsOf] = [chargedRecordsOf(session), chargedRecordsOf(session)];
   const poll = new Poll(session, topic, positions, pageBytes, true);
   try {
@@ -94,8 +111,9 @@ export async function redrive(
           session.checkAccess();
           const source = sourceOf(letter);
           if (source.group === group) {
-            const isSent = await sendBack(session, letter, source, sources, originalsOf);
-            result[isSent ? "sent" : "missing"] += 1;
+            const outcome = await sendBack(session, letter, source, sources, originalsOf, signal);
+            result[outcome] += 1;
+            if (outcome === "withoutHeaders") result.sent += 1;
           }
           doneCount += 1;
         }
@@ -103,9 +121,13 @@ export async function redrive(
         for (const [partition, { offset }] of letters.slice(doneCount).reverse())
           positions.set(partitionIndex(partition), offset);
         const offsets = Array.from(positions, ([partition, offset]) => ({ partition, offset }));
-        const errorCode = await commitOffsets(session, cursor, { id: "", epoch: none }, [
-          [topic, offsets],
-        ]);
+        const errorCode = await commitOffsets(
+          session,
+          cursor,
+          { id: "", epoch: none },
+          [[topic, offsets]],
+          cursorRetentionMs,
+        );
         checkResult(session, { errorCode }, `group ${cursor}`);
       }
     }
@@ -129,19 +151,20 @@ function sourceOf({ headers }: StoredRecord) {
   };
 }
 
-/** Prefers the original, because a dead letter lacks its headers. Returns false if there is no record. */
+/** Prefers the original, because a dead letter lacks its headers. */
 async function sendBack(
   session: Session,
   letter: StoredRecord,
   source: ReturnType<typeof sourceOf>,
   allowed: ReadonlySet<string>,
   decode: Decode,
-): Promise<boolean> {
+  signal: AbortSignal,
+): Promise<Outcome> {
   const topic = session.findTopic(source.topic);
-  if (topic?.slots[source.partition] === undefined || source.offset < 0) return false;
+  if (topic?.slots[source.partition] === undefined || source.offset < 0) return "missing";
   // A topic that was created again has other records. A mirror has the same ones under another ID.
   const cluster = `${session.gateway.clusterId()}/`;
-  if (source.origin.startsWith(cluster) && source.origin !== cluster + topic.id) return false;
+  if (source.origin.startsWith(cluster) && source.origin !== cluster + topic.id) return "missing";
   // Anyone who can write a dead letter could otherwise name a topic that only the caller may write.
   if (!allowed.has(topic.name))
     throw new Problem(
@@ -156,10 +179,75 @@ async function sendBack(
   const copy = canUseCopy ? { key: letter.key, value: letter.value } : null;
   const original = await readCommitted(session, topic, source, decode);
   const record = original === "gone" ? copy : original;
-  if (record === null) return false;
-  const batch = buildBatch([{ ...record, timestamp: Date.now() }]);
-  await session.produce(topic, partitionOf(topic, source.partition), batch, -1);
-  return true;
+  if (record === null) return "missing";
+  const { producerId } = idempotencyOf(`redrive ${source.group}`, `${source.offset}`, []);
+  const producer = { producerId, producerEpoch: 0, baseSequence: 0 };
+  const batch = buildBatch([{ ...record, timestamp: Date.now() }], producer);
+  const partition = partitionOf(topic, source.partition);
+  const isNew =
+    topic.compacts && record.key !== null
+      ? await appendIfLatest(
+          session,
+          topic,
+          partition,
+          batch,
+          { key: record.key, offset: source.offset },
+          signal,
+        )
+      : await appendOnce(session, topic, partition, batch);
+  if (!isNew) return "superseded";
+  return record === copy ? "withoutHeaders" : "sent";
+}
+
+/** Returns false if the partition already had the batch. */
+async function appendOnce(
+  session: Session,
+  topic: Topic,
+  partition: PartitionIndex,
+  batch: Uint8Array,
+): Promise<boolean> {
+  const endOf = await startOf(session, topic, [partition], "latest");
+  return (await session.produce(topic, partition, batch, -1)).baseOffset >= endOf(partition);
+}
+
+/** Returns false if the original's key has a later record. Appends only where the search for one ended. */
+async function appendIfLatest(
+  session: Session,
+  topic: Topic,
+  partition: PartitionIndex,
+  batch: Uint8Array,
+  original: { readonly key: Uint8Array; readonly offset: number },
+  signal: AbortSignal,
+): Promise<boolean> {
+  const where = `partition ${partition} of the compacted topic "${topic.name}"`;
+  const filter = { key: new Uint8Array(original.key) };
+  const formats = { keyFormat: "base64", valueFormat: "base64" } as const;
+  const options = { filter, formats, isolation: "read_committed", order: "any", limit: 1 } as const;
+  for (let start = original.offset + 1, attempt = 0; attempt < attemptsMax; attempt += 1) {
+    const end = (await startOf(session, topic, [partition], "latest", options.isolation))(
+      partition,
+    );
+    const search = new Search(session, topic, [{ partition, start, end }], options);
+    await search.run(Infinity, signal);
+    if (search.parts.length > 0) return false;
+    if (signal.aborted) throw shuttingDown();
+    if (search.failed > 0)
+      throw new Problem(
+        "rejected",
+        `${where} cannot be searched for newer values: ${search.failure}`,
+      );
+    start = search.ranges[0]?.start ?? end;
+    if (start < end) continue;
+    try {
+      return (await session.produce(topic, partition, batch, -1, offsetOf(end))).baseOffset === end;
+    } catch (error) {
+      if (!(error instanceof Problem && error.slug === "offset-mismatch")) throw error;
+    }
+  }
+  throw new Problem(
+    "rejected",
+    `${where} keeps changing or has an open transaction, so a redrive could overwrite a newer value. Pause its producers and retry.`,
+  );
 }
 
 /** Returns null if the record was aborted. Fails while an open transaction hides the outcome. */
