@@ -17,7 +17,11 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     call,
     { kind: "alter-quotas", changes, validateOnly },
     (outcome) => {
-      const entries = changes.map(({ entity }, i) => {
+      const entries = changes.map(({ entity: parts }, i) => {
+        // Kafka lists client-id before user.
+        const entity = parts.toSorted(
+          (a, b) => Number(b.entityType === "client-id") - Number(a.entityType === "client-id"),
+        );
         const { code, message } =
           outcome.kind === "rejected" ? outcome.result : elementAt(outcome.changes, i);
         return { errorCode: code, errorMessage: truncateMessage(message), entity };

@@ -163,6 +163,14 @@ test("quotas: a throttled consumer is remembered by its client id and address, f
   expect(quotas.recentThrottleOf("other-1", alice.clientAddress)).toBeNull();
 });
 
+test("quotas: a throttle is forgotten once its quota has changed", () => {
+  const { set, quotas } = setUp();
+  set({ user: "alice" }, { consumer_byte_rate: 1 });
+  quotas.chargeBytes(alice, "consumer_byte_rate", 20_000);
+  set({ user: "alice" }, { consumer_byte_rate: 1e9 });
+  expect(quotas.recentThrottleOf("app", alice.clientAddress)).toBeNull();
+});
+
 test("quotas: a low memory limit tracks fewer client ids", () => {
   const { set, quotas } = setUp({}, 512e6);
   set({ clientId: null }, { consumer_byte_rate: 1 });

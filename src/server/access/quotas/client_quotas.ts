@@ -23,7 +23,7 @@ const nodeDelayMsMax = 30_000;
 const throttleMemoryMs = 15_000;
 
 interface Throttled {
-  readonly throttle: RecentThrottle;
+  readonly throttle: RecentThrottle & { readonly quota: QuotaKey };
   readonly until: number;
 }
 
@@ -93,10 +93,13 @@ export class ClientQuotas {
       this.#throttled.delete(this.#throttled.keys().next().value ?? id);
   }
 
-  /** The quota that has recently delayed the client's fetches or requests, or null. */
+  /** The quota that has recently delayed the client's fetches or requests and still applies, or null. */
   recentThrottleOf(clientId: string, address: string): RecentThrottle | null {
     const found = this.#throttled.get(clientKey(clientId, address));
-    return found && this.#now() < found.until ? found.throttle : null;
+    if (found === undefined || this.#now() >= found.until) return null;
+    const { principal, quota, limit } = found.throttle;
+    const current = this.#quotaOf({ principal, clientId, clientAddress: address }, quota);
+    return current?.limit === limit ? found.throttle : null;
   }
 
   /** Whole milliseconds until the client is within its quota, or 0. */
