@@ -9,6 +9,7 @@ import {
   type ConsumerOptions,
   type GroupConsumer,
   type GroupConsumerOptions,
+  KafkaError,
   type PartitionId,
   type SharedRecord,
   Time,
@@ -210,6 +211,7 @@ async function consumeShared(
   await withClient(target, async (client, notice) => {
     const topics = selections.map(({ topic }) => topic);
     for (const topic of topics) await client.admin.topic(topic);
+    await explainShareStart(client, group, topics);
     notice.pause();
     const consumer = client.shareConsumer(group, topics, {
       maxRecords: Math.min(max, 500),
@@ -230,6 +232,27 @@ async function consumeShared(
       process.off("SIGINT", stop).off("SIGTERM", stop);
     }
   });
+}
+
+async function explainShareStart(
+  { admin: { groups } }: Client,
+  group: string,
+  topics: readonly string[],
+): Promise<void> {
+  try {
+    const reset = (await groups.configs(group)).find(
+      ({ name }) => name === "share.auto.offset.reset",
+    );
+    if (reset?.value !== "latest") return;
+    const started = new Set((await groups.offsets(group)).map(({ topic }) => topic));
+    for (const topic of topics.filter((each) => !started.has(each)))
+      printMessage(
+        `group ${group} starts at the end of ${topic}; to get the older records: pyralog group reset ${group} --topic ${topic} --to earliest`,
+      );
+  } catch (error) {
+    // A worker does not need the permission to read its group's configs.
+    if (!(error instanceof KafkaError)) throw error;
+  }
 }
 
 async function assign(

@@ -487,7 +487,9 @@ test(
     expect(await consume()).toHaveLength(10);
     await run("group config shell --set share.auto.offset.reset=latest");
     await run("group delete-offsets shell --topic shell --yes");
-    expect(await consume()).toEqual([]);
+    const fresh = await run("consume shell -g shell --share");
+    expect([fresh.out, fresh.err]).toEqual(["", expect.stringContaining("starts at the end")]);
+    expect((await run("consume shell -g shell --share")).err).not.toContain("starts at the end");
     await run("group delete shell --yes");
   },
   timeoutMs,

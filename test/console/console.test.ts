@@ -182,6 +182,12 @@ test("console: a share group counts its records, and sends its dead letters back
   await ui.submit();
   await ui.see("Sent 1 record back");
   await ui.see(/Waiting\s*3/);
+  await ui.page.route(/workers\/lag/, (route) =>
+    route.fulfill({ status: 503, json: { detail: "no coordinator" } }),
+  );
+  await ui.go("/groups");
+  await ui.see(/no coordinator/i);
+  await ui.page.unrouteAll({ behavior: "ignoreErrors" });
   for (const path of ["groups/workers", "groups/workers.redrive", "topics/jobs", "topics/dlq.jobs"])
     await node.call("DELETE", `/v1/${path}`);
 });

@@ -14,7 +14,13 @@ type Report = Output<"GET /v1/groups/:group/lag">;
 
 /** Each row loads its own lag, so these columns cannot be sorted. */
 function LagCell({ group, show }: { group: string; show: (report: Report) => ComponentChildren }) {
-  const { data } = useApi("GET /v1/groups/:group/lag", { params: { group } }, 5000);
+  const { data, error } = useApi("GET /v1/groups/:group/lag", { params: { group } }, 5000);
+  if (error !== null)
+    return (
+      <span title={error.message}>
+        {show === statusOf ? error.message : <Badge tone="bad">Error</Badge>}
+      </span>
+    );
   return <>{data === undefined ? unknown : show(data)}</>;
 }
 
