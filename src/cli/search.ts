@@ -169,11 +169,12 @@ class SearchRun {
 
   #reportLookup(topic: string, { lookup }: SearchResponse): void {
     if (lookup === undefined) return;
-    const { partition, partitioner } = lookup;
+    const { partition, otherPartitions = [], partitioner } = lookup;
+    const names = [partition, ...otherPartitions].map((each) => `${topic}/${each}`);
     this.hasLookup = true;
     this.line.clear();
     printMessage(
-      `reading only ${topic}/${partition}, assuming the ${partitioner} partitioner (${partitioners[partitioner]})`,
+      `reading only ${names.join(", ")}, assuming the ${partitioner} partitioner (${partitioners[partitioner]})`,
     );
   }
 

@@ -77,9 +77,12 @@ afterAll(async () => {
 });
 
 test("search: a key lookup reads one partition and names its partitioner", async () => {
-  const { body } = await searchOnce({ key: "c-42", timeoutMs: 60_000 });
+  const { body } = await searchOnce({ key: "c-42", partitioner: "murmur2", timeoutMs: 60_000 });
   expect(body.records.map(({ value }: Match) => value.id)).toEqual([42, 15_042]);
-  expect(body.lookup).toEqual({ partitioner: "murmur2", partition: body.records[0].partition });
+  expect(body.lookup).toMatchObject({
+    partitioner: "murmur2",
+    partition: body.records[0].partition,
+  });
   expect(body.scanned).toBeWithin(count / 4, count / 2);
   expect(await search({ keyBase64: btoa("c-42"), partitioner: "any" })).toMatchObject({
     ids: [42, 15_042],
@@ -171,7 +174,8 @@ test("[system] search: lookups agree with librdkafka's partitioners", async () =
     const flags = ["-P", "-t", "keys", "-K:", "-X", `partitioner=${names[partitioner]}`];
     await kcat(node.server.address, flags, keys.map((key) => `${key}:1\n`).join(""));
     for (const key of keys)
-      expect((await search({ key, partitioner }, "keys")).records).toMatchObject([{ key }]);
+      for (const request of [{ key, partitioner }, { key }])
+        expect((await search(request, "keys")).records).toMatchObject([{ key }]);
   }
 });
 
@@ -337,7 +341,7 @@ test("search: the CLI prints the matches and the assumed partitioner", async () 
     cli(["consume", "orders", "--http", node.base(), "--format", "%k %h\\n", ...args]);
   const found = await consume("--key", "c-5000", "-H", "retry", "--where", "value.id > 5000");
   expect(found.out).toBe("c-5000 retry=020000\n");
-  expect(found.err).toMatch(/reading only orders\/\d, assuming the murmur2 partitioner/);
+  expect(found.err).toMatch(/reading only orders\/\d.*, assuming the common partitioner/);
   expect((await consume("--key", "none")).err).toContain("--partitioner any");
   const missing = await cli(["consume", "ordrs", "--http", node.base(), "--grep", "x"]);
   expect(missing.err).toMatch(/does not exist\n.*pyralog topic list/);

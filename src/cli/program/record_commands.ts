@@ -59,7 +59,7 @@ export function addConsume(program: Command): void {
       .addOption(
         new Option(
           "--partitioner <name>",
-          "how the producer maps --key to a partition (default: murmur2; librdkafka uses crc32)",
+          "how the producer maps --key to a partition (default: common, which tries all three)",
         ).choices(Object.keys(partitioners)),
       )
       .addOption(

@@ -20,7 +20,7 @@ const defaults = {
   limit: "100",
   filter: "",
   mode: "text",
-  partitioner: "murmur2",
+  partitioner: "common",
   format: "schema",
   isolation: "all",
   record: "",
@@ -47,6 +47,7 @@ const modes = [
   ["cel", "CEL", 'value.total > 100 && key.startsWith("a")'],
 ] as const;
 const partitionerOptions = [
+  ["common", "Common ones"],
   ["murmur2", "murmur2 (Java)"],
   ["crc32", "crc32 (librdkafka)"],
   ["fnv1a", "fnv1a (Sarama)"],
@@ -65,7 +66,7 @@ function filterOf({ mode, filter, partitioner }: View): Partial<ScanRequest["sea
   if (mode === "header") return { headers: [parseHeaderCondition(filter)] };
   if (mode !== "key") return { text: filter };
   const known = partitionerOptions.find(([name]) => name === partitioner);
-  return { key: filter, partitioner: known?.[0] ?? "murmur2" };
+  return { key: filter, partitioner: known?.[0] ?? "common" };
 }
 
 function toRequest(topic: string, view: View): ScanRequest {
@@ -161,8 +162,9 @@ function LookupNote({ lookup }: { readonly lookup: NonNullable<ScanProgress["loo
   return (
     <div class="toolbar compact">
       <span class="muted grow">
-        Only partition {lookup.partition} is searched, assuming the {lookup.partitioner} partitioner
-        ({partitioners[lookup.partitioner]}) and an unchanged partition count.
+        Searching only partition {[lookup.partition, ...(lookup.otherPartitions ?? [])].join(", ")},
+        assuming the {lookup.partitioner} partitioner ({partitioners[lookup.partitioner]}) and an
+        unchanged partition count.
       </span>
       <button type="button" onClick={() => update({ partitioner: "any" })}>
         Search all partitions

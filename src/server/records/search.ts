@@ -38,8 +38,17 @@ const fetchWaitMs = 500;
 const schemasMax = 1024;
 const growthMax = 4;
 
-/** The partition that a producer with this partitioner chooses for a key. */
-export function partitionFor(key: Uint8Array, name: Exclude<Partitioner, "any">, count: number) {
+/** The partitions that producers with this partitioner choose for a key. */
+export function partitionsFor(key: Uint8Array, name: Exclude<Partitioner, "any">, count: number) {
+  const names = name === "common" ? (["murmur2", "crc32", "fnv1a"] as const) : [name];
+  return [...new NameSet(names.map((each) => partitionFor(key, each, count)))];
+}
+
+function partitionFor(
+  key: Uint8Array,
+  name: Exclude<Partitioner, "any" | "common">,
+  count: number,
+) {
   if (name === "murmur2") return partitionOfKey(key, count);
   if (name === "crc32") return Bun.hash.crc32(key) % count;
   const hash = key.reduce((sum, byte) => Math.imul(sum ^ byte, 0x01000193), 0x811c9dc5 | 0);

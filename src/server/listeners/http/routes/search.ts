@@ -18,7 +18,7 @@ import { offsetRanges, startOf } from "../../../gateway/positions.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { formatPositions } from "../../../gateway/page.ts";
-import { partitionFor, Search } from "../../../records/search.ts";
+import { partitionsFor, Search } from "../../../records/search.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
 import { formatQuery, recordViewSchema } from "../record_view.ts";
@@ -41,16 +41,24 @@ function optionalText(description: string, options: object = {}) {
 }
 
 const partitionerSchema = Type.Union(
-  [Type.Literal("murmur2"), Type.Literal("crc32"), Type.Literal("fnv1a"), Type.Literal("any")],
+  [
+    Type.Literal("common"),
+    Type.Literal("murmur2"),
+    Type.Literal("crc32"),
+    Type.Literal("fnv1a"),
+    Type.Literal("any"),
+  ],
   {
     description: `Use the producer's partitioner: ${Object.entries(partitioners)
       .map(([name, clients]) => `${name} (${clients})`)
-      .join(", ")}. The default is murmur2.`,
+      .join(", ")}. The default is common.`,
   },
 );
 
 const searchRequest = strictObject({
-  key: optionalText("The exact key. Only its partition is read.", { maxLength: 65_536 }),
+  key: optionalText("The exact key. Only the partitions that `partitioner` selects are read.", {
+    maxLength: 65_536,
+  }),
   keyBase64: optionalText("A binary key.", {
     maxLength: 65_536,
     pattern: "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
@@ -116,8 +124,12 @@ const searchResponse = Type.Object({
   end: optionalText("In the first response, where the search ends. Pass it as a later `from`."),
   lookup: Type.Optional(
     Type.Object(
-      { partitioner: partitionerSchema, partition: partitionSchema },
-      { description: "The only partition that was read, and the partitioner that was assumed." },
+      {
+        partitioner: partitionerSchema,
+        partition: partitionSchema,
+        otherPartitions: Type.Optional(Type.Array(partitionSchema)),
+      },
+      { description: "The only partitions that were read, and the partitioner that was assumed." },
     ),
   ),
   failed: Type.Optional(
@@ -140,11 +152,11 @@ function keyOf({ key, keyBase64 }: SearchRequest): Uint8Array | undefined {
 async function resolveRanges(
   session: Session,
   topic: Topic,
-  selected: number | undefined,
+  selected: readonly number[],
   { from = "earliest", to = "latest", isolation, skipOffline }: SearchRequest,
 ): Promise<OffsetRange[]> {
   const all = skipOffline ? await listOnlinePartitions(session, topic) : [...topic.slots.keys()];
-  const partitions = selected === undefined ? all : [partitionOf(topic, selected)];
+  const partitions = selected.length === 0 ? all : selected.map((each) => partitionOf(topic, each));
   const resolve = async (position: string, field: string) => {
     // Unlike a consumer, a search applies one offset to all partitions.
     const [, offset] = /^offset:(\d{1,15})$/.exec(position) ?? [];
@@ -166,17 +178,23 @@ async function resolveRanges(
 }
 
 async function search(session: Session, name: string, body: SearchRequest, signal: AbortSignal) {
-  const { partitioner = "murmur2", order = "any", limit = 100, timeoutMs = 10_000 } = body;
+  const { partitioner = "common", order = "any", limit = 100, timeoutMs = 10_000 } = body;
   const { text, headers, expression, keyFormat, valueFormat, isolation } = body;
   const topic = session.topic(name);
   const key = keyOf(body);
-  const lookup =
+  const keyed =
     key === undefined || partitioner === "any" || body.partition !== undefined
-      ? undefined
-      : { partitioner, partition: partitionFor(key, partitioner, topic.slots.length) };
+      ? []
+      : partitionsFor(key, partitioner, topic.slots.length);
+  const [first, ...otherPartitions] = keyed;
   const ranges =
     body.ranges === undefined
-      ? await resolveRanges(session, topic, lookup?.partition ?? body.partition, body)
+      ? await resolveRanges(
+          session,
+          topic,
+          body.partition === undefined ? keyed : [body.partition],
+          body,
+        )
       : parseRanges(body.ranges, topic.slots.length + 1);
   for (const { partition } of ranges) partitionOf(topic, partition);
   if (ranges.length > topic.slots.length)
@@ -203,7 +221,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
     scanned: result.scanned,
     remaining: offsetCountOf(result.ranges),
     ...(body.ranges === undefined && ends.size > 0 && { end: formatPositions(ends) }),
-    ...(lookup !== undefined && { lookup }),
+    ...(first !== undefined && { lookup: { partitioner, partition: first, otherPartitions } }),
     ...(result.failed > 0 && { failed: { count: result.failed, reason: result.failure } }),
   };
   const records = result.parts.flatMap((part, i) => (i === 0 ? [part] : [",", part]));
