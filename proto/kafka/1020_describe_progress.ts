@@ -41,6 +41,7 @@ export const DescribeProgress = api("DescribeProgress", {
       produceRate: float64,
       consumeRate: float64,
     }),
+    activeMs: int64.tag(0),
   },
 });
 export type DescribeProgressRequest = RequestOf<typeof DescribeProgress>;

@@ -51,6 +51,7 @@ function explain(first: Overrides, group: Partial<GroupFacts> = {}, second: Over
   return diagnose({
     group: { ...stable, members: [member] },
     coordinator: 2,
+    activeMs: 120_000,
     partitions: [partition(0, first), partition(1, second)],
     history: historyOf(() => 600),
     ...{ unsubscribedTopics: [], isStandalone: false, rebalanceAgesMs: [], throttled: [] },
@@ -210,6 +211,22 @@ test("admin: the time to catch up includes the partitions that a new group has n
     explain({}, { history, partitions: [partition(0, first), unstarted] });
   expect(await beside({})).toMatchObject({ trend: "shrinking", catchUpSeconds: 341 });
   expect((await beside({ lag: 0 })).trend).toBeNull();
+});
+
+test("admin: a group that has not committed gets a cause after a minute", async () => {
+  const unstarted = (unreadAgeMs: number) => ({
+    ...partition(1, { unreadAgeMs }),
+    offset: null,
+    lag: null,
+  });
+  const causes = async (partitions: PartitionFacts[], group: Partial<GroupFacts> = {}) =>
+    (await explain({}, { partitions, ...group })).causes.map(({ code }) => code);
+  expect(await causes([unstarted(1e8)])).toEqual(["no-commits"]);
+  expect(await causes([partition(0), unstarted(90_000)])).toEqual(["no-commits"]);
+  expect(await causes([], empty)).toEqual(["no-commits"]);
+  expect(await causes([unstarted(1e8)], { activeMs: 5000 })).toEqual([]);
+  expect(await causes([unstarted(0)])).toEqual([]);
+  expect(await causes([partition(0), unstarted(1e8)])).toEqual([]);
 });
 
 test("lag: throttled clients and unsubscribed topics are not scanned for each partition", async () => {

@@ -25,6 +25,7 @@ export const lagFindingCodes = [
   "quota",
   "rebalancing",
   "stalled-member",
+  "no-commits",
   "hot-partition",
   "slow-consumers",
   "records-deleted",
@@ -170,6 +171,7 @@ interface DerivedFacts extends GroupFacts {
   readonly busyMembers: ReadonlySet<GroupMember | undefined>;
   /** The group reads clearly faster than producers write. */
   readonly isGaining: boolean;
+  readonly hasCommits: boolean;
   /** Sums over each topic's partitions. */
   readonly totals: ReadonlyMap<string, { count: number; lag: number; produceRate: number }>;
   readonly unsubscribed: ReadonlySet<string>;
@@ -210,6 +212,9 @@ function ratesOf(partitions: readonly PartitionFacts[]): string {
   ];
   return `producers write ${formatRate(produced)} and the group reads ${formatRate(consumed)}`;
 }
+
+const noCommitsRemedy =
+  "check whether the consumer fails on its first record, does not commit, or skips the records because of auto.offset.reset=latest";
 
 /** A partition's cause is the first rule that applies. */
 const causeRules: readonly Rule[] = [
@@ -317,6 +322,20 @@ const causeRules: readonly Rule[] = [
         "check that consumer for a blocked thread or a record that it keeps retrying, or restart it",
       ];
     },
+  },
+  {
+    code: "no-commits",
+    select({ offset, backlog, member }, facts) {
+      const ageMs = backlog?.unreadAgeMs ?? 0;
+      if (offset !== null || Math.min(ageMs, facts.activeMs) < waitMsMin) return false;
+      if (!facts.hasCommits) return true;
+      // A group that works elsewhere may have started after the records that are older than itself.
+      return ageMs < facts.activeMs && isSettled(facts) && !facts.busyMembers.has(member);
+    },
+    explain: (selected, { activeMs }) => [
+      `the group has run for at least ${roughDuration(activeMs)} without committing an offset for the records in ${formatPartitionIds(selected)}`,
+      noCommitsRemedy,
+    ],
   },
   {
     code: "hot-partition",
@@ -441,10 +460,21 @@ export async function diagnose(
     totals: new NameMap(totals),
     busyMembers,
     isGaining,
+    hasCommits: group.partitions.some(({ offset }) => offset !== null),
     unsubscribed: new NameSet(group.unsubscribedTopics),
     throttles: throttlesOf(group),
   };
   const causes: LagFinding[] = [];
+  // A consumer that keeps crashing leaves no assignment to diagnose between its runs.
+  const { members, protocol } = group.group;
+  if (
+    protocol === "consumer" &&
+    members.length + group.partitions.length === 0 &&
+    group.activeMs >= waitMsMin
+  ) {
+    const reason = "the group's members have left, and it has no committed offsets";
+    causes.push({ code: "no-commits", reason, remedy: noCommitsRemedy, partitions: [] });
+  }
   const causeOf = new PartitionMap<LagFinding["code"]>();
   let unexplained = group.partitions;
   for (const rule of causeRules) {

@@ -14,6 +14,7 @@ export const findingTitles: Readonly<Record<Code, string>> = {
   quota: "Throttled by a quota",
   rebalancing: "Rebalancing",
   "stalled-member": "Stalled member",
+  "no-commits": "No commits",
   "hot-partition": "Hot partition",
   "slow-consumers": "Slow consumers",
   "records-deleted": "Unread records deleted",

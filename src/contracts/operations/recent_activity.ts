@@ -20,6 +20,8 @@ export interface PartitionProgress {
 }
 
 export interface GroupProgress {
+  /** The time since this coordinator first saw the group with members, or 0. */
+  readonly activeMs: number;
   /** Consumers commit offsets without joining the group, as Flink and Spark do. */
   readonly isStandalone: boolean;
   /** The age of each sample that found a new generation, oldest first. */
@@ -42,7 +44,7 @@ export interface TrafficSample {
 export interface RecentActivity {
   /** Oldest first. */
   readonly traffic: readonly TrafficSample[];
-  /** Null if the group has not been sampled. */
+  /** Null if the group does not exist. */
   progressOf(groupId: string): GroupProgress | null;
   /** The quota that has recently delayed the client's fetches or requests, or null. */
   throttleOf(clientId: string, address: string): RecentThrottle | null;

@@ -132,7 +132,7 @@ export class GroupTracker {
   }
 
   /** `epoch` is the group's current one, which may be newer than the latest sample. */
-  describe(now: number, epoch: number): GroupProgress {
+  describe(now: number, epoch: number): Omit<GroupProgress, "activeMs"> {
     const isRebalanced = epoch !== this.#last?.epoch;
     const partitions = Array.from(this.#partitions.values(), (each) => each.describe(now));
     return {

@@ -13,11 +13,15 @@ import type { Broker } from "../../core/broker/broker.ts";
 import { type ListOffsetsAt, type SampledGroup, sampleGroups } from "./group_sampler.ts";
 import { GroupTracker } from "./group_tracker.ts";
 
+const unsampled = { isStandalone: false, rebalanceAgesMs: [], history: [], partitions: [] };
+
 export class History implements RecentActivity {
   readonly traffic: TrafficSample[] = [];
   readonly throttleOf: RecentActivity["throttleOf"];
   readonly #broker: Broker;
   #groups = new WeakMap<SampledGroup, GroupTracker>();
+  /** A group without offsets has no tracker. */
+  readonly #activeSince = new WeakMap<SampledGroup, number>();
 
   constructor(broker: Broker, throttleOf: RecentActivity["throttleOf"]) {
     this.#broker = broker;
@@ -43,6 +47,10 @@ export class History implements RecentActivity {
 
     // The tick that called this may be running at the start of another request.
     await Promise.resolve();
+    for (const { byId } of this.#broker.groups.loadedShards)
+      for (const group of byId.values())
+        if (group.membership.memberCount > 0 && !this.#activeSince.has(group))
+          this.#activeSince.set(group, this.#broker.now);
     // The history of a full sample takes up to 18 MB outside the pools.
     const { memory } = this.#broker.image.settings;
     const samples = await sampleGroups(this.#broker, request, memory);
@@ -59,6 +67,7 @@ export class History implements RecentActivity {
     const { groups, now } = this.#broker;
     const group = groups.logOf(groupId)?.shard?.byId.get(groupId);
     if (group === undefined) return null;
-    return this.#groups.get(group)?.describe(now, group.membership.epoch) ?? null;
+    const progress = this.#groups.get(group)?.describe(now, group.membership.epoch) ?? unsampled;
+    return { ...progress, activeMs: now - (this.#activeSince.get(group) ?? now) };
   }
 }

@@ -32,6 +32,7 @@ function handle(
         coordinator: broker.settings.nodeId,
         unsubscribedTopics: unsubscribed?.filter(isVisible) ?? [],
         isStandalone: progress?.isStandalone ?? false,
+        activeMs: progress?.activeMs ?? 0,
         rebalanceAgesMs: progress?.rebalanceAgesMs ?? [],
         history: partitions.length === progress?.partitions.length ? progress.history : [],
         partitions,
