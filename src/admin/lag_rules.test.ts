@@ -51,7 +51,7 @@ function explain(first: Overrides, group: Partial<GroupFacts> = {}, second: Over
   return diagnose({
     group: { ...stable, members: [member] },
     coordinator: 2,
-    activeMs: 120_000,
+    activeMs: 300_000,
     partitions: [partition(0, first), partition(1, second)],
     history: historyOf(() => 600),
     ...{ unsubscribedTopics: [], isStandalone: false, rebalanceAgesMs: [], throttled: [] },
@@ -222,7 +222,7 @@ test("admin: a group that has not committed gets a cause after a minute", async 
   const causes = async (partitions: PartitionFacts[], group: Partial<GroupFacts> = {}) =>
     (await explain({}, { partitions, ...group })).causes.map(({ code }) => code);
   expect(await causes([unstarted(1e8)])).toEqual(["no-commits"]);
-  expect(await causes([partition(0), unstarted(90_000)])).toEqual(["no-commits"]);
+  expect(await causes([partition(0), unstarted(150_000)])).toEqual(["no-commits"]);
   expect(await causes([], empty)).toEqual(["no-commits"]);
   expect(await causes([unstarted(1e8)], { activeMs: 5000 })).toEqual([]);
   expect(await causes([unstarted(0)])).toEqual([]);

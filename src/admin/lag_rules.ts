@@ -330,7 +330,9 @@ const causeRules: readonly Rule[] = [
       if (offset !== null || Math.min(ageMs, facts.activeMs) < waitMsMin) return false;
       if (!facts.hasCommits) return true;
       // A group that works elsewhere may have started after the records that are older than itself.
-      return ageMs < facts.activeMs && isSettled(facts) && !facts.busyMembers.has(member);
+      // A member that is busy there takes another minute to recognize.
+      const isOverdue = 2 * waitMsMin <= ageMs && ageMs < facts.activeMs;
+      return isOverdue && isSettled(facts) && !facts.busyMembers.has(member);
     },
     explain: (selected, { activeMs }) => [
       `the group has run for at least ${roughDuration(activeMs)} without committing an offset for the records in ${formatPartitionIds(selected)}`,
