@@ -5,12 +5,7 @@
 
 import { checkResult, describeConfigs, describeShareProgress } from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import {
-  none,
-  offset as offsetOf,
-  type PartitionIndex,
-  partitionIndex,
-} from "../../base/ids.ts";
+import { none, offset as offsetOf, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { NameMap, NameSet } from "../../base/name_map.ts";
 import { DeadLetterHeader } from "../../contracts/log/share.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
