@@ -79,6 +79,19 @@ export const scriptedRemoteBugs: readonly ScriptedBug[] = [
     violation: /expect\(received\)/,
   },
   {
+    name: "missing-object-is-a-gap",
+    description: "a fetch skips an object that the bucket does not return",
+    edits: [
+      [
+        "src/core/partition/compaction/prefix_reads.ts",
+        'options.isBrief === true || read.status !== "ok" || read.bytes.byteLength > 0',
+        'read.status === "failed" || read.bytes.byteLength > 0',
+      ],
+    ],
+    test: [restoreTests, "a missing or corrupt object is an error"],
+    violation: /expect\(received\)/,
+  },
+  {
     name: "download-counts-as-complete",
     description: "the first pass over a remote prefix is the last, although it covers only a part",
     edits: [
@@ -170,19 +183,6 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
     edits: [[cleanup, "compareIds(id, snapshot.remoteLogOf(slot).version) > 0", "true"]],
     violation: /S3: .* is garbage/,
     overrides: faulty,
-  },
-  {
-    name: "missing-object-is-a-gap",
-    description: "a fetch skips an object that the bucket does not return",
-    edits: [
-      [
-        "src/core/partition/compaction/prefix_reads.ts",
-        'read.status !== "ok" || read.bytes.byteLength > 0',
-        'read.status === "failed" || read.bytes.byteLength > 0',
-      ],
-    ],
-    violation: /fetched offset \d+ instead of/,
-    overrides: { ...faulty, workloads: "consumers" },
   },
   {
     name: "restore-reuses-producer-ids",
