@@ -285,12 +285,18 @@ describe("replication", () => {
     expect(leader.responseTo(call)).toMatchObject({ responses: [{ partitions }] });
   });
 
-  test("a leader change fences consumers, but a placement change does not", () => {
+  test("a new epoch fences new, parked and reading fetches, even under the same leader", () => {
     const cluster = withTopic(4);
     const first = leaderOf(cluster);
     produceBatch(first, batchOf(["a"]));
     const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
     const [one, two, three] = others(cluster, first).map(({ settings }) => settings.nodeId);
+    const fetchAt = (offset: number, connection: number) =>
+      first.send("Fetch", 12, fetchRequest(offset, { epoch: 1, maxWaitMs: 60_000 }), connection);
+    first.heldReads = [];
+    const calls = [fetchAt(0, 2), fetchAt(1, 3)];
+    cluster.runUntilIdle();
+    expect(calls.map((call) => first.responseTo(call))).toEqual([undefined, undefined]);
     for (const nodes of [
       [one, two],
       [two, three],
@@ -311,7 +317,15 @@ describe("replication", () => {
     const epoch = cluster.image.epochOf(slotOf(cluster));
     expect(epoch).toBeGreaterThan(1);
     expect(leaderOf(cluster)).toBe(first);
-    expect(baseOffsets(fetchPartition(first, 0, { epoch: 1 })?.records)).toEqual([0, 1]);
+    calls.push(fetchAt(0, 4));
+    first.releaseReads();
+    for (const call of calls)
+      expect(first.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0]).toMatchObject({
+        errorCode: ErrorCode.FENCED_LEADER_EPOCH,
+        currentLeader: { leaderId: first.settings.nodeId, leaderEpoch: epoch },
+        records: new Uint8Array(0),
+      });
+    expect(baseOffsets(fetchPartition(first, 0, { epoch })?.records)).toEqual([0, 1]);
     cluster.kill(first.settings.nodeId);
     cluster.fence(first.settings.nodeId);
     cluster.tick(300);

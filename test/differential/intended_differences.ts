@@ -139,7 +139,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "Leader epochs start at 1",
     behavior:
-      "A new partition has leader epoch 1. In Kafka it has 0. The first transaction in a partition also raises its epoch.",
+      "A new partition has leader epoch 1. In Kafka it has 0. The first transaction in a partition, a change of its copysets and the return of a lagging replica also raise its epoch.",
     reason:
       "The storage engine uses 0 for a partition that was never fenced. Clients only compare epochs.",
     matches: (d) =>

@@ -392,6 +392,19 @@ export const clusterBugs: readonly PlantedBug[] = [
     violation: /fenced|0 voters/,
     overrides: { faults: "journalCorruption", workloads: "", nodes: 3, thinkMs: 500 },
   },
+  {
+    name: "old-epoch-fetch-served",
+    description: "a leader serves a fetch that names one of its own older epochs",
+    edits: [
+      [
+        "src/core/broker/fetch/fetches.ts",
+        "image.epochOf(part.slot as Slot)",
+        "image.leaderSinceOf(part.slot as Slot)",
+      ],
+    ],
+    violation: /got a batch of epoch/,
+    overrides: { nodes: 3, faults: "crash", workloads: "fetchSessions" },
+  },
 ];
 
 /** Too few seeds reach these. */

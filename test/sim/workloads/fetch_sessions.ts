@@ -1,7 +1,10 @@
 // Consumers that follow a whole topic through an incremental fetch session (KIP-227). Each stays on
-// one node, so it also covers follower fetching (KIP-392).
+// one node, so it also covers follower fetching (KIP-392). One of them names leader epochs, which it
+// learns only from the errors that fence it (KIP-951). It must never get a batch of a later epoch.
 
+import { viewOf } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { batchBytes, batchLeaderEpoch } from "../../../src/wire/batch.ts";
 import { Client, isOk } from "../client.ts";
 import type { SimNode } from "../node/node.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -9,17 +12,26 @@ import { fail } from "../violation.ts";
 import { remoteRack } from "./consumers.ts";
 
 export function fetchSessions(scenario: Scenario): void {
-  for (const node of scenario.random.sample(scenario.cluster.nodes, 2))
-    scenario.spawn(`fetch session on node ${node.id}`, follow(scenario, node));
+  for (const [i, node] of scenario.random.sample(scenario.cluster.nodes, 2).entries())
+    scenario.spawn(`fetch session on node ${node.id}`, follow(scenario, node, i === 0));
 }
 
-function* follow(scenario: Scenario, first: SimNode): Task {
+function checkEpochs(records: Uint8Array, named: number): void {
+  const view = viewOf(records);
+  for (let at = 0; at < records.byteLength; at += batchBytes(view, at)) {
+    const epoch = batchLeaderEpoch(view, at);
+    if (epoch > named) fail(`a fetch that names epoch ${named} got a batch of epoch ${epoch}`);
+  }
+}
+
+function* follow(scenario: Scenario, first: SimNode, tracksEpochs: boolean): Task {
   const { random, topic, cluster } = scenario;
   const client = new Client(scenario);
   let node = first;
   const cursors = topic.partitions.map((partition) => ({
     partition,
     offset: 0,
+    epoch: tracksEpochs ? 1 : -1,
     sessionOffset: -1,
     before: 0,
   }));
@@ -40,8 +52,9 @@ function* follow(scenario: Scenario, first: SimNode): Task {
     process = node.process;
     const partitions = cursors
       .filter(({ offset, sessionOffset }) => session.sessionEpoch === 0 || offset !== sessionOffset)
-      .map(({ partition, offset }) => ({
+      .map(({ partition, offset, epoch }) => ({
         partition: partition.index,
+        currentLeaderEpoch: epoch,
         fetchOffset: offset,
         partitionMaxBytes: 1 << 20,
       }));
@@ -70,7 +83,12 @@ function* follow(scenario: Scenario, first: SimNode): Task {
           () => `offset ${offset} was reported as out of range`,
         );
         cursor.offset = Math.max(offset, result.logStartOffset);
-      } else if (isOk(result)) {
+      } else if (result.errorCode === ErrorCode.FENCED_LEADER_EPOCH) {
+        const { leaderEpoch } = result.currentLeader;
+        if (leaderEpoch <= cursor.epoch) fail("a fenced fetch did not get the new epoch");
+        [cursor.epoch, cursor.sessionOffset] = [leaderEpoch, -1];
+      } else if (isOk(result, ErrorCode.UNKNOWN_LEADER_EPOCH)) {
+        if (tracksEpochs && result.records !== null) checkEpochs(result.records, cursor.epoch);
         partition.onHighWatermark(result.highWatermark, cursor.before);
         cursor.offset = partition.onFetch(offset, result);
       }

@@ -486,6 +486,8 @@ export class Fetches {
   /** Stores the outcome of a read. Returns true if it is an error. */
   #onRead(job: FetchJob, part: FetchPartition, outcome: ReadOutcome | undefined): boolean {
     assert(outcome !== undefined, "a read returns an outcome for each part");
+    // A read from a peer or the bucket can outlast the epoch.
+    if (this.#rejectOldEpoch(part)) return true;
     switch (outcome.status) {
       case "ok":
         if (job.acceptsLoneEmptyBatch || outcome.records.byteLength !== batchHeaderBytes)
@@ -550,11 +552,7 @@ export class Fetches {
       part.code = ErrorCode.UNKNOWN_LEADER_EPOCH;
       return;
     }
-    // Only a leader change fences the client. An older epoch of the same leader is accepted.
-    if (part.currentLeaderEpoch >= 0 && part.currentLeaderEpoch < image.leaderSinceOf(slot)) {
-      part.code = ErrorCode.FENCED_LEADER_EPOCH;
-      return;
-    }
+    if (this.#rejectOldEpoch(part)) return;
     part.logStart = partitions.logStartOf(slot);
     if (!partitions.isOpen(slot)) return this.#validateFollowerRead(part, slot);
     part.highWatermark = partitions.highWatermarkOf(slot);
@@ -567,6 +565,17 @@ export class Fetches {
     if (rackId === "") return;
     const near = partitions.followerFetch.preferredReplica(slot, rackId, job.call.connection);
     if (near !== none) (job.preferred ??= new Map()).set(part, near);
+  }
+
+  /**
+   * Returns true if the fetch is fenced. An older epoch of the same leader is fenced too, because
+   * records that reach librdkafka while it validates its position look like a truncation (ADR 117).
+   */
+  #rejectOldEpoch(part: FetchPartition): boolean {
+    const epoch = this.#broker.image.epochOf(part.slot as Slot); // proof: a resolved partition
+    if (part.currentLeaderEpoch < 0 || part.currentLeaderEpoch >= epoch) return false;
+    part.code = ErrorCode.FENCED_LEADER_EPOCH;
+    return true;
   }
 
   /** A follower's high watermark lags, so it never reports a higher offset as out of range. */
