@@ -158,16 +158,21 @@ export class PartitionQueue {
     };
   }
 
+  canSend(leader: number, nowMs: number): boolean {
+    if (this.#draining || nowMs < this.notBefore) return false;
+    // A leader accepts any sequence from an unknown producer, so a second batch could overtake.
+    const isKnown = this.#isKnownToLeader && leader === this.#leader;
+    if (this.#inFlight.length >= (isKnown ? batchesInFlightMax : 1)) return false;
+    // Later batches could push an in-doubt batch out of the leader's five-batch window.
+    return this.#inFlight.at(-1)?.isInDoubt !== true;
+  }
+
   /**
    * Returns the next batch for `leader` and marks it in flight, or null if none may be sent now.
    */
   take(leader: number, nowMs: number): Batch | null {
-    if (this.#draining || nowMs < this.notBefore) return null;
+    if (!this.canSend(leader, nowMs)) return null;
     if (leader !== this.#leader) this.#isKnownToLeader = false;
-    // A leader accepts any sequence from an unknown producer, so a second batch could overtake.
-    if (this.#inFlight.length >= (this.#isKnownToLeader ? batchesInFlightMax : 1)) return null;
-    // Later batches could push an in-doubt batch out of the leader's five-batch window.
-    if (this.#inFlight.at(-1)?.isInDoubt === true) return null;
     const batch = this.#ready.shift();
     if (batch === undefined) return null;
     this.#leader = leader;

@@ -1,6 +1,7 @@
 // The idempotent producer. Records queue per partition until a batch is full or its linger time
-// expires. Batches for the same leader share a request. `#pump` sends whatever is ready and runs
-// after every state change.
+// expires. A batch stays open until it can be sent, so a slow leader gets larger batches instead of a
+// backlog of small ones. Batches for the same leader share a request. `#pump` sends whatever is ready
+// and runs after every state change.
 
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, none, partitionIndex } from "../base/ids.ts";
@@ -342,10 +343,9 @@ export class Producer {
         if (oldest === null) continue;
         this.#expire(queue, now - this.#options.deliveryTimeoutMs);
         next = Math.min(next, Math.max(now + 100, oldest + this.#options.deliveryTimeoutMs + 1));
-        const until = queue.openUntil(this.#flushing > 0 ? 0 : this.#options.lingerMs);
-        if (until !== null && until <= now) queue.seal(this.#options.compression);
-        else if (until !== null) next = Math.min(next, until);
-        if (!queue.hasReady) continue;
+        const dueAt = this.#dueAt(queue);
+        if (dueAt > now) next = Math.min(next, dueAt);
+        if (dueAt > now && !queue.hasReady) continue;
         if (queue.notBefore > now) next = Math.min(next, queue.notBefore);
         const leader = topic.metadata?.partitions[queue.partition]?.leader ?? -1;
         if (leader >= 0) {
@@ -366,6 +366,11 @@ export class Producer {
     if (next < Number.POSITIVE_INFINITY) this.#wake(next);
   }
 
+  /** When the open batch has lingered for long enough. Infinite if there is none. */
+  #dueAt(queue: PartitionQueue): number {
+    return queue.openUntil(this.#flushing > 0 ? 0 : this.#options.lingerMs) ?? Infinity;
+  }
+
   /** Sends batches to one leader and returns the time of the next attempt. */
   #sendToLeader(id: number, queues: readonly PartitionQueue[], now: number): number {
     let leader = this.#leaders.get(id);
@@ -384,6 +389,8 @@ export class Producer {
       let bytes = 0;
       for (const queue of queues) {
         if (bytes >= requestBytesMax) break;
+        if (!queue.hasReady && this.#dueAt(queue) <= now && queue.canSend(id, now))
+          queue.seal(this.#options.compression);
         const batch = queue.take(id, now);
         if (batch === null) continue;
         batches.push([queue, batch]);
@@ -579,6 +586,7 @@ export class Producer {
   }
 
   #expire(queue: PartitionQueue, before: number): void {
+    if ((queue.openUntil(0) ?? Infinity) < before) queue.seal(this.#options.compression);
     for (const batch of queue.expire(before)) {
       this.#abandon(batch);
       const location = `${queue.topic}/${queue.partition}`;

@@ -81,6 +81,26 @@ describe("client: an idempotent producer", () => {
     expect(run.cluster.counts).toMatchObject({ duplicates: 0, gaps: 0 });
   });
 
+  test("client: records that wait for a leader share a batch", async () => {
+    const cluster = new FakeCluster(1, 1, Math.random);
+    const client = new Client({ bootstrap: cluster.addresses });
+    try {
+      const producer = client.producer({ lingerMs: 0 });
+      await producer.send({ topic: "t", value: "first" });
+      // Each flush sends what it can, and no response arrives before the last one.
+      const flushes = Array.from({ length: 100 }, (_, i) => {
+        producer.enqueue({ topic: "t", value: `${i}` });
+        return producer.flush();
+      });
+      await Promise.all(flushes);
+      expect(cluster.partitions[0]?.end).toBe(101);
+      expect(cluster.partitions[0]?.batches.length).toBeLessThan(10);
+    } finally {
+      await client.close();
+      cluster.stop();
+    }
+  });
+
   for (const fault of [
     "disconnectBefore",
     "disconnectAfter",
