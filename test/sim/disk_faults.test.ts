@@ -170,6 +170,30 @@ test("disk faults: nothing moves while all disks are equally slow", () => {
   expect(cluster.leaders).toEqual(leaders);
 });
 
+test("disk faults: a node that is short of CPU is blamed on its disk only if that stalls", () => {
+  const cluster = new DiskCluster();
+  const { follower } = cluster;
+  const { control, data } = follower.process ?? fail("the node is down");
+  const starveFor = (ms: number): void => {
+    for (let elapsed = 0; elapsed < ms; elapsed += 150) {
+      for (const { loop } of [control, data]) loop.pause();
+      cluster.runFor(130);
+      for (const { loop } of [control, data]) loop.resume();
+      cluster.runFor(20);
+    }
+  };
+  // The writer threads wait for a CPU too.
+  follower.diskDelayMs = 1200;
+  cluster.createTopic("first", 1);
+  cluster.produceFor(250);
+  starveFor(3000);
+  expect(cluster.count("node-disk-impaired")).toBe(0);
+  follower.stallDisk();
+  cluster.createTopic("second", 1);
+  starveFor(6000);
+  expect(cluster.impaired).toEqual([follower.id]);
+});
+
 test("disk faults: a node leads again once its disk has recovered, and later after a relapse", () => {
   const cluster = new DiskCluster();
   const { follower, leaders } = cluster;

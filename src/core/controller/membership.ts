@@ -45,6 +45,9 @@ interface NodeReport {
   readonly silentPeerCount: number;
 }
 
+/** A control thread with peers ticks at least this often, unless it is kept from running. */
+const timelyTickMsMax = 20;
+
 type LivenessCommand = Extract<Command, { kind: "fence" | "unfence" | "declare-lost" }>;
 
 export class Membership {
@@ -56,8 +59,8 @@ export class Membership {
   /** The nodes whose `isIsolated` is wrong, as of the last `sample`. */
   #isolationChanges: readonly NodeId[] = [];
   readonly #diskReport = new DiskReport();
-  /** When this thread last resumed after a pause that could pass for a slow journal. */
-  #resumedAt = 0;
+  /** The part of the journal's wait in which this thread was paused or short of CPU. */
+  #cpuWaitMs = 0;
   /** The last time that this node's report needed the voters' attention. */
   #reportedAt = -Infinity;
   #nextHandoverAt = 0;
@@ -102,14 +105,14 @@ export class Membership {
       this.#detector.onLocalPause(pausedMs);
       this.ring.onLocalPause(pausedMs);
     }
-    if (pausedMs >= diskSlowMs / 2) this.#resumedAt = now;
+    this.#cpuWaitMs += Math.max(0, now - this.#now - timelyTickMsMax);
     this.#now = now;
   }
 
   sample(image: ClusterImage, journalWaitMs: number): void {
     if (image.featureLevel < diskMonitorLevel) return;
-    const journalMs = Math.min(journalWaitMs, this.#now - this.#resumedAt);
-    const waitMs = Math.max(journalMs, this.#options.diskWaitMs());
+    this.#cpuWaitMs = Math.min(this.#cpuWaitMs, journalWaitMs);
+    const waitMs = Math.max(journalWaitMs - this.#cpuWaitMs, this.#options.diskWaitMs());
     const diskWaitMs = this.#diskReport.sample(waitMs, this.#now);
     const silentPeerCount = this.#options.silentPeerCount();
     this.report = { diskWaitMs, silentPeerCount };

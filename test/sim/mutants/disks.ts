@@ -144,4 +144,11 @@ export const diskBugs: readonly ScriptedBug[] = [
     test: [tests, "an offset commit fails"],
     violation: /timed out waiting for a response to OffsetCommit/,
   },
+  {
+    name: "cpu-wait-blames-disk",
+    description: "the time that a node waits for a CPU counts as a wait for its journal",
+    edits: [["src/core/controller/membership.ts", "- this.#cpuWaitMs", ""]],
+    test: [tests, "short of CPU"],
+    violation: failedExpectation,
+  },
 ];
