@@ -2,6 +2,7 @@
 // stored. No Kafka API covers these, so they use the HTTP API.
 
 import { formatAddress } from "../base/address.ts";
+import { UnreachableError } from "../client/client.ts";
 import type { NodeDescription, RecordPlacement } from "../server/listeners/http/api.ts";
 import {
   type Target,
@@ -12,6 +13,7 @@ import {
 } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes } from "./format.ts";
+import { statusPrinter } from "./progress.ts";
 import { confirm, type Format, colorize, show, showOne, printMessage } from "./terminal.ts";
 import { httpCredentials } from "./credentials.ts";
 
@@ -23,8 +25,9 @@ export interface ClusterTarget extends Target {
 const httpPort = 8080;
 const httpAdvice = "set PYRALOG_HTTP or --http to the server.http_addr of a running node";
 const requestTimeoutMs = 20_000;
-/** Timeout per node while looking for a reachable one. */
+/** After this long without a response, the other nodes are tried first. */
 const probeTimeoutMs = 2_000;
+const retryIntervalMs = 500;
 const noticeDelayMs = 1_500;
 const unauthorized = 401;
 const notFound = 404;
@@ -32,6 +35,11 @@ const noContent = 204;
 const tooManyRequests = 429;
 const unavailable = 503;
 const unavailableRetriesMax = 5;
+
+/** The node did not respond in time. */
+class TimeoutError extends CommandError {}
+/** The node cannot serve the request at the moment. */
+class BusyError extends CommandError {}
 
 interface ClusterView {
   readonly clusterId: string;
@@ -58,12 +66,14 @@ export async function findHttpAddress(target: ClusterTarget): Promise<string> {
       : await withClient(target, async (client) => (await client.admin.cluster()).clusterId);
   let failure: Error | null = null;
   let staleAddress: string | null = null;
-  for (const address of [
+  const probes = [
     ...configured.map(urlOf),
     ...(endpoints === null ? [] : defaultHttpAddresses(endpoints)),
-  ]) {
+  ].map((address) => ({ address, timeoutMs: probeTimeoutMs }));
+  for (const { address, timeoutMs } of probes) {
+    if (timeoutMs > probeTimeoutMs && staleAddress !== null) break;
     try {
-      const view = await probeNode(target, address);
+      const view = await probeNode(target, address, timeoutMs);
       if (clusterId === null || view.clusterId === clusterId) {
         if (!view.isStale) return address;
         staleAddress ??= address;
@@ -72,7 +82,9 @@ export async function findHttpAddress(target: ClusterTarget): Promise<string> {
       const message = `${address} belongs to a different cluster than ${endpoints?.bootstrap.join()}`;
       failure ??= new CommandError(CommandExit.unreachable, message, httpAdvice);
     } catch (error) {
-      failure ??= error instanceof Error ? error : new Error(String(error));
+      if (error instanceof TimeoutError && timeoutMs === probeTimeoutMs)
+        probes.push({ address, timeoutMs: requestTimeoutMs });
+      else failure ??= error instanceof Error ? error : new Error(String(error));
     }
   }
   if (staleAddress !== null) return staleAddress;
@@ -84,8 +96,46 @@ export async function findHttpAddress(target: ClusterTarget): Promise<string> {
   throw failure ?? usageError("no node address given", httpAdvice);
 }
 
-async function probeNode(target: ClusterTarget, address: string) {
-  const get = <T>(path: string) => callApi<T>(target, address, path, { timeoutMs: probeTimeoutMs });
+/**
+ * For commands that wait: repeats a read while the cluster is unreachable or busy, until `deadline`
+ * on the clock of `performance.now()`.
+ */
+export async function keepTrying<T>(read: () => Promise<T>, deadline = Infinity): Promise<T> {
+  const print = statusPrinter();
+  for (;;) {
+    try {
+      return await read();
+    } catch (error) {
+      const isTemporary =
+        error instanceof UnreachableError ||
+        error instanceof BusyError ||
+        (error instanceof CommandError && error.code === CommandExit.unreachable);
+      if (!isTemporary || performance.now() >= deadline) throw error;
+      print(`retrying: ${error.message}`);
+      await Bun.sleep(retryIntervalMs);
+    }
+  }
+}
+
+/** Returns a function that reads `path` with `keepTrying`, and looks for another node after a failure. */
+export function apiPoller<T>(
+  target: ClusterTarget,
+  path: string,
+  options: { readonly address?: string; readonly deadline?: number; readonly next?: string },
+): () => Promise<T> {
+  let working = options.address;
+  const read = async (): Promise<T> => {
+    const address = working ?? (await findHttpAddress(target));
+    working = undefined;
+    const result = await callApi<T>(target, address, path, options);
+    working = address;
+    return result;
+  };
+  return () => keepTrying(read, options.deadline);
+}
+
+async function probeNode(target: ClusterTarget, address: string, timeoutMs: number) {
+  const get = <T>(path: string) => callApi<T>(target, address, path, { timeoutMs });
   try {
     const { clusterId, controller } = await get<ClusterView>("/v1/cluster");
     return { clusterId, isStale: controller === null };
@@ -144,8 +194,8 @@ export async function callApi<T>(
   const notice = isRepeatable
     ? undefined
     : setTimeout(() => printMessage(`waiting for ${address}${hint}`), noticeDelayMs);
+  const signal = AbortSignal.timeout(timeoutMs);
   try {
-    const signal = AbortSignal.timeout(timeoutMs);
     const content =
       json === undefined
         ? {}
@@ -155,7 +205,8 @@ export async function callApi<T>(
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
     const message = `cannot reach the HTTP API at ${address}: ${reason}`;
-    throw new CommandError(CommandExit.unreachable, message, httpAdvice);
+    const Failure = signal.aborted ? TimeoutError : CommandError;
+    throw new Failure(CommandExit.unreachable, message, httpAdvice);
   } finally {
     clearTimeout(notice);
   }
@@ -174,7 +225,10 @@ export async function callApi<T>(
   // The first sentence is the cause; the rest is advice for HTTP clients.
   const advice = adviceFor(response.status, type) ?? next;
   const [what] = advice === null ? [detail] : detail.split(". ", 1);
-  throw new CommandError(code, what ?? detail, advice);
+  const Failure = [unavailable, tooManyRequests].includes(response.status)
+    ? BusyError
+    : CommandError;
+  throw new Failure(code, what ?? detail, advice);
 }
 
 /** An "empty" node is safe to stop and remove. */

@@ -2,7 +2,7 @@
 // interrupting either command does not stop it.
 
 import type { RebalanceDescription } from "../server/listeners/http/api.ts";
-import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
+import { apiPoller, callApi, type ClusterTarget, findHttpAddress, keepTrying } from "./cluster.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { withClient } from "./connect.ts";
 import { bytes, parseCount } from "./format.ts";
@@ -35,10 +35,11 @@ export async function start(
   if (!wait) return showStatus(format, rebalance);
   printMessage("rebalancing in the background; to stop it: pyralog cluster rebalance cancel");
   const print = statusPrinter();
+  const poll = apiPoller<RebalanceDescription>(target, path, { address });
   while (rebalance.state === "running") {
     print(formatProgress(rebalance));
     await Bun.sleep(pollMs);
-    rebalance = await callApi<RebalanceDescription>(target, address, path);
+    rebalance = await poll();
   }
   await showStatus(format, rebalance);
   if (rebalance.state === "canceled")
@@ -128,8 +129,9 @@ export async function setReplicas(
     if (!wait) return printMessage(`reassigning; check with: pyralog topic describe ${name}`);
     const print = statusPrinter();
     for (;;) {
-      const { partitions } = await admin.topic(name);
-      const moving = new Set((await admin.reassignments(topic)).map(({ partition }) => partition));
+      const { partitions } = await keepTrying(() => admin.topic(name));
+      const reassignments = await keepTrying(() => admin.reassignments(topic));
+      const moving = new Set(reassignments.map(({ partition }) => partition));
       const done = partitions.filter(
         ({ partition, replicas }) =>
           replicas.length === replicationFactor && !moving.has(partition),

@@ -1,7 +1,7 @@
 // `pyralog cluster restart-check` and `pyralog cluster shutdown`, the steps of a rolling restart.
 
 import type { RestartCheck } from "../server/listeners/http/api.ts";
-import { callApi, checkNodeId, type ClusterTarget, findHttpAddress } from "./cluster.ts";
+import { apiPoller, callApi, checkNodeId, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { parseDuration } from "./format.ts";
 import { statusPrinter } from "./progress.ts";
@@ -17,9 +17,8 @@ export async function restartCheck(
 ): Promise<void> {
   const path = `/v1/nodes/${checkNodeId(node)}/restart-check`;
   const deadline = performance.now() + (wait === undefined ? 0 : parseDuration(wait));
-  const address = await findHttpAddress(target);
-  const request = () =>
-    callApi<RestartCheck>(target, address, path, { next: "list the nodes: pyralog cluster" });
+  const next = "list the nodes: pyralog cluster";
+  const request = apiPoller<RestartCheck>(target, path, { deadline, next });
   const print = statusPrinter();
   let check = await request();
   while (!check.safe && performance.now() < deadline) {

@@ -1,7 +1,7 @@
 // `pyralog restore`: has a new cluster adopt the topics in its bucket, and reports how far they reach.
 
 import type { RestoreReport, RestoreStatus } from "../contracts/host/remote_tasks.ts";
-import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
+import { callApi, type ClusterTarget, findHttpAddress, keepTrying } from "./cluster.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, parseCount } from "./format.ts";
 import { progress } from "./progress.ts";
@@ -42,7 +42,7 @@ export async function restore(target: ClusterTarget, format: Format, flags: Flag
       bar.update(done / Math.max(1, total), message);
       if (!process.stderr.isTTY && polls % pollsPerLine === 0) printMessage(message);
       await Bun.sleep(pollIntervalMs);
-      status = await callApi<RestoreStatus>(target, address, path);
+      status = await keepTrying(() => callApi<RestoreStatus>(target, address, path));
     }
   } finally {
     bar.stop();
