@@ -1,10 +1,14 @@
 // Startup code runs once, so compiling it would only take CPU from the threads that run it.
 
+import { isCpuScarce } from "./cpu_quota.ts";
+
 const thresholdScale = 8;
+/** Compiling everything in the first seconds of load would use up a small CPU quota. */
+const laterScale = isCpuScarce ? 4 : 1;
 const startupMs = 300;
 
 /** Raises this thread's JIT thresholds for the duration of a typical startup. */
 export function deferJit(): void {
   Bun.unsafe.setJITPolicy(thresholdScale);
-  setTimeout(() => Bun.unsafe.setJITPolicy(1), startupMs).unref();
+  setTimeout(() => Bun.unsafe.setJITPolicy(laterScale), startupMs).unref();
 }

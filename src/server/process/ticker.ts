@@ -3,7 +3,10 @@
 // triggers an immediate tick and restores the fast rate. A timer is therefore late by at most 10 ms or
 // a third of the time since the last work, and never by more than 100 ms.
 
-export const tickMs = 10;
+import { isCpuScarce } from "./cpu_quota.ts";
+
+/** Ticks would take a large part of a small CPU quota. */
+export const tickMs = isCpuScarce ? 20 : 10;
 const idleTickMs = 100;
 /** Ticks without work after which the interval doubles. */
 const idleTicksPerInterval = 7;

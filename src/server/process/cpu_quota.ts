@@ -1,0 +1,31 @@
+// The CPU quota of this process's cgroup, which a Kubernetes limit or systemd's CPUQuota sets.
+// Source: cgroups(7), and "CFS Bandwidth Control" in the kernel's documentation.
+
+import { readFileSync } from "node:fs";
+
+/** Most of the files do not exist, and a sandbox may hide the others. */
+function readOptional(path: string): string {
+  try {
+    return readFileSync(path, "latin1");
+  } catch {
+    return "";
+  }
+}
+
+/** Returns the quota in cores, or Infinity if there is none. */
+export function cpuQuota(read = readOptional): number {
+  const groups = read("/proc/self/cgroup");
+  const v1 = /^\d+:[^:]*\bcpu\b[^:]*:(.*)/m.exec(groups)?.[1];
+  // A container may see its own group at the root.
+  for (const group of [v1 ?? /^0::(.*)/m.exec(groups)?.[1] ?? "", ""]) {
+    const [quota, period] =
+      v1 === undefined
+        ? read(`/sys/fs/cgroup${group}/cpu.max`).split(" ")
+        : ["quota", "period"].map((name) => read(`/sys/fs/cgroup/cpu${group}/cpu.cfs_${name}_us`));
+    if (Number(quota) > 0) return Number(quota) / Number(period);
+  }
+  return Infinity;
+}
+
+/** Once the threads have used such a quota, the kernel stops all of them for most of a period. */
+export const isCpuScarce = cpuQuota() <= 0.5;
