@@ -9,7 +9,7 @@ import { featureLevelMax } from "../../src/core/metadata/metadata.ts";
 import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
-import { cached, root, run } from "../harness/tools/tools.ts";
+import { buildRelease } from "../harness/tools/releases.ts";
 import { until } from "../harness/until.ts";
 import { GoldenCluster } from "./golden_cluster.ts";
 import { growMetadataLog, rollSegments } from "./workload.ts";
@@ -17,16 +17,6 @@ import { growMetadataLog, rollSegments } from "./workload.ts";
 const previous = { version: "0.2.0", commit: "93a472c3" };
 const folder = scratchDir("rolling-upgrade");
 afterAll(() => removeScratchDir(folder));
-
-/** Needs the history of the repository. */
-function buildPreviousRelease(): string {
-  return cached(`pyralog-${previous.commit}`, (scratch) => {
-    run(["git", "clone", "--quiet", "--no-checkout", root, "."], scratch);
-    run(["git", "checkout", "--quiet", previous.commit], scratch);
-    run([process.execPath, "release/build/build.ts"], scratch);
-    return join(scratch, "dist/pyralog");
-  });
-}
 
 const logTopics = [...copysetStrategies, "tiered"];
 const keyCount = 40;
@@ -130,7 +120,7 @@ async function writeBackgroundFormats(cluster: GoldenCluster, load: Load): Promi
 }
 
 test(`[long] upgrade: a cluster of ${previous.version} rolls forward, back and forward under load`, async () => {
-  const old = [buildPreviousRelease()];
+  const old = [buildRelease(previous.commit)];
   mkdirSync(join(folder, "bucket"));
   await using cluster = await GoldenCluster.start(folder, {
     executable: old,

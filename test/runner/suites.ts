@@ -266,6 +266,11 @@ export const suites: readonly Suite[] = [
     needs: ["build", "kafka-jars"],
   }),
   long.command("long-retention", "retention under faults", "bun test/chaos/retention.ts", machine),
+  long.command("long-consumers", "three clients under 100 faults", "bun test/chaos/consumers.ts", {
+    ...machine,
+    needs: ["build", "kafka-jars"],
+  }),
+  long.command("long-cpu-quota", "a quarter core per node", "bun test/load/cpu_quota.ts", machine),
   long.command("long-kill", "50 kills", "bun test/chaos/kill9.ts", machine),
   long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),
   long.command("long-cluster", "cluster faults", "bun test/chaos/cluster.ts", machine),

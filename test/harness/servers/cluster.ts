@@ -30,6 +30,10 @@ export interface ClusterOptions {
   readonly dataDirOf?: (id: number) => string;
   /** The command that nodes first start with. Default: the current version. */
   readonly executable?: readonly string[];
+  /** The same for one node. */
+  readonly executableOf?: (id: number) => readonly string[];
+  /** Keeps the failure timeouts of production, with which a short pause fences a node. */
+  readonly hasDefaultTimeouts?: boolean;
   /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;
   /**
@@ -132,8 +136,10 @@ export class Cluster {
       "server.replication_addr": `${this.#peerHost}:0`,
       "cluster.bootstrap_servers": this.#peers,
       "storage.segment_max_size": 16 * 1024 * 1024,
-      "raft.heartbeat_interval_ms": heartbeatIntervalMs,
-      "raft.election_timeout_ms": electionTimeoutMs,
+      ...(this.#options.hasDefaultTimeouts !== true && {
+        "raft.heartbeat_interval_ms": heartbeatIntervalMs,
+        "raft.election_timeout_ms": electionTimeoutMs,
+      }),
       ...(this.#options.hasRacks === true && { "kafka.broker_rack": `r${id}` }),
       ...(this.#options.canRebalance !== true && {
         "kafka.pyralog_auto_rebalance_delay_ms": 86_400_000,
@@ -144,7 +150,7 @@ export class Cluster {
     };
     const server = await Server.create({ ...options, node: settings }, node);
     this.servers.set(id, server);
-    server.executable = this.#options.executable ?? null;
+    server.executable = this.#options.executableOf?.(id) ?? this.#options.executable ?? null;
     await server.launch();
     return server;
   }

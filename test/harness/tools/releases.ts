@@ -1,0 +1,13 @@
+// Executables of earlier releases, built from the history of the repository.
+
+import { join } from "node:path";
+import { cached, root, run } from "./tools.ts";
+
+export function buildRelease(commit: string): string {
+  return cached(`pyralog-${commit}`, (scratch) => {
+    run(["git", "clone", "--quiet", "--no-checkout", root, "."], scratch);
+    run(["git", "checkout", "--quiet", commit], scratch);
+    run([process.execPath, "release/build/build.ts"], scratch);
+    return join(scratch, "dist/pyralog");
+  });
+}
