@@ -1,5 +1,6 @@
 // `pyralog acl ...`: add, list and delete ACLs. The same options select ACLs in all three commands.
 
+import { parseArgs } from "node:util";
 import {
   type Acl,
   type AclFilter,
@@ -132,16 +133,11 @@ function showAcls(format: Format, acls: readonly Acl[]): Promise<void> {
   ]);
 }
 
-export async function add(
-  target: Target,
-  format: Format,
-  user: string,
-  options: Options,
-): Promise<void> {
+function aclsOf(user: string, options: Options): Acl[] {
   const { host = "*", deny } = options;
   if (host !== "*" && rangeBits(host) === null)
     throw usageError(`--host must be an IP address or a CIDR range, not "${host}"`);
-  const acls = grantsOf(options).map(
+  return grantsOf(options).map(
     (grant): Acl => ({
       ...grant,
       principal: principalOf(user),
@@ -149,6 +145,34 @@ export async function add(
       permission: deny ? "Deny" : "Allow",
     }),
   );
+}
+
+/** Parses the arguments of `pyralog acl add`, for the `--acl` of a dev or test cluster. */
+export function parseAcls([user = "", ...args]: readonly string[]): Acl[] {
+  const [list, flag] = [{ type: "string", multiple: true }, { type: "boolean" }] as const;
+  const options = {
+    ...{ topic: list, group: list, "transactional-id": list, operation: list },
+    ...{ cluster: flag, producer: flag, consumer: flag, deny: flag },
+    host: { type: "string" },
+  } as const;
+  try {
+    const { values } = parseArgs({ args, options });
+    const transactionalId = values["transactional-id"] ?? [];
+    return aclsOf(user, { topic: [], group: [], operation: [], ...values, transactionalId });
+  } catch (error) {
+    if (!(error instanceof Error)) throw error;
+    const next = 'for example: "alice --consumer --topic orders --group billing"';
+    throw usageError(`--acl "${[user, ...args].join(" ")}": ${error.message}`, next);
+  }
+}
+
+export async function add(
+  target: Target,
+  format: Format,
+  user: string,
+  options: Options,
+): Promise<void> {
+  const acls = aclsOf(user, options);
   await withClient(target, async (client) => {
     await client.admin.acls.create(acls);
     await showAcls(format, acls);

@@ -5,7 +5,7 @@
 import { Client, KafkaError } from "../client/client.ts";
 import { nearest } from "../text/suggestion.ts";
 import type { NodeView } from "../contracts/operations/dev_cluster.ts";
-import { findDevCluster, devDirectory } from "./dev/socket.ts";
+import { findDevCluster, devDirectory, savedLogin } from "./dev/socket.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { WaitNotice } from "./wait_notice.ts";
 import { type Profile, profileNamed, readProfiles } from "./profiles.ts";
@@ -48,8 +48,11 @@ function selectProfile({ bootstrap, profile }: Target): Profile | null {
   return name === null ? null : profileNamed(name, profiles);
 }
 
+/** Set once the command has chosen the dev cluster. */
+let devLogin: CredentialOptions = {};
+
 export function credentialsOf(target: Target): Credentials {
-  return resolveCredentials(target, selectProfile(target) ?? {});
+  return resolveCredentials(target, selectProfile(target) ?? devLogin);
 }
 
 /** Cached, so that the dev cluster is looked up and announced only once. */
@@ -72,7 +75,8 @@ export async function resolveEndpoints(target: Target, announce = true): Promise
   const bootstrap = candidates.map(({ kafka }) => kafka);
   if (isFirst && announce)
     printMessage(`using the cluster in ${devDirectory}: ${bootstrap.join(",")}`);
-  return { bootstrap, ...credentials, http: candidates.map(({ http }) => http) };
+  devLogin = savedLogin(devDirectory);
+  return { bootstrap, ...credentialsOf(target), http: candidates.map(({ http }) => http) };
 }
 
 /**

@@ -31,7 +31,7 @@ import { DataPeers } from "./data_peers.ts";
 import { corruptionFields } from "./host/disk/corruption.ts";
 import { Disk } from "./host/disk/disk.ts";
 import { ExitCode, FatalError } from "./process/exit.ts";
-import { attachSupervisor } from "./process/supervisor.ts";
+import { attachSupervisor } from "./supervised/channel.ts";
 import { startFetchThread } from "./process/accept_gate.ts";
 import { limitWorkers } from "./process/worker_pool.ts";
 import { MemoryWatch } from "./process/memory_watch.ts";
@@ -82,7 +82,7 @@ export async function serve(
 ): Promise<number> {
   const machine = startup.config.machineNodes.length > 1 ? new MachineLink() : null;
   const node = await Node.start(startup, stopSignal, machine);
-  if (machine === null) attachSupervisor(node);
+  if (machine === null) attachSupervisor(node, startup.config);
   machine?.attach({
     reload: () => node.reload(startup.read),
     metricsText: () => node.metricsText(),
@@ -416,6 +416,11 @@ class Node {
           `  ready in ${readyMs.toFixed(0)} ms · press Ctrl-C to stop\n`,
       );
     this.#log.info("ready", { address, ms: Math.round(readyMs) });
+  }
+
+  async internals() {
+    assert(this.#dispatcher !== null, "the node has started");
+    return { host: this.#host, gateway: await this.#loadGateway(this.#dispatcher) };
   }
 
   isolate(nodes: ReadonlySet<NodeId>): void {

@@ -116,6 +116,27 @@ test("[system] cli: a dev node keeps its records across kill, start and pause", 
   expect(existsSync(join(dir, "node-1"))).toBe(false);
 });
 
+test("[system] cli: commands and the console find a secured dev cluster on a fixed port", async () => {
+  const cwd = join(folder, "secured");
+  const listener = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data() {} } });
+  const { port } = listener;
+  const args = ["dev", "--dir", join(cwd, "pyralog-dev"), "--tls", `--port=${port}`];
+  expect((await run(args)).err).toContain(`port ${port}, which --port needs, is in use`);
+  listener.stop(true);
+  const screen = open("secured-screen", [...args, "--user=alice=secret", "--topic=t 2"]);
+  const banner = await screen.waitFor("press Ctrl-C to stop");
+  expect(banner).toMatch(new RegExp(`Kafka +127.0.0.1:${port}.*SASL_SSL`, "s"));
+  expect((await cli(["topic", "list"], { cwd })).out).toMatch(/^t +2 /m);
+  expect((await cli(["cluster"], { cwd })).code).toBe(0);
+  const topics = `${/Console +(\S+)\/console/.exec(banner)?.[1]}/v1/topics`;
+  const headers = { authorization: `Basic ${btoa("alice:secret")}` };
+  expect([(await fetch(topics)).status, (await fetch(topics, { headers })).status]).toEqual([
+    401, 200,
+  ]);
+  screen.key("C-c");
+  await screen.waitFor("ended with 0");
+});
+
 test("cli: dev reports an unusable directory and suggests a fix", async () => {
   const locked = join(folder, "locked");
   mkdirSync(locked, { mode: 0o000 });

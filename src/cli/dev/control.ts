@@ -4,17 +4,14 @@
 import type { ControlResponse, NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { type Client, KafkaError, UnreachableError } from "../../client/client.ts";
 import { withClient } from "../connect.ts";
-import type { DevNodes } from "./nodes.ts";
-import { sendControl, socketPath } from "./socket.ts";
+import { act, type Action, actions, type DevNodes } from "./nodes.ts";
+import { savedLogin, sendControl, socketPath } from "./socket.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { milliseconds } from "../format.ts";
 import { type Format, colorize, show, printMessage } from "../terminal.ts";
 
 const failoverMsMax = 15_000;
 const pollIntervalMs = 20;
-
-export const actions = ["kill", "start", "pause", "resume", "stop"] as const;
-export type Action = (typeof actions)[number];
 
 /** Serves the subcommands. `stop` shuts down the whole cluster. */
 export function serveControl(
@@ -40,17 +37,6 @@ export async function handleControl(nodes: DevNodes, path: string): Promise<Resp
   const action = actions.find((each) => each === name);
   const problem = action && node ? await act(nodes, action, Number(node)) : null;
   return Response.json({ nodes: nodes.view(), problem });
-}
-
-/** Returns an error message, or null on success. */
-export async function act(nodes: DevNodes, action: Action, node: number): Promise<string | null> {
-  const found = nodes.view().find((each) => each.node === node);
-  if (found === undefined) return `node ${node} does not exist`;
-  const { state } = found;
-  const isAlive = state === "running" || state === "paused";
-  if (action === "start" ? isAlive : !isAlive) return `node ${node} is ${state}`;
-  await nodes[action](node);
-  return null;
 }
 
 async function requireControl(directory: string, path: string): Promise<ControlResponse> {
@@ -107,7 +93,8 @@ export async function partition(directory: string, text: string, from?: string):
   const undo = "pyralog dev heal";
   const act = (): Promise<ControlResponse> =>
     requireControl(directory, `partition/${node}/${others.join(",")}`);
-  if (others.length === ids.length - 1) return runAndAwaitFailover(nodes, node, done, undo, act);
+  if (others.length === ids.length - 1)
+    return runAndAwaitFailover(directory, nodes, node, done, undo, act);
   // After a partial partition the node may keep its leaderships, so there is no failover to wait
   // for.
   await act();
@@ -145,11 +132,12 @@ export async function runAction(
   }
   const { nodes } = await requireControl(directory, "status");
   const undo = `pyralog dev ${verb === "pause" ? "resume" : "start"} ${node}`;
-  await runAndAwaitFailover(nodes, node, pastTense[verb], undo, act);
+  await runAndAwaitFailover(directory, nodes, node, pastTense[verb], undo, act);
 }
 
 /** Runs the action, then waits until the node's partitions have new leaders. */
 async function runAndAwaitFailover(
+  directory: string,
   nodes: readonly NodeView[],
   node: number,
   done: string,
@@ -162,7 +150,8 @@ async function runAndAwaitFailover(
     await act();
     return printMessage(`node ${node} is ${done}${next}`);
   }
-  await withClient({ bootstrap: others.map(({ kafka }) => kafka).join(",") }, async (client) => {
+  const bootstrap = others.map(({ kafka }) => kafka).join(",");
+  await withClient({ bootstrap, ...savedLogin(directory) }, async (client) => {
     const led = await countLedPartitions(client, node).catch(nullIfUnreachable);
     await act();
     if (led === null)

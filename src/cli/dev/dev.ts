@@ -1,21 +1,25 @@
 // `pyralog dev`: runs a local development cluster, one process per node, until Ctrl-C. Its nodes
 // can be killed, paused and restarted from another terminal.
 
-import { existsSync, rmSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "../../client/client.ts";
+import {
+  type ClusterFlags,
+  type ClusterOptions,
+  parseClusterFlags,
+  writeCertificates,
+} from "./cluster_options.ts";
 import { serveControl } from "./control.ts";
-import { clean, DevNodes, nodesMax } from "./nodes.ts";
+import { clean, DevNodes } from "./nodes.ts";
 import { serveProxy } from "./proxy.ts";
-import { sendControl, devDirectory, directoryError, socketPath } from "./socket.ts";
+import { sendControl, devDirectory, directoryError, loginPath, socketPath } from "./socket.ts";
 import { followWarnings } from "./warnings.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
+import type { CredentialOptions } from "../credentials.ts";
 import { milliseconds } from "../format.ts";
 import { confirm, colorize, printMessage } from "../terminal.ts";
 
-const readyTimeoutMs = 60_000;
-const pollIntervalMs = 10;
 const logIntervalMs = 500;
 /** How long to wait for a node that does not join, such as one that was removed. */
 const joinTimeoutMs = 10_000;
@@ -24,9 +28,8 @@ const demoNodeCount = 3;
 /** How long the demo's clients get to flush and leave their groups. */
 const demoStopMs = 2000;
 
-export interface DevOptions {
+export interface DevOptions extends ClusterFlags {
   readonly dir: string;
-  readonly nodes?: string;
   readonly fresh?: boolean;
   readonly demo?: boolean;
 }
@@ -35,10 +38,11 @@ export interface DevOptions {
 export async function dev(
   command: readonly string[],
   version: string,
-  { dir, nodes: text, fresh, demo }: DevOptions,
+  { dir, fresh, demo, ...flags }: DevOptions,
 ): Promise<void> {
-  if (text !== undefined && !(Number(text) >= 1 && Number(text) <= nodesMax))
-    throw usageError(`--nodes must be between 1 and ${nodesMax}, got "${text}"`);
+  const options = await parseClusterFlags(flags);
+  if (demo && (options.hasTls || flags.user.length + flags.acl.length > 0))
+    throw usageError("--demo cannot be combined with --tls, --user or --acl");
   if ((await sendControl(dir, "status")) !== null) {
     const next = "inspect it: pyralog dev status · stop it: pyralog dev stop";
     throw new CommandError(CommandExit.failed, `a dev cluster is already running in ${dir}`, next);
@@ -46,8 +50,9 @@ export async function dev(
   const startMs = performance.now();
   const isNew = fresh || !existsSync(join(dir, "dev.json"));
   const defaultCount = demo && isNew ? demoNodeCount : null;
-  const count = text === undefined ? defaultCount : Number(text);
-  const nodes = openNodes(dir, fresh ?? false, command, count);
+  const count = options.count ?? defaultCount;
+  const nodes = openNodes(dir, fresh ?? false, command, { ...options, count });
+  await writeCertificates(dir, options);
   for (const message of nodes.notices) printMessage(`pyralog: ${message}`);
   const { promise: stopped, resolve: stop, reject: fail } = Promise.withResolvers<void>();
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.on(signal, () => stop());
@@ -65,8 +70,10 @@ export async function dev(
   const warningTimer = printWarnings(nodes);
   try {
     for (const { node } of nodes.ports) nodes.start(node);
-    const unreadyNodes = await Promise.race([stopped, awaitNodes(nodes, shutdown.signal)]);
+    const unreadyNodes = await Promise.race([stopped, awaitNodes(nodes)]);
     if (unreadyNodes === undefined) return;
+    await nodes.setUp(options.setup);
+    saveLogin(nodes);
     isReady = true;
     printBanner(nodes, proxy.url.origin, version, performance.now() - startMs);
     for (const node of unreadyNodes)
@@ -103,11 +110,11 @@ function openNodes(
   dir: string,
   fresh: boolean,
   command: readonly string[],
-  count: number | null,
+  options: ClusterOptions,
 ): DevNodes {
   try {
     if (fresh) clean(dir);
-    return new DevNodes(dir, command, count);
+    return new DevNodes(dir, command, options);
   } catch (error) {
     throw directoryError(dir, error);
   }
@@ -132,10 +139,10 @@ export async function wipe(
 /**
  * Waits for the nodes to start. Returns those still not ready `joinTimeoutMs` after the first one.
  */
-async function awaitNodes({ ports }: DevNodes, shutdown: AbortSignal): Promise<readonly number[]> {
-  const unreadyNodes = new Set(ports.map(({ node }) => node));
-  const all = ports.map(({ node, kafka }) =>
-    awaitReady(`127.0.0.1:${kafka}`, shutdown).then(() => unreadyNodes.delete(node)),
+async function awaitNodes(nodes: DevNodes): Promise<readonly number[]> {
+  const unreadyNodes = new Set(nodes.ports.map(({ node }) => node));
+  const all = nodes.ports.map(({ node }) =>
+    nodes.awaitReady(node).then(() => unreadyNodes.delete(node)),
   );
   await Promise.any(all).catch(({ errors }: AggregateError) => {
     throw errors[0];
@@ -144,39 +151,31 @@ async function awaitNodes({ ports }: DevNodes, shutdown: AbortSignal): Promise<r
   return [...unreadyNodes];
 }
 
-/** Waits until the node at the address responds, and its list of brokers passes `isComplete`. */
-export async function awaitReady(
-  address: string,
-  shutdown: AbortSignal,
-  isComplete: (brokers: readonly number[]) => boolean = () => true,
-): Promise<void> {
-  const deadline = performance.now() + readyTimeoutMs;
-  const bootstrap = [address];
-  for (;;) {
-    const client = new Client({ bootstrap, connectTimeoutMs: 1000, retryMs: 0 });
-    try {
-      const { nodes } = await client.admin.cluster([]);
-      if (isComplete(nodes.map(({ id }) => id))) return;
-      throw new Error("it does not list every running node");
-    } catch (error) {
-      if (shutdown.aborted || performance.now() > deadline) throw error;
-      await Bun.sleep(pollIntervalMs);
-    } finally {
-      await client.close();
-    }
-  }
+/** Lets the commands that find this cluster log in as `admin`, or else as the first user. */
+function saveLogin({ directory, logins, mechanism = "", caFile }: DevNodes): void {
+  const login = logins.find(({ name }) => name === "admin") ?? logins[0];
+  const passwordFile = resolve(directory, "dev-password");
+  if (login !== undefined) writeFileSync(passwordFile, login.password, { mode: 0o600 });
+  const saved: CredentialOptions = {
+    ...(caFile !== null && { tlsCa: caFile }),
+    ...(login && { username: login.name, passwordFile, saslMechanism: mechanism }),
+  };
+  if (Object.keys(saved).length === 0) rmSync(loginPath(directory), { force: true });
+  else writeFileSync(loginPath(directory), JSON.stringify(saved));
 }
 
 function printBanner(nodes: DevNodes, proxyUrl: string, version: string, ms: number): void {
   const views = nodes.view();
   const [first] = views;
+  const { security, caFile, forContainers } = nodes;
+  const isOpen = security.protocol === "PLAINTEXT";
   const count = views.length;
   const what = count === 1 ? "1 node" : `${count} nodes`;
   printMessage(
     `  Pyralog ${version} · dev · ${what} · data in ${nodes.directory} (kept; --fresh to clear)\n`,
   );
   if (count === 1) {
-    printMessage(`  Kafka     ${first?.kafka}        any Kafka client, no auth`);
+    printMessage(`  Kafka     ${first?.kafka}        any Kafka client${isOpen ? ", no auth" : ""}`);
     printMessage(`  HTTP      ${first?.http}/v1`);
     printMessage(`  API docs  ${first?.http}/docs`);
   }
@@ -185,6 +184,13 @@ function printBanner(nodes: DevNodes, proxyUrl: string, version: string, ms: num
       `  node ${node}  Kafka ${kafka}  HTTP ${http}  pid ${pid}  ${colorize("green", "●")}`,
     );
   printMessage(`  Console   ${proxyUrl}/console`);
+  if (!isOpen)
+    printMessage(`  Security  ${[security.protocol, ...security.mechanisms].join(", ")}`);
+  if (caFile !== null) printMessage(`  CA        ${caFile}`);
+  if (forContainers !== null)
+    printMessage(
+      `  In containers: Kafka ${forContainers.bootstrap}  registry ${forContainers.registry}`,
+    );
   if (nodes.directory === devDirectory)
     printMessage("\n  commands run in this directory use this cluster; elsewhere, set:");
   else printMessage("\n  to use this cluster in other commands, set:");

@@ -66,10 +66,12 @@ async function forward(
         a.isolatedFrom.length - b.isolatedFrom.length ||
         Number(b.node === upstream.node) - Number(a.node === upstream.node),
     );
+  // The nodes are this process's children on loopback, and a setting may give them any certificate.
+  const tls = { rejectUnauthorized: false };
   for (const { node, http } of candidates) {
     try {
       const options = { method, headers, body, signal, decompress: false, keepalive: false };
-      const response = await fetch(http + path, { ...options, redirect: "manual" });
+      const response = await fetch(http + path, { ...options, tls, redirect: "manual" });
       upstream.node = node;
       return new Response(await response.bytes(), response);
     } catch (error) {

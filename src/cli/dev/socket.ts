@@ -1,10 +1,11 @@
 // The client for the control socket of `pyralog dev`. Other commands also use it to discover a dev
 // cluster when no address is given.
 
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { join, relative, resolve } from "node:path";
 import type { ControlResponse, NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
+import type { CredentialOptions } from "../credentials.ts";
 
 /** The default data directory of `pyralog dev`. */
 export const devDirectory = "./pyralog-dev";
@@ -19,6 +20,16 @@ export function socketPath(directory: string): string {
   const shorter = relativePath.length < path.length ? relativePath : path;
   if (Buffer.byteLength(shorter) <= socketBytesMax) return shorter;
   throw usageError(`the path ${shorter} is too long for a socket`, "use a shorter --dir");
+}
+
+export function loginPath(directory: string): string {
+  return join(directory, "dev-login.json");
+}
+
+/** How commands log in to the dev cluster in the directory. */
+export function savedLogin(directory: string): CredentialOptions {
+  if (!existsSync(loginPath(directory))) return {};
+  return JSON.parse(readFileSync(loginPath(directory), "utf8")) as CredentialOptions; // proof: `pyralog dev` writes it
 }
 
 /** Returns null if no dev cluster is running in the directory. */

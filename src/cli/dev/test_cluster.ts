@@ -9,20 +9,15 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { Client } from "../../client/client.ts";
 import { CommandError, CommandExit } from "../command_error.ts";
-import { act, actions } from "./control.ts";
-import { awaitReady } from "./dev.ts";
-import { DevNodes, isFree, type NodePorts, nodesMax, tryListen } from "./nodes.ts";
+import { type ClusterFlags, parseClusterFlags, writeCertificates } from "./cluster_options.ts";
+import { containerPortOffsets, DevNodes, isFree, type NodePorts, tryListen } from "./nodes.ts";
+import { TestCommands } from "./test_commands.ts";
 
 /** Below the ports that Linux and macOS give to outgoing connections. */
 const firstPort = 12_000;
-const portBlocks = 600;
-const portsPerBlock = 32;
-/** Kafka, HTTP, peer and replication. */
-const portsPerNode = 4;
-const requestTimeoutMs = 60_000;
-const ownedSetting = /^server\.(node_id|data_dir|(bind|advertised|http|peer)_addr)=/;
+const portBlocks = 300;
+const portsPerBlock = 64;
 
 const testSettings = [
   "storage.segment_max_size=33554432",
@@ -35,6 +30,8 @@ const testSettings = [
   "kafka.group_consumer_assignment_interval_ms=0",
   "kafka.group_consumer_min_heartbeat_interval_ms=100",
   "kafka.group_consumer_heartbeat_interval_ms=200",
+  "kafka.group_share_min_heartbeat_interval_ms=100",
+  "kafka.group_share_heartbeat_interval_ms=200",
   "kafka.offsets_topic_num_partitions=3",
   "kafka.transaction_state_log_num_partitions=3",
 ];
@@ -43,18 +40,26 @@ const testSettings = [
  * Takes a block of ports. Listening on its first port keeps other test clusters out of the block,
  * also before the nodes have started and while one is down.
  */
-function reservePorts(count: number): readonly NodePorts[] {
+function reservePorts(count: number, fixedPort: number | null): readonly NodePorts[] {
   const start = Math.floor(Math.random() * portBlocks);
   for (let i = 0; i < portBlocks; i += 1) {
     const base = firstPort + ((start + i) % portBlocks) * portsPerBlock;
+    if (fixedPort !== null && Math.abs(fixedPort - base) < portsPerBlock) continue;
     const reservation = tryListen(base);
     if (reservation === null) continue;
-    const ports = Array.from({ length: count * portsPerNode }, (_, at) => base + 1 + at);
+    const nodes = Array.from({ length: count }, (_, at) => {
+      // The upper half of the block has each node's HTTP, peer and replication port.
+      const http = base + portsPerBlock / 2 + at * 3;
+      return { node: at + 1, kafka: base + 1 + at, http, peer: count === 1 ? 0 : http + 1 };
+    });
+    const ports = nodes.flatMap(({ kafka, http }) => [
+      ...[0, ...Object.values(containerPortOffsets)].map((offset) => kafka + offset),
+      ...[http, http + 1, http + 2],
+    ]);
     if (ports.every(isFree))
-      return Array.from({ length: count }, (_, at) => {
-        const kafka = base + 1 + at * portsPerNode;
-        return { node: at + 1, kafka, http: kafka + 1, peer: count === 1 ? 0 : kafka + 2 };
-      });
+      return nodes.map((each, at) =>
+        fixedPort === null ? each : { ...each, kafka: fixedPort + at },
+      );
     reservation.stop(true);
   }
   const lastPort = firstPort + portBlocks * portsPerBlock;
@@ -62,76 +67,30 @@ function reservePorts(count: number): readonly NodePorts[] {
 }
 
 function respond(...fields: readonly string[]): void {
-  console.log(fields.map((field) => field.replace(/\s+/g, " ")).join("\t"));
+  console.log(fields.map((field) => field.replace(/[\t\r\n]+/g, " ")).join("\t"));
 }
 
 function respondError(error: unknown): void {
-  respond("error", error instanceof Error ? error.message : String(error));
+  const next = error instanceof CommandError && error.next !== null ? `; ${error.next}` : "";
+  respond("error", error instanceof Error ? error.message + next : String(error));
 }
 
-class TestCluster {
-  readonly nodes: DevNodes;
-  /** Rejects when a node next exits by itself. */
-  #exit = Promise.withResolvers<never>();
-
-  constructor(nodes: DevNodes) {
-    this.nodes = nodes;
-    nodes.onUnexpectedExit = (node, message) => {
-      const error = new Error(`node ${node} ${message}`);
-      console.error(`pyralog: ${error.message}`);
-      this.#exit.promise.catch(() => {});
-      this.#exit.reject(error);
-      this.#exit = Promise.withResolvers();
-    };
-  }
-
-  /** Waits until the nodes accept clients, and every running node lists the others. */
-  async awaitNodes(): Promise<void> {
-    const running = this.nodes.view().filter(({ state }) => state === "running");
-    // Without a majority no node becomes ready, until the test starts another one.
-    if (running.length * 2 <= this.nodes.ports.length) return;
-    const ready = running.map(async ({ node, kafka }) => {
-      await awaitReady(kafka, AbortSignal.timeout(requestTimeoutMs), (brokers) =>
-        running.every((each) => brokers.includes(each.node)),
-      ).catch((error: unknown) => {
-        throw new Error(`node ${node} did not become ready: ${String(error)}`);
-      });
-    });
-    await Promise.race([Promise.all(ready), this.#exit.promise]);
-  }
-
-  /** `create-topic NAME PARTITIONS [CONFIG=VALUE]...`, or an action and a node, as in `kill 2`. */
-  async execute(line: string): Promise<void> {
-    const [verb, ...words] = line.split(line.includes("\t") ? "\t" : " ");
-    if (verb === "create-topic") return this.#createTopic(words);
-    const action = actions.find((each) => each === verb);
-    if (action === undefined)
-      throw new Error(`unknown command "${verb}"; use create-topic, ${actions.join(", ")}`);
-    const problem = await act(this.nodes, action, Number(words[0]));
-    if (problem !== null) throw new Error(problem);
-    if (action === "start" || action === "resume") await this.awaitNodes();
-  }
-
-  async #createTopic([name = "", count = "1", ...pairs]: readonly string[]): Promise<void> {
-    if (!/^[1-9]\d{0,5}$/.test(count)) throw new Error(`invalid partition count "${count}"`);
-    const configs = Object.fromEntries(
-      pairs.map((pair) => [pair.replace(/=.*/, ""), pair.replace(/^[^=]*=?/, "")]),
-    );
-    const running = this.nodes.view().filter(({ state }) => state === "running");
-    if (running.length === 0) throw new Error(`no node is running to create topic ${name}`);
-    for (const [i, { kafka }] of running.entries()) {
-      await using client = new Client({ bootstrap: [kafka], retryMs: requestTimeoutMs });
-      if (i > 0) await client.admin.waitForTopic(name);
-      else await client.admin.createTopic({ name, partitions: Number(count), configs });
-    }
-  }
+function respondReady(nodes: DevNodes): void {
+  const { bootstrap, http, directory, caFile, forContainers } = nodes;
+  const registry = nodes.view().map((each) => `${each.http}/registry`);
+  const optional = [caFile, forContainers?.bootstrap, forContainers?.registry];
+  respond(
+    "ok",
+    bootstrap,
+    http,
+    registry.join(","),
+    directory,
+    ...optional.map((each) => each ?? ""),
+  );
 }
 
 /** `command` is the command line that runs this program. */
-export async function testCluster(
-  command: readonly string[],
-  options: { readonly nodes: string; readonly set: readonly string[] },
-): Promise<never> {
+export async function testCluster(command: readonly string[], flags: ClusterFlags): Promise<never> {
   const cleanUps: (() => unknown)[] = [];
   let exiting: Promise<never> | undefined;
   const exit = (code: number): Promise<never> =>
@@ -148,33 +107,27 @@ export async function testCluster(
   // Closing the input also interrupts a startup or a command that is waiting.
   input.on("close", () => void exit(0));
   try {
-    const count = Number(options.nodes);
-    if (!Number.isInteger(count) || count < 1 || count > nodesMax)
-      throw new CommandError(CommandExit.usage, `a test cluster has 1 to ${nodesMax} nodes`);
-    const owned = options.set.find((each) => ownedSetting.test(each));
-    if (owned !== undefined)
-      throw new CommandError(
-        CommandExit.usage,
-        `a test cluster chooses its addresses and directory; remove ${owned}`,
-      );
-    const ports = reservePorts(count);
+    const options = await parseClusterFlags(flags);
+    const ports = reservePorts(options.count ?? 1, options.port);
     const directory = mkdtempSync(join(tmpdir(), "pyralog-test-"));
     cleanUps.push(() => rmSync(directory, { recursive: true, force: true }));
-    const settings = [...testSettings, ...options.set];
+    const settings = [...testSettings, ...options.settings];
     // The variables of a developer's shell may name a real cluster or bucket.
     const env = Object.fromEntries(
       Object.entries(process.env).filter(([name]) => !name.startsWith("PYRALOG_")),
     );
-    const nodes = new DevNodes(directory, command, count, { ports, settings, env });
+    const nodes = new DevNodes(directory, command, { ...options, settings }, { ports, env });
     cleanUps.push(() => Promise.all(ports.map(({ node }) => nodes.kill(node))));
-    const cluster = new TestCluster(nodes);
+    await writeCertificates(directory, options);
     for (const { node } of ports) nodes.start(node);
-    await cluster.awaitNodes();
-    const registry = nodes.view().map(({ http }) => `${http}/registry`);
-    respond("ok", nodes.bootstrap, nodes.http, registry.join(","), directory);
+    await nodes.awaitCluster();
+    await nodes.setUp(options.setup);
+    nodes.onUnexpectedExit = (node, message) => console.error(`pyralog: node ${node} ${message}`);
+    respondReady(nodes);
+    const commands = new TestCommands(nodes);
     for await (const line of lines)
       if (exiting === undefined)
-        await cluster.execute(line).then(() => respond("ok"), respondError);
+        await commands.execute(line).then((fields) => respond("ok", ...fields), respondError);
     return await exit(0);
   } catch (error) {
     if (exiting === undefined) respondError(error);

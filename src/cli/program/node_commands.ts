@@ -29,6 +29,22 @@ export function addServe(program: Command, dependencies: CliDependencies): void 
   examples(command, "pyralog serve --config node.toml --set server.bind_addr=127.0.0.1:9093");
 }
 
+/** The options of `dev` and `test-cluster`, which also give the global --tls their own meaning. */
+function addClusterOptions(command: Command): void {
+  command
+    .option("--port <port>", "Kafka port of node 1; further nodes take the next ports")
+    .option(
+      "--container-host <name>",
+      "also listen on all interfaces, and advertise this host there",
+    )
+    .option("--tls", "serve TLS, with a generated certificate authority")
+    .addOption(repeatable("--user <name=password>", "require logins, and create this user"))
+    .addOption(repeatable("--acl <arguments>", 'enforce ACLs, and add these as "acl add" does'))
+    .addOption(repeatable("--topic <topic>", 'create "NAME [PARTITIONS] [CONFIG=VALUE]..."'))
+    .addOption(repeatable("--group <group>", 'configure "NAME CONFIG=VALUE..."'))
+    .addOption(repeatable("--set <name=value>", "override a setting or Kafka broker config"));
+}
+
 export function addDev(program: Command, dependencies: CliDependencies): void {
   const parent = program
     .command("dev")
@@ -37,6 +53,7 @@ export function addDev(program: Command, dependencies: CliDependencies): void {
     .option("--dir <path>", "data directory", devDirectory)
     .option("--fresh", "delete existing data first")
     .option("--demo", "run sample producers and consumers; a new cluster gets 3 nodes");
+  addClusterOptions(parent);
   examples(
     parent,
     "pyralog dev                 run one node until Ctrl-C",
@@ -44,7 +61,11 @@ export function addDev(program: Command, dependencies: CliDependencies): void {
     "pyralog dev kill 1          from another terminal; then: pyralog dev start 1",
   );
   parent.action(async () =>
-    (await import("../dev/dev.ts")).dev(dependencies.command, dependencies.version, parent.opts()),
+    (await import("../dev/dev.ts")).dev(
+      dependencies.command,
+      dependencies.version,
+      parent.optsWithGlobals(),
+    ),
   );
   const dir = (): string => parent.opts<{ readonly dir: string }>().dir;
   const state = parent.command("status").description("show the state of each node");
@@ -84,10 +105,13 @@ export function addTestCluster(program: Command, dependencies: CliDependencies):
   const command = program
     .command("test-cluster")
     .description("run a temporary cluster for a test, until standard input closes")
-    .option("--nodes <count>", "number of nodes", "1")
-    .addOption(repeatable("--set <section.key=value>", "override a setting of every node"));
+    .option("--nodes <count>", "number of nodes", "1");
+  addClusterOptions(command);
   command.action(async () =>
-    (await import("../dev/test_cluster.ts")).testCluster(dependencies.command, command.opts()),
+    (await import("../dev/test_cluster.ts")).testCluster(
+      dependencies.command,
+      command.optsWithGlobals(),
+    ),
   );
   examples(
     command,

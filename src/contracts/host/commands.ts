@@ -173,6 +173,8 @@ export type PlannedCommand =
       readonly validateOnly: boolean;
     }
   | { readonly kind: "delete-topics"; readonly topics: readonly TopicId[] }
+  /** Only in a test cluster, whose nodes all run one executable, so it needs no feature level. */
+  | { readonly kind: "reset" }
   | { readonly kind: "create-acls"; readonly acls: readonly Acl[] }
   | { readonly kind: "delete-acls"; readonly filters: readonly AclFilter[] }
   | {
@@ -399,6 +401,7 @@ export type Outcome =
   | { readonly kind: "choose-bucket" }
   | { readonly kind: "claim-bucket" }
   | { readonly kind: "commit-upload" }
+  | { readonly kind: "reset" }
   | { readonly kind: "restore" }
   | { readonly kind: "fence" }
   | { readonly kind: "unfence" }

@@ -210,6 +210,7 @@ const commands: ByKind<Command> = {
     ],
   },
   "elect-unclean": { partitions: [partition] },
+  reset: {},
   transfer: {
     partitions: [
       { ...partition, leader: node },
@@ -273,6 +274,7 @@ const outcomes: ByKind<Outcome> = {
   reassign: { partitions: [done] },
   transfer: { partitions: [result] },
   "elect-unclean": { partitions: [result] },
+  reset: {},
   rejected: { result },
 };
 

@@ -384,10 +384,10 @@ test("server: durations and sizes take units", () => {
 test("server: a Kafka config is answered with our setting, or a warning if it is not needed", () => {
   for (const [name, setting] of [
     ["log.dirs", "server.data_dir"],
-    ["num.partitions", "kafka.num_partitions"],
     ["kafka.ssl_keystore_location", "[security.tls]"],
   ])
     expect(problem({ set: [`${name}=1`] }).message).toContain(`did you mean "${setting}"?`);
+  expect(load({ set: ["num.partitions=3"] }).config.kafkaSettings.get("num.partitions")).toBe("3");
   const env = { KAFKA_CFG_NODE_ID: "2", KAFKA_HOME: "/opt/kafka" };
   expect(load({ set: ["kafka.replica_fetch_max_bytes=1"], env }).warnings).toEqual([
     "KAFKA_CFG_NODE_ID is ignored; use PYRALOG_SERVER_NODE_ID",

@@ -111,9 +111,19 @@ export function describeDefault(path: string): string | null {
   return `${key.clusterDefault} in a cluster, ${String(key.default)} on a single node`;
 }
 
+function kafkaPathOf(name: string): string {
+  return `kafka.${name.replaceAll(".", "_")}`;
+}
+
+/** `--set` also takes Kafka's own names, such as num.partitions. */
+function isKafkaName(name: string): boolean {
+  const counterpart = counterpartOf(name);
+  return counterpart === null ? brokerConfigByName.has(name) : counterpart.kind === "unneeded";
+}
+
 /** Path in the file -> Kafka's name. */
 export const kafkaPaths: ReadonlyMap<string, string> = new Map(
-  brokerConfigNames.map((name) => [`kafka.${name.replaceAll(".", "_")}`, name]),
+  brokerConfigNames.map((name) => [kafkaPathOf(name), name]),
 );
 
 function settablePaths(): readonly string[] {
@@ -162,7 +172,8 @@ class ConfigBuilder {
 
   /** `source` is a name such as "node.toml" or "--set". */
   set(rawPath: string, raw: unknown, fromText: boolean, source: string, location: Location): void {
-    const path = aliases.get(rawPath) ?? rawPath;
+    const ownPath = fromText && isKafkaName(rawPath) ? kafkaPathOf(rawPath) : rawPath;
+    const path = aliases.get(ownPath) ?? ownPath;
     const plain = typeof raw === "string" ? withoutUnit(path, raw) : raw;
     const kafkaName = kafkaPaths.get(path);
     if (kafkaName !== undefined) {

@@ -56,6 +56,8 @@ const unneededFamilies: readonly (readonly [names: RegExp, reason: string])[] = 
     /^(offsets|transaction\.state\.log)\.(load|commit|topic|segment)\./,
     "Pyralog manages its internal topics",
   ],
+  [/^transaction\.state\.log\.min\.isr$/, "min.insync.replicas applies to __transaction_state"],
+  [/^transaction\.abort\.timed\.out\./, "a transaction is aborted as soon as it times out"],
   [/^(kafka\.)?metrics\./, "metrics are served to Prometheus"],
 ];
 

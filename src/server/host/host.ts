@@ -38,6 +38,7 @@ import type {
   AuditEvent,
   Caller,
 } from "../../contracts/host/node_contract.ts";
+import type { InjectedFailure } from "../../contracts/operations/supervision.ts";
 import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
@@ -53,7 +54,7 @@ import { stackOf } from "../../text/abbreviate.ts";
 import { exitOnBug } from "../process/exit.ts";
 import { RequestDurations } from "../observability/request_duration.ts";
 import { History } from "../observability/history.ts";
-import { apiOf } from "../../wire/apis.ts";
+import { type AnyApi, apiOf } from "../../wire/apis.ts";
 import type { Log, Fields } from "../observability/log.ts";
 import { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Tracer } from "../observability/tracing/tracer.ts";
@@ -87,6 +88,17 @@ export interface ClientConnection {
   readonly sendBudget?: number;
   /** Whose share of the response memory limits its reads. */
   readonly owner?: string;
+}
+
+/** Where a test cluster injects failures into a Kafka connection. */
+export interface FailureHooks {
+  replace(failures: readonly InjectedFailure[]): void;
+  /** Whether the next request is delayed. The connection is resumed afterward. */
+  mustWait(connection: ClientConnection, frame: Uint8Array): boolean;
+  /** Returns true if it has failed the request, which must then not run. */
+  rejects(connection: ClientConnection, api: AnyApi, call: Omit<Call, "summaries">): boolean;
+  /** Returns true if it has sent another response or closed the connection. */
+  replacesResponse(connection: ClientConnection, call: Call, response: unknown): boolean;
 }
 
 /** Carries commands to the control thread. */
@@ -167,6 +179,8 @@ export class Host implements Effects {
   peers: PeerNetwork | null = null;
   /** Null unless storage.remote.url is set. */
   remote: RemoteWorker | null = null;
+  /** Null outside a test cluster. */
+  failures: FailureHooks | null = null;
   /** Null unless traces are exported. */
   tracer: Tracer | null = null;
   readonly #chunks: Pick<Effects, "runChunkTask">;

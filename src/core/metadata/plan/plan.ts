@@ -35,6 +35,7 @@ import { planQuotas } from "./plan_quotas.ts";
 import { planCancelRebalance, planRebalance } from "./plan_rebalance.ts";
 import { planReplicationFactor } from "./plan_replication_factor.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
+import { planReset } from "./plan_reset.ts";
 import { success, type Plan } from "./plan_result.ts";
 import { planUncleanElections } from "./plan_unclean.ts";
 import { planUsers } from "./plan_users.ts";
@@ -61,6 +62,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return withholdIf(command.validateOnly, planCreateTopics(image, command, random));
     case "delete-topics":
       return planDeleteTopics(image, command);
+    case "reset":
+      return planReset(image);
     case "create-partitions":
       return withholdIf(command.validateOnly, planCreatePartitions(image, command, random));
     case "alter-configs":

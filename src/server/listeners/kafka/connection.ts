@@ -404,6 +404,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       return false;
     }
     if (inFlight >= connectionRequestsMax) return false;
+    if (this.#host.failures?.mustWait(this, bytes.subarray(start, end))) return false;
     if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > connectionBytesInFlightMax)
       return false;
     const pendingBytes = this.#output.pendingBytes + this.#outOfOrderBytes;
@@ -512,6 +513,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     };
     if (sasl !== null && (sasl.isExchanging || api.name === "SaslHandshake"))
       return this.#onSaslRequest(sasl, { ...call, summaries: new Float64Array(0) }, end - start);
+    if (this.#host.failures?.rejects(this, api, call)) return;
     this.#host.request(this.throttle.onRequest(call));
   }
 
@@ -573,7 +575,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   /** Encodes a response. A null response (acks=0) sends nothing but still completes the request. */
   respond(call: Call, response: unknown): void {
-    if (this.#isClosed) return;
+    if (this.#isClosed || this.#host.failures?.replacesResponse(this, call, response)) return;
     const api = apiOf(call.apiKey);
     assert(api !== undefined, "the API has a schema");
     // During a SASL exchange, the client is replacing its login.
