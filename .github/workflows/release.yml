@@ -13,8 +13,40 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yml
 
-  publish:
+  test-packages:
     needs: ci
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, macos-15, macos-15-intel]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v6
+        with:
+          name: release
+          path: dist/release
+      - uses: oven-sh/setup-bun@v2
+        with:
+          bun-version-file: package.json
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 17
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
+      - name: Use GNU tar
+        if: runner.os == 'macOS'
+        run: brew install gnu-tar && echo "$(brew --prefix gnu-tar)/libexec/gnubin" >> "$GITHUB_PATH"
+      - run: bun install --frozen-lockfile && bun test ./test/release/packages.test.ts
+
+  publish:
+    needs: test-packages
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -88,7 +120,6 @@ jobs:
         registry: [npm, pypi, maven]
     permissions:
       contents: read
-      packages: write
       id-token: write
     steps:
       - uses: actions/checkout@v5
@@ -124,9 +155,26 @@ jobs:
           packages-dir: dist/packages/pypi
       - if: matrix.registry == 'maven'
         env:
-          GITHUB_TOKEN: ${{ github.token }}
+          TOKEN: ${{ secrets.MAVEN_CENTRAL_TOKEN }}
+          SIGNING_KEY: ${{ secrets.MAVEN_SIGNING_KEY }}
+        shell: bash
+        working-directory: dist/packages/maven
         run: |
-          for pom in dist/packages/maven/io/pyralog/{pyralog-*,pyralog}/*/*.pom; do
-            mvn --batch-mode deploy:deploy-file -DpomFile="$pom" -Dfile="${pom%.pom}.jar" \
-              -DrepositoryId=github -Durl="https://maven.pkg.github.com/$GITHUB_REPOSITORY"
+          gpg --batch --import <<< "$SIGNING_KEY"
+          for file in io/pyralog/*/*/*.{jar,pom}; do
+            gpg --batch --armor --detach-sign "$file"
+          done
+          zip -q -0 -r bundle.zip io
+          central() {
+            curl --silent --show-error --fail --request POST --header "Authorization: Bearer $TOKEN" \
+              "https://central.sonatype.com/api/v1/publisher/$1" "${@:2}"
+          }
+          id=$(central "upload?publishingType=AUTOMATIC" --form bundle=@bundle.zip)
+          while sleep 15; do
+            status=$(central "status?id=$id")
+            echo "$status"
+            case $(jq -r .deploymentState <<< "$status") in
+              PUBLISHING | PUBLISHED) break ;;
+              FAILED) exit 1 ;;
+            esac
           done

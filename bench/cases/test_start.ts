@@ -1,6 +1,7 @@
 // Measures what a test waits for: the time from `start()` of the npm package until a kafkajs
 // consumer group has the first record of a new topic. Formatting Kafka's data directory is not
-// counted, and its client retries every 10 ms instead of backing off.
+// counted, and its client retries every 10 ms instead of backing off. It then measures `reset()`
+// with that group and ten topics.
 
 import { copyFileSync, existsSync, mkdirSync, symlinkSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -74,7 +75,11 @@ export async function benchTestStart(options: Options): Promise<void> {
     async measure() {
       const startMs = performance.now();
       await using cluster = await pyralog.start({ topics: { [topic]: 1 } });
-      return await consumeFirstRecord(cluster.brokers, startMs);
+      const figures = await consumeFirstRecord(cluster.brokers, startMs);
+      for (let i = 1; i < 10; i += 1) await cluster.createTopic(`${topic}-${i}`, 3);
+      const resetStartMs = performance.now();
+      await cluster.reset();
+      return { ...figures, reset_ms: performance.now() - resetStartMs };
     },
   };
   const sides = [pyralogSide, ...options.systems.map(() => kafkaSide)];

@@ -11,7 +11,7 @@ import { runStep, root } from "../build/progress.ts";
 export type Values = ReadonlyMap<string, string>;
 
 /** The download site for the archives. */
-const site = "https://pyralog.dev";
+export const site = "https://pyralog.dev";
 const defaults: Values = new Map([
   ["version", version],
   ["homepage", site],

@@ -1,5 +1,6 @@
 // A Maven repository: `io.pyralog:pyralog` has the API and the JUnit extension, and a profile in its
-// POM adds the jar with the executable of the current platform.
+// POM adds the jar with the executable of the current platform. Apart from signatures, it has what
+// Maven Central requires: sources, Javadoc, checksums and the POM's metadata.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,10 +8,22 @@ import { Glob } from "bun";
 import { license, version } from "../../package.json" with { type: "json" };
 import { mavenLibs } from "../../test/harness/tools/kafka_jars.ts";
 import { needTool } from "../../test/harness/tools/tools.ts";
+import { site } from "../archive/packaging.ts";
 import { runStep } from "../build/progress.ts";
 import { type Files, type Platform, source, summary, writeZip } from "./platform.ts";
 
 const junit = ["org.junit.jupiter", "junit-jupiter-api", "5.10.5"] as const;
+/** The version in Spring Boot 3.3. Only Spring itself loads the class that needs these. */
+const springVersion = "6.1.14";
+const spring = ["spring-test", "spring-context"].map(
+  (name) => ["org.springframework", name, springVersion] as const,
+);
+const repository = process.env["GITHUB_REPOSITORY"];
+const sourceUrl = repository === undefined ? site : `https://github.com/${repository}`;
+const sourceFolder = join(import.meta.dir, "maven");
+
+/** The contents of an artifact's jars, by the suffix of their names. */
+type Jars = Readonly<Record<"" | "-sources" | "-javadoc", Files>>;
 
 function coordinates(group: string, artifact: string, release: string): string {
   return `<groupId>${group}</groupId><artifactId>${artifact}</artifactId><version>${release}</version>`;
@@ -32,9 +45,13 @@ function profileOf({ name }: Platform): string {
     </profile>`;
 }
 
-async function writeArtifact(output: string, name: string, rest: string, files: Files) {
+async function writeArtifact(output: string, name: string, rest: string, jars: Jars) {
   const base = join(output, "io/pyralog", name, version, `${name}-${version}`);
-  await writeZip(`${base}.jar`, { "META-INF/MANIFEST.MF": "Manifest-Version: 1.0\n", ...files });
+  for (const [suffix, files] of Object.entries(jars))
+    await writeZip(`${base}${suffix}.jar`, {
+      "META-INF/MANIFEST.MF": "Manifest-Version: 1.0\n",
+      ...files,
+    });
   await Bun.write(
     `${base}.pom`,
     `<project xmlns="http://maven.apache.org/POM/4.0.0">
@@ -42,22 +59,32 @@ async function writeArtifact(output: string, name: string, rest: string, files: 
   ${coordinates("io.pyralog", name, version)}
   <name>${name}</name>
   <description>${summary}</description>
+  <url>${site}</url>
+  <scm><url>${sourceUrl}</url><connection>scm:git:${sourceUrl}</connection></scm>
+  <developers><developer><name>The Pyralog authors</name><url>${site}</url></developer></developers>
   <licenses><license><name>${license}</name></license></licenses>${rest}
 </project>
 `,
   );
-  for (const path of [`${base}.jar`, `${base}.pom`])
-    await Bun.write(`${path}.sha1`, Bun.CryptoHasher.hash("sha1", readFileSync(path), "hex"));
+  for (const path of [`${base}.pom`, ...Object.keys(jars).map((suffix) => `${base}${suffix}.jar`)])
+    for (const hash of ["sha1", "md5"] as const)
+      await Bun.write(`${path}.${hash}`, Bun.CryptoHasher.hash(hash, readFileSync(path), "hex"));
 }
 
-async function compile(classes: string): Promise<Files> {
-  const javac = needTool("javac", "openjdk-17-jdk-headless");
-  const libs = mavenLibs(`junit-${junit[2]}`, [junit]);
-  const sources = new Glob("maven/*.java").scanSync({ cwd: import.meta.dir, absolute: true });
-  const options = ["--release", "11", "-cp", `${libs}/*`, "-d", classes];
-  await runStep([javac, ...options, ...sources], "compiling the JUnit extension");
-  const paths = [...new Glob("**/*.class").scanSync(classes)].sort();
-  return Object.fromEntries(paths.map((path) => [path, readFileSync(join(classes, path))]));
+function filesIn(folder: string, prefix = ""): Files {
+  const paths = [...new Glob("**").scanSync(folder)].sort();
+  return Object.fromEntries(paths.map((path) => [prefix + path, readFileSync(join(folder, path))]));
+}
+
+/** Runs javac or javadoc on the sources, and returns what it has written. */
+async function runJdk(tool: string, scratch: string, ...flags: string[]): Promise<Files> {
+  const program = needTool(tool, "openjdk-17-jdk-headless");
+  const libs = mavenLibs(`junit-${junit[2]}-spring-${springVersion}`, [junit, ...spring]);
+  const sources = new Glob("*.java").scanSync({ cwd: sourceFolder, absolute: true });
+  const folder = join(scratch, tool);
+  const options = ["--release", "11", "-cp", `${libs}/*`, "-d", folder, ...flags];
+  await runStep([program, ...options, ...sources], `running ${tool} on the JUnit extension`);
+  return filesIn(folder);
 }
 
 export async function buildMaven(
@@ -65,19 +92,32 @@ export async function buildMaven(
   output: string,
   scratch: string,
 ): Promise<void> {
+  const readme = {
+    README: `This artifact has only an executable. Its source is at ${sourceUrl}\n`,
+  };
   for (const { name, executable, license: text, notice } of platforms)
     await writeArtifact(output, `pyralog-${name}`, "", {
-      "META-INF/LICENSE": text,
-      "META-INF/NOTICE": notice,
-      [`io/pyralog/${name}/pyralog`]: executable,
-      [`io/pyralog/${name}/sha256`]: Bun.CryptoHasher.hash("sha256", executable, "hex"),
+      "-sources": readme,
+      "-javadoc": readme,
+      "": {
+        "META-INF/LICENSE": text,
+        "META-INF/NOTICE": notice,
+        [`io/pyralog/${name}/pyralog`]: executable,
+        [`io/pyralog/${name}/sha256`]: Bun.CryptoHasher.hash("sha256", executable, "hex"),
+      },
     });
   const rest = `
   <dependencies><dependency>${coordinates(...junit)}<scope>provided</scope></dependency></dependencies>
   <profiles>${platforms.map(profileOf).join("")}
   </profiles>`;
   await writeArtifact(output, "pyralog", rest, {
-    "META-INF/LICENSE": source("../../LICENSE"),
-    ...(await compile(join(scratch, "classes"))),
+    "-sources": filesIn(sourceFolder, "io/pyralog/"),
+    "-javadoc": await runJdk("javadoc", scratch, "-notimestamp", "-Xdoclint:none"),
+    "": {
+      "META-INF/spring.factories":
+        "org.springframework.test.context.ContextCustomizerFactory=io.pyralog.SpringCustomizerFactory\n",
+      "META-INF/LICENSE": source("../../LICENSE"),
+      ...(await runJdk("javac", scratch)),
+    },
   });
 }

@@ -2,10 +2,10 @@
 // The `pyralog` command. It runs the executable of this platform.
 
 const { spawn } = require("node:child_process");
-const { executable } = require("./index.js");
+const { environment, executable } = require("./index.js");
 
 const signals = ["SIGINT", "SIGTERM", "SIGHUP"];
-const child = spawn(executable(), process.argv.slice(2), { stdio: "inherit" });
+const child = spawn(executable(), process.argv.slice(2), { stdio: "inherit", env: environment() });
 // A terminal sends Ctrl-C to both processes, and a second SIGINT would skip the graceful shutdown.
 for (const signal of signals)
   process.on(signal, () => (signal === "SIGINT" && process.stdin.isTTY) || child.kill(signal));

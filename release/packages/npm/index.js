@@ -1,6 +1,7 @@
 // Starts `pyralog test-cluster` and speaks its line protocol.
 
 const { spawn } = require("node:child_process");
+const { readFileSync } = require("node:fs");
 const { createInterface } = require("node:readline");
 
 function executable() {
@@ -21,15 +22,77 @@ function executable() {
   );
 }
 
-async function start({ nodes = 1, topics = {}, settings = {}, ...others } = {}) {
-  const [unknown] = Object.keys(others);
+/** The executable contains Bun, which would obey a developer's BUN_OPTIONS. */
+function environment() {
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^BUN_/.test(name)));
+}
+
+function expectType(name, value, type) {
+  const actual = Array.isArray(value) ? "array" : value === null ? "null" : typeof value;
+  if (actual === type) return value;
+  throw new Error(`pyralog: ${name} must be of type ${type}, not ${actual}`);
+}
+
+function rejectUnknown(subject, values, names) {
+  const unknown = Object.keys(values).find((name) => !names.includes(name));
   if (unknown !== undefined)
-    throw new Error(`pyralog: unknown option "${unknown}"; use nodes, topics or settings`);
-  const args = Object.entries(settings).flatMap(([name, value]) => ["--set", `${name}=${value}`]);
+    throw new Error(`pyralog: unknown ${subject} "${unknown}"; use ${names.join(", ")}`);
+}
+
+const entriesOf = (name, values) => Object.entries(expectType(name, values, "object"));
+const pairsOf = (name, values) => entriesOf(name, values).map((each) => each.join("="));
+
+function lineOf(...words) {
+  if (words.some((word) => /[\t\r\n]/.test(word)))
+    throw new Error("pyralog: a name or value contains a tab or a line break");
+  return words.join("\t");
+}
+
+function topicLine([name, topic]) {
+  if (typeof topic !== "object" || topic === null) return lineOf(name, topic);
+  rejectUnknown(`option of topic ${name}`, topic, ["partitions", "configs"]);
+  const { partitions = [], configs = {} } = topic;
+  return lineOf(...[name, partitions, pairsOf("configs", configs)].flat());
+}
+
+const flagsByOption = {
+  nodes: (count) => `--nodes=${count}`,
+  topics: (topics) =>
+    (Array.isArray(topics) ? topics : entriesOf("topics", topics).map(topicLine)).map(
+      (line) => `--topic=${expectType("an element of topics", line, "string")}`,
+    ),
+  groups: (groups) =>
+    entriesOf("groups", groups).map(
+      ([name, configs]) => `--group=${lineOf(name, ...pairsOf(`groups.${name}`, configs))}`,
+    ),
+  settings: (settings) => pairsOf("settings", settings).map((pair) => `--set=${pair}`),
+  users: (users) => pairsOf("users", users).map((pair) => `--user=${pair}`),
+  tls: (tls) => (expectType("tls", tls, "boolean") ? "--tls" : []),
+  acls: (acls) => expectType("acls", acls, "array").map((acl) => `--acl=${acl}`),
+  port: (port) => `--port=${port}`,
+  containerHost: (host) => `--container-host=${expectType("containerHost", host, "string")}`,
+};
+
+function toKafkaJs(properties) {
+  const { "ssl.ca.location": ca, "sasl.username": username, "sasl.password": password } = properties;
+  const mechanism = properties["sasl.mechanism"]?.toLowerCase();
+  return {
+    brokers: properties["bootstrap.servers"].split(","),
+    ssl: ca ? { ca: readFileSync(ca, "utf8") } : properties["security.protocol"].endsWith("SSL"),
+    ...(username && { sasl: { mechanism, username, password } }),
+  };
+}
+
+async function start(options = {}) {
+  rejectUnknown("option", options, Object.keys(flagsByOption));
+  const args = entriesOf("the options", options).flatMap(([name, value]) =>
+    value === undefined ? [] : flagsByOption[name](value),
+  );
   // In its own process group, the cluster outlives a SIGKILL of ours and can clean up.
-  const child = spawn(executable(), ["test-cluster", "--nodes", String(nodes), ...args], {
+  const child = spawn(executable(), ["test-cluster", ...args], {
     stdio: ["pipe", "pipe", "inherit"],
     detached: true,
+    env: environment(),
   });
   const exited = new Promise((resolve) => child.once("close", resolve));
   let failure = "the cluster has stopped";
@@ -55,22 +118,23 @@ async function start({ nodes = 1, topics = {}, settings = {}, ...others } = {}) 
     if (status !== "ok") throw new Error(`pyralog: ${fields.join(" ")}`);
     return fields;
   };
-  const send = async (...words) => {
-    if (words.some((word) => /[\t\r\n]/.test(word)))
-      throw new Error("pyralog: a name or value contains a tab or a line break");
-    child.stdin.write(`${words.join("\t")}\n`);
-    await receive();
+  const query = (...words) => {
+    child.stdin.write(`${lineOf(...words)}\n`);
+    return receive();
   };
+  const send = async (...words) => void (await query(...words));
   const stop = async () => {
     child.stdin.end();
     await wait(exited);
   };
-  const createTopic = (name, partitions = 1, configs = {}) =>
-    send("create-topic", name, partitions, ...Object.entries(configs).map((each) => each.join("=")));
+  const clientProperties = async (user = "") => {
+    const pairs = await query("client-properties", "librdkafka", user);
+    return Object.fromEntries(pairs.map((pair) => pair.split(/=(.*)/, 2)));
+  };
 
   try {
-    const [bootstrapServers, httpUrls, registryUrls, directory] = await receive();
-    for (const [name, partitions] of Object.entries(topics)) await createTopic(name, partitions);
+    const [bootstrapServers, httpUrls, registryUrls, directory, ...optional] = await receive();
+    const [caFile, containerBootstrapServers, containerUrls] = optional.map((each) => each || null);
     return {
       bootstrapServers,
       brokers: bootstrapServers.split(","),
@@ -79,7 +143,22 @@ async function start({ nodes = 1, topics = {}, settings = {}, ...others } = {}) 
       registryUrl: registryUrls.split(",")[0],
       registryUrls: registryUrls.split(","),
       directory,
-      createTopic,
+      caFile,
+      containerBootstrapServers,
+      containerRegistryUrl: containerUrls?.split(",")[0] ?? null,
+      clientProperties,
+      kafkaJsConfig: (user) => clientProperties(user).then(toKafkaJs),
+      createTopic: async (name, partitions = 1, configs = {}) =>
+        send("create-topic", name, partitions, ...pairsOf("configs", configs)),
+      configureGroup: async (name, configs) =>
+        send("configure-group", name, ...pairsOf("configs", configs)),
+      reset: () => send("reset"),
+      setUp: () => send("set-up"),
+      failRequests: (api, error, count = 1) => send("fail-requests", api, error, count),
+      delayRequests: (api, ms, count = 1) => send("delay-requests", api, ms, count),
+      loseResponses: (api, count = 1) => send("lose-responses", api, count),
+      pendingFailures: async () => Number(await query("pending-failures")),
+      clearFailures: () => send("clear-failures"),
       kill: (node) => send("kill", node),
       restart: (node) => send("start", node),
       pause: (node) => send("pause", node),
@@ -93,5 +172,6 @@ async function start({ nodes = 1, topics = {}, settings = {}, ...others } = {}) 
   }
 }
 
+exports.environment = environment;
 exports.executable = executable;
 exports.start = start;

@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 __all__ = ["Cluster", "PyralogError", "executable", "start"]
@@ -21,15 +21,45 @@ def executable() -> str:
     return str(Path(__file__).with_name("pyralog"))
 
 
+def _environment() -> dict[str, str]:
+    # The executable contains Bun, which would obey a developer's BUN_OPTIONS.
+    return {name: value for name, value in os.environ.items() if not name.startswith("BUN_")}
+
+
 def _main() -> None:
-    os.execv(executable(), ["pyralog", *sys.argv[1:]])
+    os.execve(executable(), ["pyralog", *sys.argv[1:]], _environment())
 
 
-def _pairs(values: Mapping[str, object] | None) -> list[str]:
+def _expect(option: str, value, *types: type):
+    if value is None or isinstance(value, types):
+        return value
+    raise TypeError(f"{option} must be a {types[0].__name__}, not {type(value).__name__}")
+
+
+def _items(option: str, values):
+    return (_expect(option, values, dict, Mapping) or {}).items()
+
+
+def _pairs(option: str, values: Mapping[str, object] | None) -> list[str]:
     return [
         f"{name}={str(value).lower() if isinstance(value, bool) else value}"
-        for name, value in (values or {}).items()
+        for name, value in _items(option, values)
     ]
+
+
+def _line(*words: object) -> str:
+    if any(character in str(word) for word in words for character in "\t\r\n"):
+        raise PyralogError("a name or value contains a tab or a line break")
+    return "\t".join(map(str, words))
+
+
+def _topic_line(name: str, topic) -> str:
+    if not isinstance(topic, Mapping):
+        return _line(name, topic)
+    for unknown in topic.keys() - {"partitions", "configs"}:
+        raise TypeError(f'unknown option of topic {name} "{unknown}"; use partitions, configs')
+    partitions = [topic["partitions"]] if "partitions" in topic else []
+    return _line(name, *partitions, *_pairs("configs", topic.get("configs")))
 
 
 class Cluster:
@@ -45,6 +75,11 @@ class Cluster:
     registry_urls: list[str]
     #: Holds the nodes' data and logs until the cluster stops.
     directory: Path
+    #: The certificate authority in PEM format. None without `tls`.
+    ca_file: str | None
+    #: Both are None without `container_host`.
+    container_bootstrap_servers: str | None
+    container_registry_url: str | None
 
     def __init__(self, args: list[str]) -> None:
         self._lock = threading.Lock()
@@ -55,12 +90,13 @@ class Cluster:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             bufsize=0,
+            env=_environment(),
             start_new_session=True,
         )
         # The cluster ends when the pipe closes, so a forked child must not keep it open.
         os.register_at_fork(after_in_child=self._process.stdin.close)
         try:
-            self.bootstrap_servers, http, registry, directory = self._receive()
+            self.bootstrap_servers, http, registry, directory, *optional = self._receive()
         except BaseException:
             self.stop()
             raise
@@ -69,6 +105,9 @@ class Cluster:
         self.registry_urls = registry.split(",")
         self.registry_url = self.registry_urls[0]
         self.directory = Path(directory)
+        self.ca_file = optional[0] or None
+        self.container_bootstrap_servers = optional[1] or None
+        self.container_registry_url = optional[2].split(",")[0] or None
 
     def _receive(self) -> list[str]:
         # A call that was interrupted, as by a test's timeout, has left its response in the pipe.
@@ -80,21 +119,56 @@ class Cluster:
             raise PyralogError(" ".join(fields))
         return fields
 
-    def _send(self, *words: object) -> None:
-        if any(character in str(word) for word in words for character in "\t\r\n"):
-            raise PyralogError("a name or value contains a tab or a line break")
+    def _send(self, *words: object) -> list[str]:
         with self._lock:
             if self._process.stdin.closed or self._process.poll() is not None:
                 raise PyralogError("the cluster has stopped, or belongs to the parent process")
-            self._process.stdin.write(("\t".join(map(str, words)) + "\n").encode())
+            self._process.stdin.write((_line(*words) + "\n").encode())
             self._unread_count += 1
-            self._receive()
+            return self._receive()
+
+    def client_properties(self, user: str = "") -> dict[str, str]:
+        """The addresses, TLS and login in librdkafka's names. `user` defaults to the first one."""
+        pairs = self._send("client-properties", "librdkafka", user)
+        return dict(pair.split("=", 1) for pair in pairs)
 
     def create_topic(
         self, name: str, partitions: int = 1, configs: Mapping[str, object] | None = None
     ) -> None:
         """Creates a topic, and waits until every running node knows it."""
-        self._send("create-topic", name, partitions, *_pairs(configs))
+        self._send("create-topic", name, partitions, *_pairs("configs", configs))
+
+    def configure_group(self, name: str, configs: Mapping[str, object]) -> None:
+        """Sets group configs, such as share.auto.offset.reset."""
+        self._send("configure-group", name, *_pairs("configs", configs))
+
+    def reset(self) -> None:
+        """Deletes all topics, groups, transactions and schemas, and undoes all failures."""
+        self._send("reset")
+
+    def set_up(self) -> None:
+        """Creates the `topics` and `groups` of `start` again, after a reset."""
+        self._send("set-up")
+
+    def fail_requests(self, api: str, error: str | int, count: int = 1) -> None:
+        """Fails the next requests of an API, such as "Produce", with an error's name or code."""
+        self._send("fail-requests", api, error, count)
+
+    def delay_requests(self, api: str, ms: int, count: int = 1) -> None:
+        """Makes the next requests of an API wait before they are executed."""
+        self._send("delay-requests", api, ms, count)
+
+    def lose_responses(self, api: str, count: int = 1) -> None:
+        """Executes the next requests of an API, and closes their connections without a response."""
+        self._send("lose-responses", api, count)
+
+    def pending_failures(self) -> int:
+        """How many requests have yet to fail, be delayed or lose their responses."""
+        return int(self._send("pending-failures")[0])
+
+    def clear_failures(self) -> None:
+        """Cancels the pending failures."""
+        self._send("clear-failures")
 
     def kill(self, node: int) -> None:
         """Crashes a node with SIGKILL."""
@@ -128,19 +202,38 @@ class Cluster:
 
 def start(
     nodes: int = 1,
-    topics: Mapping[str, int] | None = None,
+    topics: Sequence[str] | Mapping[str, int | Mapping[str, object]] | None = None,
     settings: Mapping[str, object] | None = None,
+    *,
+    groups: Mapping[str, Mapping[str, object]] | None = None,
+    users: Mapping[str, str] | None = None,
+    tls: bool = False,
+    acls: Sequence[str] | None = None,
+    port: int | None = None,
+    container_host: str | None = None,
 ) -> Cluster:
-    """Starts 1 to 5 nodes on free ports, and returns when they accept clients.
+    """Starts 1 to 5 nodes, and returns when they accept clients. Raises PyralogError if they cannot.
 
-    `topics` gives the partition count of each topic to create. `settings` are those of node.toml,
-    such as {"kafka.auto_create_topics_enable": False}. Raises PyralogError if a node cannot start.
+    topics: names, or by name a partition count or {"partitions": 3, "configs": {...}}.
+    settings: Kafka broker configs, such as {"num.partitions": 3}, or settings of node.toml.
+    groups: configs by group.
+    users: passwords by name. Requires logins. A user named admin is exempt from ACLs.
+    tls: serves TLS, with a generated certificate authority.
+    acls: enforces ACLs. Each has the arguments of `pyralog acl add`: "alice --producer --topic t".
+    port: the Kafka port of node 1. Further nodes take the next ports.
+    container_host: also listens on all interfaces, for containers that use this host name.
     """
-    cluster = Cluster(["--nodes", str(nodes), *(f"--set={pair}" for pair in _pairs(settings))])
-    try:
-        for name, partitions in (topics or {}).items():
-            cluster.create_topic(name, partitions)
-    except BaseException:
-        cluster.stop()
-        raise
-    return cluster
+    if not isinstance(topics, (list, tuple)):
+        topics = [_topic_line(*each) for each in _items("topics", topics)]
+    flags = {
+        "nodes": [nodes],
+        "topic": topics,
+        "set": _pairs("settings", settings),
+        "group": [_line(name, *_pairs("groups", each)) for name, each in _items("groups", groups)],
+        "user": _pairs("users", users),
+        "acl": _expect("acls", acls, list, tuple) or [],
+        "port": [port],
+        "container-host": [_expect("container_host", container_host, str)],
+    }
+    args = [f"--{flag}={each}" for flag in flags for each in flags[flag] if each is not None]
+    return Cluster([*args, "--tls"] if _expect("tls", tls, bool) else args)

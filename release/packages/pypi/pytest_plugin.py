@@ -6,9 +6,7 @@ import pyralog
 
 
 def pytest_configure(config):
-    config.addinivalue_line(
-        "markers", "pyralog(nodes=1, topics=None, settings=None): configures pyralog_cluster"
-    )
+    config.addinivalue_line("markers", "pyralog(**options): configures pyralog_cluster")
 
 
 @pytest.fixture
