@@ -40,7 +40,7 @@ test {
     _ = @import("store/tests/early_roll_test.zig");
     _ = @import("store/tests/full_disk_test.zig");
     _ = @import("store/tests/read_cost_test.zig");
-    _ = @import("store/tests/retention_test.zig");
+    _ = @import("store/tests/spans_test.zig");
     _ = @import("store/tests/space_test.zig");
     _ = @import("store/tests/state_test.zig");
     _ = @import("store/tests/store_test.zig");

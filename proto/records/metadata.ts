@@ -116,7 +116,10 @@ export const machine = int32.as<NodeId | None>().tag(7).default(-1);
 /** The node stores no replicas. Feature level 3. */
 export const isCoordinatorOnly = bool.tag(10);
 
-/** `SizeRange` in src/contracts/log/epochs.ts documents the fields. */
+/** `FileDefaults` in src/contracts/host/commands.ts. Records have them from feature level 4. */
+export const fileDefaults = array({ name: string, value: string });
+export const registeredDefaults = fileDefaults.nullable().tag(13).default(null);
+
 export const sizeRanges = array({ start: int64, end: int64, bytes: int64 });
 
 /** src/contracts/access/sasl.ts documents the fields. */
@@ -149,6 +152,7 @@ const registration = {
   /** The release of the executable, and the highest feature level that it supports. */
   version: string.tag(0),
   featureLevelMax: int16.tag(1).default(1),
+  fileDefaults: registeredDefaults,
   /** Random per process, so that a retried registration is recognized. */
   bootId: int64,
   /** The number of times that the data directory was opened, including this one. */
@@ -185,6 +189,9 @@ const NodeStateRecord = record("NodeStateRecord", {
   isLimbo: bool,
   ...nodeMarks,
 });
+
+/** For a node that registered below feature level 4. */
+const NodeDefaultsRecord = record("NodeDefaultsRecord", { node, fileDefaults });
 
 const UnregisterRecord = record("UnregisterRecord", { node });
 
@@ -400,7 +407,7 @@ const RemoteLogRecord = record("RemoteLogRecord", {
   change: remoteLogChange,
 });
 
-/** From feature level 3: replaces the counted sizes. In snapshots, it follows the partition states. */
+/** Only version 0.3.0 writes and uses this. */
 const SizesRecord = record("SizesRecord", {
   topicId: uuid,
   partition: partitionIndex,
@@ -511,6 +518,7 @@ export const metadataTables = {
   rebalance: { type: 32, table: RebalanceRecord },
   "unclean-elections": { type: 36, table: UncleanElectionsRecord },
   sizes: { type: 37, table: SizesRecord },
+  "node-defaults": { type: 47, table: NodeDefaultsRecord },
   acls: { type: 60, table: AclsRecord },
   quotas: { type: 61, table: QuotasRecord },
   user: { type: 40, table: UserRecord },

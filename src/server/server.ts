@@ -12,6 +12,7 @@ import { internalCaller } from "../contracts/host/node_contract.ts";
 import { nodeId, type NodeId, none, type Slot, toRegisteredPosition } from "../base/ids.ts";
 import {
   featureLevelMax,
+  fileDefaultsOf,
   metadataWeightMaxOf,
   totalMetadataWeightOf,
 } from "../core/metadata/metadata.ts";
@@ -220,6 +221,7 @@ class Node {
         isReplacement: config.cluster.replace_node,
         version: settings.version,
         featureLevelMax,
+        fileDefaults: fileDefaultsOf({ kafka: config.kafkaSettings }),
         diskId: opened.diskId,
         bootCount: opened.bootCount,
         logPosition: toRegisteredPosition(opened.logTail),

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xbe7c862e;
+export const abiHash = 0xcb7c25e6;
 
 export const Status = {
   ok: 0,
@@ -331,6 +331,12 @@ export const symbols = {
   // pyralog_digest_async(store, request, stream, epoch, offset, limit, level)
   pyralog_digest_async: {
     args: ["u32", "u32", "u32", "u32", "f64", "f64", "u32"],
+    returns: "i32",
+  },
+  // pyralog_spans_async(store, request, stream, offset, limit, stop_timestamp, bytes_max,
+  //   block_shift)
+  pyralog_spans_async: {
+    args: ["u32", "u32", "u32", "f64", "f64", "f64", "u32", "u32"],
     returns: "i32",
   },
   // pyralog_slot_memory(store, out)

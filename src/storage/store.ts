@@ -11,6 +11,7 @@ import { offset, partitionIndex, toLogPosition, topicId } from "../base/ids.ts";
 import type { UnownedRule } from "../contracts/host/node_contract.ts";
 import { JSCallback, type Pointer, toArrayBuffer } from "bun:ffi";
 import { layouts, Status } from "./abi.gen.ts";
+import type { SpanQuery } from "../contracts/log/spans.ts";
 import { type Library, library } from "./library.ts";
 import { bytesOfId, idOfBytes } from "./topic_id_bytes.ts";
 
@@ -18,12 +19,12 @@ export const CompletionKind = {
   read: 1,
   lookup: 2,
   headers: 3,
-  trim_due: 4,
   snapshot: 5,
   corruption: 6,
   producer_snapshot: 7,
   replica_read: 8,
   digest: 9,
+  spans: 10,
 } as const;
 
 /** The `file` of a corruption event in a segment's index rather than in the segment. */
@@ -275,7 +276,7 @@ export class Store {
     return { streams, next: this.#view.getUint32(layouts.StreamPage.next, true) };
   }
 
-  /** Size of the stream's frames. Trimmed bytes are deducted by the next retention scan. */
+  /** Size of the stream's frames. Trimmed bytes are deducted by the next trim scan. */
   streamBytes(stream: number): number {
     const status = this.#library.pyralog_stream_entry(this.handle, u32(stream), this.#out);
     this.#check(status, "failed to describe the stream");
@@ -560,6 +561,20 @@ export class Store {
       safeInteger(from),
       safeInteger(limit),
       written ? 1 : 0,
+    );
+  }
+
+  /** Reads one `SpanPage`. */
+  spansAsync(request: number, stream: number, query: SpanQuery): number {
+    return this.#library.pyralog_spans_async(
+      this.handle,
+      u32(request),
+      u32(stream),
+      safeInteger(query.from),
+      safeInteger(query.limit),
+      safeInteger(query.stopTimestamp),
+      u32(query.bytesMax),
+      u32(query.shift),
     );
   }
 

@@ -38,6 +38,7 @@ const registration = {
   isLimbo: true,
   version: "",
   featureLevelMax: 1,
+  fileDefaults: null,
   isSyncedDataIntact: false,
 };
 const placementList = {
@@ -64,6 +65,12 @@ const samples: readonly MetadataRecord[] = [
   { kind: "cluster", clusterId: "AAAAAAAAAAAAAAAAAAAAAQ" },
   { kind: "feature-level", level: 1 },
   { kind: "register", ...registration },
+  { kind: "register", ...registration, fileDefaults: [] },
+  {
+    kind: "node-defaults",
+    node: nodeId(1),
+    fileDefaults: [{ name: "log.retention.ms", value: "1" }],
+  },
   { kind: "register", ...registration, machine: nodeId(0), isCoordinatorOnly: true },
   { kind: "user", name: "alice", credentials: [] },
   {

@@ -1,7 +1,7 @@
 // What clients see of a compacted topic, and how retention applies to it.
 
 import { describe, expect, test } from "bun:test";
-import { baseOffsets, fetchPartition, listOffset, trimDue } from "./data_requests.ts";
+import { baseOffsets, fetchPartition, listOffset, expire } from "./data_requests.ts";
 import { commit, committedOffset, shardSlot, startCoordinator } from "./group_requests.ts";
 import { slot, fastCleaner, never, largeValue, Table, filesOf } from "./compaction_fixture.ts";
 
@@ -86,17 +86,17 @@ describe("compaction: clients", () => {
 });
 
 describe("compaction: retention", () => {
+  const eager = { kafka: { "log.retention.check.interval.ms": "500" } };
+
   for (const policy of ["compact,delete", "delete"])
     test(`retention.ms deletes old batches of a chunk, but not the gap after them (${policy})`, () => {
-      const table = new Table({ "retention.ms": "5000" });
+      const table = new Table({ "retention.ms": "5000" }, 1, eager);
       table.write("a=1");
       table.wait(6000);
       for (const entries of ["b=1", "b=2"]) table.write(entries);
       table.wait();
       expect(table.read()).toBe("0:a 2:b");
       table.configure("cleanup.policy", policy);
-      // The store's retention scan does not know about the chunks.
-      table.leader.post(trimDue(slot, 3));
       table.wait();
       expect([table.read(), table.logStart]).toEqual(["2:b", 1]);
       table.wait(5000);
@@ -108,10 +108,14 @@ describe("compaction: retention", () => {
     ["compact,delete", "chunk", 2],
     ["delete", "tail", 20],
   ] as const)("the log start offset advances in steps (%s, in the %s)", (policy, place, steps) => {
-    const table = new Table({
-      "cleanup.policy": policy,
-      "segment.ms": place === "chunk" ? "1" : never,
-    });
+    const table = new Table(
+      {
+        "cleanup.policy": policy,
+        "segment.ms": place === "chunk" ? "1" : never,
+      },
+      1,
+      eager,
+    );
     const startedAt = 1000 * Math.ceil(table.cluster.wall / 1000);
     for (let second = 0; second < 100; second += 1)
       table.write(`${second}=1`, startedAt + 1000 * second);
@@ -123,22 +127,9 @@ describe("compaction: retention", () => {
     table.wait(startedAt + 20_500 - table.cluster.wall);
     for (let second = 1; second <= 40; second += 1) {
       table.wait(1000);
-      table.leader.post(trimDue(slot, second + 1, 100, startedAt + 1000 * table.logStart));
-      table.leader.runUntilIdle();
       starts.add(table.logStart);
     }
     expect(starts.size - 1).toBe(steps);
-  });
-
-  test("a step of retention.bytes is a tenth of it", () => {
-    const table = new Table({ "cleanup.policy": "delete", "retention.bytes": "1000" });
-    for (const key of "abc") table.write(`${key}=1`);
-    const starts = [99, 100].map((bytes) => {
-      table.leader.post(trimDue(slot, 1, bytes, table.cluster.wall));
-      table.wait();
-      return table.logStart;
-    });
-    expect(starts).toEqual([0, 1]);
   });
 
   test("retention.bytes deletes whole chunks, and keeps at least that much", () => {
@@ -177,7 +168,7 @@ describe("compaction: retention", () => {
     const table = new Table({ "cleanup.policy": "compact,delete" }, 1, { kafka });
     for (const key of "abccc") table.write(`${key}=${largeValue}`);
     table.wait(1000);
-    table.leader.post(trimDue(slot, 1));
+    expire(table.leader, slot, 1);
     table.wait(2500);
     expect(table.leader.node.broker.partitions.cleaner.stats.failedPasses).toBe(0);
     expect(table.read()).toBe("1:b 4:c");

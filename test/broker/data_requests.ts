@@ -4,7 +4,6 @@ import type { FetchRequest, FetchResponse } from "../../proto/kafka/01_fetch.ts"
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { noTopicId, type Slot, offset as toOffset } from "../../src/base/ids.ts";
-import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { batchBaseOffset, batchBytes } from "../../src/wire/batch.ts";
 import { type BatchOptions, buildBatch, type NewRecord } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
@@ -138,9 +137,12 @@ export function baseOffsets(records: Uint8Array | null | undefined): number[] {
   return found;
 }
 
-/** The store's report that the records below `offset` have expired, by default long ago. */
-export function trimDue(slot: Slot, offset: number, bytes = 100, oldestTimestamp = 0): Input {
-  return { kind: "trim-due", slot, offset: toOffset(offset), expired: { bytes, oldestTimestamp } };
+/** Has the node propose a log start offset, as retention does. */
+export function expire(node: ScriptedNode, slot: Slot, logStart: number): void {
+  const { broker } = node.node;
+  broker.begin(node);
+  broker.partitions.expire(slot, toOffset(logStart), { ms: Number.MAX_SAFE_INTEGER, bytes: -1 });
+  broker.end();
 }
 
 /** ListOffsets of one partition of "t". */

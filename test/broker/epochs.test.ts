@@ -5,11 +5,11 @@ import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.
 import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
 import type { OffsetForLeaderEpochResponse } from "../../proto/kafka/23_offset_for_leader_epoch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { offset as toOffset } from "../../src/base/ids.ts";
+import { noTopicId, offset as toOffset } from "../../src/base/ids.ts";
 import { partitionsPerCommandMax, retryIntervalMs, proposalWaitMs } from "../../src/base/limits.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { roundTrip, versionsOf, create, withTopics, produce } from "./admin_requests.ts";
-import { batchOf, produceRequest, trimDue } from "./data_requests.ts";
+import { batchOf, produceRequest } from "./data_requests.ts";
 
 describe("producer ids, epochs and deleted records", () => {
   function init(
@@ -168,7 +168,9 @@ describe("producer ids, epochs and deleted records", () => {
     node.propose = (request) => void seals.push(request);
     node.tick(1);
     Reflect.deleteProperty(node, "propose");
-    node.node.step(trimDue(slot, 3), node);
+    const topic = node.image.slotTopic(slot)?.id ?? noTopicId;
+    const trim = { topic, partition: node.image.slotPartition(slot), offset: toOffset(3) };
+    node.cluster.commit({ kind: "trim", trims: [{ ...trim, intoBatch: 0, target: 0 }] });
     node.runUntilIdle();
     expect(trims).toEqual([3]);
     const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
@@ -234,6 +236,9 @@ describe("producer ids, epochs and deleted records", () => {
     spyOn(partitions, "whenOpen").mockImplementation((_, done) => done(ErrorCode.NONE));
     spyOn(partitions, "highWatermarkOf").mockReturnValue(toOffset(1));
     const counts: number[] = [];
+    spyOn(partitions, "logStartOf").mockImplementation((slot) =>
+      toOffset(Number(counts.length > 0 && slot < partitionsPerCommandMax)),
+    );
     const result = { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message: null };
     spyOn(clientProposals, "propose").mockImplementation((_, command, done) => {
       if (command.kind === "trim") counts.push(command.trims.length);

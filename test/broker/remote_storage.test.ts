@@ -18,7 +18,7 @@ import {
   listOffset,
   produceBatch,
   produceRequest,
-  trimDue,
+  expire,
 } from "./data_requests.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { heartbeat, memberIds } from "./consumer_group_requests.ts";
@@ -65,7 +65,7 @@ describe("tiered storage: uploads and retention", () => {
   test("during an outage nothing expires, and health shows the backlog", () => {
     const log = new Tiered().create({ "retention.ms": "100" });
     log.cluster.bucket.isDown = true;
-    log.write(3).leader.post(trimDue(slot, 3));
+    expire(log.write(3).leader, slot, 3);
     expect(log.wait().read()).toEqual([0, 1, 2]);
     expect(log.health).toMatchObject({
       error: "the request timed out",

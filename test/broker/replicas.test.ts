@@ -48,6 +48,7 @@ function cluster(): ScriptedNode {
         isCoordinatorOnly: false,
         version: "test",
         featureLevelMax,
+        fileDefaults: null,
         failedBoot: 0,
         lostCache: false,
         isReplacement: false,

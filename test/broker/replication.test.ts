@@ -17,7 +17,6 @@ import {
   listOffset,
   produceBatch,
   produceRequest,
-  trimDue,
 } from "./data_requests.ts";
 
 function leaderOf(cluster: ScriptedCluster, name = "t", index = 0): ScriptedNode {
@@ -494,25 +493,6 @@ describe("replication", () => {
     );
     expect(readAll(cluster).length).toBe(18);
   });
-
-  test.each([...copysetStrategies])(
-    "%s: retention on any replica trims the partition",
-    (strategy) => {
-      const cluster = withTopic(5, strategy);
-      const leader = leaderOf(cluster);
-      for (let i = 0; i < 9; i += 1) produceBatch(leader, batchOf([`a${i}`]));
-      cluster.tick(100);
-      const slot = slotOf(cluster);
-      const { table } = cluster.image.placementOf(slot);
-      const member = cluster.node(
-        table.members.find((node) => node !== leader.settings.nodeId) ?? 0,
-      );
-      member.post(trimDue(slot, 5));
-      cluster.tick(100);
-      expect(fetchPartition(leader, 4)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
-      expect(fetchPartition(leader, 5)).toMatchObject({ errorCode: 0, logStartOffset: 5 });
-    },
-  );
 
   test("a fetch can start in a batch that extends into the next block", () => {
     const cluster = withTopic(7, "per_record_coordinator");

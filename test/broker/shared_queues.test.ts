@@ -29,7 +29,7 @@ import {
   createTopic,
   produceBatch,
   produceRequest,
-  trimDue,
+  expire,
   withTopic,
 } from "./data_requests.ts";
 
@@ -229,25 +229,9 @@ test("proposals: the trims of a retention pass share one command at a time", () 
   for (const index of slots.keys())
     for (const value of "ab") produceBatch(node, batchOf([value]), { index });
   const release = holdProposals(node);
-  for (const offset of [2, 1]) for (const slot of slots) node.step(trimDue(slot, offset));
+  for (const offset of [2, 1]) for (const slot of slots) expire(node, slot, offset);
   expect(release()).toEqual(["trim"]);
   expect<number[]>(slots.map((slot) => image.logStartOf(slot))).toEqual(slots.map(() => 2));
-});
-
-test("proposals: striped partitions wait to save their sizes while the controller is slow", () => {
-  const node = startNode({ "log.retention.check.interval.ms": "1000" });
-  createTopic(node, "t", 200, [
-    { name: "pyralog.copyset.strategy", value: "per_record_hybrid" },
-    { name: "retention.bytes", value: "1000000" },
-  ]);
-  for (let index = 0; index < 200; index += 1) produceBatch(node, batchOf(["a"]), { index });
-  const release = holdProposals(node);
-  for (let i = 0; i < 20; i += 1) node.tick(100);
-  expect(release().filter((kind) => kind === "commit-sizes")).toHaveLength(128);
-  for (let i = 0; i < 5; i += 1) node.tick(100);
-  const { image } = node.node.broker;
-  for (const slot of image.topicByName("t")?.partitionSlots() ?? [])
-    expect(image.sizesOf(slot)).toHaveLength(1);
 });
 
 test.each([

@@ -372,7 +372,7 @@ test("striping: a dedicated coordinator knows the size of its partition", () => 
   expect(new Set(reads.mock.calls.map((call) => call[3] !== undefined))).toEqual(new Set([true]));
   cluster.configure("topic", "retention.bytes", value);
   cluster.tick(2000, 10);
-  const topics = [{ name: "t", partitions: [{ partition: 0, offset: 40 }] }];
+  const topics = [{ name: "t", partitions: [{ partition: 0, offset: 39 }] }];
   expect(begin(cluster.leader(), "DescribeBacklog", 0, { topics })().topics).toMatchObject([
     { partitions: [{ start: 10, end: 40, bytes: 30 * batchBytes }] },
   ]);

@@ -109,9 +109,9 @@ export class Cluster {
       replicationFactor: Math.min(3, bootstrapNodes.length),
       writeQuorum: Math.min(2, bootstrapNodes.length),
       copysetStrategy: "per_partition",
-      kafka: new Map(),
       seed: [random.uint32(), random.uint32(), random.uint32(), random.uint32()],
       ...this.options.settings,
+      kafka: new Map([...(this.options.settings.kafka ?? []), ...this.node(id).file]),
     };
   }
 

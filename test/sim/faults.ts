@@ -162,7 +162,18 @@ export const faults = {
       node.monotonicSkewMs += random.below(5000);
       scenario.monotonicJumpAt = scenario.cluster.clock.now;
     }
+    node.wallSkewMsMax = Math.max(node.wallSkewMsMax, node.wallSkewMs);
     return noRepair;
+  },
+
+  /** The node restarts from a file whose defaults delete at once. Another node keeps the right one. */
+  wrongFile(node, { cluster, random }) {
+    if (!cluster.nodes.some((each) => each !== node && each.isReady && each.file.size === 0))
+      return null;
+    const names = ["log.retention.ms", "log.retention.bytes", "log.cleaner.delete.retention.ms"];
+    node.file.set(random.pick(names), "1");
+    node.crash();
+    return () => node.start();
   },
 
   addNode(_, { cluster, parameters }) {

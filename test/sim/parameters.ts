@@ -184,7 +184,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ["log.cleaner.io.buffer.size", "1000"],
     ["pyralog.auto.rebalance.delay.ms", `${parameters.autoRebalanceDelayMs}`],
     ["log.roll.ms", "700"],
-    ["log.retention.check.interval.ms", parameters.strategy === "per_partition" ? "300000" : "300"],
+    ["log.retention.check.interval.ms", "300"],
     ["pyralog.copyset.nodeset.size", `${parameters.nodesetSize}`],
     ["pyralog.write.quorum.floor", parameters.quorumFloor],
   ]);

@@ -36,6 +36,8 @@ export interface ScriptedOptions {
   readonly ringBytes?: number;
   readonly remote?: RemoteSettings;
   readonly authorization?: NonNullable<Settings["authorization"]>;
+  /** The highest level that the nodes support at first. */
+  readonly featureLevel?: number;
   readonly clusterId?: string;
   readonly createNode?: (...args: ConstructorParameters<typeof ScriptedNode>) => ScriptedNode;
 }
@@ -155,6 +157,14 @@ export class ScriptedNode extends DataThread {
     this.step(this.store.progress);
   }
 
+  /** Without probes, the node learns the other nodes' clocks from its ticks. */
+  override step(input: Input): void {
+    if (input.kind === "tick")
+      for (const { node } of this.image.nodes())
+        this.node.broker.partitions.clock.onReading(node, this.cluster.wall);
+    super.step(input);
+  }
+
   override msSinceTick(): number {
     return this.appearsHung ? 60_000 : 0;
   }
@@ -203,6 +213,7 @@ export class ScriptedCluster {
       coordinators = [],
       ringBytes,
       createNode,
+      featureLevel,
       ...quorum
     } = options;
     this.#cluster = new Cluster(count, new SimRandom(1), {
@@ -223,7 +234,10 @@ export class ScriptedCluster {
         return node;
       },
     });
-    for (const machine of this.#cluster.nodes) machine.start();
+    for (const machine of this.#cluster.nodes) {
+      machine.featureLevelMax = featureLevel ?? machine.featureLevelMax;
+      machine.start();
+    }
     this.#awaitReady();
   }
 

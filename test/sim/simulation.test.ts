@@ -31,6 +31,8 @@ test("[system] cluster: at least 10 seeds pass, and cover every strategy, durabi
       "rebalances",
       "ownershipChanges",
       "compactions",
+      "expiredByTime",
+      "expiredBySize",
       "tableScans",
       "offsetCommits",
       "transactionCommits",

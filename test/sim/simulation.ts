@@ -33,6 +33,7 @@ import { mirror } from "./workloads/mirror.ts";
 import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
 import { checkRebalance, rebalance } from "./workloads/rebalance.ts";
+import { checkRetention, retention } from "./workloads/retention.ts";
 import { share } from "./workloads/share.ts";
 import { createTopic, topicChurn } from "./workloads/topics.ts";
 import { uncleanElections } from "./workloads/unclean_elections.ts";
@@ -62,6 +63,7 @@ const workloads: Readonly<Record<string, Workload>> = {
   transactions,
   mirror,
   share,
+  retention,
 };
 
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [
@@ -72,6 +74,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkStriping,
   checkRebalance,
   checkLogs,
+  checkRetention,
   checkChunks,
   checkRemoteStorage,
   uncleanElections,
@@ -81,7 +84,7 @@ function* startWorkloads(scenario: Scenario): Task {
   yield* createTopic(scenario, scenario.topic);
   producers(scenario);
   if (scenario.parameters.strategy !== "per_partition")
-    scenario.spawn("sized topic", fillDisks(scenario));
+    scenario.spawn("disk space", fillDisks(scenario));
   for (const name of scenario.parameters.workloads) workloads[name]?.(scenario);
 }
 

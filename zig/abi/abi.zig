@@ -484,6 +484,23 @@ fn digest_async(
     return Store.Reader.submit(target, .digest, request, query, .timestamp, level);
 }
 
+fn spans_async(
+    store: u32,
+    request: u32,
+    stream: u32,
+    offset: f64,
+    limit: f64,
+    stop_timestamp: f64,
+    bytes_max: u32,
+    block_shift: u32,
+) callconv(.c) Status {
+    const target = store_of(store) orelse return .stale;
+    var query = read_request_of(stream, offset, limit, bytes_max, 1) orelse return .invalid;
+    query.block_shift = std.math.cast(u6, block_shift) orelse return .invalid;
+    const stop = to_unsigned(stop_timestamp) orelse return .invalid;
+    return Store.Reader.submit(target, .spans, request, query, .timestamp, stop);
+}
+
 /// Returns the memory that holds read results. It is valid while the store is open.
 fn slot_memory(store: u32, out: *SlotMemory) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
@@ -723,6 +740,11 @@ pub const functions = .{
         "digest_async",
         .{ "store", "request", "stream", "epoch", "offset", "limit", "level" },
         &digest_async,
+    },
+    .{
+        "spans_async",
+        .{ "store", "request", "stream", "offset", "limit", "stop_timestamp", "bytes_max", "block_shift" },
+        &spans_async,
     },
     .{ "slot_memory", .{ "store", "out" }, &slot_memory },
     .{ "slot_take", .{ "store", "slot", "destination", "destination_length" }, &slot_take },

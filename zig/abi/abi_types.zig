@@ -130,21 +130,20 @@ pub const CompletionKind = enum(u32) {
     read = 1,
     lookup = 2,
     headers = 3,
-    /// `bytes` have expired, up to 4 GiB, and `position` is the oldest timestamp among them.
-    trim_due = 4,
     snapshot = 5,
     corruption = 6,
     producer_snapshot = 7,
     replica_read = 8,
     digest = 9,
+    spans = 10,
 };
 
 /// Whether a completion is anything other than the result of a read request.
 pub fn is_event(kind: u32) bool {
     const known: CompletionKind = @fromBackingInt(kind);
     return switch (known) {
-        .read, .lookup, .headers, .producer_snapshot, .replica_read, .digest => false,
-        .trim_due, .snapshot, .corruption => true,
+        .read, .lookup, .headers, .producer_snapshot, .replica_read, .digest, .spans => false,
+        .snapshot, .corruption => true,
     };
 }
 

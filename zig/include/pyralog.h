@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xbe7c862eu
+#define PYRALOG_ABI_HASH 0xcb7c25e6u
 
 typedef int32_t pyralog_status;
 
@@ -496,6 +496,15 @@ pyralog_status pyralog_digest_async(
     double offset,
     double limit,
     uint32_t level);
+pyralog_status pyralog_spans_async(
+    uint32_t store,
+    uint32_t request,
+    uint32_t stream,
+    double offset,
+    double limit,
+    double stop_timestamp,
+    uint32_t bytes_max,
+    uint32_t block_shift);
 pyralog_status pyralog_slot_memory(
     uint32_t store,
     struct pyralog_slot_memory *out);

@@ -1,4 +1,4 @@
-//! The wall clock, used for retention. No safety property depends on it.
+//! The wall clock, used for the timing of merges and erasure. No safety property depends on it.
 
 const std = @import("std");
 const assert = std.debug.assert;

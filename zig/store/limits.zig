@@ -57,8 +57,9 @@ pub const request_searches_max: u32 = 1024;
 pub const lookup_step_entries: u32 = 4096;
 /// Unpolled events per store, not counting read completions.
 pub const events_max: u32 = 1024;
-/// Retention queues no event beyond this many, which leaves room for reports of corruption.
-pub const retention_events_max: u32 = 768;
+/// Spans in one page, and the runs after which a page ends: about 6 MB of index files.
+pub const spans_max: u32 = 2048;
+pub const span_runs_max: u32 = 1 << 18;
 /// What stays resident of each buffer that has space for the largest frame.
 pub const buffer_resident_bytes: u32 = 2 << 20;
 /// The result buffer for large batches shrinks to that size after this much time without a read.

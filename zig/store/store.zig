@@ -3,7 +3,7 @@
 //! - write/ stages frames in a ring buffer, then writes and syncs them in commit groups.
 //! - read/ serves reads from the ring or from files, using index/.
 //! - background/ prepares, seals, recycles, merges, erases and scrubs segments, and applies
-//!   retention.
+//!   merges.
 //! - recovery/ restores the state at startup.
 //!
 //! Synchronization:
@@ -115,13 +115,14 @@ pub fn StoreType(comptime IO: type) type {
         pub const Writer = @import("write/writer.zig").WriterType(Store);
         pub const Flusher = @import("write/flusher.zig").FlusherType(Store);
         pub const Reader = @import("read/reader.zig").ReaderType(Store);
+        pub const Spans = @import("read/spans.zig").SpansType(Store);
         pub const Digest = @import("read/digest.zig").DigestType(Store);
         pub const ProducerSnapshot = @import("read/producer_snapshot.zig").ProducerSnapshotType(Store);
         pub const Maintenance = @import("background/maintenance.zig").MaintenanceType(Store);
         pub const Replay = @import("recovery/replay.zig").ReplayType(Store);
         pub const Checkpoint = @import("format/checkpoint.zig").CheckpointType(Store);
         pub const Recycle = @import("background/recycle.zig").RecycleType(Store);
-        pub const Retention = @import("background/retention.zig").RetentionType(Store);
+        pub const TrimScan = @import("background/trim_scan.zig").TrimScanType(Store);
         pub const Merge = @import("background/merge.zig").MergeType(Store);
         pub const Erasure = @import("background/erasure.zig").ErasureType(Store);
         pub const UsageScan = @import("background/usage.zig").UsageScanType(Store);
@@ -176,7 +177,7 @@ pub fn StoreType(comptime IO: type) type {
         maintenance: Maintenance,
         checkpoint: Checkpoint,
         recycle: Recycle,
-        retention: Retention,
+        trim_scan: TrimScan,
         scrub: Scrub,
         merge: Merge,
         usage_scan: UsageScan,
@@ -305,7 +306,7 @@ pub fn StoreType(comptime IO: type) type {
             store.maintenance = .{};
             store.checkpoint = .{};
             store.recycle = .{};
-            store.retention = .{};
+            store.trim_scan = .{};
             store.scrub = .{};
             store.merge = .{};
             store.usage_scan = .{};
@@ -347,8 +348,8 @@ pub fn StoreType(comptime IO: type) type {
             try store.maintenance.init(entries, states, store.reader.scratch_bytes);
             errdefer store.maintenance.deinit();
 
-            try store.retention.init(options.streams_max);
-            errdefer store.retention.deinit();
+            try store.trim_scan.init(options.streams_max);
+            errdefer store.trim_scan.deinit();
 
             try store.erasure.init(options.streams_max);
             errdefer store.erasure.deinit();
@@ -379,7 +380,7 @@ pub fn StoreType(comptime IO: type) type {
             if (store.writer.aligner) |*aligner| aligner.deinit();
             store.prezero.deinit();
             store.erasure.deinit();
-            store.retention.deinit();
+            store.trim_scan.deinit();
             store.maintenance.deinit();
             store.reader.deinit();
             store.active_index.deinit();
@@ -443,7 +444,7 @@ pub fn StoreType(comptime IO: type) type {
             _ = Checkpoint.install(store) catch return;
         }
 
-        /// Unix time in milliseconds, for retention only.
+        /// Unix time in milliseconds, for the timing of merges and erasure.
         pub fn wall_ms(store: *const Store) i64 {
             if (store.options.wall_ms) |clock| return clock.load(.monotonic);
             return @import("../os/wall_clock.zig").now_ms();

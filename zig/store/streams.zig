@@ -17,7 +17,7 @@ pub const Flags = packed struct(u32) {
     corrupt: bool = false,
     /// Batches were appended out of offset order. Used only in checkpoints.
     backfilled: bool = false,
-    /// `bytes` includes trimmed frames until the next retention scan.
+    /// `bytes` includes trimmed frames until the next trim scan.
     bytes_stale: bool = false,
     unused: u27 = 0,
 };
@@ -42,7 +42,7 @@ pub const Stream = extern struct {
     /// From this offset on, log order equals offset order. An out-of-order append raises it to
     /// `end`.
     ordered_from: i64,
-    /// -1: no limit.
+    /// Merges do not copy what is about to expire. The store itself expires nothing. -1: no limit.
     retention_ms: i64,
     retention_bytes: i64,
     /// During recovery, the log position that the fields above reflect. For a deleted stream, the

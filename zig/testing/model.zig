@@ -700,8 +700,6 @@ pub const Model = struct {
                 if (model.merge_bytes_per_s > 0 and model.expected_frame(stream, frame.op.base) != frame) continue;
                 bytes_min += bytes;
             }
-            // Size-based retention keeps too much if this is low, and deletes too much if it is
-            // high.
             try testing.expect(entry.bytes >= @as(f64, @floatFromInt(bytes_min)));
             try testing.expect(entry.bytes <= @as(f64, @floatFromInt(bytes_max)));
             try model.check_from(stream, stream.log_start, std.math.maxInt(usize));

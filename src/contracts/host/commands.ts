@@ -12,7 +12,7 @@ import type {
   PartitionIndex,
   TopicId,
 } from "../../base/ids.ts";
-import type { Gap, SizeRange } from "../log/epochs.ts";
+import type { Gap } from "../log/epochs.ts";
 import type { Prefix } from "../log/prefix.ts";
 import type { QuotaChange } from "../access/quotas.ts";
 import type { NamedAddress } from "../../base/address.ts";
@@ -44,6 +44,27 @@ export interface PartitionName {
   readonly topic: TopicId;
   readonly partition: PartitionIndex;
 }
+
+/** retention.ms and retention.bytes, or their local counterparts. Negative means no limit. */
+export interface RetentionLimits {
+  readonly ms: number;
+  readonly bytes: number;
+}
+
+/** A new log start offset, and what the decision relies on; see plan_trims.ts. */
+export interface Trim extends PartitionName {
+  readonly offset: Offset;
+  /** The number of records that precede `offset` in its batch, which is kept whole. */
+  readonly intoBatch: number;
+  /** The proposer's unsealed epoch, or 0 from version 0.2.0. */
+  readonly target: number;
+  /** The limits under which the records have expired. DeleteRecords has none, which is sent as -1. */
+  readonly retentionMs?: number;
+  readonly retentionBytes?: number;
+}
+
+/** The broker configs in a node's file that give the defaults of retention and compaction. */
+export type FileDefaults = readonly { readonly name: string; readonly value: string }[];
 
 export interface TopicToCreate {
   readonly name: string;
@@ -152,6 +173,8 @@ export type PlannedCommand =
       /** The release of the executable, and the highest feature level that it supports. */
       readonly version: string;
       readonly featureLevelMax: number;
+      /** Null from versions before 0.4.0. */
+      readonly fileDefaults: FileDefaults | null;
       /** The `bootCount` of the last boot in which a write or sync failed, or 0. */
       readonly failedBoot: number;
       /**
@@ -241,16 +264,7 @@ export type PlannedCommand =
       readonly kind: "resigns";
       readonly resigns: readonly (PartitionName & { readonly epoch: LeaderEpoch })[];
     }
-  | {
-      readonly kind: "trim";
-      readonly trims: readonly (PartitionName & {
-        readonly offset: Offset;
-        /** The number of records that precede `offset` in its batch, which is kept whole. */
-        readonly intoBatch: number;
-        /** The proposer's unsealed epoch, or 0. The trim is skipped if that ended below `offset`. */
-        readonly target: number;
-      })[];
-    }
+  | { readonly kind: "trim"; readonly trims: readonly Trim[] }
   /**
    * Replaces a partition's prefix. Skipped unless its version is `parent`, the proposer is still the
    * leader, and enough replicas have acknowledged each new chunk.
@@ -260,6 +274,9 @@ export type PlannedCommand =
       readonly parent: Prefix["version"];
       readonly prefix: Prefix;
       readonly acks: readonly ChunkAck[];
+      /** The configs that a compaction pass relies on, or -1. Skipped if either has grown since. */
+      readonly deleteRetentionMs: number;
+      readonly minCompactionLagMs: number;
     })
   /** Gives up on the records that only offline nodes store (ADR 63). */
   | { readonly kind: "elect-unclean"; readonly partitions: readonly PartitionName[] }
@@ -300,12 +317,19 @@ export type PlannedCommand =
       readonly kind: "resize-blocks";
       readonly partitions: readonly (PartitionName & { readonly shift: number })[];
     }
-  /** Replaces the counted sizes of a striped partition. Skipped unless the leader of `epoch` still leads. */
+  /** Only version 0.3.0 proposes this. It has no effect. */
   | (PartitionName & {
       readonly kind: "commit-sizes";
       readonly epoch: LeaderEpoch;
-      readonly ranges: readonly SizeRange[];
+      readonly ranges: readonly Readonly<Record<"start" | "end" | "bytes", number>>[];
     })
+  /** Skipped if the node has registered again. */
+  | {
+      readonly kind: "report-defaults";
+      readonly node: NodeId;
+      readonly incarnation: number;
+      readonly fileDefaults: FileDefaults;
+    }
   /** With `isMachine`, these two apply to all nodes on the node's machine. */
   | { readonly kind: "drain"; readonly node: NodeId; readonly isMachine: boolean }
   | { readonly kind: "undrain"; readonly node: NodeId; readonly isMachine: boolean }
@@ -416,6 +440,7 @@ export type Outcome =
   | { readonly kind: "mark-fullness" }
   | { readonly kind: "resize-blocks" }
   | { readonly kind: "commit-sizes" }
+  | { readonly kind: "report-defaults" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }
   | { readonly kind: "unregister"; readonly result: CommandResult }

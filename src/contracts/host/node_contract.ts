@@ -9,6 +9,7 @@ import type { BatchRejection } from "../log/batch_summary.ts";
 import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
 import type { Command, Outcome } from "./commands.ts";
 import type { BatchOutcome, ReadPurpose } from "../log/replica_batch.ts";
+import type { SpanPage, SpanQuery } from "../log/spans.ts";
 import type {
   LeaderEpoch,
   MemberId,
@@ -281,14 +282,7 @@ export type PartitionInput =
   | { readonly kind: "deleted-streams"; readonly count: number }
   /** The store has found corruption in the partition. */
   | { readonly kind: "corrupt"; readonly slot: Slot }
-  /** Everything below `offset` has passed its retention limit. */
-  | {
-      readonly kind: "trim-due";
-      readonly slot: Slot;
-      readonly offset: Offset;
-      /** The local batches below `offset`: their size, and their lowest timestamp in Unix ms. */
-      readonly expired: { readonly bytes: number; readonly oldestTimestamp: number };
-    }
+  | { readonly kind: "spans-read"; readonly request: number; readonly page: SpanPage }
   /** A message from another node, in send order. The bytes are valid only during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
   /** The connection from that node has closed, so some of its messages may be lost. */
@@ -333,11 +327,13 @@ export interface DiskEffects {
    * `headers-read`. At most one per partition may be in flight.
    */
   readHeaders(slot: Slot, from: Offset, limit: Offset): void;
+  /** Completed by `spans-read`. */
+  readSpans(request: number, query: SpanQuery): void;
   /** Completed by `looked-up`. */
   lookup(request: number, query: LookupQuery): void;
   /** Deletes everything below `offset`. */
   trim(slot: Slot, offset: Offset): void;
-  /** Sets the partition's retention limits; -1 means unlimited. `erasureMs` is its erasure interval. */
+  /** For the timing of merges: the retention limits, or -1, and the erasure interval. */
   setRetention(slot: Slot, retentionMs: number, retentionBytes: number, erasureMs: number): void;
   /** Lets the store drop these batches at any time, until `ownAll` or the next `open`. */
   disown(slot: Slot, rule: UnownedRule): void;

@@ -56,13 +56,6 @@ export interface PlacementMove {
   readonly to: Placement;
 }
 
-/** The batches with offsets in [start, end) have `bytes` in total. */
-export interface SizeRange {
-  readonly start: number;
-  readonly end: number;
-  readonly bytes: number;
-}
-
 /** Where the reassignment in progress moves an epoch with this placement. Null if it stays. */
 export function reassignedPlacement(
   { reassignment, placement }: PartitionEpochs,

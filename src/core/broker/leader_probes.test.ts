@@ -9,7 +9,7 @@ const slot = 0 as Slot;
 
 class Fixture {
   readonly pings: [NodeId, number][] = [];
-  readonly env = { now: 0, settings: { bootId: 0 } };
+  readonly env = { now: 0, wall: 0, settings: { bootId: 0 } };
   readonly send: PeerChannel["send"] = (to, message) =>
     void this.pings.push([to, "request" in message ? message.request : 0]);
   readonly requests = new PeerRequests(this.env as Environment, this.send);
@@ -23,7 +23,7 @@ class Fixture {
   }
 
   pong(from: NodeId, request: number): void {
-    const message = { kind: "pong", slot, request, deletedStreamCount: 0 } as const;
+    const message = { kind: "pong", slot, request, deletedStreamCount: 0, wall: 0 } as const;
     this.leaders.messages.pong?.(from, message);
     this.requests.receive(from, message);
   }

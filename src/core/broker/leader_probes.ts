@@ -21,11 +21,12 @@ export class LeaderProbes implements PartitionFeature {
   readonly messages: MessageHandlers = {
     ping: (from, ping) => {
       const { deletedStreamCount } = this.#disk;
-      this.#peers.send(from, { ...ping, kind: "pong", deletedStreamCount });
+      const wall = Math.floor(this.#env.wall);
+      this.#peers.send(from, { ...ping, kind: "pong", deletedStreamCount, wall });
     },
     pong: (from) => void this.#unreachable.delete(from),
   };
-  readonly #env: Pick<Environment, "now">;
+  readonly #env: Pick<Environment, "now" | "wall">;
   readonly #peers: Peers;
   readonly #disk: Disk;
   /** One function for each waiting response, which checks its leaders again. */
@@ -35,7 +36,7 @@ export class LeaderProbes implements PartitionFeature {
   readonly #byConnection = new Map<number, Set<() => void>>();
   readonly #unreachable = new Set<NodeId>();
 
-  constructor(env: Pick<Environment, "now">, peers: Peers, disk: Disk) {
+  constructor(env: Pick<Environment, "now" | "wall">, peers: Peers, disk: Disk) {
     this.#env = env;
     this.#peers = peers;
     this.#disk = disk;

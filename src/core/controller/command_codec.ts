@@ -16,6 +16,10 @@ const commands = new UnionCodec<CommandFields>(commandTables);
 const outcomes = new UnionCodec<OutcomeFields>(outcomeTables);
 
 export function encodeCommand(command: Command): Uint8Array {
+  if (command.kind === "trim") {
+    const trims = command.trims.map((each) => ({ retentionMs: -1, retentionBytes: -1, ...each }));
+    return commands.encode({ ...command, trims });
+  }
   if (command.kind !== "transfer") return commands.encode(command);
   const partitions = command.partitions.map((each) => ({ ...each, leader: each.leader ?? none }));
   return commands.encode({ ...command, partitions });

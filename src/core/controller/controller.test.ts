@@ -85,6 +85,7 @@ const register: Extract<Command, { kind: "register" }> = {
   rack: null,
   version: "test",
   featureLevelMax: 1,
+  fileDefaults: null,
   failedBoot: 0,
   lostCache: false,
   isReplacement: false,

@@ -38,6 +38,7 @@ import {
   splitCommandLevel,
   validateUnregister,
   tooLarge,
+  withoutFollowerTrims,
 } from "../metadata/metadata.ts";
 import {
   type Configuration,
@@ -480,6 +481,8 @@ export class ControlNode {
       const resigns = command.resigns.filter((each) => !disks.isWaitingForDisks(this.image, each));
       command = { ...command, resigns };
     }
+    if (command.kind === "trim" && proposal.node !== null)
+      command = withoutFollowerTrims(this.image, command, proposal.node);
     if (command.kind === "describe-quorum") {
       // Partition leaders use this as a read barrier, so a deposed controller must not respond.
       this.#reads.set(++this.#lastRead, proposal);

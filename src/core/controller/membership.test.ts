@@ -36,6 +36,7 @@ test("membership: a returned node regains its leaderships once, after a delay", 
     const lost = {
       version: "test",
       featureLevelMax: 1,
+      fileDefaults: null,
       failedBoot: 0,
       lostCache: false,
       isReplacement: false,

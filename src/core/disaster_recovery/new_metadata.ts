@@ -97,7 +97,6 @@ export function newClusterImage(
       case "restore":
       case "rebalance":
       case "reassignments":
-      case "sizes":
         return null;
       case "producer-ids":
         return { ...record, first: record.first + skippedProducerIds };

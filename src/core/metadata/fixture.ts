@@ -60,6 +60,7 @@ export class MetadataFixture {
       rack: null,
       version: "test",
       featureLevelMax: 1,
+      fileDefaults: null,
       failedBoot: 0,
       lostCache: false,
       isReplacement: false,

@@ -55,8 +55,10 @@ export {
 } from "./placement/balancer.ts";
 export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
+export { withoutFollowerTrims } from "./plan/plan_trims.ts";
+export { fileDefaultsOf } from "./configs/deleting_defaults.ts";
 export { tooLarge } from "./plan/plan_result.ts";
-export { coveredSizesMax, coveredAgesMax, metadataWeightMaxOf } from "./metadata_weights.ts";
+export { coveredAgesMax, metadataWeightMaxOf } from "./metadata_weights.ts";
 export {
   hasTooManyChunks,
   hasTooManyRanges,
@@ -96,6 +98,7 @@ export {
   machineLevel,
   quorumRecoveryLevel,
   resumablePassLevel,
+  retentionLevel,
   sendWindowLevel,
   splitCommandLevel,
   packedShareStateLevel,

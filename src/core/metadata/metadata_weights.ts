@@ -3,7 +3,6 @@
 // docs/operations/memory.md lists them.
 
 import type { Settings } from "../../contracts/host/settings.ts";
-import type { SizeRange } from "../../contracts/log/epochs.ts";
 import type { Prefix } from "../../contracts/log/prefix.ts";
 
 /**
@@ -26,11 +25,10 @@ export const partitionWeight = 10_000;
 /** A chunk of a compacted partition. `partitionWeight` covers the first few, and a folded remote log. */
 const chunkWeight = 500;
 const coveredChunksMax = 4;
-/** A tombstone age takes 84 bytes of heap in each image. A size range takes 62, also on the leader. */
+/** A tombstone age takes 84 bytes of heap in each image. */
 const rangeWeight = 300;
-/** `partitionWeight` covers this many. A partition that is at its `retention.bytes` has 17 ranges. */
+/** `partitionWeight` covers this many. */
 export const coveredAgesMax = 4;
-export const coveredSizesMax = 18;
 /** Assumes both mechanisms and the longest name and salts, so that a password change adds nothing. */
 export const userWeight = 40_000;
 /** An ACL, a quota entity or a resource with configs, apart from its text. */
@@ -51,10 +49,6 @@ export function chunksWeightOf({ chunks }: Prefix): number {
 
 export function agesWeightOf({ tombstones }: Prefix): number {
   return rangeWeight * Math.max(0, tombstones.length - coveredAgesMax);
-}
-
-export function sizesWeightOf(ranges: readonly SizeRange[]): number {
-  return rangeWeight * Math.max(0, ranges.length - coveredSizesMax);
 }
 
 export function configsWeightOf(resourceName: string, values: ReadonlyMap<string, string>): number {

@@ -12,12 +12,7 @@ import { erasureIntervalMs } from "../../base/limits.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
 import type { Budgets } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import {
-  type ClusterImage,
-  isImpaired,
-  quorumRecoveryLevel,
-  type Topic,
-} from "../metadata/metadata.ts";
+import { type ClusterImage, isImpaired, type Topic } from "../metadata/metadata.ts";
 
 export interface Environment {
   readonly settings: Settings;
@@ -68,9 +63,4 @@ export function isOnline({ image }: Environment, node: NodeId): boolean {
 /** Whether a request that needs the node's disk can expect a prompt response. */
 export function isResponsive(env: Environment, node: NodeId): boolean {
   return isOnline(env, node) && !isImpaired(env.image.nodeOf(node));
-}
-
-/** The `target` of a trim that this node proposes now. */
-export function trimTargetOf({ image }: Pick<Environment, "image">, slot: Slot): number {
-  return image.featureLevel >= quorumRecoveryLevel ? image.targetOf(slot) : 0;
 }

@@ -6,7 +6,7 @@
 //   read     local store -> recent batches -> other replicas (reads.ts)
 //   compact  tail -> chunk files -> metadata -> every replica (compaction/cleaner.ts)
 //   tier     tail -> bucket -> metadata (tiered_storage/remote_storage.ts)
-//   trim     retention or DeleteRecords -> metadata -> every replica
+//   trim     retention or DeleteRecords -> metadata -> every replica (retention/retention.ts)
 //
 // Most other parts are a `PartitionFeature`, which registers for events and messages (features.ts).
 // `tick` drives `StreamStates`, `DiskWatch`, `IsrReporter` and `UncleanElections` directly.
@@ -19,13 +19,13 @@
 
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
+import type { RetentionLimits } from "../../contracts/host/commands.ts";
 import { hasMember, isSoleMember } from "../../contracts/log/copyset.ts";
 import { type Gap, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   type LeaderEpoch,
   type NodeId,
-  none,
   type Offset,
   offset,
   type PartitionIndex,
@@ -56,7 +56,6 @@ import { ChunkReplicas } from "./compaction/chunk_replicas.ts";
 import { Cleaner } from "./compaction/cleaner.ts";
 import { PrefixReads } from "./compaction/prefix_reads.ts";
 import { ReadLease } from "./compaction/read_lease.ts";
-import { isSizeStepDue, isTimeStepDue } from "./compaction/retention.ts";
 import { DeposedAppends } from "./deposed_appends.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
@@ -79,11 +78,14 @@ import { StoreBacklog } from "./store_backlog.ts";
 import { StreamStates } from "./stream_states.ts";
 import { BlockSizes } from "./striping/block_sizes.ts";
 import { FullnessReporter } from "./striping/fullness.ts";
-import { isSizeCounted, SizeRetention } from "./striping/size_retention.ts";
 import { UnownedBatches } from "./striping/unowned_batches.ts";
 import { UncleanElections } from "./unclean_elections.ts";
 import { TimeLookups } from "./time_lookups.ts";
-import { TrimProposals } from "./trim_proposals.ts";
+import { ClusterClock } from "./retention/cluster_clock.ts";
+import { DefaultsReporter } from "./retention/defaults_reporter.ts";
+import { Retention } from "./retention/retention.ts";
+import { SpanReads } from "./retention/span_reads.ts";
+import { TrimProposals } from "./retention/trim_proposals.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
 import { RemoteIo } from "./tiered_storage/remote_io.ts";
 import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
@@ -91,7 +93,7 @@ import { Uploader } from "./tiered_storage/uploader.ts";
 
 export { ClientLookups, lookupWeightMax } from "./client_lookups.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
-export { type Environment, isOnline, logPartition, trimTargetOf } from "./environment.ts";
+export { type Environment, isOnline, logPartition } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
 export type { PeerChannel } from "./peer_channel.ts";
 export { hashOwner } from "./peer_messages.ts";
@@ -106,7 +108,6 @@ export {
   SharePartition,
 } from "./share/share_partition.ts";
 export { sampleSize } from "./sample_size.ts";
-export { hasStripes } from "./striping/size_retention.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 
 /** The parts of the broker that every append and commit reaches. */
@@ -144,7 +145,8 @@ export class Partitions {
   readonly remote: RemoteStorage;
   readonly sizes: ReplicaSizes;
   readonly blocks: BlockSizes;
-  readonly sizeRetention: SizeRetention;
+  readonly spans: SpanReads;
+  readonly clock: ClusterClock;
   /** Times that this process has taken over a partition from a previous leader. */
   electionCount = 0;
   /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
@@ -176,6 +178,7 @@ export class Partitions {
   readonly #reconfigured = new Set<Slot>();
   readonly #openWaiters = new Map<Slot, { readonly since: number; readonly waiters: OnReady[] }>();
   readonly #commitWaiters = new CommitWaiters();
+  readonly #retention: Retention;
   readonly #trims: TrimProposals;
 
   constructor(env: Environment, listener: PartitionListener) {
@@ -193,6 +196,7 @@ export class Partitions {
 
     const { features } = this;
     const wake = (slot: Slot): void => listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+    this.clock = features.register(new ClusterClock(env));
     const lease = features.register(new ReadLease(env));
     const bucket = features.register(new RemoteIo(env, lease));
     this.chunks = features.register(new ChunkReplicas(env, peers, lease, this));
@@ -204,6 +208,7 @@ export class Partitions {
     this.reads = features.register(
       new Reads(env, peers, this.timeLookups, prefix, wake, committedTo),
     );
+    this.spans = features.register(new SpanReads(env, peers, this.reads));
     const source = features.register(new ProducerStateSource(env, peers, this, prefix));
     this.#loader = features.register(new ProducerLoader(env, peers, source, prefix));
     this.producers = features.register(new ProducerStates(env, this, this.#loader));
@@ -215,7 +220,8 @@ export class Partitions {
     this.transactions = features.register(new PartitionTransactions(env, peers, this, wake));
     this.#deposed = features.register(new DeposedAppends(env));
     this.blocks = features.register(new BlockSizes(env, this));
-    this.sizeRetention = features.register(new SizeRetention(env, this));
+    this.#retention = features.register(new Retention(env, this));
+    features.register(new DefaultsReporter(env));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
   }
@@ -257,9 +263,14 @@ export class Partitions {
   isQuorumOffline(slot: Slot): boolean {
     return this.#started.isQuorumOffline(slot);
   }
-  /** Whether ticks still have partitions to open or reconfigure, or producer state to replay. */
+  /** Whether ticks still have partitions to open, reconfigure or check, or producer state to replay. */
   get hasBacklog(): boolean {
-    return this.streams.hasBacklog || this.#loader.hasBacklog || this.#reconfigured.size > 0;
+    return (
+      this.streams.hasBacklog ||
+      this.#loader.hasBacklog ||
+      this.#retention.hasBacklog ||
+      this.#reconfigured.size > 0
+    );
   }
   /** The leader epoch of an open partition. */
   epochOf(slot: Slot): LeaderEpoch {
@@ -444,9 +455,9 @@ export class Partitions {
     this.#started.bump(slot, this.#host);
   }
 
-  /** Proposes a new log start offset: a batch boundary, capped at the high watermark. */
-  trim(slot: Slot, logStart: Offset): void {
-    this.#trims.add(slot, offset(Math.min(logStart, this.highWatermarkOf(slot))));
+  /** Proposes a log start offset, a batch boundary, below which everything has expired under `limits`. */
+  expire(slot: Slot, logStart: Offset, limits: RetentionLimits): void {
+    this.#trims.add(slot, offset(Math.min(logStart, this.highWatermarkOf(slot))), limits);
   }
 
   handle(input: PartitionInput): void {
@@ -480,8 +491,6 @@ export class Partitions {
         if (this.isLocal(input.slot)) return;
         this.#replicator?.onCorruption(input.slot);
         return this.isr.report(input.slot, { node: this.#env.settings.nodeId, from: 0, epoch: 0 });
-      case "trim-due":
-        return this.#onTrimDue(input);
       case "peer": {
         const message = this.peers.decode(input.from, input.message);
         if (message === null || this.#backlog.defer(input.from, message, input.message)) return;
@@ -490,27 +499,6 @@ export class Partitions {
       default:
         return this.features.handle(input);
     }
-  }
-
-  /** Whether retention may delete the tail below `to` now. */
-  canExpire(slot: Slot, to: Offset): boolean {
-    const { image } = this.#env;
-    if (image.slotTopic(slot)?.deletes !== true) return false;
-    // Records that wait for their upload do not expire.
-    if (image.isUploading(slot) && to > image.remoteEndOf(slot)) return false;
-    // The store sees only the tail. The cleaner applies retention to the chunks before it.
-    return !this.reads.prefix.overlaps(slot, 0);
-  }
-
-  #onTrimDue({ slot, offset: to, expired }: Extract<PartitionInput, { kind: "trim-due" }>): void {
-    const { image, wall } = this.#env;
-    const topic = image.slotTopic(slot);
-    if (topic === undefined || !this.canExpire(slot, to)) return;
-    const isStep =
-      to >= this.highWatermarkOf(slot) ||
-      isSizeStepDue(topic, expired.bytes) ||
-      isTimeStepDue(topic, wall, expired.oldestTimestamp);
-    if (isStep) this.trim(slot, to);
   }
 
   readonly #receiveDeferred = (from: NodeId, bytes: Uint8Array): void => {
@@ -584,7 +572,7 @@ export class Partitions {
   /** A read that fails locally goes on to the other replicas. */
   #expireDiskReads(): void {
     const timeoutMs = this.diskWatch.readMs >= diskStallMs ? 0 : diskStallMs;
-    for (const { local } of [this.reads, this.timeLookups, this.chunks.io])
+    for (const { local } of [this.reads, this.timeLookups, this.spans, this.chunks.io])
       local.expire(this.#env.now, timeoutMs);
   }
 
@@ -648,7 +636,9 @@ export class Partitions {
 
   /** All I/O whose callbacks may hold a slot. */
   pendingRequests(): readonly PendingRequests[] {
-    const local = [this.reads, this.timeLookups, this.chunks.io].map((each) => each.local);
+    const local = [this.reads, this.timeLookups, this.spans, this.chunks.io].map(
+      (each) => each.local,
+    );
     return [...local, this.remote.io.tasks, this.#env.proposals, this.#started.member];
   }
 
@@ -774,8 +764,6 @@ export class Partitions {
       return this.streams.openEventually(slot);
     }
     if (!this.streams.isAssigned(slot)) return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
-    if ((this.#env.image.slotTopic(slot)?.retentionBytes ?? none) >= 0)
-      this.#configureRetention(slot);
     this.#applyEpochs(slot);
     // Until a local partition's first append in an epoch, its replication state follows from the
     // metadata. Dropping it keeps an idle partition down to a few array elements.
@@ -868,7 +856,7 @@ export class Partitions {
     effects.disk.setRetention(
       slot,
       retentionMs,
-      retentionBytes < 0 || isSizeCounted(this.#env, slot) ? none : retentionBytes,
+      retentionBytes,
       erasureIntervalOf(this.#env, topic),
     );
   }

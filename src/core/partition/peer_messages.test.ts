@@ -84,7 +84,7 @@ const examples: readonly AnyMessage[] = [
   { kind: "lookup-response", slot, request, isConclusive: true, batch: bytes },
   { kind: "lookup-response", slot, request, isConclusive: false, batch: new Uint8Array(0) },
   { kind: "ping", slot, request },
-  { kind: "pong", slot, request, deletedStreamCount: 0 },
+  { kind: "pong", slot, request, deletedStreamCount: 0, wall: 0 },
   ...(
     [
       { kind: "batches", from: base, bytesMax: 37 },
@@ -112,7 +112,18 @@ const examples: readonly AnyMessage[] = [
   { kind: "stored", slot, epoch, base, lastBase: end, incarnation },
   { kind: "window-probe", slot, mark: 59, incarnation },
   { kind: "window-update", slot, mark: 61, incarnation },
-  { kind: "pong", slot, request, deletedStreamCount: 67 },
+  { kind: "pong", slot, request, deletedStreamCount: 67, wall: 71 },
+  {
+    kind: "spans-request",
+    slot,
+    request,
+    from: base,
+    limit: end,
+    stopTimestamp: 73,
+    bytesMax: 79,
+    shift: 5,
+  },
+  { kind: "spans-response", slot, request, next: 83, spans: Float64Array.of(1, 2, 3, 4, -1) },
 ];
 
 test("peer messages: the bytes are those of version 0.2.0", () => {

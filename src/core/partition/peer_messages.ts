@@ -8,6 +8,7 @@ import { f64At, noBytes, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
 import type { ChunkId } from "../../contracts/host/chunk_tasks.ts";
+import { spanStride } from "../../contracts/log/spans.ts";
 import {
   countAt,
   epochAt,
@@ -114,8 +115,8 @@ export const messageTables = {
 
   // broker/leader_probes.ts
   ping: { type: 24, fields: { request } },
-  /** Version 0.2.0 ignores the cell of `deletedStreamCount`, and sends 0. */
-  pong: { type: 25, fields: { request, deletedStreamCount: countAt(48) } },
+  /** `wall` is the sender's clock in Unix ms. Older versions ignore the cells that they lack, and send 0. */
+  pong: { type: 25, fields: { request, deletedStreamCount: countAt(48), wall: numberAt(32) } },
 
   // compaction
   /** `ownerHash` is as in a lookup-request, and 0 unless the query is a client's lookup. */
@@ -150,6 +151,26 @@ export const messageTables = {
 
   /** See proto/records/share_messages.ts. */
   share: { type: 35, fields: { body: payload } },
+
+  // retention/span_reads.ts: a `SpanQuery` and its `SpanPage`. Feature level 4.
+  "spans-request": {
+    type: 40,
+    fields: {
+      request,
+      ...range,
+      stopTimestamp: integer(0),
+      bytesMax: countAt(48),
+      shift: countAt(52),
+    },
+  },
+  "spans-response": {
+    type: 41,
+    fields: {
+      request,
+      next: numberAt(32),
+      spans: numbers(({ length }) => length % spanStride === 0),
+    },
+  },
 };
 
 type Tables = typeof messageTables;
@@ -183,7 +204,12 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
 export function canProveAbsence(message: AnyMessage): boolean {
   const { kind } = message;
   if (kind === "read-response") return message.result.kind !== "present";
-  return kind === "digest-response" || kind === "headers-response" || kind === "lookup-response";
+  return (
+    kind === "digest-response" ||
+    kind === "headers-response" ||
+    kind === "lookup-response" ||
+    kind === "spans-response"
+  );
 }
 
 export function isReplicationMessage(message: AnyMessage): message is PeerMessage {

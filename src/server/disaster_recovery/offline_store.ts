@@ -106,9 +106,7 @@ export class OfflineStore {
   async #complete(submitted: number): Promise<Completion & { readonly data: Uint8Array }> {
     if (submitted !== Status.ok) throw this.#failure(submitted);
     for (;;) {
-      const done = this.#poll().completions.find(
-        ({ kind }) => kind !== CompletionKind.corruption && kind !== CompletionKind.trim_due,
-      );
+      const done = this.#poll().completions.find(({ kind }) => kind !== CompletionKind.corruption);
       if (done !== undefined)
         return {
           ...done,

@@ -1,10 +1,9 @@
-// The placement and retention of striped partitions (ADRs 97, 98 and 103).
+// The placement of striped partitions (ADRs 97 and 103).
 //
 // N1  a nodeset is bounded, and a dedicated coordinator is in no copyset
 // N2  new copysets avoid fenced nodes and impaired disks if the other nodes suffice
 // N3  a reassignment takes batches only from nodes that leave
 // N4  a sealed epoch switches to new copysets only when all their members have its batches
-// N5  retention.bytes retains at least the limit, and in the end little more
 // N6  a node drops no batch that is placed on it, or that it has reported as copied
 // N7  in the end, a node stores no batch of a sealed epoch that is placed elsewhere
 
@@ -23,17 +22,10 @@ import {
 } from "../../../src/contracts/log/epochs.ts";
 import { stripingLevel } from "../../../src/core/metadata/metadata.ts";
 import { copysetsOf } from "../../../src/core/metadata/placement/failure_domains.ts";
-import { isSizeCounted } from "../../../src/core/partition/striping/size_retention.ts";
-import { buildBatch } from "../../../src/wire/records.ts";
-import { Client } from "../client.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";
-
-const sizedTopic = "sized";
-const retentionBytes = 2000;
-const batchBytesMax = 400;
 
 export function checkStriping(scenario: Scenario): Checker {
   const { cluster, parameters } = scenario;
@@ -123,10 +115,6 @@ export function checkStriping(scenario: Scenario): Checker {
           if (after.reassignment?.since !== before?.reassignment?.since) checkMoves(slot, after);
           if (before === undefined || scenario.lossyFaults > 0) continue;
           checkSwitch(slot, before, after);
-          if (topic.name !== sizedTopic || after.logStart === before.logStart) continue;
-          scenario.count("trimsBySize");
-          const bytes = retainedBytes(cluster, slot);
-          if (bytes < retentionBytes) fail(`N5: retention has left only ${bytes} bytes`);
         }
     },
     verify() {
@@ -135,44 +123,19 @@ export function checkStriping(scenario: Scenario): Checker {
         "unowned batches",
         scenario.waitFor(() => findUnowned(cluster)),
       );
-      const slot = image.topicByName(sizedTopic)?.slotOf(0);
-      if (slot === undefined || scenario.mayHaveLostData || !isSizeCounted(cluster, slot)) return;
-      const bytesMax = 1.1 * retentionBytes + batchBytesMax;
-      const excess = (): string | null =>
-        retainedBytes(cluster, slot) > bytesMax ? "N5: the partition exceeds its limit" : null;
-      scenario.spawn("retention", scenario.waitFor(excess));
     },
   };
 }
 
-/** Writes to a topic with a size limit, and has the nodes report more or less free space. */
+/** Has the nodes report more or less free space. */
 export function* fillDisks(scenario: Scenario): Task {
-  const { cluster, random, parameters } = scenario;
-  const client = new Client(scenario);
-  const topic = {
-    name: sizedTopic,
-    numPartitions: 1,
-    replicationFactor: parameters.replicationFactor,
-    configs: [
-      { name: "retention.bytes", value: `${retentionBytes}` },
-      { name: "retention.ms", value: "-1" },
-    ],
-  };
+  const { cluster, random } = scenario;
   while (scenario.isActive && scenario.areOperatorsActive) {
     yield* scenario.think(0.5);
-    const node = client.anyNode();
+    const node = random.pick(cluster.nodes);
     const freeBytes = random.pick([5e10, 15e10, 50e10]);
     if (node.isReady && random.chance(50))
       node.process?.data.post({ kind: "disk-space", totalBytes: 1e12, freeBytes });
-    if (cluster.image.topicByName(sizedTopic) === undefined) {
-      yield* client.request(node, "CreateTopics", 7, { topics: [topic], timeoutMs: 1000 });
-      continue;
-    }
-    const value = new Uint8Array(random.pick([1, 30, batchBytesMax - 100]));
-    const records = buildBatch([{ key: null, value, timestamp: 0, headers: [] }], {});
-    const topics = [{ name: sizedTopic, partitions: [{ index: 0, records }] }];
-    const request = { acks: -1, timeoutMs: 300, topics };
-    yield* client.request(client.guessLeader(sizedTopic, 0), "Produce", 9, request);
   }
 }
 
@@ -203,18 +166,12 @@ function findUnowned(cluster: Cluster): string | null {
 function storedBatches({ image, nodes }: Cluster, slot: Slot) {
   const epochs = image.epochsOf(slot);
   const key = `${image.slotTopic(slot)?.id}/${image.slotPartition(slot)}`;
-  const batches = new Map<number, { readonly size: number; readonly storedOn: NodeId[] }>();
+  const batches = new Map<number, { readonly storedOn: NodeId[] }>();
   for (const { id, drive } of nodes)
-    for (const { base, epoch, bytes } of drive.log.streams.get(key)?.batches ?? []) {
+    for (const { base, epoch } of drive.log.streams.get(key)?.batches ?? []) {
       if (base < epochs.logStart || ownerOf(epochs, base)?.epoch !== epoch) continue;
       const storedOn = [...(batches.get(base)?.storedOn ?? []), id];
-      batches.set(base, { size: bytes.byteLength, storedOn });
+      batches.set(base, { storedOn });
     }
   return batches;
-}
-
-function retainedBytes(cluster: Cluster, slot: Slot): number {
-  return storedBatches(cluster, slot)
-    .values()
-    .reduce((sum, { size }) => sum + size, 0);
 }

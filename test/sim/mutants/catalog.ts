@@ -12,6 +12,7 @@ import { outageBugs } from "./outages.ts";
 import type { PlantedBug } from "./plant.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
+import { retentionBugs } from "./retention.ts";
 import recordedSeeds from "./seeds.json" with { type: "json" };
 import { shareBugs } from "./share.ts";
 import { stripingBugs } from "./striping.ts";
@@ -46,6 +47,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, operationsBugs),
   ...entries("cluster", 1000, outageBugs),
   ...entries("cluster", 1000, stripingBugs),
+  ...entries("cluster", 1000, retentionBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

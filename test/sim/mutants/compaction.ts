@@ -171,7 +171,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
       [
         cleaner,
         "expiredOf(this.agesOf(prefix), retentionMs,",
-        "expiredOf(prefix.tombstones, retentionMs - (wall - prefix.cleanedAt),",
+        "expiredOf(prefix.tombstones, retentionMs - (this.env.wall - prefix.cleanedAt),",
       ],
     ],
     test: ["test/broker/compaction_scheduling.test.ts", "a jump of the wall clock"],

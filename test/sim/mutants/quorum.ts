@@ -238,13 +238,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "deposed-leader-trims",
     description: "a trim beyond the end of an unclean epoch is applied",
-    edits: [
-      [
-        "src/core/metadata/plan/plan_partitions.ts",
-        "command.trims.filter(isCommitted)",
-        "command.trims",
-      ],
-    ],
+    edits: [["src/core/metadata/plan/plan_trims.ts", "return isCommitted &&", "return"]],
     test: [uncleanTests, "cannot trim beyond"],
     violation: /only committed records are trimmed/,
   },

@@ -1,4 +1,4 @@
-// Planted bugs in the placement, reassignment and retention of striped partitions.
+// Planted bugs in the placement and reassignment of striped partitions.
 
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
@@ -77,19 +77,6 @@ export const stripingBugs: readonly PlantedBug[] = [
     ],
     violation: /N4/,
     overrides: drains,
-  },
-  {
-    name: "retention-deletes-a-needed-range",
-    description: "retention.bytes also deletes the range that reaches the limit",
-    edits: [
-      [
-        "src/core/partition/striping/size_retention.ts",
-        "ranges[first]?.start",
-        "ranges[first]?.end",
-      ],
-    ],
-    violation: /N5: retention has left/,
-    overrides: striped,
   },
   {
     name: "drop-during-reassignment",

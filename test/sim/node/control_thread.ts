@@ -4,7 +4,11 @@
 import type { Command, Outcome } from "../../../src/contracts/host/commands.ts";
 import { memberId, type NodeId, type LogPosition } from "../../../src/base/ids.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
-import { machineLevel, stripingLevel } from "../../../src/core/metadata/metadata.ts";
+import {
+  fileDefaultsOf,
+  machineLevel,
+  stripingLevel,
+} from "../../../src/core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -109,6 +113,7 @@ export class ControlThread implements ControlEffects {
       isCoordinatorOnly,
       version: "test",
       featureLevelMax: this.#node.featureLevelMax,
+      fileDefaults: fileDefaultsOf(this.#data.settings),
       failedBoot: 0,
       lostCache: lostPageCache,
       isReplacement: false,

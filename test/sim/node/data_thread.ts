@@ -27,6 +27,7 @@ import {
   type SegmentUsage,
   type UnownedRule,
 } from "../../../src/contracts/host/node_contract.ts";
+import type { SpanQuery } from "../../../src/contracts/log/spans.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
 import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
 import { DataNode } from "../../../src/core/node/node.ts";
@@ -204,7 +205,7 @@ export class DataThread implements Effects {
   }
 
   setRetention(_slot: Slot, _retentionMs: number, _retentionBytes: number): void {
-    // The engine's retention scan is not modeled. Tests supply its `trim-due` input directly.
+    // It affects only the timing of the engine's merges.
   }
 
   disown(slot: Slot, rule: UnownedRule): void {
@@ -263,6 +264,10 @@ export class DataThread implements Effects {
   lookup(request: number, { slot, by, value, from, limit }: LookupQuery): void {
     const find = () => this.store.lookup(slot, by, value, from, limit);
     this.readLater(() => ({ kind: "looked-up", request, outcome: find() }));
+  }
+
+  readSpans(request: number, query: SpanQuery): void {
+    this.readLater(() => ({ kind: "spans-read", request, page: this.store.readSpans(query) }));
   }
 
   readDigest(request: number, ...args: Parameters<LogStore["digest"]>): void {
@@ -364,7 +369,10 @@ export class DataThread implements Effects {
 
   propose(request: number, command: Command): void {
     const { reportDelayMs } = this.machine;
-    if (reportDelayMs > 0 && ["commit-prefix", "commit-upload", "caught-up"].includes(command.kind))
+    if (
+      reportDelayMs > 0 &&
+      ["commit-prefix", "commit-upload", "caught-up", "trim"].includes(command.kind)
+    )
       this.loop.schedule(reportDelayMs, () => this.#propose(request, command));
     else this.#propose(request, command);
   }

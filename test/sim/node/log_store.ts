@@ -20,6 +20,12 @@ import type {
   DigestOutcome,
   UnownedRule,
 } from "../../../src/contracts/host/node_contract.ts";
+import {
+  failedSpanPage,
+  type Span,
+  type SpanPage,
+  type SpanQuery,
+} from "../../../src/contracts/log/spans.ts";
 import type { BatchOutcome } from "../../../src/contracts/log/replica_batch.ts";
 import {
   batchAttributes,
@@ -56,6 +62,7 @@ interface Stream {
 const noBytes = new Uint8Array(0);
 /** Small, so that loading producer state takes several pages. */
 const headersPerPage = 3;
+const spansPerPage = 8;
 const ticksPerMerge = 5;
 
 export class LogStore extends Store {
@@ -343,6 +350,39 @@ export class LogStore extends Store {
       ),
     );
     return { status, headers, nextOffset: offset(page[headersPerPage - 1]?.end ?? limit) };
+  }
+
+  /** Each batch is one index entry, and no segment is ever sealed. */
+  readSpans({ slot, from, limit, stopTimestamp, bytesMax, shift }: SpanQuery): SpanPage {
+    const stream = this.#open.get(slot);
+    if (stream === undefined) return failedSpanPage;
+    const spans: Span[] = [];
+    let next: number = limit;
+    for (const { base, epoch, view, ...batch } of stream.batches) {
+      const [start, end] = [Math.max(base, from), Math.min(batch.end, limit)];
+      if (start >= Math.min(end, next)) continue;
+      const bytes = start === base && end === batch.end ? view.byteLength : 0;
+      const timestamp = Math.max(-1, batchMaxTimestamp(view, 0));
+      const last = spans.at(-1);
+      const canJoin =
+        last?.end === start &&
+        last.epoch === epoch &&
+        last.start > from &&
+        timestamp < stopTimestamp &&
+        last.timestamp < 0 === timestamp < 0 &&
+        last.bytes + bytes <= bytesMax &&
+        Math.floor(last.start / 2 ** shift) === Math.floor(start / 2 ** shift);
+      if (canJoin) {
+        const joined = {
+          end,
+          bytes: last.bytes + bytes,
+          timestamp: Math.max(last.timestamp, timestamp),
+        };
+        Object.assign(last, joined);
+      } else spans.push({ start, end, epoch, bytes, timestamp });
+      if (timestamp >= stopTimestamp || spans.length >= spansPerPage) next = Math.min(next, end);
+    }
+    return { spans: Float64Array.from(spans.flatMap((span) => Object.values(span))), next };
   }
 
   lookup(slot: Slot, by: LookupBy, value: number, from: Offset, limit: Offset): ReadOutcome {

@@ -48,6 +48,10 @@ export class SimNode {
   // Injected faults.
   monotonicSkewMs = 0;
   wallSkewMs = 0;
+  /** The furthest that the wall clock has been ahead. */
+  wallSkewMsMax = 0;
+  /** The broker configs in which the next process differs from the other nodes. */
+  readonly file = new Map<string, string>();
   diskDelayMs = 0;
   reportDelayMs = 0;
   chunkWorkerDelayMs = 0;

@@ -1,5 +1,5 @@
 //! A store's maintenance thread. Each step does one bounded unit of work, in priority order:
-//! metadata snapshots, sealing, preparing the next segment, checkpoints, recycling, retention,
+//! metadata snapshots, sealing, preparing the next segment, checkpoints, recycling, trims,
 //! erasure, merging, prezeroing and scrubbing. An error here is retried later and does not fail the
 //! store. Recycling takes at most half of the steps while later tasks have work.
 
@@ -137,7 +137,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             }
             if (is_out_of_space) store.recycle.yield_count = 0;
             if (try Store.Recycle.step(store)) return true;
-            if (Store.Retention.step(store)) return true;
+            if (Store.TrimScan.step(store)) return true;
             // Report this only now, because the steps above can free space.
             if (is_out_of_space) return if (Store.Merge.step(store)) true else error.NoSpace;
             // A usage pass takes one step for each segment, and the tasks below visit all of them.

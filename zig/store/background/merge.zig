@@ -160,8 +160,8 @@ pub fn MergeType(comptime Store: type) type {
             );
             const maintenance = &store.maintenance;
             try Store.SealedIndex.write(store, output.file_id, &copy.index, maintenance.order, maintenance.buffer);
-            // A retention scan in progress would count the moved bytes twice.
-            std.debug.assert(store.retention.generation == 0);
+            // A trim scan in progress would count the moved bytes twice.
+            std.debug.assert(store.trim_scan.generation == 0);
             if (!replace_inputs(store, copy, output)) {
                 for (copy.inputs()) |input| Store.UsageScan.update(store, input);
                 return Store.Recycle.request_pass(store);

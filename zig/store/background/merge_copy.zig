@@ -154,7 +154,7 @@ pub fn CopyType(comptime Store: type) type {
             const sealed_ms = store.io.modified_ms(file.file.?) catch std.math.maxInt(i64);
             while (try headers.next()) |header| {
                 const stream = store.copy_stream(header.stream) orelse continue;
-                if (header.end <= store.retention.accounts[header.stream].deducted_to) continue;
+                if (header.end <= store.trim_scan.accounts[header.stream].deducted_to) continue;
                 for (0..header.entry_count) |nth| {
                     const entry = try entries.entry(&header, @intCast(nth));
                     const base = header.first + entry.base_delta;
@@ -345,7 +345,7 @@ pub fn CopyType(comptime Store: type) type {
             var new = copy.index.runs[0..copy.index.count];
             while (old.len > 0) {
                 const id = old[0].stream;
-                const deducted_to = store.retention.accounts[id].deducted_to;
+                const deducted_to = store.trim_scan.accounts[id].deducted_to;
                 var removed: u64 = 0;
                 var added: u64 = 0;
                 while (old.len > 0 and old[0].stream == id) : (old = old[1..]) {

@@ -5,7 +5,7 @@
 //! Recycling takes these steps:
 //! 1. Deduct the segment's bytes from its streams.
 //! 2. Wait for a checkpoint. It replaces the segment's state frames and persists the deduction,
-//!    without which retention would delete live batches after a restart. It also makes the trims
+//!    without which the sizes would be too high after a restart. It also makes the trims
 //!    and deletions durable, so step 1 does not wait for the log, where some may always be unsynced.
 //! 3. Once no reader has the segment pinned, mark its header free and sync it.
 //! 4. Delete the index file. The segment file can now be reused.
@@ -37,8 +37,8 @@ pub fn RecycleType(comptime Store: type) type {
         /// Examines or recycles one segment. Returns false if there is nothing to do.
         pub fn step(store: *Store) io_layer.Error!bool {
             const recycle = &store.recycle;
-            // A retention scan in progress is counting the trimmed bytes in these segments.
-            if (store.retention.generation != 0) return false;
+            // A trim scan in progress is counting the trimmed bytes in these segments.
+            if (store.trim_scan.generation != 0) return false;
             if (!recycle.is_scanning) {
                 if (recycle.yield_count > 0) {
                     recycle.yield_count -= 1;
@@ -84,7 +84,7 @@ pub fn RecycleType(comptime Store: type) type {
             store.recycle.changes_seen = std.math.maxInt(u64);
         }
 
-        /// Deducts the segment's bytes from its streams, except those that retention already
+        /// Deducts the segment's bytes from its streams, except those that the trim scan already
         /// deducted.
         fn deduct_bytes(store: *Store, file_id: u32) Store.SealedIndex.Reader.Error!void {
             const generation = store.segments.segments[file_id].generation;
@@ -94,7 +94,7 @@ pub fn RecycleType(comptime Store: type) type {
             var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
             var entries = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
             while (try iterator.next()) |header| {
-                const deducted_to = store.retention.accounts[header.stream].deducted_to;
+                const deducted_to = store.trim_scan.accounts[header.stream].deducted_to;
                 if (header.end <= deducted_to) continue;
                 var bytes: u64 = 0;
                 for (0..header.entry_count) |nth| {

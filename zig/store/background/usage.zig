@@ -126,7 +126,7 @@ pub fn UsageScanType(comptime Store: type) type {
             if (is_truncated) usage.has_obsolete = true;
             const is_trimmed = header.first < stream.log_start;
             if (is_trimmed or is_truncated) add_dead(store, header.stream, usage);
-            if (header.end > store.retention.accounts[header.stream].deducted_to) usage.listed_runs += header.entry_count;
+            if (header.end > store.trim_scan.accounts[header.stream].deducted_to) usage.listed_runs += header.entry_count;
             if (header.end <= stream.log_start) return;
 
             var live = header.bytes;

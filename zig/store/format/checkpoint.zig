@@ -263,7 +263,7 @@ pub fn CheckpointType(comptime Store: type) type {
                     stream.log_position
                 else
                     store.staged.load(.acquire),
-                .deducted_to = store.retention.accounts[id].deducted_to,
+                .deducted_to = store.trim_scan.accounts[id].deducted_to,
                 .producer_snapshot = if (Store.ProducerSnapshot.newest(store, stream)) |newest| newest.position else 0,
             };
         }
@@ -451,7 +451,7 @@ pub fn CheckpointType(comptime Store: type) type {
             stream.retention_bytes = record.retention_bytes;
             stream.log_position = record.log_position;
             stream.producer_snapshot = record.producer_snapshot;
-            store.retention.accounts[record.id].deducted_to = record.deducted_to;
+            store.trim_scan.accounts[record.id].deducted_to = record.deducted_to;
             return true;
         }
 

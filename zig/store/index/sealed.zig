@@ -362,7 +362,7 @@ pub fn SealedIndexType(comptime Store: type) type {
             defer Store.FdCache.release(store, cached);
 
             var iterator = try HeaderIterator.init(store, chunk.file_id, chunk.generation, cached.file.?);
-            iterator.nth = try first_header(&iterator.reader, &iterator.file, stream);
+            try iterator.seek(stream);
             const header = while (try iterator.next()) |header| {
                 if (header.stream != stream) return;
                 if (header.epoch == chunk.epoch and header.end > chunk.end) break header;
@@ -508,6 +508,11 @@ pub fn SealedIndexType(comptime Store: type) type {
                 var reader = reader_of(store, handle, generation);
                 const file = try file_header(&reader, store, file_id);
                 return .{ .reader = reader, .file = file };
+            }
+
+            /// Continues at the first header whose stream id is at least `stream`.
+            pub fn seek(iterator: *HeaderIterator, stream: u32) Reader.Error!void {
+                iterator.nth = try first_header(&iterator.reader, &iterator.file, stream);
             }
 
             pub fn next(iterator: *HeaderIterator) Reader.Error!?Header {

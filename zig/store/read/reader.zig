@@ -1,5 +1,5 @@
 //! The reader thread pool. It serves requests that may need file I/O: batches, batch headers,
-//! digests, producer snapshots and timestamp lookups. Each request occupies a slot, a fixed-size
+//! digests, spans, producer snapshots and timestamp lookups. Each request occupies a slot, a fixed-size
 //! result buffer, from its submission until the caller takes the result.
 
 const std = @import("std");
@@ -14,7 +14,7 @@ const Bisection = @import("max_timestamp.zig").Bisection;
 const ReadRequest = @import("tail.zig").ReadRequest;
 const Status = @import("../../abi/status.zig").Status;
 
-pub const Kind = enum { read, lookup, headers, producer_snapshot, replica_read, digest };
+pub const Kind = enum { read, lookup, headers, producer_snapshot, replica_read, digest, spans };
 pub const LookupMode = enum { timestamp, max_timestamp };
 
 const none: u32 = std.math.maxInt(u32);
@@ -232,6 +232,7 @@ pub fn ReaderType(comptime Store: type) type {
                     .producer_snapshot => .producer_snapshot,
                     .replica_read => .replica_read,
                     .digest => .digest,
+                    .spans => .spans,
                 })),
                 .status = @backingInt(result.status),
                 .request = request.id,
@@ -271,11 +272,12 @@ pub fn ReaderType(comptime Store: type) type {
             if (request.kind == .producer_snapshot) {
                 return Store.ProducerSnapshot.serve(store, request.query.stream, target, scratch, result);
             }
+            if (request.kind == .spans) return Store.Spans.serve(store, &request.query, request.value, target, result);
             var cursor: Cursor = .init(store, request.query, scratch);
             defer cursor.deinit();
 
             switch (request.kind) {
-                .producer_snapshot => unreachable,
+                .producer_snapshot, .spans => unreachable,
                 .read, .replica_read => return serve_batches(&cursor, request, target, result),
                 .headers => {
                     // `value` limits the size of the page, unless it is 0.

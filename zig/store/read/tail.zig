@@ -20,6 +20,8 @@ pub const ReadRequest = struct {
     min_one_batch: bool,
     /// Only batches of this leader epoch, or of any epoch if 0.
     epoch: u32 = 0,
+    /// For spans: each block of 2^this offsets starts a new one.
+    block_shift: u6 = 63,
 };
 
 /// `past_end` means that this replica ends before the offset. Another replica may have it.

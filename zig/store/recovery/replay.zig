@@ -166,7 +166,7 @@ pub fn ReplayType(comptime Store: type) type {
             const store = replay.store;
             if (store.streams.get(id) != null) return;
             if (store.streams.restore(id, &name.topic_id, name.partition)) {
-                store.retention.reset_stream(id);
+                store.trim_scan.reset_stream(id);
             }
         }
 

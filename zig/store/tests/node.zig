@@ -246,21 +246,6 @@ pub const Node = struct {
         return out;
     }
 
-    /// Returns the trim offset that retention reports for the stream, or -1 if there is none.
-    pub fn trim_due(node: *Node, id: u32) !i64 {
-        var due: i64 = -1;
-        for (0..10) |_| {
-            node.run_background();
-            var completions: [16]abi.Completion = undefined;
-            const out = try node.poll(&completions);
-            for (completions[0..out.completions]) |*completion| {
-                try testing.expectEqual(@backingInt(abi.CompletionKind.trim_due), completion.kind);
-                if (completion.stream == id) due = @trunc(completion.next_offset);
-            }
-        }
-        return due;
-    }
-
     pub fn submit(node: *Node, kind: reader.Kind, id: u32, limit: i64, by: reader.LookupMode, value: i64) !void {
         try testing.expectEqual(.ok, Store.Reader.submit(node.log(), kind, 1, .{
             .stream = id,

@@ -159,7 +159,7 @@ pub fn AppendType(comptime Store: type) type {
                 return status_of(failure);
             const id = store.streams.create(topic_id, partition).?;
             store.streams.streams[id].created_position = claim.segment.first_position + claim.offset;
-            store.retention.reset_stream(id);
+            store.trim_scan.reset_stream(id);
             store.erasure.intervals[id] = 0;
             stdx.copy(claim.bytes[frame.header_bytes..], std.mem.asBytes(&name));
             var appended: abi.AppendResult = undefined;

@@ -370,7 +370,7 @@ function appendBatch(
   const overLimit =
     producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);
   if (overLimit !== null) return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
-  const logAppendTime = topic.logAppendTime && !isMirrored ? broker.wall : -1;
+  const logAppendTime = topic.logAppendTime && !isMirrored ? broker.partitions.clock.stamp : -1;
   const timestamp = topic.logAppendTime
     ? broker.wall
     : f64At(summaries, at + BatchSummary.highestTimestamp);

@@ -21,7 +21,7 @@ import { NameMap } from "../../../base/name_map.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import { lookupWeightMax, trimTargetOf } from "../../partition/partition.ts";
+import { lookupWeightMax } from "../../partition/partition.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type PartitionResponse = DeleteRecordsResponse["topics"][number]["partitions"][number];
@@ -42,6 +42,8 @@ interface Job {
   /** The new log start offset, and the number of records before it in its batch. */
   to: Offset;
   intoBatch: number;
+  /** The leader epoch in which `to` was committed. */
+  target: number;
 }
 
 function handle(broker: Broker, call: DeleteCall): void {
@@ -60,6 +62,7 @@ function handle(broker: Broker, call: DeleteCall): void {
         code: denial?.code ?? (slot < 0 ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE),
         to: offset(0),
         intoBatch: 0,
+        target: 0,
       });
     }
   }
@@ -87,6 +90,7 @@ function findBatch(broker: Broker, call: DeleteCall, job: Job, done: () => void)
   const { partitions } = broker;
   const slot = slotOf(job);
   const limit = partitions.highWatermarkOf(slot);
+  job.target = broker.image.targetOf(slot);
   job.to = job.requested.offset === highWatermark ? limit : offset(job.requested.offset);
   if (job.to <= partitions.logStartOf(slot) || job.to === limit) return done();
   const onRead = ([outcome]: readonly ReadOutcome[]): void => {
@@ -131,7 +135,7 @@ function trim(
   for (; end < jobs.length && trims.length < partitionsPerCommandMax; end += 1) {
     const job = elementAt(jobs, end);
     if (job.code !== ErrorCode.NONE) continue;
-    const { to, intoBatch } = job;
+    const { to, intoBatch, target } = job;
     const slot = slotOf(job);
     const topic = image.slotTopic(slot);
     if (topic === undefined || topic !== job.topicMetadata)
@@ -145,7 +149,7 @@ function trim(
         partition: image.slotPartition(slot),
         offset: to,
         intoBatch,
-        target: trimTargetOf(broker, slot),
+        target,
       });
   }
   const finish = (code: number): void => {
@@ -169,7 +173,7 @@ function validate(broker: Broker, job: Job): number {
   const topic = broker.image.slotTopic(slot);
   if (topic === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   if (topic.internal) return ErrorCode.INVALID_TOPIC_EXCEPTION;
-  if (topic.compacts && !topic.deletes && !topic.isMirrored) return ErrorCode.POLICY_VIOLATION;
+  if (!topic.allowsDeleteRecords) return ErrorCode.POLICY_VIOLATION;
   const target = job.requested.offset;
   if (target < highWatermark || target > broker.partitions.highWatermarkOf(slot))
     return ErrorCode.OFFSET_OUT_OF_RANGE;
@@ -182,6 +186,9 @@ function respond(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
     partitions: new Array<PartitionResponse>(),
   }));
   for (const job of jobs) {
+    // The controller has skipped a trim that was out of date. A retry is validated again.
+    if (job.code === ErrorCode.NONE && lowWatermarkOf(broker, job) < job.to)
+      job.code = ErrorCode.NOT_LEADER_OR_FOLLOWER;
     const { topic, requested, code } = job;
     const { partitionIndex } = requested;
     const lowWatermark = code === ErrorCode.NONE ? lowWatermarkOf(broker, job) : none;

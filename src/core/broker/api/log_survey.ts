@@ -6,7 +6,7 @@ import { run, type Steps } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { countdown } from "../../coordinator/groups.ts";
-import { hasStripes, sampleSize } from "../../partition/partition.ts";
+import { sampleSize } from "../../partition/partition.ts";
 import type { Broker } from "../broker.ts";
 import type { Expiring } from "../expiring_requests.ts";
 
@@ -95,9 +95,10 @@ export function* estimateBytes(
   const { image, partitions } = broker;
   const localStart = image.localStartOf(slot);
   const remote = totalBytes(image.remoteLogOf(slot).chunks.filter(({ end }) => end <= localStart));
-  if (!hasStripes(broker, slot)) return partitions.bytesOf(slot) + remote;
-  const counted = partitions.sizeRetention.bytesOf(slot);
-  if (counted !== null) return Math.round(counted);
+  const isStriped = image
+    .placementsOf(slot)
+    .some(({ table }) => table.strategy !== "per_partition");
+  if (!isStriped) return partitions.bytesOf(slot) + remote;
   if (!canRead) return null;
   const { isRemote, chunks } = image.prefixOf(slot);
   const [from, limit] = [image.tailStartOf(slot), partitions.highWatermarkOf(slot)];

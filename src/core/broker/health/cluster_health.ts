@@ -288,6 +288,7 @@ export class ClusterHealth {
           remedy: `allow connections to and from server.replication_addr of node ${node}, which defaults to the port of peer_addr plus 1`,
         };
     yield* missingListeners(image);
+    yield* differingDefaults(image);
     if (this.#quorum.snapshotBytes > metadataSnapshotBytesMax / 2)
       yield {
         code: "metadata-too-large",
@@ -462,4 +463,18 @@ function* missingListeners(image: ClusterImage): Iterable<HealthReason> {
 
 export function nameOf(image: ClusterImage, slot: Slot): string {
   return `${image.slotTopic(slot)?.name}/${image.slotPartition(slot)}`;
+}
+
+function* differingDefaults({ configs }: ClusterImage): Iterable<HealthReason> {
+  for (const { name, used, nodes } of configs.overruledDefaults()) {
+    const [node, own] = elementAt([...nodes], 0);
+    yield {
+      code: "defaults-differ",
+      severity: "degraded",
+      node,
+      message: `node ${node} has the default ${name}=${own}, but topics use ${name}=${used}, because another node keeps more`,
+      remedy:
+        "give all nodes the same value in their files and per-broker configs, or set it for the whole cluster or the topic",
+    };
+  }
 }

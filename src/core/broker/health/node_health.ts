@@ -26,6 +26,8 @@ import { type ClusterHealth, nameOf } from "./cluster_health.ts";
 
 /** A failed read or lookup is forgotten if no client has repeated it for this long. */
 const readFailureMs = 15_000;
+/** Well above the delay of a pong, and of a tick after a pause. */
+const clockToleranceMs = 60_000;
 /** The disk is low if less than both of these is free. */
 const lowDisk = { ratio: 0.05, bytes: 2 * 1024 ** 3 };
 
@@ -203,6 +205,14 @@ export class NodeHealth {
         "unavailable",
         "a TLS certificate has expired, so new connections fail",
         "replace the certificate file and send SIGHUP",
+      );
+    const { skewMs } = partitions.clock;
+    if (Math.abs(skewMs) > clockToleranceMs)
+      yield reason(
+        "clock-skew",
+        "degraded",
+        `its clock is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? "ahead of" : "behind"} the other nodes'`,
+        "synchronize the clocks, for example with NTP; retention follows the majority",
       );
     const freeSpace = "delete topics or records, reduce retention, or add disk space";
     // An impaired node has handed over every partition that can do without its disk.

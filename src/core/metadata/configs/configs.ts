@@ -4,9 +4,12 @@
 // first use after a change, because a valid value can be padded to 32,767 bytes.
 //
 // Precedence, as in Kafka: topic override, dynamic per-broker config, dynamic cluster-wide default,
-// static config from node.toml, built-in default.
+// static config from node.toml, built-in default. The defaults that delete records are the same on all
+// nodes (deleting_defaults.ts).
 
 import { NameMap } from "../../../base/name_map.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import type { FileDefaults } from "../../../contracts/host/commands.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../base/limits.ts";
@@ -32,6 +35,7 @@ import {
   groupConfigByName,
   groupConfigs,
 } from "./group_configs.ts";
+import { deletingConfigs, safestOf } from "./deleting_defaults.ts";
 import { parseShareRules, type ShareRules } from "./share_rules.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
 
@@ -241,6 +245,10 @@ export class Configs {
   readonly #static: Map<string, string>;
   /** Dynamic configs by resource type and resource name, in insertion order. */
   readonly #dynamic = new Map<number, Map<string, Map<string, string>>>();
+  /** The registered nodes. This node's file stands in for one that is not reported. */
+  readonly #files = new Map<NodeId, ReadonlyMap<string, string>>();
+  /** The defaults of the `deletingConfigs` that all nodes use. */
+  readonly #deletingDefaults = new Map<ConfigSpec, string>();
   #topicDefaults: TopicConfigs = blank;
   readonly #brokerNumbers = new Map<string, number>();
   /** By a group's overrides, so groups without any share one entry. */
@@ -264,6 +272,48 @@ export class Configs {
       else this.#static.set(name, text);
     }
     this.#reparse();
+  }
+
+  /** Adds, updates or removes a registered node. Returns whether that has changed `topicDefaults`. */
+  setNode(id: NodeId, node: { readonly fileDefaults: FileDefaults | null } | undefined): boolean {
+    const pairs = node?.fileDefaults?.map(({ name, value }) => [name, value] as const);
+    if (node === undefined) this.#files.delete(id);
+    else this.#files.set(id, pairs === undefined ? this.#static : new Map(pairs));
+    const hasChanged = this.#chooseDeletingDefaults();
+    if (hasChanged) this.#reparse();
+    return hasChanged;
+  }
+
+  /** The nodes whose own default would delete more than the one in use, for each such config. */
+  *overruledDefaults(): Iterable<{ name: string; used: string; nodes: Map<NodeId, string> }> {
+    for (const [spec, used] of this.#deletingDefaults) {
+      const nodes = this.#defaultsByNode(spec);
+      for (const [node, own] of nodes)
+        if (safestOf(spec, own, used) === safestOf(spec, own, own)) nodes.delete(node);
+      if (nodes.size > 0) yield { name: spec.name, used, nodes };
+    }
+  }
+
+  #defaultsByNode(spec: ConfigSpec): Map<NodeId, string> {
+    const defaults = new Map<NodeId, string>();
+    for (const [node, file] of this.#files) {
+      const text = inTopicUnit(spec, this.#brokerValues(spec.synonyms, String(node), file)[0]);
+      if (text !== null) defaults.set(node, text);
+    }
+    return defaults;
+  }
+
+  /** Returns whether any has changed. */
+  #chooseDeletingDefaults(): boolean {
+    const before = [...this.#deletingDefaults.values()].join(";");
+    this.#deletingDefaults.clear();
+    for (const spec of deletingConfigs)
+      for (const text of this.#defaultsByNode(spec).values())
+        this.#deletingDefaults.set(
+          spec,
+          safestOf(spec, this.#deletingDefaults.get(spec) ?? text, text),
+        );
+    return [...this.#deletingDefaults.values()].join(";") !== before;
   }
 
   /** The configs of a topic without overrides. A new object after every change. */
@@ -319,6 +369,7 @@ export class Configs {
   /** Returns a copy of the broker configs with `changes` applied to the broker resource `name`. */
   withBrokerChanges(name: string, changes: Parameters<Configs["change"]>[2]): Configs {
     const next = new Configs(this.#settings);
+    for (const [node, file] of this.#files) next.#files.set(node, file);
     const resource = ConfigResource.broker;
     for (const each of this.names(resource)) {
       const values = [...this.of(resource, each)];
@@ -433,10 +484,11 @@ export class Configs {
 
   /** Returns the effective value of a topic config, in the unit of the topic config. */
   topicValue(overrides: ReadonlyMap<string, string>, spec: ConfigSpec): string | null {
-    const effective = this.topicValues(overrides, spec)[0];
-    if (effective === undefined) return spec.default;
-    const factor = spec.synonyms.find((synonym) => synonym.name === effective.name)?.factor ?? 1;
-    return toMilliseconds(effective.text, factor);
+    return (
+      overrides.get(spec.name) ??
+      this.#deletingDefaults.get(spec) ??
+      inTopicUnit(spec, this.topicValues(overrides, spec)[0])
+    );
   }
 
   /** Returns an error message if these topic overrides are invalid, otherwise null. */
@@ -524,6 +576,7 @@ export class Configs {
   }
 
   #reparse(): void {
+    this.#chooseDeletingDefaults();
     this.#brokerNumbers.clear();
     this.#parsedGroups = new WeakMap();
     const values: [string, string][] = [];
@@ -534,11 +587,15 @@ export class Configs {
     this.#topicDefaults = this.#capBatchSize(parseOnto(blank, values));
   }
 
-  #brokerValues(names: readonly Synonym[]): SourcedValue[] {
+  #brokerValues(
+    names: readonly Synonym[],
+    node = this.#node,
+    file: ReadonlyMap<string, string> = this.#static,
+  ): SourcedValue[] {
     const levels = [
-      { values: this.of(ConfigResource.broker, this.#node), source: ConfigSource.dynamicBroker },
+      { values: this.of(ConfigResource.broker, node), source: ConfigSource.dynamicBroker },
       { values: this.of(ConfigResource.broker, ""), source: ConfigSource.dynamicDefaultBroker },
-      { values: this.#static, source: ConfigSource.staticBroker },
+      { values: file, source: ConfigSource.staticBroker },
       { values: brokerDefaults, source: ConfigSource.default },
     ];
     const found: SourcedValue[] = [];
@@ -575,7 +632,10 @@ function validateLocalRetention(configs: TopicConfigs): string | null {
 }
 
 /** A negative value means "no limit" in any unit. */
-function toMilliseconds(text: string, factor: number): string {
+function inTopicUnit(spec: ConfigSpec, effective: SourcedValue | undefined): string | null {
+  if (effective === undefined) return spec.default;
+  const { name, text } = effective;
+  const factor = spec.synonyms.find((synonym) => synonym.name === name)?.factor ?? 1;
   if (factor === 1) return text;
   const value = numberOf(text);
   return value < 0 ? "-1" : String(value * factor);

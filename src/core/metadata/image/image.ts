@@ -142,8 +142,16 @@ export class ClusterImage extends MetadataView {
         return this.#register(record, onChange);
       case "node-state":
         return this.#changeNode(record, onChange);
+      case "node-defaults": {
+        const known = this.nodesById.get(record.node);
+        if (known === undefined) return false;
+        this.nodesById.set(record.node, { ...known, fileDefaults: record.fileDefaults });
+        this.#updateDefaults(record.node, onChange);
+        return true;
+      }
       case "unregister":
         if (!this.nodesById.delete(record.node)) return false;
+        this.#updateDefaults(record.node, onChange);
         for (const slot of this.gapTable.slots()) this.gapTable.remove(slot, record.node);
         onChange({ kind: "node-changed", node: record.node });
         return true;
@@ -230,10 +238,7 @@ export class ClusterImage extends MetadataView {
           return true;
         });
       case "sizes":
-        return this.#eachPartition([{ ...record, partitions: [record] }], ignore, (slot) => {
-          this.partitionTable.setSizes(slot, record.ranges);
-          return true;
-        });
+        return true;
       case "bucket":
         this.values.bucketMarker = record.marker;
         return true;
@@ -253,6 +258,7 @@ export class ClusterImage extends MetadataView {
           isIsolated: record.isIsolated,
           fullness: record.fullness,
         });
+        this.#updateDefaults(record.node, onChange);
         onChange({ kind: "node-changed", node: record.node });
         return true;
       case "partition-states":
@@ -277,6 +283,7 @@ export class ClusterImage extends MetadataView {
       isIsolated: false,
       fullness: 0,
     });
+    this.#updateDefaults(node, onChange);
     onChange({ kind: "node-changed", node });
     for (const slot of this.reassignmentTable.discardReports(node))
       onChange({ kind: "epochs-changed", slot });
@@ -638,6 +645,12 @@ export class ClusterImage extends MetadataView {
     return true;
   }
 
+  #updateDefaults(node: NodeId, onChange: OnChange): void {
+    const hasChanged = this.configs.setNode(node, this.nodesById.get(node));
+    if (hasChanged && this.#snapshot === null)
+      for (const topic of this.topicsById.values()) this.#reconfigure(topic, onChange);
+  }
+
   /** Without `changes`, any of the topic's configs or their defaults may have changed. */
   #reconfigure(topic: Topic, onChange: OnChange, changes?: readonly { name: string }[]): void {
     const { durability } = topic;
@@ -673,8 +686,8 @@ export class ClusterImage extends MetadataView {
   }
 
   /**
-   * Clears all configs before a snapshot restores them. Listeners are not notified: a store that
-   * briefly saw the default retention would delete records because of it.
+   * Clears all configs before a snapshot restores them. Topics keep their parsed configs until then,
+   * so that retention never sees the defaults.
    */
   #clearConfigs(): void {
     for (const resource of Object.values(ConfigResource))
@@ -716,6 +729,7 @@ export class ClusterImage extends MetadataView {
     for (const id of topics) this.#deleteTopic(id, onChange);
     for (const node of nodes) {
       this.nodesById.delete(node);
+      this.#updateDefaults(node, onChange);
       onChange({ kind: "node-changed", node });
     }
     return true;
@@ -745,5 +759,6 @@ function fieldsOf(
     isCoordinatorOnly: record.isCoordinatorOnly,
     version: record.version,
     featureLevelMax: record.featureLevelMax,
+    fileDefaults: record.fileDefaults,
   };
 }

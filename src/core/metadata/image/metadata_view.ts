@@ -8,9 +8,10 @@ import {
   type NodeState,
   noRebalance,
   type RebalanceStatus,
+  type FileDefaults,
 } from "../../../contracts/host/commands.ts";
 import { isSoleMember, type Placement } from "../../../contracts/log/copyset.ts";
-import type { Reassignment, PartitionEpochs, SizeRange } from "../../../contracts/log/epochs.ts";
+import type { Reassignment, PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   leaderEpoch,
@@ -70,6 +71,8 @@ export interface Node {
   /** The release of the executable, and the highest feature level that it supports. */
   readonly version: string;
   readonly featureLevelMax: number;
+  /** Null until the node has reported them, which needs feature level 4. */
+  readonly fileDefaults: FileDefaults | null;
   readonly bootId: number;
   readonly bootCount: number;
   readonly logPosition: LogPosition;
@@ -322,10 +325,6 @@ export abstract class MetadataView {
   /** Empty for a partition that was never uploaded, or is deleted. */
   remoteLogOf(slot: Slot): RemoteLog {
     return this.partitionTable.remoteLogOf(slot);
-  }
-  /** What the leaders of a striped partition have counted for `retention.bytes`, in offset order. */
-  sizesOf(slot: Slot): readonly SizeRange[] {
-    return this.partitionTable.sizesOf(slot);
   }
   /** The first retained offset that is not in the bucket. */
   remoteEndOf(slot: Slot): number {

@@ -30,7 +30,6 @@ import {
   type Slot,
   slot,
 } from "../../../base/ids.ts";
-import type { SizeRange } from "../../../contracts/log/epochs.ts";
 import { emptyPrefix, type Prefix } from "../../../contracts/log/prefix.ts";
 import {
   chunkIndexAt,
@@ -40,7 +39,7 @@ import {
   isManifest,
   type RemoteLog,
 } from "../../../contracts/log/remote_log.ts";
-import { agesWeightOf, chunksWeightOf, sizesWeightOf } from "../metadata_weights.ts";
+import { agesWeightOf, chunksWeightOf } from "../metadata_weights.ts";
 
 export interface EpochStart {
   readonly epoch: LeaderEpoch;
@@ -110,7 +109,6 @@ export class PartitionTable {
   /** The weight of all tombstone ages and size ranges. */
   rangesWeight = 0;
   readonly #remoteLogs = new Map<Slot, RemoteLog>();
-  readonly #sizes = new Map<Slot, readonly SizeRange[]>();
   /** The cell of the newest sealed epoch, or -1. */
   #sealed = new Int32Array(initialSlots);
 
@@ -173,10 +171,9 @@ export class PartitionTable {
     this.#sealed[at] = -1;
     this.#intoBatch.delete(at);
     this.chunksWeight -= chunksWeightOf(this.prefixOf(at));
-    this.rangesWeight -= agesWeightOf(this.prefixOf(at)) + sizesWeightOf(this.sizesOf(at));
+    this.rangesWeight -= agesWeightOf(this.prefixOf(at));
     this.#prefixes.delete(at);
     this.#remoteLogs.delete(at);
-    this.#sizes.delete(at);
     this.transactional.delete(at);
     this.#topic[at] = -1;
     this.#leader[at] = -1;
@@ -247,16 +244,6 @@ export class PartitionTable {
   /** Leaves out the chunks below the log start offset. */
   setRemoteLog(at: Slot, log: RemoteLog): void {
     this.#remoteLogs.set(at, { ...log, chunks: chunksFrom(log.chunks, this.logStartOf(at)) });
-  }
-
-  sizesOf(at: Slot): readonly SizeRange[] {
-    return this.#sizes.get(at) ?? [];
-  }
-
-  setSizes(at: Slot, ranges: readonly SizeRange[]): void {
-    this.rangesWeight += sizesWeightOf(ranges) - sizesWeightOf(this.sizesOf(at));
-    if (ranges.length === 0) this.#sizes.delete(at);
-    else this.#sizes.set(at, ranges);
   }
 
   /** Removes the chunks that end above `end`. */
@@ -439,11 +426,6 @@ export class PartitionTable {
     if (!this.#canEndAt(at, end)) return false;
     // At durability "os", a power loss may take records that were already uploaded.
     this.#truncateRemoteLog(at, end);
-    if (this.#sizes.has(at))
-      this.setSizes(
-        at,
-        this.sizesOf(at).filter((range) => range.end <= end),
-      );
     if (end > f64At(this.#targetStart, at)) {
       const { epoch, start } = this.#startOf(at);
       const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
@@ -525,7 +507,6 @@ export class PartitionTable {
     this.#releaseFrom(i32At(this.#sealed, at));
     this.#sealed[at] = -1;
     this.#remoteLogs.delete(at);
-    this.#sizes.delete(at);
     this.#leader[at] = of.leader;
     this.#epoch[at] = of.epoch;
     this.#since[at] = of.since;

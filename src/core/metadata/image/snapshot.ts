@@ -110,14 +110,6 @@ function* snapshotTopic(
       emit({ kind: "out-of-sync", topics: [{ topicId: topic.id, partitions }] });
   }
   for (const slot of topic.partitionSlots()) {
-    const ranges = image.sizesOf(slot);
-    if (ranges.length > 0)
-      yield emit({
-        kind: "sizes",
-        topicId: topic.id,
-        partition: image.slotPartition(slot),
-        ranges,
-      });
     const log = image.remoteLogOf(slot);
     if (log === emptyRemoteLog) continue;
     for (const change of remoteChangesOf(log))

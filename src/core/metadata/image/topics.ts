@@ -1,5 +1,6 @@
 // A topic in the metadata image.
 
+import type { RetentionLimits } from "../../../contracts/host/commands.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import type { CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import type { Slot, TopicId } from "../../../base/ids.ts";
@@ -74,8 +75,11 @@ export class Topic {
     return this.slots as Iterable<number> as Iterable<Slot>; // proof: filled from the partition table
   }
 
+  get retention(): RetentionLimits {
+    return { ms: this.retentionMs, bytes: this.retentionBytes };
+  }
   /** How much of a tiered partition stays on the nodes. Negative means no limit. */
-  get localRetention(): { readonly ms: number; readonly bytes: number } {
+  get localRetention(): RetentionLimits {
     const { localRetentionMs: ms, localRetentionBytes: bytes } = this.configs;
     return {
       ms: ms === -2 ? this.retentionMs : ms,
@@ -87,6 +91,9 @@ export class Topic {
   }
   get deletes(): boolean {
     return this.configs.deletes;
+  }
+  get allowsDeleteRecords(): boolean {
+    return this.deletes || !this.compacts || this.isMirrored;
   }
   /** The level at which the broker compresses with `codec`, or 0 if the codec has no levels. */
   compressionLevel(codec: number): number {

@@ -14,6 +14,7 @@ import { planFeatures } from "./plan_features.ts";
 import { planIsr } from "./plan_isr.ts";
 import {
   planNodeMarks,
+  planDefaults,
   planDrain,
   planLiveness,
   planRegister,
@@ -26,9 +27,7 @@ import {
   planReassign,
   planResigns,
   planSeals,
-  planSizes,
   planTransfer,
-  planTrims,
 } from "./plan_partitions.ts";
 import { planPrefix } from "./plan_prefix.ts";
 import { planQuotas } from "./plan_quotas.ts";
@@ -38,6 +37,7 @@ import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan
 import { planReset } from "./plan_reset.ts";
 import { success, type Plan } from "./plan_result.ts";
 import { planUncleanElections } from "./plan_unclean.ts";
+import { planTrims } from "./plan_trims.ts";
 import { planUsers } from "./plan_users.ts";
 import { planBucket, planClaim, planUpload } from "./plan_remote.ts";
 
@@ -107,7 +107,9 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "resize-blocks":
       return planBlockSizes(image, command);
     case "commit-sizes":
-      return planSizes(image, command);
+      return { records: [], outcome: { kind: command.kind } };
+    case "report-defaults":
+      return planDefaults(image, command);
     case "choose-bucket":
       return planBucket(image, command.marker);
     case "claim-bucket":

@@ -45,7 +45,7 @@ export const lagDiagnosisLevel = 3;
 export const resumablePassLevel = 3;
 /** From this level, several nodes can register as one machine (ADR 94). */
 export const machineLevel = 3;
-/** From this level: moves of single epochs, fullness, block sizes, counted sizes and dedicated coordinators (ADRs 97 and 98). */
+/** From this level: moves of single epochs, fullness, block sizes and dedicated coordinators (ADR 97). */
 export const stripingLevel = 3;
 /** From this level, leaders have send windows and members acknowledge ranges (ADR 99). */
 export const sendWindowLevel = 3;
@@ -55,6 +55,8 @@ export const splitCommandLevel = 3;
 export const transactionOwnerLevel = 3;
 /** From this level, a deletion that a full disk cannot log leaves a mark, which 0.2.0 would take for a trim. */
 export const deletionMarkLevel = 3;
+/** From this level, replicas report spans, and the metadata has each node's deleting defaults (ADR 115). */
+export const retentionLevel = 4;
 
 export function planFeatures(
   image: MetadataView,

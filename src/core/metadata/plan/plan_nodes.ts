@@ -22,7 +22,13 @@ import {
   validateEpochsLeft,
 } from "./plan_partitions.ts";
 import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
-import { featureLevelMax, machineLevel, replacementLevel, stripingLevel } from "./plan_features.ts";
+import {
+  featureLevelMax,
+  machineLevel,
+  replacementLevel,
+  stripingLevel,
+  retentionLevel,
+} from "./plan_features.ts";
 import { formatAddress } from "../../../base/address.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
@@ -77,12 +83,11 @@ export function planRegister(
   if (image.nodeOf(node)?.bootId === bootId)
     return { records: [], outcome: { kind: "register", result: success } };
   const records: MetadataRecord[] = [];
+  let level = image.featureLevel;
   if (image.clusterId === "") {
+    level = Math.min(featureLevelMax, command.featureLevelMax);
     records.push({ kind: "cluster", clusterId: command.clusterId });
-    records.push({
-      kind: "feature-level",
-      level: Math.min(featureLevelMax, command.featureLevelMax),
-    });
+    records.push({ kind: "feature-level", level });
   }
   const message = detectRollback(image, command);
   const lost = possibleLoss(image, command, message !== null);
@@ -96,6 +101,7 @@ export function planRegister(
     memberId: memberId(command.diskId),
     version: command.version,
     featureLevelMax: command.featureLevelMax,
+    fileDefaults: level >= retentionLevel ? command.fileDefaults : null,
     logPosition: toLogPosition(command.logPosition),
     isLimbo,
     isSyncedDataIntact: lost === "unsynced",
@@ -127,6 +133,12 @@ export function planRegister(
     );
   }
   return { records, outcome: { kind: "register", result: { code: ErrorCode.NONE, message } } };
+}
+
+export function planDefaults(image: ClusterImage, command: CommandOf<"report-defaults">): Plan {
+  const { kind, node, incarnation, fileDefaults } = command;
+  if (image.nodeOf(node)?.incarnation !== incarnation) return { records: [], outcome: { kind } };
+  return { records: [{ kind: "node-defaults", node, fileDefaults }], outcome: { kind } };
 }
 
 /**

@@ -1,5 +1,5 @@
-// Plans epoch changes, leader elections and reassignments. The preconditions of seals, bumps and
-// trims are checked when their records are applied.
+// Plans epoch changes, leader elections and reassignments. The preconditions of seals and bumps
+// are checked when their records are applied.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
@@ -27,7 +27,6 @@ import { internalTopicLayout } from "../configs/configs.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
-import { coveredSizesMax } from "../metadata_weights.ts";
 import { canLead, leaderPool, type PlacementNode, storageNodes } from "../placement/node_roles.ts";
 import {
   invalidAssignment,
@@ -37,7 +36,6 @@ import {
   stripesOf,
 } from "../placement/placement.ts";
 import type { Stripes } from "../placement/stripes.ts";
-import { hasTooManyRanges } from "./metadata_space.ts";
 import { stripingLevel } from "./plan_features.ts";
 import {
   EntrySize,
@@ -91,31 +89,6 @@ export function planBumps(command: CommandOf<"soft-bumps">): Plan<{ readonly kin
   );
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "bumps", topics }];
   return { records, outcome: { kind: "soft-bumps" } };
-}
-
-export function planTrims(
-  image: ClusterImage,
-  command: CommandOf<"trim">,
-): Plan<{ readonly kind: "trim" }> {
-  assert(command.trims.length <= sealsPerCommandMax, "trims per command are within the limit");
-  // A node that missed an unclean election may take offsets for committed that were truncated.
-  const isCommitted = ({
-    topic,
-    partition,
-    offset,
-    target,
-  }: (typeof command.trims)[number]): boolean => {
-    const slot = image.topicById(topic)?.slotOf(partition);
-    return slot === undefined || target === 0 || image.epochEnd(slot, target, offset).end >= offset;
-  };
-  const topics = groupByTopic(
-    command.trims.filter(isCommitted),
-    ({ partition, offset, intoBatch }) => ({
-      ...{ partition, offset, intoBatch },
-    }),
-  );
-  const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "trims", topics }];
-  return { records, outcome: { kind: "trim" } };
 }
 
 /** Drops duplicate reports: a node repeats its report until it sees it in the metadata. */
@@ -445,19 +418,6 @@ export function planBlockSizes(
     changes.place(name, placementOf(table, salt, shift, writeQuorum));
   }
   return { records: changes.records(), outcome: { kind } };
-}
-
-/** A deposed leader may have counted records that were truncated since. */
-export function planSizes(image: ClusterImage, command: CommandOf<"commit-sizes">): Plan {
-  const { kind, topic: topicId, partition, epoch } = command;
-  const slot = image.topicById(topicId)?.slotOf(partition);
-  if (slot === undefined || epoch < image.leaderSinceOf(slot))
-    return { records: [], outcome: { kind } };
-  // The next leader counts the offsets of the omitted ranges again.
-  const ranges = hasTooManyRanges(image)
-    ? command.ranges.slice(-Math.max(coveredSizesMax, image.sizesOf(slot).length))
-    : command.ranges;
-  return { records: [{ kind: "sizes", topicId, partition, ranges }], outcome: { kind } };
 }
 
 /** Starts copying the sealed epochs of these partitions to their desired placements. */

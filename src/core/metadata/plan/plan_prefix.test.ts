@@ -27,6 +27,8 @@ function afterPass() {
     parent: emptyPrefix.version,
     prefix,
     acks,
+    deleteRetentionMs: 86_400_000,
+    minCompactionLagMs: 0,
   } as const;
   return { fixture, name, command, slot: fixture.slot("t") };
 }
@@ -56,6 +58,13 @@ const races: Record<string, (state: ReturnType<typeof afterPass>) => unknown> = 
       validateOnly: false,
     }),
 };
+
+for (const name of ["delete.retention.ms", "min.compaction.lag.ms"])
+  races[`${name} has grown`] = ({ fixture }) => {
+    const operations = [{ name, operation: "set", value: "86400001" }] as const;
+    const changes = [{ resource: "topic", name: "t", replace: false, operations }] as const;
+    fixture.run({ kind: "alter-configs", changes, validateOnly: false });
+  };
 
 for (const [description, race] of Object.entries(races))
   test(`prefix: a commit is skipped if ${description}`, () => {

@@ -5,6 +5,7 @@ import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { compareIds, isReplicated, localEndOf, replicasOf } from "../../../contracts/log/prefix.ts";
 import { chunksBelow } from "../../../contracts/log/remote_log.ts";
+import { keepsMore } from "../configs/deleting_defaults.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { recordGaps } from "./plan_isr.ts";
 import type { Plan } from "./plan_result.ts";
@@ -14,7 +15,7 @@ type CommitPrefix = Extract<Command, { kind: "commit-prefix" }>;
 export function planPrefix(image: ClusterImage, command: CommitPrefix): Plan {
   const { kind, topic: topicId, partition, prefix } = command;
   const slot = image.topicById(topicId)?.slotOf(partition);
-  if (slot === undefined || !canCommit(image, slot, command))
+  if (slot === undefined || !canCommit(image, slot, command) || hasStaleConfigs(image, command))
     return { records: [], outcome: { kind } };
   const gaps = nodesLackingChunks(image, slot, command).map((node) => ({
     topic: topicId,
@@ -27,6 +28,17 @@ export function planPrefix(image: ClusterImage, command: CommitPrefix): Plan {
     records: [{ kind: "prefix", topicId, partition, prefix }, ...recordGaps(image, gaps)],
     outcome: { kind },
   };
+}
+
+/** Whether a pass may have removed records or tombstones that the topic's configs now keep. */
+function hasStaleConfigs(image: ClusterImage, pass: CommitPrefix): boolean {
+  const configs = image.topicById(pass.topic)?.configs;
+  if (configs === undefined || pass.deleteRetentionMs < 0) return false;
+  return (
+    !configs.compacts ||
+    keepsMore(configs.deleteRetentionMs, pass.deleteRetentionMs) ||
+    keepsMore(configs.minCompactionLagMs, pass.minCompactionLagMs)
+  );
 }
 
 function nodesLackingChunks(

@@ -20,10 +20,9 @@
 
 import { viewOf } from "../../../base/arrays.ts";
 import type { ChunkId } from "../../../contracts/host/chunk_tasks.ts";
-import type { ChunkAck } from "../../../contracts/host/commands.ts";
+import type { ChunkAck, RetentionLimits } from "../../../contracts/host/commands.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
-import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   compareIds,
   localEndOf,
@@ -31,7 +30,7 @@ import {
   type TombstoneAge,
   totalBytes,
 } from "../../../contracts/log/prefix.ts";
-import { batchBaseOffset, batchEndOffset } from "../../../wire/batch.ts";
+import { batchEndOffset } from "../../../wire/batch.ts";
 import { Throttle } from "../../replication/replication.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
@@ -42,7 +41,8 @@ import type { Reads } from "../reads.ts";
 import { sampleSize } from "../sample_size.ts";
 import { interrupted, type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import type { RemoteIo } from "../tiered_storage/remote_io.ts";
-import type { TimeLookups } from "../time_lookups.ts";
+import type { ClusterClock } from "../retention/cluster_clock.ts";
+import type { SpanReads } from "../retention/span_reads.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { DirtyTail } from "./dirty_tail.ts";
 import {
@@ -55,13 +55,14 @@ import {
 } from "./pass.ts";
 import { PassMemory, type PassTurn } from "./pass_memory.ts";
 import { retainedFrom } from "./retention.ts";
-import { Signal, type Steps, waitFor } from "../../../base/steps.ts";
+import { Signal, type Steps } from "../../../base/steps.ts";
 import { expiredOf } from "./tombstones.ts";
 import type { PartitionTransactions } from "../transactions/transactions.ts";
 
 interface PartitionLogs {
   readonly reads: Reads;
-  readonly timeLookups: TimeLookups;
+  readonly spans: SpanReads;
+  readonly clock: ClusterClock;
   readonly transactions: PartitionTransactions;
   readonly chunks: ChunkReplicas;
   readonly producers: ProducerStates;
@@ -72,7 +73,7 @@ interface PartitionLogs {
   };
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
-  trim(slot: Slot, logStart: Offset): void;
+  expire(slot: Slot, logStart: Offset, limits: RetentionLimits): void;
 }
 
 /** `producers` is null if the queue had no room for the snapshot, which is then read again. */
@@ -138,6 +139,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   readonly chunks: ChunkReplicas;
   readonly producers: ProducerStates;
   readonly disk: DiskCredit;
+  readonly clock: ClusterClock;
   /** Shared by all passes, as in Kafka. */
   readonly throttle = new Throttle(0);
   readonly ticked = new Signal();
@@ -175,6 +177,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     this.chunks = logs.chunks;
     this.producers = logs.producers;
     this.disk = logs.disk;
+    this.clock = logs.clock;
     this.#logs = logs;
     this.#scheduler = new Scheduler(env, logs);
   }
@@ -412,10 +415,15 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (!topic.compacts && (isRemote || chunks.length === 0)) return null;
     if (appliesRetention && topic.deletes && !isRemote) {
       yield* this.#measureForRetention(led);
-      const logStart = yield* retainedFrom(this.env, this.reads.prefix, led, (bytes) =>
-        this.#paceScan(led, bytes),
+      const { retention } = topic;
+      const logStart = yield* retainedFrom(
+        this.env,
+        this.clock.time,
+        this.reads.prefix,
+        led,
+        (bytes) => this.#paceScan(led, bytes),
       );
-      if (topic.deletes) this.#logs.trim(slot, logStart);
+      this.#logs.expire(slot, logStart, retention);
     }
     if (this.env.now < led.retryAt || this.#logs.remote.uploader.needsPrefix(slot)) return null;
     // The pass of a former leadership is still ending.
@@ -517,7 +525,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (typeof producers === "string") return producers;
     if (end <= image.localStartOf(slot) || end < image.prefixOf(slot).end) return null;
     if (this.isCleaning(slot)) return null;
-    const nothing = { dirtyBytes: 0, expired: [], aborted: [], erasesFirst: false };
+    const nothing = { configs: null, dirtyBytes: 0, expired: [], aborted: [], erasesFirst: false };
     // Only one runs at a time, and it must not wait for a pass while the disks fill up.
     const memory = new PassMemory(this.env.budgets.cleaner, { holder: null });
     return yield* this.#beginPass(led, { slot, topic, limit: end, ...nothing }, memory).offload({
@@ -625,7 +633,7 @@ export class Cleaner implements PartitionFeature, PassHost {
 
   /** Returns null if no pass is due. Source: Kafka's LogCleanerManager. */
   *#planPass(led: Led): Steps<PassPlan | JobError> {
-    const { image, now, wall } = this.env;
+    const { image, now } = this.env;
     const { slot, topic, tail } = led;
     const { configs } = topic;
     if (!configs.compacts || this.#threads === 0) return null;
@@ -639,8 +647,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (configs.minCompactionLagMs > 0 && limit > tail.start) {
       const young = yield* this.#findTime(
         slot,
-        Math.floor(wall) - configs.minCompactionLagMs + 1,
-        tail.start,
+        Math.max(0, this.clock.time - configs.minCompactionLagMs + 1),
         limit,
       );
       if (young === null)
@@ -665,7 +672,7 @@ export class Cleaner implements PartitionFeature, PassHost {
       // What is downloaded is cleaned before more follows, and the tail comes last.
       const localEnd = localEndOf(prefix);
       limit = dirtyStartOf(this.env, slot) < localEnd ? localEnd : prefix.end;
-      return { slot, topic, limit, dirtyBytes: 0, expired, aborted: [], erasesFirst };
+      return { slot, topic, configs, limit, dirtyBytes: 0, expired, aborted: [], erasesFirst };
     }
     // New keys would make the pass read every chunk, including those that it has already cleaned.
     if ((!isDirty && !isOverdue) || prefix.cleanedTo > image.logStartOf(slot)) limit = tail.start;
@@ -673,7 +680,16 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (stable === null) return null;
     limit = Math.min(limit, stable.to);
     const aborted = stable.aborted.filter(({ firstOffset }) => firstOffset < limit);
-    return { slot, topic, limit, dirtyBytes: bytesBelow(limit), expired, aborted, erasesFirst };
+    return {
+      slot,
+      topic,
+      configs,
+      limit,
+      dirtyBytes: bytesBelow(limit),
+      expired,
+      aborted,
+      erasesFirst,
+    };
   }
 
   /** Retention and DeleteRecords can move the log start offset into the first chunk. */
@@ -694,19 +710,23 @@ export class Cleaner implements PartitionFeature, PassHost {
     return false;
   }
 
-  /** The base offset of the first batch that reaches `timestamp`, or else `limit`. Null on failure. */
-  *#findTime(slot: Slot, timestamp: number, from: number, limit: number): Steps<number | null> {
-    const { timeLookups } = this.#logs;
-    const { status, records } = yield* waitFor<ReadOutcome>((done) =>
-      timeLookups.find(slot, "timestamp", timestamp, offset(from), offset(limit), nodeOwner, done),
-    );
-    if (status !== "ok") return null;
-    return records.byteLength === 0 ? limit : batchBaseOffset(viewOf(records), 0);
+  /** The start of the tail's first span that reaches the timestamp, or else `end`. Null on failure. */
+  *#findTime(slot: Slot, stopTimestamp: number, end: number): Steps<number | null> {
+    const [from, limit] = [this.env.image.tailStartOf(slot), offset(end)];
+    const cursor = this.#logs.spans.open({ slot, from, limit, stopTimestamp, bytesMax: 2 ** 31 });
+    while (cursor.at < limit) {
+      const part = yield* cursor.next();
+      if (part.kind === "unknown") return null;
+      if (part.kind === "stored" && part.timestamp >= stopTimestamp) return part.start;
+    }
+    return limit;
   }
 
   /** Commits `draft` under a new version. It still has the version of the prefix that it replaces. */
   #commit(led: Led, draft: Prefix, acks: readonly ChunkAck[]): Steps<JobError> {
-    const command = { kind: "commit-prefix", parent: draft.version, acks } as const;
+    const { deleteRetentionMs = -1, minCompactionLagMs = -1 } = led.pass?.plan.configs ?? {};
+    const reasons = { deleteRetentionMs, minCompactionLagMs };
+    const command = { kind: "commit-prefix", parent: draft.version, acks, ...reasons } as const;
     return this.#scheduler.commit(
       led,
       (name, version) => ({ ...command, ...name, prefix: { ...draft, version } }),

@@ -54,6 +54,7 @@ import type { PeerChannel } from "../peer_channel.ts";
 import { replayRuns } from "../producer_loader.ts";
 import type { ProducerStates } from "../producer_state.ts";
 import { ProducerTable } from "../producers.ts";
+import type { ClusterClock } from "../retention/cluster_clock.ts";
 import type { Reads } from "../reads.ts";
 import type { JobError } from "../scheduler.ts";
 import { absorbedCount, joinedCount } from "./chunk_joins.ts";
@@ -67,6 +68,7 @@ export interface PassHost {
   readonly env: Environment;
   readonly peers: PeerChannel;
   readonly reads: Reads;
+  readonly clock: ClusterClock;
   readonly chunks: ChunkReplicas;
   readonly producers: Pick<ProducerStates, "isLoaded" | "tableOf" | "pruneReplayed">;
   readonly disk: Readonly<DiskCredit>;
@@ -82,6 +84,8 @@ export interface PassHost {
 export interface PassPlan {
   readonly slot: Slot;
   readonly topic: Topic;
+  /** The configs that `limit` and `expired` follow from. Null for an offload. */
+  readonly configs: Topic["configs"] | null;
   /** The end of the tail to compact: a batch boundary at or below the last stable offset. */
   readonly limit: number;
   readonly dirtyBytes: number;
@@ -484,7 +488,7 @@ export class Pass {
     this.#draft = { ...this.#draft, chunks: [...before, ...written, ...after] };
     if (to <= end) return;
     this.#tailStart = to;
-    const cleanedAt = Math.floor(this.#host.env.wall);
+    const cleanedAt = this.#host.clock.stamp;
     const progress = { dirtyStart: this.#mappedFrom, cleanedTo: 0, cleanedAt };
     this.#draft = { ...this.#draft, ...progress, end: to };
   }

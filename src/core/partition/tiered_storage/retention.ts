@@ -1,14 +1,9 @@
 // Applies retention to remote chunks. Like a segment in Kafka, a chunk expires as a whole, and by size
 // only if the rest still reaches the limit. Records that are not uploaded never expire.
 
+import type { RetentionLimits } from "../../../contracts/host/commands.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { isManifest, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
-
-export interface Retention {
-  /** Negative means no limit. */
-  readonly ms: number;
-  readonly bytes: number;
-}
 
 /**
  * Returns the end of the last expired chunk, or 0. `laterBytes` is the size of the log after `chunks`,
@@ -17,8 +12,8 @@ export interface Retention {
 export function expiredTo(
   chunks: readonly RemoteChunk[],
   laterBytes: number,
-  { ms, bytes }: Retention,
-  wall: number,
+  { ms, bytes }: RetentionLimits,
+  time: number,
   timeOf: (chunk: RemoteChunk) => number,
 ): number {
   let rest = bytes < 0 ? 0 : totalBytes(chunks) + laterBytes;
@@ -26,7 +21,7 @@ export function expiredTo(
   for (const chunk of chunks) {
     rest -= chunk.bytes;
     // A manifest's timestamp does not account for chunks that have none.
-    const isOld = ms >= 0 && !isManifest(chunk) && wall - timeOf(chunk) > ms;
+    const isOld = ms >= 0 && !isManifest(chunk) && time - timeOf(chunk) > ms;
     if (!isOld && !(bytes >= 0 && rest >= bytes)) break;
     end = chunk.end;
   }

@@ -22,6 +22,7 @@ import type { Environment } from "../environment.ts";
 import { replayRuns } from "../producer_loader.ts";
 import type { ProducerStates } from "../producer_state.ts";
 import { ProducerTable } from "../producers.ts";
+import type { ClusterClock } from "../retention/cluster_clock.ts";
 import type { Reads } from "../reads.ts";
 import type { StableRange } from "../transactions/transaction_index.ts";
 import type { ChunkReplicas } from "../compaction/chunk_replicas.ts";
@@ -38,6 +39,7 @@ export interface UploadHost {
     readonly chunks: ChunkReplicas;
     readonly producers: Pick<ProducerStates, "pruneReplayed">;
     readonly reads: Reads;
+    readonly clock: ClusterClock;
     readonly transactions: PartitionTransactions;
   };
   readonly ticked: Signal;
@@ -312,7 +314,7 @@ export class Upload {
     });
     if (result.kind === "error") return result.message;
     const { bytes, maxTimestamp } = result;
-    this.chunks.push({ ...draft, bytes, maxTimestamp, uploadedAt: Math.floor(env.wall) });
+    this.chunks.push({ ...draft, bytes, maxTimestamp, uploadedAt: this.#host.logs.clock.stamp });
     this.totals.batchBytes += this.#bytes;
     this.totals.snapshotBytes = producers.byteLength;
     this.#bytes = 0;

@@ -2,6 +2,7 @@
 // has the cleaner offload the chunks that are past local retention, uploads what is due, and folds old
 // chunks into a manifest.
 
+import type { RetentionLimits } from "../../../contracts/host/commands.ts";
 import { storedFraction } from "../../../contracts/log/copyset.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { compareIds, totalBytes } from "../../../contracts/log/prefix.ts";
@@ -22,7 +23,7 @@ import { interrupted, type JobError, type LedPartition, Scheduler } from "../sch
 import { Backlog } from "./backlog.ts";
 import { ManifestCursor } from "./manifest_cursor.ts";
 import type { RemoteIo } from "./remote_io.ts";
-import { expiredTo, localTime, recordTime, type Retention } from "./retention.ts";
+import { expiredTo, localTime, recordTime } from "./retention.ts";
 import { foldTaskOf, Upload, type UploadHost } from "./upload.ts";
 import { ordinaryBytesMaxOf, UploadMemory, UploadTurn } from "./upload_memory.ts";
 
@@ -30,7 +31,7 @@ type UploadedLogs = UploadHost["logs"] & {
   readonly cleaner: Cleaner;
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
-  trim(slot: Slot, logStart: Offset): void;
+  expire(slot: Slot, logStart: Offset, limits: RetentionLimits): void;
 };
 
 export interface UploadStatus {
@@ -294,11 +295,11 @@ export class Uploader implements PartitionFeature, UploadHost {
     for (const cursor of Object.values(cursors)) cursor.neededAt = null;
     // The cleaner applies retention to a compacted partition, all of which stays local.
     if (topic.compacts) return 0;
-    const retention = { ms: topic.retentionMs, bytes: topic.retentionBytes };
+    const { retention } = topic;
     const logStart = topic.deletes
       ? this.#expiredTo(led, cursors.log, image.logStartOf(slot), retention, recordTime)
       : 0;
-    this.logs.trim(slot, offset(logStart));
+    this.logs.expire(slot, offset(logStart), retention);
     if (!image.isUploading(slot) || !this.logs.cleaner.canOffload(slot)) return 0;
     const localStart = Math.max(logStart, image.localStartOf(slot));
     const end = this.#expiredTo(led, cursors.local, localStart, topic.localRetention, localTime);
@@ -309,13 +310,13 @@ export class Uploader implements PartitionFeature, UploadHost {
     { slot, backlog }: Led,
     cursor: ManifestCursor,
     from: number,
-    retention: Retention,
+    retention: RetentionLimits,
     timeOf: (chunk: RemoteChunk) => number,
   ): number {
-    const { image, wall } = this.env;
+    const { image } = this.env;
     if (from === 0 && retention.ms < 0 && retention.bytes < 0) return 0;
     const chunks = cursor.chunksFrom(image.remoteLogOf(slot), from);
-    const end = expiredTo(chunks, backlog.countedBytes, retention, wall, timeOf);
+    const end = expiredTo(chunks, backlog.countedBytes, retention, this.logs.clock.time, timeOf);
     if (end === 0) cursor.shrink();
     return end;
   }

@@ -28,6 +28,7 @@ import type {
   SegmentUsage,
   UnownedRule,
 } from "../../../contracts/host/node_contract.ts";
+import { failedSpanPage, type SpanQuery } from "../../../contracts/log/spans.ts";
 import {
   type Completion,
   CompletionKind,
@@ -86,6 +87,7 @@ class ReadJob {
 type PendingRequest = { readonly slot: Slot } & (
   | { readonly kind: "read"; readonly job: ReadJob; readonly at: number; readonly offset: Offset }
   | PendingLookup
+  | { readonly kind: "spans"; readonly request: number }
   | { readonly kind: "producer-snapshot" | "headers" }
 );
 
@@ -240,6 +242,13 @@ export class Disk {
     );
     this.#submit({ kind: "headers", slot }, (id) =>
       this.#store.headersAsync(id, stream, from, limit, bytesMax),
+    );
+  }
+
+  readSpans(request: number, query: SpanQuery): void {
+    const stream = this.#streams.of(query.slot);
+    this.#submit({ kind: "spans", slot: query.slot, request }, (id) =>
+      this.#store.spansAsync(id, stream, query),
     );
   }
 
@@ -454,7 +463,7 @@ export class Disk {
   #submit(pending: PendingRequest, submit: (request: number) => number): void {
     const queue = pending.kind === "lookup" ? this.#queuedLookups : this.#queuedReads;
     if (this.#firstOf(queue) === undefined && this.#trySubmit(pending, submit)) return;
-    // Producer state loads are already limited in number, so they are always queued.
+    // Producer state loads and retention checks are already limited in number, so they are always queued.
     if (pending.kind !== "read" && pending.kind !== "lookup")
       return queue.add(undefined, { pending, submit });
     const [owner, ownMax] =
@@ -524,18 +533,12 @@ export class Disk {
 
   #complete(completion: Completion, sink: DiskSink): void {
     switch (completion.kind) {
-      case CompletionKind.trim_due: {
-        const slot = this.#streams.slotOf(completion.stream);
-        const expired = { bytes: completion.bytes, oldestTimestamp: completion.position };
-        if (slot !== null)
-          sink.input({ kind: "trim-due", slot, offset: offset(completion.nextOffset), expired });
-        return;
-      }
       case CompletionKind.corruption:
         return this.#reportCorruption(completion, sink);
       case CompletionKind.read:
       case CompletionKind.lookup:
       case CompletionKind.headers:
+      case CompletionKind.spans:
       case CompletionKind.producer_snapshot:
         return this.#completeRequest(completion);
       case CompletionKind.replica_read:
@@ -637,6 +640,12 @@ export class Disk {
           slot,
           outcome: { status, at, state: bytes },
         });
+      }
+      case "spans": {
+        const spans = new Float64Array(bytes.buffer, bytes.byteOffset, bytes.byteLength / 8);
+        const isOk = status === "ok" && completion !== null;
+        const page = isOk ? { spans, next: completion.nextOffset } : failedSpanPage;
+        return this.#input({ kind: "spans-read", request: pending.request, page });
       }
       case "headers": {
         this.#headerReadCount -= 1;

@@ -215,6 +215,7 @@ export class Metadata {
       ...{
         version: "test",
         featureLevelMax: 1,
+        fileDefaults: null,
         failedBoot: isLossy ? Number.MAX_SAFE_INTEGER : 0,
         lostCache: false,
         isReplacement: false,

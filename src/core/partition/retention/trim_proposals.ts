@@ -2,12 +2,10 @@
 // command for each would fill the controller's queue, so they share one command at a time. A rejected
 // command is not repeated: the next pass finds the same records.
 
-import type { Command } from "../../contracts/host/commands.ts";
-import type { Offset, Slot } from "../../base/ids.ts";
-import { partitionsPerCommandMax } from "../../base/limits.ts";
-import { type Environment, trimTargetOf } from "./environment.ts";
-
-type Trim = Extract<Command, { kind: "trim" }>["trims"][number];
+import type { RetentionLimits, Trim } from "../../../contracts/host/commands.ts";
+import type { Offset, Slot } from "../../../base/ids.ts";
+import { partitionsPerCommandMax } from "../../../base/limits.ts";
+import type { Environment } from "../environment.ts";
 
 export class TrimProposals {
   readonly #env: Environment;
@@ -18,15 +16,16 @@ export class TrimProposals {
     this.#env = env;
   }
 
-  add(slot: Slot, offset: Offset): void {
+  add(slot: Slot, offset: Offset, { ms, bytes }: RetentionLimits): void {
     const { image } = this.#env;
     const topic = image.slotTopic(slot)?.id;
     if (topic === undefined || offset <= image.logStartOf(slot)) return;
-    const target = trimTargetOf(this.#env, slot);
+    const target = image.targetOf(slot);
     const queued = this.#queued.get(slot);
     if (queued?.topic === topic && queued.target === target && queued.offset >= offset) return;
     const partition = image.slotPartition(slot);
-    this.#queued.set(slot, { topic, partition, offset, intoBatch: 0, target });
+    const reasons = { target, retentionMs: ms, retentionBytes: bytes };
+    this.#queued.set(slot, { topic, partition, offset, intoBatch: 0, ...reasons });
   }
 
   flush(): void {

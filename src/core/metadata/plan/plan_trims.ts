@@ -1,0 +1,67 @@
+// Plans moves of the log start offset. The leader decided on each from the metadata that it had then,
+// so the controller skips one that a later change has made wrong (ADR 115):
+//
+// 1. The leader finds records that are older than retention.ms, and is paused.
+// 2. An operator sets retention.ms to -1.
+// 3. The leader continues and proposes the trim.
+//
+// An append makes no trim wrong.
+
+import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
+import { assert } from "../../../base/assert.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import { sealsPerCommandMax } from "../../../base/limits.ts";
+import type { Command, Trim } from "../../../contracts/host/commands.ts";
+import { keepsMore } from "../configs/deleting_defaults.ts";
+import type { ClusterImage } from "../image/image.ts";
+import { retentionLevel } from "./plan_features.ts";
+import { groupByTopic } from "./plan_partitions.ts";
+import type { Plan } from "./plan_result.ts";
+
+type TrimCommand = Extract<Command, { kind: "trim" }>;
+
+export function planTrims(image: ClusterImage, { kind, trims }: TrimCommand): Plan {
+  assert(trims.length <= sealsPerCommandMax, "trims per command are within the limit");
+  const topics = groupByTopic(
+    trims.filter((trim) => isCurrent(image, trim)),
+    ({ partition, offset, intoBatch }) => ({ partition, offset, intoBatch }),
+  );
+  const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "trims", topics }];
+  return { records, outcome: { kind } };
+}
+
+function isCurrent(image: ClusterImage, trim: Trim): boolean {
+  const { offset, target, retentionMs = -1, retentionBytes = -1 } = trim;
+  const topic = image.topicById(trim.topic);
+  const slot = topic?.slotOf(trim.partition);
+  // The image skips the record of a deleted topic.
+  if (topic === undefined || slot === undefined) return true;
+  if (retentionMs < 0 && retentionBytes < 0) {
+    // A node that missed an unclean election may take offsets for committed that were truncated.
+    const isCommitted = target === 0 || image.epochEnd(slot, target, offset).end >= offset;
+    return isCommitted && topic.allowsDeleteRecords;
+  }
+  // The later records that made the partition too large may be truncated too.
+  if (target < image.leaderSinceOf(slot)) return false;
+  if (!topic.deletes || keepsMore(topic.retentionMs, retentionMs)) return false;
+  if (keepsMore(topic.retentionBytes, retentionBytes)) return false;
+  // Tiering may have been enabled, and records wait for their upload. Compacted chunks do not.
+  return (
+    !image.isUploading(slot) ||
+    offset <= Math.max(image.remoteEndOf(slot), image.prefixOf(slot).end)
+  );
+}
+
+/** Before 0.4.0, every replica proposes trims, from its own view and without reasons. */
+export function withoutFollowerTrims(
+  image: ClusterImage,
+  command: TrimCommand,
+  proposer: NodeId,
+): TrimCommand {
+  if ((image.nodeOf(proposer)?.featureLevelMax ?? 0) >= retentionLevel) return command;
+  const trims = command.trims.filter(({ topic, partition }) => {
+    const slot = image.topicById(topic)?.slotOf(partition);
+    return slot !== undefined && image.isLedBy(slot, proposer);
+  });
+  return { ...command, trims };
+}

@@ -1,0 +1,201 @@
+// Retention decides from the whole committed log, and under the whole cluster's settings (ADR 115).
+
+import { expect, spyOn, test } from "bun:test";
+import { nodeId, offset, partitionIndex, slot as slotOf } from "../../src/base/ids.ts";
+import type { Input } from "../../src/contracts/host/node_contract.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
+import { batchOf, produceBatch } from "./data_requests.ts";
+
+const slot = slotOf(0);
+const dayMs = 86_400_000;
+const batchBytes = batchOf(["a"]).byteLength;
+
+/** The only partition of a cluster. */
+class Log {
+  readonly cluster: ScriptedCluster;
+
+  constructor(nodes: number, options: ScriptedOptions = {}) {
+    const kafka = { "log.retention.check.interval.ms": "100" };
+    this.cluster = new ScriptedCluster(nodes, { kafka, blockShift: 1, ...options });
+    this.cluster.createTopic("t", 1);
+    this.wait();
+  }
+
+  get leader(): ScriptedNode {
+    return this.cluster.node(this.cluster.image.leaderOf(slot));
+  }
+
+  get follower(): ScriptedNode {
+    const { members } = this.cluster.image.placementOf(slot).table;
+    return this.cluster.node(members.find((id) => id !== this.leader.machine.id) ?? 0);
+  }
+
+  /** Appends one batch for each age in days. */
+  write(...ages: number[]): void {
+    for (const age of ages) this.writeAt(this.cluster.wall - age * dayMs);
+  }
+
+  writeAt(timestamp: number): void {
+    expect(produceBatch(this.leader, batchOf(["a"], {}, timestamp))?.errorCode).toBe(0);
+  }
+
+  configure(name: string, value: string | number, broker?: number): void {
+    const operations = [{ name, value: `${value}`, operation: "set" as const }];
+    const resource = broker === undefined ? "topic" : "broker";
+    const change = { resource, name: `${broker ?? "t"}`, replace: false, operations } as const;
+    const command = { kind: "alter-configs", changes: [change], validateOnly: false } as const;
+    expect(this.cluster.commit(command)).toMatchObject({ changes: [{ code: 0 }] });
+  }
+
+  /** Returns the log start offset. */
+  wait(ms = 300): number {
+    this.cluster.tick(ms, 50);
+    return this.cluster.image.logStartOf(slot);
+  }
+
+  stop({ machine }: ScriptedNode): void {
+    this.cluster.kill(machine.id);
+    this.cluster.fence(machine.id);
+  }
+
+  reasonOf(code: string): string | undefined {
+    const { health, clusterHealth } = this.leader.node.broker;
+    const reasons = [...health.reasons(), ...clusterHealth.reasons()];
+    return reasons.find((reason) => reason.code === code)?.message;
+  }
+}
+
+for (const featureLevel of [3, 4])
+  test.each([...copysetStrategies])(
+    `retention: stops at the first record to keep, with a node down (%s, level ${featureLevel})`,
+    (strategy) => {
+      const log = new Log(5, { strategy, featureLevel });
+      log.write(9, 19_000, 9, 9, 9, 0, ...Array<number>(20).fill(19_000));
+      log.stop(log.follower);
+      expect(log.wait()).toBe(5);
+      log.configure("retention.bytes", 10 * batchBytes);
+      expect(log.wait()).toBe(26);
+      log.write(...Array<number>(15).fill(0));
+      expect(log.wait()).toBe(31);
+    },
+  );
+
+test("retention: a hole in the leader's store expires only once no replica can have its batches", () => {
+  const log = new Log(3);
+  log.write(0, 9, 0);
+  const { follower } = log;
+  for (const node of log.cluster.nodes.values()) if (node !== follower) node.store.lose(slot, 1);
+  log.cluster.fence(follower.machine.id);
+  expect(log.wait()).toBe(0);
+  follower.store.lose(slot, 1);
+  log.cluster.unfence(follower.machine.id);
+  expect(log.wait()).toBe(2);
+});
+
+test("retention: uncommitted batches do not count toward retention.bytes", () => {
+  const log = new Log(3);
+  log.write(0, 0, 0);
+  log.configure("retention.bytes", 3 * batchBytes);
+  for (const id of log.cluster.nodes.keys()) log.cluster.partition(log.leader.machine.id, id);
+  for (let i = 0; i < 5; i += 1) produceBatch(log.leader, batchOf(["a"]));
+  expect([log.wait(), log.leader.bytesOf(slot)]).toEqual([0, 8 * batchBytes]);
+});
+
+test("retention: records without a timestamp expire by the time of their append", () => {
+  const log = new Log(1);
+  log.configure("retention.ms", 2000);
+  log.writeAt(-1);
+  expect(log.wait(1900)).toBe(0);
+  log.writeAt(-1);
+  expect([log.wait(1000), log.wait(900), log.wait(1500)]).toEqual([1, 1, 2]);
+});
+
+test("retention: a check reads no index until something can have expired", () => {
+  const log = new Log(1);
+  log.configure("retention.bytes", 100 * batchBytes);
+  log.write(0);
+  log.wait();
+  const readSpans = spyOn(log.leader, "readSpans");
+  log.write(0, 0);
+  log.wait(2000);
+  expect(readSpans).not.toHaveBeenCalled();
+});
+
+test.each([
+  ["retention.ms", "-1", 0],
+  ["retention.ms", `${10 * dayMs}`, 0],
+  ["cleanup.policy", "compact", 0],
+  ["retention.ms", `${dayMs}`, 1],
+  ["max.message.bytes", "1000", 1],
+])("retention: a trim that is overtaken by %s=%s moves the start to %d", (name, value, start) => {
+  const log = new Log(3);
+  const propose = spyOn(log.leader, "propose").mockImplementation(() => {});
+  log.write(9);
+  log.wait();
+  log.write(0);
+  log.configure(name, value);
+  expect(propose.mock.calls.map(([, command]) => log.cluster.commit(command))).toEqual([
+    { kind: "trim" },
+  ]);
+  expect(log.wait()).toBe(start);
+});
+
+test("retention: the leader's clock alone expires nothing, and health reports it", () => {
+  const log = new Log(3);
+  log.write(9, 0);
+  const step = log.leader.step.bind(log.leader);
+  log.leader.step = (input: Input) =>
+    step(input.kind === "tick" ? { ...input, wall: input.wall + 8 * dayMs } : input);
+  expect(log.wait()).toBe(1);
+  expect(log.reasonOf("clock-skew")).toContain("691200 s ahead of");
+  log.stop(log.follower);
+  expect(log.wait()).toBe(1);
+});
+
+test.each([
+  ["log.retention.ms", "1", "retention.ms=604800000"],
+  ["log.retention.bytes", "0", "retention.bytes=-1"],
+])("retention: %s applies only once every node has it", (name, value, used) => {
+  const log = new Log(3);
+  log.write(1);
+  log.configure(name, value, 1);
+  log.cluster.node(2).machine.file.set(name, value);
+  log.cluster.restart(2);
+  expect(log.wait()).toBe(0);
+  expect(log.reasonOf("defaults-differ")).toContain(used);
+  log.configure(name, value, 3);
+  expect([log.wait(), log.reasonOf("defaults-differ")]).toEqual([1, undefined]);
+});
+
+test("retention: nodes report their files when the upgrade is finalized", () => {
+  const log = new Log(3, { featureLevel: 3 });
+  const { cluster } = log;
+  cluster.node(3).machine.file.set("log.retention.hours", "-1");
+  for (const id of [1, 2, 3]) {
+    cluster.node(id).machine.featureLevelMax = 4;
+    cluster.restart(id);
+  }
+  expect(cluster.image.nodeOf(nodeId(3))?.fileDefaults).toBeNull();
+  cluster.commit({ kind: "update-features", level: 4, validateOnly: false });
+  log.wait();
+  expect(cluster.node(1).image.slotTopic(slot)?.retentionMs).toBe(-1);
+});
+
+test("retention: the controller skips the trims of a follower that runs an older version", () => {
+  const log = new Log(3, { featureLevel: 3 });
+  log.write(0);
+  const topic = log.cluster.image.slotTopic(slot)?.id;
+  const follower = log.cluster.nodes
+    .values()
+    .find((node) => node !== log.leader && !node.node.broker.clusterHealth.isController);
+  if (topic === undefined || follower === undefined) throw new Error("the setup failed");
+  const trims = [
+    { topic, partition: partitionIndex(0), offset: offset(1), intoBatch: 0, target: 0 },
+  ];
+  const starts = [follower, log.leader].map(({ machine }) => {
+    machine.process?.control.propose({ kind: "trim", trims }, () => {});
+    return log.wait();
+  });
+  expect(starts).toEqual([0, 1]);
+});
