@@ -283,6 +283,15 @@ test("gateway: a redrive stops when its client disconnects, and the next one con
   expect(await redriveUntil("left", () => {})).toBe(2);
 });
 
+test("gateway: the progress of a redrive outlasts the retention of offsets", async () => {
+  await createQueue("kept");
+  await redriveUntil("kept", () => {});
+  const { groups, wall } = node.host.node.broker;
+  const cursor = groups.logOf("kept.redrive")?.shard?.byId.get("kept.redrive");
+  const committed = cursor?.offsets.get("dlq.kept")?.get(partitionIndex(0));
+  expect(committed?.expireTimestamp).toBeGreaterThan(wall + 3650 * 86_400_000);
+});
+
 test("gateway: a redrive stops when it may no longer read the dead letters", async () => {
   await createQueue("denied");
   expect(await redriveUntil("denied", () => revoke("dlq.denied"))).toBe(1);
