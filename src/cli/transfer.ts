@@ -131,7 +131,11 @@ export async function importTopic(
     async (client, notice) => {
       const { partitions } = await client.admin.topic(topic);
       notice.pause();
-      const producer = client.producer({ compression, deliveryTimeoutMs });
+      const producer = client.producer({
+        compression,
+        compressesOversized: true,
+        deliveryTimeoutMs,
+      });
       const bar = progress(source.bytes);
       const startedMs = performance.now();
       let readBytes = 0;

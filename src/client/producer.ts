@@ -6,10 +6,12 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, none, partitionIndex } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
+import { Codec } from "../contracts/log/batch_summary.ts";
 import { apis } from "../wire/apis.ts";
+import { batchCodec } from "../wire/batch.ts";
 import { partitionOfKey } from "../wire/murmur2.ts";
 import type { NewRecord } from "../wire/records.ts";
-import type { Compression } from "./compression.ts";
+import { compressBatch, type Compression } from "./compression.ts";
 import type { Connection } from "./connection.ts";
 import {
   codeName,
@@ -37,6 +39,8 @@ export interface ProducerOptions {
   readonly acks?: "all" | "leader" | "none";
   /** Default none. */
   readonly compression?: Compression;
+  /** Retries an uncompressed record with zstd if it exceeds max.message.bytes. Default false. */
+  readonly compressesOversized?: boolean;
   /** Kafka's linger.ms. Default 5 ms. */
   readonly lingerMs?: number;
   /** Batch size before compression. Default 1,000,000, which fits the default max.message.bytes. */
@@ -133,6 +137,7 @@ export class Producer {
     this.#options = {
       acks: options.acks ?? "all",
       compression: options.compression ?? "none",
+      compressesOversized: options.compressesOversized ?? false,
       lingerMs: options.lingerMs ?? 5,
       batchBytes: options.batchBytes ?? 1_000_000,
       bufferBytes: options.bufferBytes ?? 64 * 1024 * 1024,
@@ -526,6 +531,8 @@ export class Producer {
       !batch.isInDoubt
     ) {
       queue.split(batch, this.#options.compression);
+    } else if (code === ErrorCode.MESSAGE_TOO_LARGE && this.#compress(batch)) {
+      queue.retry(batch, false, 0);
     } else {
       const first = recordErrors[0];
       const message = errorMessage ?? first?.message ?? null;
@@ -535,6 +542,14 @@ export class Producer {
         new KafkaError(code, `${queue.topic}/${queue.partition}`, message),
       );
     }
+  }
+
+  /** Returns whether the batch has become smaller. */
+  #compress(batch: Batch): boolean {
+    const { bytes } = batch;
+    if (this.#options.compressesOversized && batchCodec(bytes) === Codec.none)
+      batch.bytes = compressBatch(bytes, "zstd");
+    return batch.bytes !== bytes;
   }
 
   #handleFailure(batches: readonly (readonly [PartitionQueue, Batch])[], error: unknown): void {
