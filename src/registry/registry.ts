@@ -222,14 +222,20 @@ export class SchemaRegistry {
     return this.store.write<ReturnType<RegistryState["configOf"]>>(plan, update !== null, writer);
   }
 
+  /** New schemas then get IDs above `reservedIds`. */
   setMode(
     subject: string | null,
     mode: Mode | null,
     force = false,
     writer?: Writer<Mode>,
+    reservedIds = 0,
   ): Promise<Mode> {
     return this.store.write(
-      (state) => planMode(state, subject, mode, force),
+      (state, lineage) => {
+        const plan = planMode(state, subject, mode, force);
+        const mark = { kind: "id-mark", value: { ...lineage, idMax: reservedIds } } as const;
+        return reservedIds > 0 ? { ...plan, changes: [...plan.changes, mark] } : plan;
+      },
       mode !== null,
       writer,
     );

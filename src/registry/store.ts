@@ -313,7 +313,13 @@ function recordsOf(
   lineage: Lineage,
 ): LogRecord[] {
   const idMax = changes.reduce(
-    (max, each) => Math.max(max, (each.kind === "schema" && each.value?.id) || 0),
+    (max, each) =>
+      Math.max(
+        max,
+        each.kind === "id-mark"
+          ? each.value.idMax
+          : (each.kind === "schema" && each.value?.id) || 0,
+      ),
     state.idMax(lineage),
   );
   return [...changes, { kind: "id-mark", value: { idMax, ...lineage } } as const].map(encodeChange);

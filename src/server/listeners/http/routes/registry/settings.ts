@@ -41,6 +41,15 @@ const fallbackQuery = openObject({
 const forceQuery = openObject({
   force: parameter("true allows IMPORT mode although schemas exist."),
 });
+const globalModeQuery = openObject({
+  ...forceQuery.properties,
+  reserveIds: Type.Optional(
+    Type.String({
+      pattern: "^[0-9]{1,9}$",
+      description: "New schemas get higher IDs than this, for good. Not in Confluent's API.",
+    }),
+  ),
+});
 
 async function getConfig(session: Session, subject: string | null, canFallBack: boolean) {
   const state = await currentState(session);
@@ -100,6 +109,7 @@ async function setMode(
   subject: string | null,
   text: string | null,
   force?: string,
+  reserveIds = "0",
 ) {
   const mode = text === null ? null : parseChoice(text, modes, RegistryCode.invalidMode, "mode");
   const writer = writerOf(session, [["AlterConfigs", subject]], "AlterSchemaMode", () => ({
@@ -107,7 +117,7 @@ async function setMode(
     mode,
   }));
   const registry = await loadRegistry(session.gateway);
-  const previous = await registry.setMode(subject, mode, isTrue(force), writer);
+  const previous = await registry.setMode(subject, mode, isTrue(force), writer, Number(reserveIds));
   return { mode: mode ?? previous };
 }
 
@@ -151,8 +161,14 @@ export function settingRoutes(gateway: Gateway) {
     )
     .put(
       "/mode",
-      async ({ session, body, query }) => setMode(session, null, body.mode, query.force),
-      { ...documented("Set the global mode", modeBody), parse, body: modeBody, query: forceQuery },
+      async ({ session, body, query }) =>
+        setMode(session, null, body.mode, query.force, query.reserveIds),
+      {
+        ...documented("Set the global mode", modeBody),
+        parse,
+        body: modeBody,
+        query: globalModeQuery,
+      },
     )
     .delete("/mode", async ({ session }) => setMode(session, null, null), {
       ...documented("Reset the global mode", modeBody),
