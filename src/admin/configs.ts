@@ -73,6 +73,14 @@ export async function describeConfigs(node: Endpoint, owner: ConfigOwner): Promi
   return checkResult(node, results[0], subject).configs.map(entryOf);
 }
 
+/** Returns the groups with configs of their own, or none if the cluster does not tell this user. */
+export async function listConfiguredGroups(node: Endpoint): Promise<string[]> {
+  if (node.newestVersion("ListConfigResources") < 1) return [];
+  const response = await node.call("ListConfigResources", { resourceTypes: [groupResource] });
+  if (response.errorCode === ErrorCode.CLUSTER_AUTHORIZATION_FAILED) return [];
+  return checkResult(node, response).configResources.map(({ resourceName }) => resourceName);
+}
+
 const topicsPerRequest = 500;
 
 /**

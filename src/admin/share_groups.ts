@@ -2,7 +2,7 @@
 
 import type { DescribeShareProgressResponse } from "../../proto/kafka/1030_describe_share_progress.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { offset as offsetOf, partitionIndex } from "../base/ids.ts";
+import { none, offset as offsetOf, partitionIndex } from "../base/ids.ts";
 import { NameMap } from "../base/name_map.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 
@@ -66,6 +66,23 @@ export function countQueue(partitions: ShareProgress): QueueCounts {
   };
 }
 
+/** Returns the start offsets of a share group, also from Apache Kafka. One that is not stored is -1. */
+export async function fetchShareOffsets(node: Endpoint, group: string) {
+  const request = { groups: [{ groupId: group, topics: null }] };
+  const { groups } = await node.call("DescribeShareGroupOffsets", request);
+  return checkResult(node, groups[0], `group ${group}`).topics.flatMap(
+    ({ topicName, partitions }) =>
+      partitions.map((result) => {
+        const { partitionIndex: partition, startOffset } = checkResult(
+          node,
+          result,
+          `group ${group}`,
+        );
+        return { topic: topicName, partition, offset: startOffset, metadata: "" };
+      }),
+  );
+}
+
 /** Sets the start offsets of a share group without members. */
 export async function alterShareOffsets(
   node: Endpoint,
@@ -76,7 +93,7 @@ export async function alterShareOffsets(
     topicName,
     partitions: all.map((each) => ({
       partitionIndex: partitionIndex(each.partition),
-      startOffset: offsetOf(each.offset),
+      startOffset: each.offset === none ? none : offsetOf(each.offset),
     })),
   }));
   const response = await node.call("AlterShareGroupOffsets", { groupId: group, topics });

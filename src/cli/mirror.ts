@@ -20,11 +20,13 @@ import {
 } from "./format.ts";
 import { profileNamed } from "./profiles.ts";
 import { statusPrinter } from "./progress.ts";
-import { type ImportResult, importRegistry } from "./schema/import.ts";
+import { exportMissing, importOnce, type ImportResult, importRegistry } from "./schema/import.ts";
 import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
 
 export interface MirrorFlags extends ClusterTarget {
   readonly from: string;
+  /** The source, for a rollback. */
+  readonly to: string;
   readonly topics?: string;
   readonly exclude?: string;
   /** False with --no-groups. */
@@ -41,6 +43,7 @@ export interface MirrorFlags extends ClusterTarget {
   readonly quietPeriod: string;
   readonly timeout: string;
   readonly ignoreMembers?: boolean;
+  readonly ignoreStrayRecords?: boolean;
   readonly skipOffsets?: string;
   readonly yes?: boolean;
 }
@@ -87,7 +90,7 @@ async function connect(flags: MirrorFlags, ms = retryMs.command) {
     clientId,
     retryMs: ms,
   });
-  await probe(source, "--from");
+  await probe(source, flags.to ? "--to" : "--from");
   const destination = await connectDestination(flags, ms).catch(async (error: unknown) => {
     await source.network.close();
     throw error;
@@ -99,10 +102,12 @@ async function connect(flags: MirrorFlags, ms = retryMs.command) {
 }
 
 /** Commas separate the patterns, except inside a repetition such as {1,3}. */
+const splitPatterns = (patterns: string) => patterns.split(/\s*,\s*(?!\d*\})/).filter(Boolean);
+
 function selector(patterns: string | undefined, flag: string, fallback: boolean): mirror.Selector {
   if (patterns === undefined) return () => fallback;
   try {
-    const expression = new RegExp(`^(?:${patterns.split(/\s*,\s*(?!\d*\})/).join("|")})$`);
+    const expression = new RegExp(`^(?:${splitPatterns(patterns).join("|")})$`);
     return (name) => expression.test(name);
   } catch {
     throw usageError(
@@ -112,16 +117,30 @@ function selector(patterns: string | undefined, flag: string, fallback: boolean)
   }
 }
 
-function topicsOf({ topics, exclude, shard = "1/1" }: MirrorFlags): mirror.Selector {
-  const [includes, excludes] = [
-    selector(topics, "--topics", true),
-    selector(exclude, "--exclude", false),
-  ];
+/** In the source, a name that starts with "__" is internal unless a pattern starts that way too. */
+function topicsOf(
+  { topics, exclude, shard = "1/1" }: MirrorFlags,
+  side: "source" | "destination" = "source",
+): mirror.Selector {
+  const entries = splitPatterns(topics ?? ".*").map((pattern) => {
+    const includes = selector(pattern, "--topics", true);
+    const allowsInternal = side === "destination" || pattern.startsWith("__");
+    return {
+      pattern,
+      matches: (name: string) => includes(name) && (allowsInternal || !name.startsWith("__")),
+    };
+  });
+  const excludes = selector(exclude, "--exclude", false);
   const [index = 0, shards = 0] = /^(\d+)\/(\d+)$/.exec(shard)?.slice(1).map(Number) ?? [];
   if (index < 1 || index > shards)
     throw usageError(`invalid --shard "${shard}"`, "use 1/3, 2/3 and 3/3 for three processes");
-  return (name) =>
-    includes(name) && !excludes(name) && partitionOfKey(Buffer.from(name), shards) === index - 1;
+  const selects = (name: string) =>
+    entries.some(({ matches }) => matches(name)) &&
+    !excludes(name) &&
+    partitionOfKey(Buffer.from(name), shards) === index - 1;
+  const required =
+    topics === undefined || shards > 1 ? [] : entries.filter(({ pattern }) => !excludes(pattern));
+  return Object.assign(selects, { entries: required });
 }
 
 function groupsOf({ groups, excludeGroups }: MirrorFlags): mirror.Selector {
@@ -155,7 +174,7 @@ export async function run(flags: MirrorFlags): Promise<void> {
     copySchemas:
       schemas === undefined
         ? undefined
-        : async () => (imported = await importRegistry(flags, schemas, imported)).failures,
+        : async () => (imported = await importRegistry(flags, schemas, imported, true)).failures,
   };
   await using clusters = await connect(flags, retryMs.running);
   const stop = new AbortController();
@@ -199,9 +218,12 @@ function duration(ms: number | null): string {
 async function statusesOf(
   destination: mirror.Cluster,
   topics: readonly { name: string; source: string }[],
-  selects: mirror.Selector = () => false,
+  selects: mirror.Selector,
 ) {
-  if (topics.length === 0) return [];
+  if (topics.length === 0) {
+    const names = [...(await destination.topics(selects)).topics.keys()];
+    if ((await destination.promotions(names)).size === 0) return [];
+  }
   const [reports, now] = [await destination.reports(), Date.now()];
   const sources = new Map(topics.map(({ name, source }) => [name, source]));
   for (const [name, report] of reports)
@@ -213,7 +235,7 @@ async function statusesOf(
 
 export async function status(flags: MirrorFlags, format: Format): Promise<void> {
   await using destination = await connectDestination(flags);
-  const selects = topicsOf(flags);
+  const selects = topicsOf(flags, "destination");
   const rows = await statusesOf(destination, await destination.mirroredTopics(selects), selects);
   await show<MirrorStatus>(format, rows, rows, [
     { header: "TOPIC", value: ({ topic }) => topic },
@@ -258,8 +280,12 @@ export async function verify(flags: MirrorFlags, format: Format): Promise<void> 
     );
 }
 
-async function selectMirrored(destination: mirror.Cluster, flags: MirrorFlags) {
-  const topics = await destination.mirroredTopics(topicsOf(flags));
+async function selectMirrored(
+  destination: mirror.Cluster,
+  flags: MirrorFlags,
+  selects: mirror.Selector,
+) {
+  const topics = await destination.mirroredTopics(selects);
   if (topics.length > 0) return topics;
   throw new CommandError(
     CommandExit.notFound,
@@ -278,7 +304,7 @@ function showPromoted(format: Format, rows: readonly mirror.PromotedPartition[])
 
 export async function promote(flags: MirrorFlags, format: Format): Promise<void> {
   await using clusters = await connect(flags);
-  const topics = await selectMirrored(clusters.destination, flags);
+  const topics = await selectMirrored(clusters.destination, flags, topicsOf(flags));
   const print = statusPrinter();
   const result = await mirror.promote(clusters, topics, {
     topics: topicsOf(flags),
@@ -286,6 +312,7 @@ export async function promote(flags: MirrorFlags, format: Format): Promise<void>
     quietMs: parseDuration(flags.quietPeriod),
     timeoutMs: parseDuration(flags.timeout),
     ignoresMembers: flags.ignoreMembers === true,
+    copySchemas: async () => void (flags.schemas && (await importOnce(flags, flags.schemas, true))),
     onWait: (reason) => print(`waiting: ${reason}`),
     log: printMessage,
   });
@@ -304,14 +331,44 @@ export async function promote(flags: MirrorFlags, format: Format): Promise<void>
   );
 }
 
+export async function rollback(flags: MirrorFlags, format: Format): Promise<void> {
+  await using clusters = await connect({ ...flags, from: flags.to });
+  const options = {
+    topics: topicsOf(flags, "destination"),
+    groups: groupsOf(flags),
+    allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
+    ignoresMembers: flags.ignoreMembers === true,
+    ignoresStrays: flags.ignoreStrayRecords === true,
+    copySchemas: async () => void (flags.schemas && (await exportMissing(flags, flags.schemas))),
+    onProgress: statusPrinter(),
+    log: printMessage,
+  };
+  const result = await mirror.rollBack(clusters, options).catch((error: unknown) => {
+    if (error instanceof CommandError || !(error instanceof Error)) throw error;
+    return error.message;
+  });
+  if (typeof result !== "string") return showPromoted(format, result);
+  throw new CommandError(
+    CommandExit.failed,
+    `the rollback is incomplete: ${result}`,
+    "repeat the command before you start the applications; it continues where it stopped",
+  );
+}
+
 export async function failover(flags: MirrorFlags, format: Format): Promise<void> {
   const skipped = parseCount(flags.skipOffsets ?? "0", "--skip-offsets");
   if (skipped > skippedOffsetsMax)
     throw usageError(`--skip-offsets can be at most ${count(skippedOffsetsMax)}`);
   await using destination = await connectDestination(flags);
-  const topics = await selectMirrored(destination, flags);
+  const selects = topicsOf(flags, "destination");
+  const topics = await selectMirrored(destination, flags, selects);
+  for (const message of mirror.findUnmatched(
+    selects,
+    topics.map(({ name }) => name),
+  ))
+    printMessage(`warning: ${message}`);
   // An unavailable coordinator must not prevent a failover.
-  const statuses = await statusesOf(destination, topics, topicsOf(flags)).catch(() => []);
+  const statuses = await statusesOf(destination, topics, selects).catch(() => []);
   for (const { topic, lag, lagMs, error } of statuses) {
     if (error !== null) printMessage(escapeControls(error, true));
     if (lagMs !== null)
@@ -325,5 +382,5 @@ export async function failover(flags: MirrorFlags, format: Format): Promise<void
   }
   const question = `Stop mirroring ${plural(topics.length, "topic")} for good, without the source's later records?`;
   await confirm(question, flags.yes === true);
-  await showPromoted(format, await mirror.failOver(destination, topics, skipped));
+  await showPromoted(format, await mirror.failOver(destination, topics, skipped, printMessage));
 }

@@ -1,8 +1,10 @@
 // The parts of the client that src/mirror builds on. They are not in the published package's API.
 
 export { Admin } from "./admin.ts";
+export { compressBatch } from "./compression.ts";
 export { Consumer, type FetchedBatch, recordsOf } from "./consumer.ts";
 export { isTransient } from "./errors.ts";
 export { commitOffsets } from "./group_offsets.ts";
 export { backoffMs, Network, networkOptionsOf } from "./network.ts";
 export { atLeader, leaderOf, listOffsets } from "./offsets.ts";
+export { recordBytes } from "./partition_queue.ts";

@@ -49,22 +49,58 @@ export const quotas: Kind<{ entity: QuotaEntity; key: string; value: number }> =
   },
 };
 
-/** Returns a function that copies the entries once. */
+/**
+ * Returns a test for the ACLs in which the source no longer has a say: those that cover a promoted
+ * topic, and those that its users have on groups, transactional IDs and the cluster.
+ */
+export async function findMovedAcls(destination: Cluster, current: readonly Acl[]) {
+  const { topics } = await destination.topics(() => true);
+  const promotions = await destination.promotions([...topics.keys()]);
+  const names = [...promotions.keys()];
+  const coversPromoted = ({ resourceType, resourceName, patternType }: Acl) =>
+    resourceType === "Topic" &&
+    (patternType === "Prefixed"
+      ? names.some((name) => name.startsWith(resourceName))
+      : promotions.has(resourceName) || (resourceName === "*" && names.length > 0));
+  const grants = current.filter((acl) => acls.isGrant(acl) && coversPromoted(acl));
+  const users = new NameSet(grants.map(({ principal }) => principal));
+  const hasMoved = (user: string) =>
+    user === "User:*" ? users.size > 0 : users.has(user) || users.has("User:*");
+  return (acl: Acl) =>
+    acl.resourceType === "Topic" ? coversPromoted(acl) : hasMoved(acl.principal);
+}
+
+/** Returns a function that copies the entries once, except those that `findMoved` selects. */
 export function entryCopier<T>(
   kind: Kind<T>,
   { source, destination }: Clusters,
   log: Log,
+  findMoved?: (destination: Cluster, current: readonly T[]) => Promise<(entry: T) => boolean>,
 ): () => Promise<void> {
   /** The keys that the source has had, until a copy has removed them. */
   let seen = new NameSet<string>();
   let isFirst = true;
+  let ignored = new NameSet<string>();
   const read = async (cluster: Cluster) =>
     new NameMap((await kind.list(cluster)).map((entry) => [kind.keyOf(entry), entry]));
   return async () => {
     const [wanted, current] = [await read(source), await read(destination)];
-    const added = [...wanted].filter(([key, entry]) => !Bun.deepEquals(entry, current.get(key)));
+    // This comes last, so that it knows every promotion that preceded a change.
+    const isMoved = (await findMoved?.(destination, [...current.values()])) ?? (() => false);
+    const logged = ignored;
+    ignored = new NameSet();
+    const isCopied = ([key, entry]: [string, T]): boolean => {
+      if (!isMoved(entry)) return true;
+      ignored.add(key);
+      if (!logged.has(key))
+        log(`not copying a change that affects a promoted topic or its users: ${key}`);
+      return false;
+    };
+    const added = [...wanted]
+      .filter(([key, entry]) => !Bun.deepEquals(entry, current.get(key)))
+      .filter(isCopied);
     const extra = [...current].filter(([key]) => !wanted.has(key));
-    const removed = extra.filter(([key]) => seen.has(key));
+    const removed = extra.filter(([key]) => seen.has(key)).filter(isCopied);
     seen = new NameSet([...wanted.keys(), ...removed.map(([key]) => key)]);
     const apply = async (entries: [string, T][], action: "add" | "remove", verb: string) => {
       // A Deny is added before the Allows, and removed after them. They never share a request, because

@@ -2,39 +2,38 @@
 // in either cluster.
 
 import { type ConfigEntry, keyOf } from "../admin/admin.ts";
-import { elementAt, viewOf } from "../base/arrays.ts";
+import { elementAt } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId } from "../base/ids.ts";
 import { batchBytesMax, segmentBytesMin } from "../base/limits.ts";
 import { NameMap, NameSet } from "../base/name_map.ts";
 import { KafkaError, type TopicMetadata } from "../client/client.ts";
-import { leaderOf } from "../client/internal.ts";
 import { type AclOperation, aclOperations } from "../contracts/access/acls.ts";
 import { isQuotaKey } from "../contracts/access/quotas.ts";
 import { largestBatchOf, memoryLimitMin, planMemory } from "../contracts/host/memory_plan.ts";
 import { mirrorSourceConfig } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
+import { withoutUnit } from "../text/units.ts";
 import { codeOf } from "../wire/acls.ts";
-import { batchHeaderBytes, batchMaxTimestamp } from "../wire/batch.ts";
 import { convertBatches } from "../wire/mirrored_batches.ts";
 import {
   type Cluster,
   type Clusters,
-  fetchBatches,
   forEachConcurrently,
   messageOf,
   partitionsOf,
   type Selector,
 } from "./cluster.ts";
-import { type ConfigOverrides, omissionReason } from "./configs.ts";
-import { findHiddenGroups, offsetsOf } from "./group_offsets.ts";
-
-export interface Finding {
-  /** An error keeps something from being copied. A warning needs a decision before the cutover. */
-  readonly level: "error" | "warning";
-  readonly subject: string;
-  readonly message: string;
-}
+import { type ConfigOverrides, omissionReason, valueOf } from "./configs.ts";
+import { findHiddenGroups, type GroupPositions, offsetsOf } from "./group_offsets.ts";
+import {
+  type Finding,
+  findLeftBehind,
+  findMissingMarkers,
+  findObstacles,
+  findUnmatched,
+  findUnrecordable,
+} from "./obstacles.ts";
 
 interface CheckOptions {
   readonly topics: Selector;
@@ -74,22 +73,38 @@ class Check {
     const sources = new NameMap(mirrored.map(({ name, source }) => [name, source]));
     if (topics.size === 0)
       this.#add("error", "topics", "the source has no matching topic that this user may describe");
+    for (const message of findUnmatched(this.#options.topics, [...topics.keys()]))
+      this.#add("error", "topics", message);
+    for (const message of await findUnrecordable(this.#destination))
+      this.#add("error", "cluster", message);
+    /** By topic that is still to be promoted. */
+    const configs = new NameMap<string, readonly ConfigEntry[]>();
+    const clusters = { source: this.#source, destination: this.#destination };
     await forEachConcurrently(topics.values(), (topic) =>
       this.#attempt(topic.name, async () => {
         const source = `${id}/${topic.topicId}`;
-        const configs = await this.#source.admin.topicConfigs(topic.name);
-        if (!existing.has(topic.name)) await this.#checkCreation(topic, source, configs);
+        const entries = (await this.#source.admin.topicConfigs(topic.name)).map((each) => {
+          const override = this.#options.configs[each.name];
+          return override === undefined
+            ? each
+            : { ...each, value: withoutUnit(each.name, override) };
+        });
+        if (!existing.has(topic.name)) await this.#checkCreation(topic, source, entries);
         else if (sources.get(topic.name) !== source)
-          this.#add(
-            "error",
-            topic.name,
-            "the destination has this topic, and it is not a mirror of the source's; delete it or use --exclude",
-          );
-        await this.#checkRecords(topic, configs);
+          return void this.#findings.push(...(await findLeftBehind(clusters, id, [topic])));
+        await this.#checkRecords(topic, entries);
+        configs.set(topic.name, entries);
       }),
     );
     await this.#attempt("permissions", () => this.#checkPermissions([...topics.keys()]));
-    await this.#attempt("groups", () => this.#checkGroups());
+    const groups = (await this.#attempt("groups", () => this.#checkGroups())) ?? [];
+    await this.#attempt("promotion", async () => {
+      const isPending = ({ name }: TopicMetadata) => configs.has(name);
+      this.#findings.push(
+        ...(await findObstacles(clusters, [...topics.values()].filter(isPending), configs, groups)),
+        ...(await findMissingMarkers(clusters, mirrored.filter(isPending).flatMap(partitionsOf))),
+      );
+    });
     await this.#checkAccess();
     const bytes = await this.#attempt("disk space", () => this.#checkSpace(), "warning");
     const findings = this.#findings.sort(
@@ -157,9 +172,7 @@ class Check {
 
   /** Reads the oldest batch of each partition, which is where an old format would be. */
   async #checkRecords(topic: TopicMetadata, configs: readonly ConfigEntry[]): Promise<void> {
-    const valueOf = (name: string) =>
-      this.#options.configs[name] ?? configs.find((each) => each.name === name)?.value ?? "";
-    const batchLimit = Number(valueOf("max.message.bytes"));
+    const batchLimit = Number(valueOf(configs, "max.message.bytes"));
     if (batchLimit > Math.min(segmentBytesMin / 2, largestBatchOf(planMemory(memoryLimitMin)))) {
       const remedy =
         batchLimit > batchBytesMax
@@ -168,34 +181,11 @@ class Check {
       this.#add("warning", topic.name, `max.message.bytes is ${batchLimit}; ${remedy}`);
     }
     const ids = partitionsOf(topic);
-    const retentionMs = valueOf("cleanup.policy").includes("delete")
-      ? Number(valueOf("retention.ms"))
-      : -1;
-    let expired = 0;
     for (const [i, { start }] of (await this.#source.ranges(ids)).entries()) {
       const id = elementAt(ids, i);
-      const { network } = this.#source;
-      const node = await network.node(await leaderOf(network, id), "fetch");
-      const part = { ...id, topicId: topic.topicId, offset: start, epoch: -1 };
-      const limits = { maxWaitMs: 0, maxBytes: 1, partitionBytes: 1 };
-      for (const { response } of await fetchBatches(node, [part], limits)) {
-        if (response.errorCode !== ErrorCode.NONE)
-          throw new KafkaError(response.errorCode, `the source cannot read ${keyOf(id)}`);
-        const records = response.records ?? new Uint8Array();
-        const timestamp =
-          records.length < batchHeaderBytes ? -1 : batchMaxTimestamp(viewOf(records), 0);
-        const { error } = convertBatches({ ...response, records }, 0);
-        if (error !== null) this.#add("error", keyOf(id), error);
-        else if (retentionMs >= 0 && timestamp >= 0 && Date.now() - timestamp > retentionMs)
-          expired += 1;
-      }
+      const { error } = convertBatches(await this.#source.fetchOne(id, start), 0);
+      if (error !== null) this.#add("error", keyOf(id), error);
     }
-    if (expired > 0)
-      this.#add(
-        "warning",
-        topic.name,
-        `records in ${plural(expired, "partition")} are older than retention.ms, and Pyralog deletes them right after the promotion`,
-      );
   }
 
   /** Metadata lists the allowed operations only for a topic that exists (KIP-430). */
@@ -233,17 +223,19 @@ class Check {
     await this.#destination.reports();
   }
 
-  async #checkGroups(): Promise<void> {
+  async #checkGroups(): Promise<GroupPositions[]> {
     const hidden = await findHiddenGroups(this.#source, this.#options.groups);
     if (hidden !== null) this.#add(hidden.level, "groups", hidden.message);
     const listed = await this.#source.admin.groups.list();
-    await forEachConcurrently(listed, async ({ group, type }) => {
+    const found: GroupPositions[] = [];
+    await forEachConcurrently(listed, async (summary) => {
+      const { group, type } = summary;
       if (!this.#options.groups(group)) return;
       if (type === "share")
-        return this.#add(
+        this.#add(
           "warning",
           `group ${group}`,
-          "the delivery state of a share group is not copied",
+          "only start offsets are copied, so jobs after the first unfinished one can be delivered again",
         );
       if (type === "streams")
         this.#add(
@@ -251,9 +243,12 @@ class Check {
           `group ${group}`,
           "Pyralog lacks Streams groups (KIP-1071); the offsets are copied, so set group.protocol=classic",
         );
-      await this.#attempt(`group ${group}`, () => offsetsOf(this.#source, group));
-      await this.#attempt(`group ${group}`, () => offsetsOf(this.#destination, group));
+      await this.#attempt(`group ${group}`, async () => {
+        found.push({ ...summary, offsets: await offsetsOf(this.#source, summary) });
+        await offsetsOf(this.#destination, summary);
+      });
     });
+    return found;
   }
 
   async #checkAccess(): Promise<void> {

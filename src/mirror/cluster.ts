@@ -1,14 +1,16 @@
 // One side of a mirror, and the requests that its parts share.
 
 import {
+  checkResult,
   type ConfigEntry,
   describeConfigsOfTopics,
   describeMirrorSources,
   type Endpoint,
   fetchMirrorReports,
+  keyOf,
   type PartitionId,
 } from "../admin/admin.ts";
-import { elementAt } from "../base/arrays.ts";
+import { elementAt, noBytes } from "../base/arrays.ts";
 import {
   leaderEpoch,
   none,
@@ -19,16 +21,25 @@ import {
   type TopicId,
   topicId,
 } from "../base/ids.ts";
-import { NameMap, NameSet } from "../base/name_map.ts";
+import { NameMap } from "../base/name_map.ts";
 import { type ClientOptions, KafkaError, Time, type TopicMetadata } from "../client/client.ts";
 import {
   Admin,
+  atLeader,
   commitOffsets,
+  Consumer,
   listOffsets,
   Network,
   networkOptionsOf,
 } from "../client/internal.ts";
-import { mirrorGroup, type MirrorReport } from "../contracts/operations/mirror.ts";
+import {
+  cutoverLevel,
+  mirrorGroup,
+  mirrorPromotionConfig,
+  type MirrorReport,
+  parsePromotion,
+  type Promotion,
+} from "../contracts/operations/mirror.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
 
 export interface Clusters {
@@ -37,7 +48,11 @@ export interface Clusters {
 }
 
 /** Which topics or groups a command applies to. */
-export type Selector = (name: string) => boolean;
+export interface Selector {
+  (name: string): boolean;
+  /** The patterns that the user has listed. Each must select something. */
+  readonly entries?: readonly { readonly pattern: string; readonly matches: Selector }[];
+}
 
 export interface OffsetRange {
   readonly start: number;
@@ -67,7 +82,7 @@ export class Cluster implements AsyncDisposable {
   async topics(selects: Selector) {
     const { clusterId, topics } = await this.admin.cluster();
     const selected = topics.filter(
-      ({ name, internal }) => !internal && !/^(__|_schemas$)/.test(name) && selects(name),
+      ({ name, internal }) => !internal && name !== "_schemas" && selects(name),
     );
     return { id: clusterId ?? "", topics: new NameMap(selected.map((each) => [each.name, each])) };
   }
@@ -82,6 +97,34 @@ export class Cluster implements AsyncDisposable {
         return source === undefined ? [] : [{ ...topic, source }];
       })
       .sort((a, b) => (a.name < b.name ? -1 : 1));
+  }
+
+  /** Of those of the topics that were promoted in this cluster, and that the user may describe. */
+  async promotions(topics: readonly string[]): Promise<Map<string, Promotion>> {
+    const configs = await this.atAnyNode((node) =>
+      describeConfigsOfTopics(node, topics, [mirrorPromotionConfig], () => {}),
+    );
+    const promotions = new NameMap<string, Promotion>();
+    for (const [topic, [config]] of configs) {
+      const promotion = config?.value ? parsePromotion(config.value) : null;
+      if (promotion !== null) promotions.set(topic, promotion);
+    }
+    return promotions;
+  }
+
+  async hasCutoverLevel(): Promise<boolean> {
+    const request = {
+      clientSoftwareName: "pyralog",
+      clientSoftwareVersion: "mirror",
+      clusterId: null,
+      nodeId: none,
+    } as const;
+    const { finalizedFeatures } = await this.atAnyNode((node) =>
+      node.call("ApiVersions", request, 3),
+    );
+    return finalizedFeatures.some(
+      ({ name, maxVersionLevel }) => name === "pyralog.version" && maxVersionLevel >= cutoverLevel,
+    );
   }
 
   reports(): Promise<ReadonlyMap<string, MirrorReport>> {
@@ -131,6 +174,29 @@ export class Cluster implements AsyncDisposable {
     return elementAt(await this.ranges([id]), 0);
   }
 
+  /** Yields the batches with records, from this offset or the log start up to the current end. */
+  async *batchesFrom(
+    { topic, partition }: PartitionId,
+    offset: number,
+    isolation: Isolation = "read_committed",
+  ) {
+    const starts = await this.offsets([{ topic, partition }], Time.earliest);
+    const assignment = { topic, partition, from: { offset: Math.max(offset, ...starts) } };
+    const options = { untilEnd: true, isolation, fetchBytes: 2 * 1024 * 1024 };
+    yield* new Consumer(this.network, [assignment], options).fetchedBatches();
+  }
+
+  /** Returns a Fetch response that starts with the batch at this offset, of whatever kind. */
+  fetchOne(id: PartitionId, offset: number) {
+    return atLeader(this.network, id, async (node) => {
+      const part = { ...id, topicId: noTopicId, offset, epoch: -1 };
+      const limits = { maxWaitMs: 0, maxBytes: 1, partitionBytes: 1 };
+      const [fetched] = await fetchBatches(node, [part], limits);
+      const response = checkResult(node, fetched?.response, `cannot read ${keyOf(id)}`);
+      return { ...response, records: response.records ?? noBytes };
+    });
+  }
+
   atAnyNode<T>(use: (node: Endpoint) => Promise<T>): Promise<T> {
     return this.network.withRetries(async () => use(await this.network.any()));
   }
@@ -142,29 +208,6 @@ export class Cluster implements AsyncDisposable {
 
 export function partitionsOf({ name, partitions }: TopicMetadata): PartitionId[] {
   return partitions.map(({ partition }) => ({ topic: name, partition }));
-}
-
-/**
- * Of source topics that are not mirrored, returns those whose records the destination lacks. The others
- * have been promoted, or have no records.
- */
-export async function findLeftBehind(
-  { source, destination }: Clusters,
-  originals: readonly TopicMetadata[],
-  existing: ReadonlyMap<string, TopicMetadata>,
-): Promise<Set<string>> {
-  const ids = originals.flatMap(partitionsOf);
-  const shared = ids.filter((id) => existing.get(id.topic)?.partitions[id.partition]);
-  const [theirs, ours] = await Promise.all([
-    source.offsets(shared, Time.latest),
-    destination.offsets(shared, Time.latest),
-  ]);
-  const complete = new NameSet(shared.filter((_, i) => elementAt(ours, i) >= elementAt(theirs, i)));
-  return new NameSet(ids.filter((id) => !complete.has(id)).map(({ topic }) => topic));
-}
-
-export function leftBehindMessage(topic: string): string {
-  return `${topic} is not mirrored, and the destination lacks its records; if a client has created the topic there, delete it, or else use --exclude`;
 }
 
 export interface FetchPart extends PartitionId {

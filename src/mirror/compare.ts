@@ -27,25 +27,28 @@ const largeBatchBytes = 2 * 1024 * 1024;
 /** Settles once the comparisons of large batches that have been queued so far have ended. */
 let largeComparisons: Promise<unknown> = Promise.resolve();
 
-/** Compares the offsets that both clusters have. A compacted topic must have the same latest values. */
+/**
+ * Compares the offsets that both clusters have, below `promotedAt`. Until the promotion, the destination
+ * must have deleted nothing by itself, and a compacted topic must have the same latest values.
+ */
 export async function verifyPartition(
   clusters: Clusters,
   id: PartitionId,
   isCompacted: boolean,
+  promotedAt = Infinity,
 ): Promise<Comparison> {
+  const isMirrored = promotedAt === Infinity;
   for (let attempts = 1; ; attempts += 1) {
     const copy = await clusters.destination.range(id);
     const original = await clusters.source.range(id);
-    const range = {
-      start: Math.min(copy.end, Math.max(original.start, copy.start)),
-      end: copy.end,
-    };
+    const end = Math.min(copy.end, promotedAt);
+    const range = { start: Math.min(end, Math.max(original.start, copy.start)), end };
     const differing = (difference: string) => ({ ...id, ...range, records: 0, difference });
-    if (copy.end > original.end) return differing(`the source ends at offset ${original.end}`);
-    if (copy.start > original.start)
+    if (end > original.end) return differing(`the source ends at offset ${original.end}`);
+    if (isMirrored && copy.start > original.start)
       return differing(`the destination has deleted the offsets below ${copy.start}`);
     try {
-      const latest = isCompacted ? new LatestValues() : null;
+      const latest = isCompacted && isMirrored ? new LatestValues() : null;
       let records = 0;
       const onRecord: OnRecord = (theirs, ours) => {
         latest?.add(theirs, ours);

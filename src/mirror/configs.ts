@@ -37,6 +37,11 @@ export function configChanges(
   return changes;
 }
 
-export function isCompacted(configs: readonly ConfigEntry[] = []): boolean {
-  return configs.some(({ name, value }) => name === "cleanup.policy" && value?.includes("compact"));
+/** Empty if the config is unknown or not set. */
+export function valueOf(configs: readonly ConfigEntry[] | undefined, name: string): string {
+  return configs?.find((each) => each.name === name)?.value ?? "";
+}
+
+export function isCompacted(configs?: readonly ConfigEntry[]): boolean {
+  return valueOf(configs, "cleanup.policy").includes("compact");
 }

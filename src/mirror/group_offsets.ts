@@ -1,11 +1,20 @@
-// Copies committed offsets, with their metadata. While a topic is mirrored, the source's offsets replace
-// the destination's, also if they are lower: keeping a higher one could skip records.
+// Copies committed offsets with their metadata, the start offsets of share groups, and group configs.
+// While a topic is mirrored, the source's offsets replace the destination's, also if they are lower:
+// keeping a higher one could skip records.
 //
 // An offset is capped at the end of the copy: after a failover, a higher one would skip new records.
 // It is committed without a leader epoch, because the Java consumer would compare the source's epoch
 // with the destination's and reset or stall.
 
-import { type CommittedOffset, fetchOffsets, type GroupSummary, keyOf } from "../admin/admin.ts";
+import {
+  alterShareOffsets,
+  type CommittedOffset,
+  fetchOffsets,
+  fetchShareOffsets,
+  type GroupSummary,
+  keyOf,
+  listConfiguredGroups,
+} from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { NameMap, NameSet } from "../base/name_map.ts";
 import { IncompleteListError, KafkaError } from "../client/client.ts";
@@ -40,15 +49,73 @@ export async function findHiddenGroups(source: Cluster, selects: Selector) {
   } as const;
 }
 
-/** Share groups keep no committed offsets. */
-export function selectGroups(groups: readonly GroupSummary[], selects: Selector): GroupSummary[] {
-  return groups.filter(
-    ({ group, type }) => group !== mirrorGroup && type !== "share" && selects(group),
+function selectGroups(groups: readonly GroupSummary[], selects: Selector): GroupSummary[] {
+  return groups.filter(({ group }) => group !== mirrorGroup && selects(group));
+}
+
+type Group = Pick<GroupSummary, "group" | "type">;
+
+export interface GroupPositions extends GroupSummary {
+  /** A share group has -1 where it has not stored a start offset. */
+  readonly offsets: readonly CommittedOffset[];
+}
+
+export function hasMembers({ state }: GroupSummary): boolean {
+  return !["Empty", "Dead", ""].includes(state);
+}
+
+export function offsetsOf({ network }: Cluster, { group, type }: Group, requireStable = false) {
+  return network.atCoordinator<CommittedOffset[]>(group, (node) =>
+    type === "share"
+      ? fetchShareOffsets(node, group)
+      : fetchOffsets(node, group, null, requireStable),
   );
 }
 
-export function offsetsOf({ network }: Cluster, group: string, requireStable = false) {
-  return network.atCoordinator(group, (node) => fetchOffsets(node, group, null, requireStable));
+/** Returns the stable offsets in these partitions, by `keyOf`, of the groups that have any. */
+export async function readGroups(
+  cluster: Cluster,
+  selects: Selector,
+  partitions: ReadonlyMap<string, unknown>,
+): Promise<GroupPositions[]> {
+  const found: GroupPositions[] = [];
+  const isSelected = (each: CommittedOffset) => partitions.has(keyOf(each));
+  await forEachConcurrently(
+    selectGroups(await cluster.admin.groups.list(), selects),
+    async (group) => {
+      // A transaction that stays open in an unrelated group must not hold up the command.
+      if (!(await offsetsOf(cluster, group)).some(isSelected)) return;
+      const offsets = (await offsetsOf(cluster, group, true)).filter(isSelected);
+      found.push({ ...group, offsets });
+    },
+  );
+  return found.sort((a, b) => (a.group < b.group ? -1 : 1));
+}
+
+/** The source's broker defaults count for these, because they decide when a job is given up. */
+const deliveryConfigs = /^share\.(delivery\.count\.limit|record\.lock\.duration\.ms)$/;
+
+/** Returns the source's configs and the destination's valid changes, or what is wrong with the group. */
+export async function planGroupConfigs({ source, destination }: Clusters, { group, type }: Group) {
+  const changes: Record<string, string | null> = {};
+  // No config applies to a classic group, which is all that Kafka has before version 4.
+  if (type === "classic" || type === "") return { configs: [], changes };
+  try {
+    const configs = await source.admin.groups.configs(group);
+    for (const ours of await destination.admin.groups.configs(group)) {
+      const theirs = configs.find(({ name }) => name === ours.name);
+      if (theirs === undefined || ours.name.startsWith("streams.")) continue;
+      if (theirs.source === "group" || (type === "share" && deliveryConfigs.test(ours.name))) {
+        if (theirs.value !== ours.value) changes[ours.name] = theirs.value;
+      } else if (ours.source === "group") changes[ours.name] = null;
+    }
+    if (Object.keys(changes).length > 0)
+      await destination.admin.configure({ group }, changes, true);
+    return { configs, changes };
+  } catch (error) {
+    if (!(error instanceof KafkaError) || error.retriable) throw error;
+    return `has configs that cannot be copied (${error.message}); correct that`;
+  }
 }
 
 export class GroupOffsets {
@@ -56,6 +123,7 @@ export class GroupOffsets {
   readonly #log: Log;
   /** By group: what this process last committed, and when. */
   readonly #copied = new NameMap<string, { offsets: readonly CommittedOffset[]; at: number }>();
+  #configuredAt = -Infinity;
 
   constructor(clusters: Clusters, log: Log) {
     this.#clusters = clusters;
@@ -74,27 +142,46 @@ export class GroupOffsets {
       errors.push(error);
       return error.found;
     });
-    const groups = new NameSet(selectGroups(listed, selects).map(({ group }) => group));
+    const groups = new NameMap(selectGroups(listed, selects).map((each) => [each.group, each]));
     for (const group of this.#copied.keys()) if (!groups.has(group)) this.#copied.delete(group);
-    const fetched = new NameMap<string, CommittedOffset[]>();
+    const fetched: GroupPositions[] = [];
     const onError = (error: unknown) => errors.push(error);
-    await forEachConcurrently(groups, (group) =>
-      offsetsOf(source, group).then((offsets) => fetched.set(group, offsets), onError),
+    const report = (reason: string | null) => reason && this.#log(reason);
+    await forEachConcurrently(groups.values(), (group) =>
+      offsetsOf(source, group).then((offsets) => fetched.push({ ...group, offsets }), onError),
     );
-    const ends = fetched.size > 0 ? await findEnds() : new NameMap<string, number>();
-    await forEachConcurrently(fetched, ([group, offsets]) =>
-      this.copy(group, offsets, ends).then((reason) => reason && this.#log(reason), onError),
-    );
+    const ends = fetched.length > 0 ? await findEnds() : new NameMap<string, number>();
+    await forEachConcurrently(fetched, (group) => this.copy(group, ends).then(report, onError));
+    if (performance.now() - this.#configuredAt >= refreshMs)
+      await this.copyMissingConfigs(selects).catch(onError);
     if (errors.length > 0) throw errors[0];
   }
 
-  /** Returns why the destination does not have the offsets now, or null. */
-  async copy(
-    group: string,
-    offsets: readonly CommittedOffset[],
-    ends: Ends,
-  ): Promise<string | null> {
+  /** Configs can precede a group's first offset. A group that the destination knows keeps its own. */
+  async copyMissingConfigs(selects: Selector): Promise<void> {
     const { source, destination } = this.#clusters;
+    this.#configuredAt = performance.now();
+    const configured = (await source.atAnyNode(listConfiguredGroups)).filter(selects);
+    if (configured.length === 0) return;
+    const known = new NameSet((await destination.admin.groups.list()).map(({ group }) => group));
+    await forEachConcurrently(configured, async (group) => {
+      const reason = known.has(group) ? null : await this.#copyConfigs({ group, type: "unknown" });
+      if (reason !== null) this.#log(reason);
+    });
+  }
+
+  async #copyConfigs({ group, type }: Group): Promise<string | null> {
+    const planned = await planGroupConfigs(this.#clusters, { group, type });
+    if (typeof planned === "string") return `group ${group} ${planned}`;
+    if (Object.keys(planned.changes).length > 0)
+      await this.#clusters.destination.admin.configure({ group }, planned.changes);
+    return null;
+  }
+
+  /** Returns why the destination does not have the offsets and configs now, or null. */
+  async copy(positions: GroupPositions, ends: Ends): Promise<string | null> {
+    const { source, destination } = this.#clusters;
+    const { group, offsets } = positions;
     const wanted = offsets.flatMap((each) => {
       const end = ends.get(keyOf(each));
       return end === undefined ? [] : [{ ...each, offset: Math.min(each.offset, end) }];
@@ -103,22 +190,35 @@ export class GroupOffsets {
     const isFresh = previous !== undefined && performance.now() - previous.at < refreshMs;
     if (wanted.length === 0 || (isFresh && Bun.deepEquals(wanted, previous.offsets))) return null;
     // A promotion or a second mirror may have copied later offsets since these were fetched.
-    const current = await offsetsByKey(destination, group);
+    const current = await offsetsByKey(destination, positions);
     const lowered = wanted.filter((each) => each.offset < (current.get(keyOf(each)) ?? -1));
-    const latest = lowered.length > 0 ? await offsetsByKey(source, group) : current;
+    const latest = lowered.length > 0 ? await offsetsByKey(source, positions) : current;
     if (lowered.map(keyOf).some((key) => (latest.get(key) ?? -1) >= (current.get(key) ?? -1)))
       return `group ${group} has moved in the source while it was copied`;
-    try {
-      await commitOffsets(destination.network, group, wanted, { id: "", epoch: -1 });
-    } catch (error) {
-      if (!(error instanceof KafkaError && error.code === ErrorCode.UNKNOWN_MEMBER_ID)) throw error;
+    if (!(await commitPositions(destination, { ...positions, offsets: wanted })))
       return `group ${group} has members in the destination, so its offsets are not copied; stop them, or use --exclude-groups`;
-    }
     this.#copied.set(group, { offsets: wanted, at: performance.now() });
-    return null;
+    return this.#copyConfigs(positions);
   }
 }
 
-async function offsetsByKey(cluster: Cluster, group: string): Promise<Map<string, number>> {
+/** Returns false if the group has members in this cluster. */
+export async function commitPositions(
+  { network }: Cluster,
+  { group, type, offsets }: GroupPositions,
+): Promise<boolean> {
+  try {
+    if (type === "share")
+      await network.atCoordinator(group, (node) => alterShareOffsets(node, group, offsets));
+    else await commitOffsets(network, group, offsets, { id: "", epoch: -1 });
+    return true;
+  } catch (error) {
+    const code = error instanceof KafkaError ? error.code : null;
+    if (code === ErrorCode.UNKNOWN_MEMBER_ID || code === ErrorCode.NON_EMPTY_GROUP) return false;
+    throw error;
+  }
+}
+
+async function offsetsByKey(cluster: Cluster, group: Group): Promise<Map<string, number>> {
   return new NameMap((await offsetsOf(cluster, group)).map((each) => [keyOf(each), each.offset]));
 }

@@ -17,12 +17,10 @@ import { NameMap, NameSet } from "../base/name_map.ts";
 import { KafkaError, type TopicMetadata, UsageError } from "../client/client.ts";
 import { type MirrorReport, mirrorSourceConfig } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
-import { acls, entryCopier, quotas } from "./access.ts";
+import { acls, entryCopier, findMovedAcls, quotas } from "./access.ts";
 import {
   type Clusters,
-  findLeftBehind,
   forEachConcurrently,
-  leftBehindMessage,
   messageOf,
   type Selector,
   type TopicReport,
@@ -30,12 +28,15 @@ import {
 import { type ConfigOverrides, configChanges, isCompacted } from "./configs.ts";
 import { Copier } from "./copier.ts";
 import { type Ends, findHiddenGroups, GroupOffsets } from "./group_offsets.ts";
+import { findLeftBehind, findUnmatched } from "./obstacles.ts";
 import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts";
 
 export { check } from "./check.ts";
 export { Cluster, type Clusters, type Selector } from "./cluster.ts";
 export { noGroups } from "./group_offsets.ts";
+export { findUnmatched } from "./obstacles.ts";
 export { failOver, promote, type PromotedPartition } from "./promotion.ts";
+export { rollBack } from "./rollback.ts";
 export { verify } from "./verify.ts";
 
 export interface MirrorOptions {
@@ -82,8 +83,8 @@ export class Mirror {
   readonly #copier: Copier;
   readonly #topics = new NameMap<string, Topic>();
   readonly #notices = new NameSet<string>();
-  /** The destination's topics that are not mirrors and lack records, with the source's partitions. */
-  #skipped: readonly TopicMetadata[] = [];
+  /** The destination's topics that are not mirrors and lack records. */
+  #skipped: readonly TopicReport[] = [];
   /** Creates the topics that an earlier look found missing, while the others are copied. */
   #creation: Promise<void> | null = null;
   #configsCopiedAt = -Infinity;
@@ -116,14 +117,14 @@ export class Mirror {
     await Promise.all([
       this.#copier.run(),
       this.#repeat("follow the source's topics", intervalsMs.topics, () => this.#syncTopics()),
-      whileMirroring("report progress", intervalsMs.reports, () => this.#report()),
+      this.#repeat("report progress", intervalsMs.reports, () => this.#report()),
       whileMirroring("copy group offsets", intervalsMs.groups, () =>
         offsets.copyAll(groups, () => this.#findEnds()),
       ),
       whileMirroring(
         "copy ACLs",
         intervalsMs.access,
-        copiesAcls && entryCopier(acls, this.#clusters, this.#log),
+        copiesAcls && entryCopier(acls, this.#clusters, this.#log, findMovedAcls),
       ),
       whileMirroring(
         "copy quotas",
@@ -193,6 +194,8 @@ export class Mirror {
     const ours = await destination.topics(selects);
     if (theirs.id === ours.id)
       throw new UsageError("the source and the destination are the same cluster");
+    this.#copier.keepsMarkers ||= await destination.hasCutoverLevel();
+    findUnmatched(selects, [...theirs.topics.keys()]).forEach(this.#notify);
     const missing = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
     if (missing.length > 0 && !wasCreating) {
       this.#creation = forEachConcurrently(missing, (topic) =>
@@ -208,11 +211,9 @@ export class Mirror {
     const reports = mirrored.some(isNew) ? await destination.reports() : null;
     for (const topic of mirrored.filter(isNew))
       this.#add(topic, topic.source.slice(theirs.id.length + 1), reports?.get(topic.name));
-    for (const name of theirs.topics.keys())
-      if (ours.topics.has(name) && !this.#topics.has(name))
-        this.#notify(
-          `skipping ${name}: the destination's topic is not a mirror of it, or was promoted`,
-        );
+    for (const name of marked)
+      if (theirs.topics.has(name) && !this.#topics.has(name))
+        this.#notify(`skipping ${name}: the destination's topic is a mirror of another cluster`);
     await this.#copyConfigs(theirs.topics);
     await forEachConcurrently(mirrored, (topic) =>
       this.#extend(topic, theirs.topics.get(topic.name)),
@@ -220,10 +221,11 @@ export class Mirror {
     const others = [...theirs.topics.values()].filter(
       ({ name }) => ours.topics.has(name) && !marked.has(name),
     );
-    const behind = await findLeftBehind(this.#clusters, others, ours.topics);
-    this.#skipped = others.flatMap(({ name, partitions }) => {
-      const topic = ours.topics.get(name);
-      return topic !== undefined && behind.has(name) ? [{ ...topic, partitions }] : [];
+    const behind = await findLeftBehind(this.#clusters, theirs.id, others);
+    this.#skipped = behind.flatMap(({ subject: topic, message }) => {
+      this.#notify(message);
+      const { topicId, partitions = [] } = ours.topics.get(topic) ?? {};
+      return topicId ? [{ topic, topicId, report: skippedReport(message, partitions.length) }] : [];
     });
   }
 
@@ -352,9 +354,7 @@ export class Mirror {
   }
 
   async #report(): Promise<void> {
-    const reports = new NameMap<string, TopicReport>();
-    for (const { name, topicId, partitions } of this.#skipped)
-      reports.set(name, { topic: name, topicId, report: skippedReport(name, partitions.length) });
+    const reports = new NameMap(this.#skipped.map((each) => [each.topic, each]));
     for (const topic of this.#topics.values()) {
       // The lag is unknown until every partition has tried to resume.
       const isStarting = topic.copies.length === 0 || topic.copies.some((each) => each.isStarting);
@@ -395,7 +395,7 @@ export class Mirror {
   }
 }
 
-function skippedReport(name: string, partitions: number): MirrorReport {
+function skippedReport(message: string, partitions: number): MirrorReport {
   return {
     reportedAt: Date.now(),
     syncedAt: Date.now(),
@@ -406,7 +406,10 @@ function skippedReport(name: string, partitions: number): MirrorReport {
     remainingMs: null,
     stoppedPartitions: partitions,
     isWarning: false,
-    error: leftBehindMessage(name),
+    error:
+      message.length > errorCharsMax
+        ? `${message.slice(0, errorCharsMax)}... (see the mirror's log)`
+        : message,
   };
 }
 

@@ -4,19 +4,22 @@
 import { describeMirrorSources, keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
+import { stringBytesMax } from "../base/limits.ts";
 import { NameMap, NameSet } from "../base/name_map.ts";
 import { KafkaError, Time, type TopicMetadata } from "../client/client.ts";
 import { atLeader } from "../client/internal.ts";
-import { mirrorSourceConfig } from "../contracts/operations/mirror.ts";
+import {
+  mirrorPromotionConfig,
+  mirrorSourceConfig,
+  type Promotion,
+} from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
-import { buildGap } from "../wire/mirrored_batches.ts";
+import { buildGap, buildMarkedGap } from "../wire/mirrored_batches.ts";
 import {
   appendBatches,
   type Cluster,
   type Clusters,
-  findLeftBehind,
   forEachConcurrently,
-  leftBehindMessage,
   partitionsOf,
   type Selector,
 } from "./cluster.ts";
@@ -26,9 +29,16 @@ import {
   type Ends,
   findHiddenGroups,
   GroupOffsets,
-  offsetsOf,
-  selectGroups,
+  hasMembers,
+  readGroups,
 } from "./group_offsets.ts";
+import {
+  findLeftBehind,
+  findMissingMarkers,
+  findObstacles,
+  findUnmatched,
+  findUnrecordable,
+} from "./obstacles.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
 
 export interface PromotedPartition extends PartitionId {
@@ -45,6 +55,8 @@ export interface PromoteOptions {
   readonly timeoutMs: number;
   /** Proceeds although a group that is behind still has members in the source. */
   readonly ignoresMembers: boolean;
+  /** Runs once the source has stopped, and throws if a schema cannot be copied. */
+  readonly copySchemas: () => Promise<void>;
   /** Receives what the promotion is waiting for. */
   readonly onWait: (reason: string) => void;
   readonly log: Log;
@@ -53,6 +65,8 @@ export interface PromoteOptions {
 type Mirrored = TopicMetadata & { readonly source: string };
 
 const pollMs = 250;
+/** What a config can hold, with room for the mark of a rollback. */
+const promotionCharsMax = stringBytesMax - 32;
 
 /** Returns why nothing was promoted, or the partitions and those that the source has written since. */
 export async function promote(
@@ -62,7 +76,7 @@ export async function promote(
 ): Promise<string | { partitions: PromotedPartition[]; overtaken: PartitionId[] }> {
   const { source, destination } = clusters;
   const ids = topics.flatMap(partitionsOf);
-  const mismatch = await findMismatch(clusters, topics, options.topics);
+  const mismatch = await findMismatch(clusters, topics, options);
   if (mismatch !== null) return mismatch;
   const hidden = await findHiddenGroups(source, options.groups);
   if (hidden?.level === "error") return hidden.message;
@@ -88,16 +102,22 @@ export async function promote(
       // A record that arrives meanwhile is not a divergence.
       if (difference !== null && Bun.deepEquals(await source.offsets(ids, Time.latest), ends))
         return difference;
+      const unmarked = await findMissingMarkers(clusters, ids);
+      if (unmarked.length > 0) return unmarked.map(({ message }) => message).join("\n");
+      await options.copySchemas();
       quiet.isCompared = true;
     }
     const byKey = new NameMap(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
-    reason ??= await copyGroups(clusters, byKey, options);
+    reason ??= await copyGroups(clusters, topics, byKey, options);
     isReady = reason === null;
     if (reason === null || reason === "") continue;
     if (performance.now() >= deadline) return reason;
     options.onWait(reason);
   }
-  const partitions = await makeWritable(destination, topics);
+  // A topic or partition may have been added during the wait.
+  const added = await findMismatch(clusters, topics, { ...options, log: () => {} });
+  if (added !== null) return added;
+  const partitions = await makeWritable(destination, topics, quiet.ends, options.log);
   const ends = await source.offsets(ids, Time.latest);
   return { partitions, overtaken: ids.filter((_, i) => ends[i] !== quiet.ends[i]) };
 }
@@ -105,9 +125,11 @@ export async function promote(
 async function findMismatch(
   clusters: Clusters,
   topics: readonly Mirrored[],
-  selects: Selector,
+  { topics: selects, log }: PromoteOptions,
 ): Promise<string | null> {
   const theirs = await clusters.source.topics(selects);
+  const errors = findUnmatched(selects, [...theirs.topics.keys()]);
+  errors.push(...(await findUnrecordable(clusters.destination)));
   for (const { name, partitions, source: id } of topics) {
     const original = theirs.topics.get(name);
     if (original === undefined || id !== `${theirs.id}/${original.topicId}`)
@@ -117,9 +139,10 @@ async function findMismatch(
   }
   const names = new NameSet(topics.map(({ name }) => name));
   const others = [...theirs.topics.values()].filter(({ name }) => !names.has(name));
-  const ours = await clusters.destination.topics(selects);
-  const [behind] = await findLeftBehind(clusters, others, ours.topics);
-  return behind === undefined ? null : leftBehindMessage(behind);
+  for (const { level, message } of await findLeftBehind(clusters, theirs.id, others))
+    if (level === "error") errors.push(message);
+    else log(`warning: ${message}`);
+  return errors.join("\n") || null;
 }
 
 async function findUncopied(
@@ -142,33 +165,34 @@ async function findUncopied(
   return null;
 }
 
-/** Copies the final offsets, unless a group may still commit later ones in the source. */
+/** Copies the final offsets, unless a group may still commit later ones or could not continue. */
 async function copyGroups(
   clusters: Clusters,
+  topics: readonly Mirrored[],
   ends: Ends,
   { groups: selects, ignoresMembers, log }: PromoteOptions,
 ): Promise<string | null> {
-  const { source } = clusters;
+  const groups = await readGroups(clusters.source, selects, ends);
+  const consuming = groups
+    .filter(hasMembers)
+    .find(({ offsets }) =>
+      offsets.some((each) => Math.max(0, each.offset) < (ends.get(keyOf(each)) ?? 0)),
+    );
+  if (consuming !== undefined && !ignoresMembers)
+    return `group ${consuming.group} is still consuming in the source; stop it, or use --ignore-members`;
+  const configs = await clusters.destination.configs(topics.map(({ name }) => name));
+  const findings = await findObstacles(clusters, topics, configs, groups);
+  const errors = findings.flatMap(({ level, message }) => (level === "error" ? [message] : []));
   const copier = new GroupOffsets(clusters, log);
-  let reason: string | null = null;
-  let copied = 0;
-  await forEachConcurrently(
-    selectGroups(await source.admin.groups.list(), selects),
-    async ({ group, state }) => {
-      // A transaction that stays open in an unrelated group must not hold up the promotion.
-      if (!(await offsetsOf(source, group)).some((each) => ends.has(keyOf(each)))) return;
-      const offsets = await offsetsOf(source, group, true);
-      const isBehind = offsets.some((each) => each.offset < (ends.get(keyOf(each)) ?? 0));
-      const own =
-        isBehind && !ignoresMembers && !["Empty", "Dead", ""].includes(state)
-          ? `group ${group} is still consuming in the source; stop it, or use --ignore-members`
-          : await copier.copy(group, offsets, ends);
-      reason ??= own;
-      copied += 1;
-    },
-  );
-  if (reason === null) log(`copied the offsets of ${plural(copied, "group")}`);
-  return reason;
+  await forEachConcurrently(errors.length > 0 ? [] : groups, async (group) => {
+    const reason = await copier.copy(group, ends);
+    if (reason !== null) errors.push(reason);
+  });
+  if (errors.length > 0) return errors.sort().join("\n");
+  await copier.copyMissingConfigs(selects);
+  for (const { message } of findings) log(`warning: ${message}`);
+  log(`copied the offsets of ${plural(groups.length, "group")}`);
+  return null;
 }
 
 /** Logs the differences, and returns the compacted topics. */
@@ -207,14 +231,20 @@ async function compareEnds(
 /** `skippedOffsets` are left unused first, so that no offset of a lost record gets another one. */
 export async function failOver(
   destination: Cluster,
-  topics: readonly TopicMetadata[],
+  topics: readonly Mirrored[],
   skippedOffsets: number,
+  log: Log,
 ): Promise<PromotedPartition[]> {
+  // Neither an unfinished upgrade nor an unavailable partition may keep the topics read-only.
+  const isUpgraded = await destination.hasCutoverLevel();
+  const queries = topics.flatMap(partitionsOf).map((id) => ({ ...id, timestamp: Time.latest }));
+  const found = isUpgraded ? await destination.admin.availableOffsets(queries) : [];
   for (const topic of skippedOffsets > 0 ? topics : [])
     await forEachConcurrently(partitionsOf(topic), (id) =>
       atLeader(destination.network, id, async (node) => {
         const { end } = await destination.range(id);
-        const gap = buildGap(end, end + skippedOffsets);
+        const to = end + skippedOffsets;
+        const gap = isUpgraded ? buildMarkedGap(end, to, Date.now()) : buildGap(end, to);
         const batches = gap.map((batch) => ({ ...id, topicId: topic.topicId, batch }));
         const error = (await appendBatches(node, batches)).find((each) => each !== null);
         // A mirror that is still running has appended first.
@@ -223,18 +253,40 @@ export async function failOver(
         if (error) throw error;
       }),
     );
-  return makeWritable(destination, topics);
+  return makeWritable(
+    destination,
+    topics,
+    queries.map((_, i) => found[i]?.offset ?? -1),
+    log,
+  );
 }
 
-/** Returns once no reachable node rejects producers or accepts the mirror. */
+/**
+ * Returns once no reachable node rejects producers or accepts the mirror. `copied` has the end of each
+ * partition's copy, or -1 if it cannot be recorded.
+ */
 async function makeWritable(
   destination: Cluster,
-  topics: readonly TopicMetadata[],
+  topics: readonly Mirrored[],
+  copied: readonly number[],
+  log: Log,
 ): Promise<PromotedPartition[]> {
   const names = topics.map(({ name }) => name);
-  await forEachConcurrently(names, (name) =>
-    destination.admin.configureTopic(name, { [mirrorSourceConfig]: null }),
-  );
+  const remaining = [...copied];
+  const promotions = topics.map(({ name, source, partitions }): [string, Promotion] => [
+    name,
+    { source, at: Date.now(), ends: remaining.splice(0, partitions.length) },
+  ]);
+  await forEachConcurrently(promotions, ([name, promotion]) => {
+    const text = JSON.stringify(promotion);
+    const isRecorded = !promotion.ends.includes(-1) && text.length <= promotionCharsMax;
+    if (!isRecorded)
+      log(`warning: the promotion of ${name} cannot be recorded, so it cannot be rolled back`);
+    return destination.admin.configureTopic(name, {
+      [mirrorSourceConfig]: null,
+      ...(isRecorded && { [mirrorPromotionConfig]: text }),
+    });
+  });
   await destination.network.eachNode(async (node, id) => {
     if ((await describeMirrorSources(node, names)).size > 0)
       throw new KafkaError(ErrorCode.REQUEST_TIMED_OUT, `node ${id}`, "its metadata is stale");

@@ -27,15 +27,25 @@ export async function verify(
   const configs = await clusters.source.configs([...topics.keys()]);
   const ids = [...topics.values()].flatMap(partitionsOf);
   const shared = ids.filter((id) => copies.get(id.topic)?.partitions[id.partition]);
-  const ends = await awaitCopies(clusters, shared);
+  const promotions = await clusters.destination.promotions([...copies.keys()]);
+  const ends = await awaitCopies(clusters, shared, promotions);
   const compare = async (id: PartitionId): Promise<Comparison> => {
     const end = ends.get(keyOf(id));
     if (end === undefined) {
       const difference = "the destination does not have the partition";
       return { ...id, start: 0, end: 0, records: 0, difference };
     }
-    const result = await verifyPartition(clusters, id, isCompacted(configs.get(id.topic)));
+    const promotion = promotions.get(id.topic);
+    const promotedAt = promotion && (promotion.ends[id.partition] ?? 0);
+    const result = await verifyPartition(
+      clusters,
+      id,
+      isCompacted(configs.get(id.topic)),
+      promotedAt,
+    );
     if (result.difference !== null || result.end >= end) return result;
+    if (promotion)
+      return { ...result, difference: "the source has records from after the promotion" };
     return { ...result, difference: `the destination lacks ${plural(end - result.end, "offset")}` };
   };
   const results: Comparison[] = [];
@@ -51,12 +61,19 @@ export async function verify(
 }
 
 /** Returns the source's current ends by `keyOf`, once the destination has reached them or time is up. */
-async function awaitCopies({ source, destination }: Clusters, ids: readonly PartitionId[]) {
+async function awaitCopies(
+  { source, destination }: Clusters,
+  ids: readonly PartitionId[],
+  promoted: ReadonlyMap<string, unknown>,
+) {
   const ends = await source.offsets(ids, Time.latest, "read_committed");
   const deadline = performance.now() + catchUp.msMax;
   for (; performance.now() < deadline; await Bun.sleep(catchUp.pollMs)) {
     const copied = await destination.offsets(ids, Time.latest);
-    if (copied.every((end, i) => end >= elementAt(ends, i))) break;
+    if (
+      copied.every((end, i) => end >= elementAt(ends, i) || promoted.has(elementAt(ids, i).topic))
+    )
+      break;
   }
   return new NameMap(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
 }

@@ -21,6 +21,9 @@ export interface Marker {
   readonly isCommit: boolean;
 }
 
+/** The size of a marker's batch. */
+export const markerBatchBytes = 78;
+
 /** Returns the marker's batch, with the timestamp `wall` (Unix ms). */
 export function buildMarker(marker: Marker, wall: number): Uint8Array {
   const { producerId, producerEpoch, coordinatorEpoch, isCommit } = marker;

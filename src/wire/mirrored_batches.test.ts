@@ -48,7 +48,7 @@ function convert(batches: readonly Uint8Array[], position = 0, aborted: [number,
 
 const isIntact = (batch: Uint8Array): boolean => hasValidCrc(batch, viewOf(batch), crc32c);
 
-test("mirrored batches: markers, aborted records and gaps become part of the previous batch", () => {
+test("mirrored batches: markers stay without their producer, and empty batches span unused offsets", () => {
   const log = [
     data(2, 2, 7),
     data(4, 2, 8),
@@ -57,12 +57,17 @@ test("mirrored batches: markers, aborted records and gaps become part of the pre
     data(20, 1, 8),
   ];
   const result = convert([...log, marker(21, 8, true), data(22, 1).subarray(0, 40)], 0, [[8, 4]]);
-  expect(result).toMatchObject({ layout: "0-1:0 2-19:2 20-21:1", end: 22, epoch: 2, error: null });
+  expect(result).toMatchObject({
+    layout: "0-1:0 2-3:2 4-5:0 6-6:1 7-7:1 8-19:0 20-20:1 21-21:1",
+    end: 22,
+    epoch: 2,
+    error: null,
+  });
   for (const batch of result.batches)
     expect([isIntact(batch), hasProducer(batch), batchAttributes(viewOf(batch), 0)]).toEqual([
       true,
       false,
-      0,
+      [6, 7, 21].includes(batchBaseOffset(viewOf(batch), 0)) ? Attribute.control : 0,
     ]);
 });
 
@@ -71,6 +76,7 @@ test.each([0, 1, 255, 70_000, 3_000_001])(
   (bytes) => {
     expect(convert([data(0, 1, 7, bytes), marker(1, 7, true)]).batches.map(isIntact)).toEqual([
       true,
+      true,
     ]);
     expect(convert([data(0, 1, 7, bytes).with(-1, 9)]).batches.map(isIntact)).toEqual([false]);
   },
@@ -78,7 +84,7 @@ test.each([0, 1, 255, 70_000, 3_000_001])(
 
 test("mirrored batches: a gap of any size is covered, in bounded steps", () => {
   expect(convert([data(0, 1), data(2 ** 31 + 5, 1)]).layout).toBe(
-    `0-${2 ** 31 - 2}:1 ${2 ** 31 - 1}-${2 ** 31 + 4}:0 ${2 ** 31 + 5}-${2 ** 31 + 5}:1`,
+    `0-0:1 1-${2 ** 31 - 1}:0 ${2 ** 31}-${2 ** 31 + 4}:0 ${2 ** 31 + 5}-${2 ** 31 + 5}:1`,
   );
   let position = 0;
   for (let rounds = 1; position <= 10 ** 13; rounds += 1) {

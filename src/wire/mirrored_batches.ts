@@ -1,13 +1,13 @@
 // Converts the batches that a mirror fetches into those that it appends at the same offsets (ADR 89).
 //
 //   source        0-4 data   5 marker   6-8 aborted   9 marker   10-11 data   (12-19 compacted)
-//   destination   0-9, with the records 0-4                      10-11 data   12-19, empty
+//   destination   0-4 data   5 marker   6-8 empty     9 marker   10-11 data   12-19 empty
 //
-// A log has no gaps, so the previous batch or an empty one spans the offsets without a committed
-// record. Only headers change, and each CRC is derived from the source's. The destination's CRC check
-// therefore also detects corruption in the source and in the mirror.
+// A log has no gaps, so an empty batch spans the unused offsets. A marker loses its producer and ends
+// no transaction (ADR 118). Of a batch with records only the header changes, and its CRC is derived
+// from the source's. The destination's CRC check therefore also detects corruption on the way.
 
-import { viewOf } from "../base/arrays.ts";
+import { concatBytes, viewOf } from "../base/arrays.ts";
 import { Attribute, BatchSummary } from "../contracts/log/batch_summary.ts";
 import {
   batchAttributes,
@@ -15,16 +15,19 @@ import {
   batchBytes,
   batchCrc,
   batchEndOffset,
+  batchesOf,
   batchHeaderBytes,
   batchLeaderEpoch,
   batchMagic,
   batchMagicOf,
+  batchMaxTimestamp,
   batchRecordsCount,
+  hasProducer,
   hasValidCrc,
   stampBatch,
 } from "./batch.ts";
 import { crc32c, updateCrc32c } from "./crc32c.ts";
-import { BatchFilter } from "./markers.ts";
+import { BatchFilter, buildMarker, markerBatchBytes, readMarker } from "./markers.ts";
 import { buildEmptyBatch } from "./records.ts";
 
 /**
@@ -53,7 +56,7 @@ export interface Conversion {
 
 /**
  * `fetched` is a read_committed Fetch response for `position`, and may end inside a batch. Its records
- * are modified in place.
+ * are modified in place. Without `keepsMarkers`, those become unused offsets.
  */
 export function convertBatches(
   fetched: {
@@ -61,6 +64,7 @@ export function convertBatches(
     readonly abortedTransactions: ConstructorParameters<typeof BatchFilter>[0];
   },
   position: number,
+  keepsMarkers = true,
 ): Conversion {
   const { records } = fetched;
   const view = viewOf(records);
@@ -68,16 +72,7 @@ export function convertBatches(
   const batches: Uint8Array[] = [];
   let [end, epoch] = [position, -1];
   let error: string | null = null;
-  /** The last batch with records. It is added once the gap after it is known. */
-  let held: Uint8Array | null = null;
-  const coverTo = (to: number): void => {
-    let from = position;
-    if (held !== null) {
-      from = Math.min(to, batchBaseOffset(viewOf(held), 0) + offsetsPerBatchMax);
-      batches.push(rewriteHeader(held, from));
-    }
-    if (from < to) batches.push(...buildGap(from, to));
-  };
+  let covered = position;
   for (let at = 0; at + 16 < records.length; at += batchBytes(view, at)) {
     const batch = records.subarray(at, at + batchBytes(view, at));
     if (batchMagicOf(view, at) !== batchMagic)
@@ -96,13 +91,15 @@ export function convertBatches(
       end = Math.max(end, position + gapOffsetsMax);
       break;
     }
-    if (hasRecords) {
-      coverTo(base);
-      held = batch;
-    }
+    const isMarker = (batchAttributes(view, at) & Attribute.control) !== 0 && base >= end;
     [end, epoch] = [Math.max(end, next), batchLeaderEpoch(view, at)];
+    if (hasRecords) batches.push(...buildGap(covered, base), rewriteHeader(batch));
+    else if (isMarker && keepsMarkers)
+      batches.push(...buildMarkedGap(covered, next, batchMaxTimestamp(view, at)));
+    else continue;
+    covered = next;
   }
-  coverTo(end);
+  batches.push(...buildGap(covered, end));
   return { batches, end, epoch, error: error && `offset ${end} ${error}` };
 }
 
@@ -112,6 +109,29 @@ export function buildGap(from: number, to: number): Uint8Array[] {
   for (let base = from; base < Math.min(to, from + 2 * gapOffsetsMax); base += offsetsPerBatchMax)
     batches.push(buildEmptyBatch(base, mirroredEpoch, Math.min(to - base, offsetsPerBatchMax)));
   return batches;
+}
+
+/** Like `buildGap`, but ends in a marker: librdkafka's position does not advance over an empty batch. */
+export function buildMarkedGap(from: number, to: number, timestamp: number): Uint8Array[] {
+  const fields = { producerId: -1, producerEpoch: -1, coordinatorEpoch: 0, isCommit: true };
+  const marker = buildMarker(
+    fields,
+    Number.isSafeInteger(timestamp) ? Math.max(-1, timestamp) : -1,
+  );
+  stampBatch(viewOf(marker), 0, to - 1, mirroredEpoch);
+  return [...buildGap(from, to - 1), rewriteHeader(marker)];
+}
+
+/** Replaces the markers without a producer by empty batches. Returns `records` if there are none. */
+export function hideMirroredMarkers(records: Uint8Array): Uint8Array {
+  const isMarker = (batch: Uint8Array) =>
+    batch.length === markerBatchBytes && !hasProducer(batch) && readMarker(batch, 0) !== null;
+  if (!batchesOf(records).some(isMarker)) return records;
+  const emptied = (view: DataView) =>
+    buildEmptyBatch(batchBaseOffset(view, 0), batchLeaderEpoch(view, 0));
+  return concatBytes(
+    Array.from(batchesOf(records), (each) => (isMarker(each) ? emptied(viewOf(each)) : each)),
+  );
 }
 
 /** The base offset, the timestamps, and the records with their count. */
@@ -139,14 +159,13 @@ export function hashRecords(
   for (const [start, end] of comparedRanges) hasher.update(batch.subarray(start, end));
 }
 
-/** Removes the producer and its transaction, and makes the batch span the offsets below `end`. */
-function rewriteHeader(batch: Uint8Array, end: number): Uint8Array {
+/** Removes the producer and its transaction. */
+function rewriteHeader(batch: Uint8Array): Uint8Array {
   const view = viewOf(batch);
   const base = batchBaseOffset(view, 0);
   const before = crc32c(batch, 21, batchHeaderBytes);
   stampBatch(view, 0, base, mirroredEpoch);
   view.setUint16(21, batchAttributes(view, 0) & ~Attribute.transactional);
-  view.setInt32(23, end - base - 1);
   batch.fill(0xff, 43, 57); // Producer ID, epoch and sequence.
   const after = crc32c(batch, 21, batchHeaderBytes);
   view.setUint32(

@@ -8,7 +8,7 @@ import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
 import { batchHeaderBytes, stampCrc } from "../../src/wire/batch.ts";
-import { buildGap, convertBatches } from "../../src/wire/mirrored_batches.ts";
+import { buildGap, buildMarkedGap, convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { type BatchOptions, readBatch } from "../../src/wire/records.ts";
 import { ScriptedCluster, type ScriptedOptions } from "../sim/scripted.ts";
 import {
@@ -39,6 +39,14 @@ function start(nodes = 1, configs: Record<string, string> = {}, options: Scripte
 function mirrored(position: number, at: number, options: BatchOptions = {}, timestamp?: number) {
   const records = batchOf([`${at}`], { baseOffset: at, ...options }, timestamp);
   return convertBatches({ records, abortedTransactions: null }, position).batches;
+}
+
+/** A batch whose only record is at offset 0, as after compaction in the source. */
+function spanning(end: number): Uint8Array {
+  const batch = batchOf(["a"]);
+  viewOf(batch).setInt32(23, end - 1);
+  stampCrc(batch, viewOf(batch), 0);
+  return batch;
 }
 
 function append(cluster: ScriptedCluster, batches: readonly Uint8Array[]): number[] {
@@ -134,6 +142,25 @@ test("mirror: a transaction that has added the partition leaves no marker in it"
   cluster.tick(500);
   expect(producer.init()).toBe(ErrorCode.NONE);
   expect(append(cluster, mirrored(0, 0))).toEqual([0]);
+});
+
+test("mirror: kafka-go gets no marker, because it would return it as a record", () => {
+  const cluster = start();
+  append(cluster, [...buildMarkedGap(0, 3, 5), ...mirrored(3, 3)]);
+  const request = fetchRequest(2, { maxBytes: 1, sessionEpoch: -1 });
+  const [kafkaGo, other] = [10, 12].map((version) =>
+    baseOffsets(
+      begin(cluster.node(1), "Fetch", version, request)().responses[0]?.partitions[0]?.records,
+    ),
+  );
+  expect([kafkaGo, other]).toEqual([[3], [2]]);
+});
+
+test("mirror: markers wait for feature level 4", () => {
+  const cluster = start();
+  expect(append(cluster, buildMarkedGap(0, 1, 5))).toEqual([0]);
+  Object.defineProperty(cluster.node(1).image, "featureLevel", { value: 3 });
+  expect(append(cluster, buildMarkedGap(1, 2, 5))).toEqual([ErrorCode.INVALID_RECORD]);
 });
 
 test("mirror: appending requires ClusterAction, not only permissions on the topic", () => {
@@ -262,7 +289,7 @@ test("mirror: a fetch stops reading past empty batches once one of its topics is
 
 test("mirror: a fetch after the last record of a batch also returns the next batch", () => {
   const cluster = start();
-  const records = Buffer.concat([batchOf(["a"]), batchOf(["b"], { baseOffset: 5 })]);
+  const records = Buffer.concat([spanning(5), batchOf(["b"], { baseOffset: 5 })]);
   append(cluster, convertBatches({ records, abortedTransactions: null }, 0).batches);
   const fetchAt = (offset: number) =>
     baseOffsets(fetchPartition(cluster.node(1), offset, { maxBytes: 1 })?.records);
@@ -277,7 +304,7 @@ test.each([
   "mirror: a batch that waits for the next one is charged (the owner %s)",
   (_, capacity, bases) => {
     const cluster = start();
-    const first = batchOf(["a"]);
+    const first = spanning(5);
     const records = Buffer.concat([first, batchOf(["b"], { baseOffset: 5 })]);
     append(cluster, convertBatches({ records, abortedTransactions: null }, 0).batches);
     const node = cluster.node(1);
@@ -304,7 +331,7 @@ test.each([
   "mirror: unused offsets at the end neither rewind a client nor make it spin (%s)",
   (_, version, sessionEpoch, expected) => {
     const cluster = start();
-    const records = Buffer.concat([batchOf(["a"]), buildGap(1, 5)[0] ?? new Uint8Array()]);
+    const records = spanning(5);
     append(cluster, convertBatches({ records, abortedTransactions: null }, 0).batches);
     append(cluster, buildGap(5, 9));
     const fetchAt = (offset: number) => {

@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
+import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import {
@@ -72,7 +73,9 @@ test("fetch: a client that advances only by records does not spin before such a 
   createTopic(node, "t", 1, [{ name: mirrorSourceConfig, value: "cluster/topic" }]);
   // The first batch also covers offsets 1 to 4, as after compaction.
   const second = batchOf(["x".repeat(poolBytes)], { baseOffset: 5 });
-  const records = Buffer.concat([batchOf(["a"]), second]);
+  const dense = batchOf(["a"]);
+  const first = replaceRecords(dense, dense.subarray(batchHeaderBytes), 0, { lastOffsetDelta: 4 });
+  const records = Buffer.concat([first, second]);
   for (const batch of convertBatches({ records, abortedTransactions: null }, 0).batches)
     produceBatch(node, batch);
   const { budgets, health } = node.node.broker;

@@ -267,6 +267,9 @@ for (const topic of ["events", "table"])
     [destination, "planted"],
   ] as const)
     await client.producer().send({ topic, partition: 0, key: "k", value, timestamp: Date.now() });
+// Without the record of the promotion, verify compares the later offsets too.
+for (const topic of ["events", "table"])
+  await destination.admin.configureTopic(topic, { "pyralog.mirror.promotion": null });
 match(
   await run(1, "verify", "--topics", "events,table"),
   /events +0 .*differs in its value[^]*table +0 .*differs in its value/,

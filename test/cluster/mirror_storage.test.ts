@@ -53,7 +53,7 @@ async function createSourceTopics(source: Cluster): Promise<string[]> {
     );
   }
   const { id, topics: created } = await source.topics(() => true);
-  await failOver(source, [...created.values()], gapOffsets);
+  await failOver(source, await source.mirroredTopics(() => true), gapOffsets, () => {});
   return topics.map(({ name }) => `${id}/${created.get(name)?.topicId}`);
 }
 

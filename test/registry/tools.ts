@@ -15,7 +15,7 @@ const pythonPackages = [
 const javaScriptVersion = "1.10.1";
 const openTelemetryVersion = "1.11.0-alpha";
 
-function pipInstall(packages: readonly string[]): string {
+export function pipInstall(packages: readonly string[]): string {
   return cached(`registry-python-${Bun.hash(packages.join()).toString(36)}`, (scratch) => {
     const pip = [needTool("python3", "python3-pip"), "-m", "pip", "install", "-q", "--no-compile"];
     run([...pip, "--target", scratch, ...packages], scratch);

@@ -86,10 +86,27 @@ export function addMirror(program: Command): void {
     true,
   );
   withGroups(promote)
+    .option("--schemas <url>", "import this schema registry once more")
+    .option(...http)
     .option("--quiet-period <duration>", "how long the source must have had no writes", "2s")
     .option("--timeout <duration>", "how long to wait for that and for the copy", "1m")
     .option("--ignore-members", "do not wait for groups that are behind to leave the source");
   promote.action(async () => (await load()).promote(flagsOf(promote), format(promote)));
+
+  const rollback = withTopics(
+    parent
+      .command("rollback")
+      .description("copy new records and group offsets back to the source of promoted topics")
+      .requiredOption("--to <source>", from[1]),
+    true,
+  );
+  withGroups(rollback)
+    .option("--schemas <url>", "also copy new schemas to this registry, keeping their IDs")
+    .option(...http)
+    .option("--ignore-members", "proceed although stopped consumers are still in their groups")
+    .option("--ignore-stray-records", "proceed although the source has had other writes since")
+    .option("--allow-gaps <patterns>", "compacted topics that may have lost tombstones");
+  rollback.action(async () => (await load()).rollback(flagsOf(rollback), format(rollback)));
 
   const failover = withTopics(
     parent.command("failover").description("make topics writable without the source"),

@@ -14,26 +14,32 @@ import { type Call, connectRegistry, ignoreNotFound, pathOf } from "./connection
 
 const requestTimeoutMs = 30_000;
 
+/** A mirror leaves at least half of this many IDs to the source, which skips a million at a restore. */
+const reservedIdsStep = 10_000_000;
+const reservedIdsMax = 999_999_999;
+
 type Read = <T>(path: string) => Promise<T>;
 
 /** Sends only the credentials in the URL, never those of the Pyralog cluster. */
-function connectSource(text: string): Read {
+function connectSource(text: string): Call {
   const url = URL.parse(text);
   if (url === null || !url.protocol.startsWith("http"))
     throw usageError("the registry's URL is invalid", "use http://HOST:8081");
   const base = url.origin + url.pathname.replace(/\/$/, "");
   const credentials = Buffer.from(unescape(`${url.username}:${url.password}`)).toString("base64");
   const headers = url.username === "" ? {} : { authorization: `Basic ${credentials}` };
-  return async <T>(path: string) => {
+  return async <T>(method: string, path: string, body?: object) => {
     const fail = (code: CommandError["code"], reason: string): never => {
       throw new CommandError(
         code,
-        `cannot read ${base}${path}: ${reason}`,
+        `cannot ${method === "GET" ? "read" : "write"} ${base}${path}: ${reason}`,
         "check the URL and its credentials",
       );
     };
     const response = await fetch(base + path, {
-      headers,
+      method,
+      headers: { ...headers, ...(body && { "content-type": "application/json" }) },
+      body: body === undefined ? null : JSON.stringify(body),
       signal: AbortSignal.timeout(requestTimeoutMs),
     }).catch((error: Error) => fail(CommandExit.unreachable, error.message));
     if (!response.ok)
@@ -177,31 +183,35 @@ export interface ImportResult {
   readonly failures: ReadonlyMap<string, string>;
 }
 
-/** If the source has not changed since `previous`, it imports only the subjects that failed then. */
+/**
+ * Imports only the subjects that have changed since `previous`, or that failed then. With
+ * `reservesIds`, new schemas here get IDs far above the source's, so both can accept schemas.
+ */
 export async function importRegistry(
   target: ClusterTarget,
   url: string,
   previous?: ImportResult,
+  reservesIds = false,
 ): Promise<ImportResult> {
-  const read = connectSource(url);
+  const read = readerOf(connectSource(url));
   const failures = new Failures();
   const listed = await read<string[]>("/subjects?deleted=true");
   const versions = await readVersions(read, listed, failures);
   const isChanged = !Bun.deepEquals(versions, previous?.versions);
-  const isDue = (subject: string) => isChanged || previous?.failures.has(subject) === true;
+  // The applications that have moved cannot register during an import, and own their subjects.
+  const [before, now] = [previous?.versions ?? [], versions].map((all) =>
+    Map.groupBy(all, ({ subject }) => subject),
+  );
+  const isDue = (subject: string) =>
+    !Bun.deepEquals(before?.get(subject), now?.get(subject)) ||
+    previous?.failures.has(subject) === true;
   const due = versions.filter(({ subject }) => isDue(subject));
   if (!isChanged && due.length === 0) return { versions, failures };
   const call = await connectRegistry(target);
-  const { mode } = await call<{ mode: string }>("GET", "/mode");
-  // Keeps clients from taking an ID that is still to be imported.
-  await call("PUT", "/mode?force=true", { mode: "IMPORT" });
-  try {
+  await inImportMode(call, reservesIds ? reservationAbove(versions) : "", async () => {
     await writeVersions(call, due, failures);
     await copyLevels(read, call, listed.filter(isDue), failures);
-  } finally {
-    // IMPORT is what an interrupted import leaves behind.
-    await call("PUT", "/mode", { mode: mode === "IMPORT" ? "READWRITE" : mode });
-  }
+  });
   const copiedCount = versions.filter(({ subject }) => !failures.has(subject)).length;
   if (isChanged || failures.size !== previous?.failures.size)
     printMessage(
@@ -210,13 +220,62 @@ export async function importRegistry(
   return { versions, failures };
 }
 
-export async function importOnce(target: ClusterTarget, url: string): Promise<void> {
-  const { failures } = await importRegistry(target, url);
+export async function importOnce(
+  target: ClusterTarget,
+  url: string,
+  reservesIds = false,
+): Promise<void> {
+  const { failures } = await importRegistry(target, url, undefined, reservesIds);
+  throwFailures(
+    failures,
+    "resolve that and repeat the import; until then, new schemas here can take the missing IDs",
+  );
+}
+
+/** The way back: gives the registry at `url` the versions that it lacks, with their IDs. */
+export async function exportMissing(target: ClusterTarget, url: string): Promise<void> {
+  const [call, own, failures] = [connectSource(url), await connectRegistry(target), new Failures()];
+  const readAll = async (read: Read) =>
+    readVersions(read, await read<string[]>("/subjects?deleted=true"), failures);
+  const known = new Map((await readAll(readerOf(call))).map((each) => [keyOf(each), each.id]));
+  const ours = await readAll(readerOf(own));
+  const missing = ours.filter((each) => known.get(keyOf(each)) !== each.id);
+  // The old registry continues after the imported IDs, so the applications that stay need a new range.
+  if (missing.length > 0)
+    await inImportMode(own, reservationAbove(missing), () =>
+      inImportMode(call, "", () => writeVersions(call, missing, failures)),
+    );
+  throwFailures(failures, "resolve that in the old registry, and repeat the command");
+}
+
+/** Keeps clients from taking an ID that is still to be imported. */
+async function inImportMode(call: Call, query: string, write: () => Promise<void>): Promise<void> {
+  const { mode } = await call<{ mode: string }>("GET", "/mode");
+  await call("PUT", `/mode?force=true${query}`, { mode: "IMPORT" });
+  try {
+    await write();
+  } finally {
+    // IMPORT is what an interrupted import leaves behind.
+    await call("PUT", "/mode", { mode: mode === "IMPORT" ? "READWRITE" : mode });
+  }
+}
+
+function reservationAbove(versions: readonly VersionView[]): string {
+  const idMax = versions.reduce((max, { id }) => Math.max(max, id), 0);
+  const reserved = (Math.round(idMax / reservedIdsStep) + 1) * reservedIdsStep;
+  return `&reserveIds=${Math.min(reservedIdsMax, reserved)}`;
+}
+
+function readerOf(call: Call): Read {
+  return (path) => call("GET", path);
+}
+
+function throwFailures(failures: ReadonlyMap<string, string>, advice: string): void {
   if (failures.size === 0) return;
   for (const message of failures.values()) printMessage(escapeControls(message));
   throw new CommandError(
     CommandExit.rejected,
     `cannot import ${plural(failures.size, "subject")}`,
-    "resolve that and repeat the import; until then, new schemas here can take the missing IDs",
+    advice,
   );
 }

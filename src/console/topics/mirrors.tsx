@@ -51,9 +51,10 @@ export function MirrorNotice({ topic }: { readonly topic: string }) {
       tone={toneOf(mirror)}
       title={mirror.source === "" ? "Not mirrored" : `Read-only mirror: ${mirror.state}`}
     >
-      {mirror.lagMs === null
-        ? "The first copy is incomplete."
-        : `${count(mirror.lag)} offsets and ${duration(mirror.lagMs)} behind its source.`}{" "}
+      {mirror.source !== "" &&
+        (mirror.lagMs === null
+          ? "The first copy is incomplete."
+          : `${count(mirror.lag)} offsets and ${duration(mirror.lagMs)} behind its source.`)}{" "}
       {mirror.error}
     </Notice>
   );

@@ -5,7 +5,33 @@
 
 /** The topic config that marks a mirrored topic. Its value is CLUSTER_ID/TOPIC_ID of the source. */
 export const mirrorSourceConfig = "pyralog.mirror.source";
+/** The topic config that replaces it at the promotion. Its value is a `Promotion` in JSON. */
+export const mirrorPromotionConfig = "pyralog.mirror.promotion";
+/** From this feature level, a mirror keeps markers, and a promotion is recorded (ADRs 118 and 119). */
+export const cutoverLevel = 4;
 export const mirrorGroup = "pyralog-mirror";
+
+export interface Promotion {
+  /** CLUSTER_ID/TOPIC_ID. */
+  readonly source: string;
+  /** Unix ms. */
+  readonly at: number;
+  /** By partition: both clusters have the same records below this offset. */
+  readonly ends: readonly number[];
+  readonly isRolledBack?: boolean;
+}
+
+/** Returns null unless the text is a promotion. */
+export function parsePromotion(text: string): Promotion | null {
+  try {
+    const parsed = JSON.parse(text) as Promotion; // proof: checked below, which may throw
+    const isValid = typeof parsed.source === "string" && [parsed.at, ...parsed.ends].every(isCount);
+    return isValid ? parsed : null;
+  } catch {
+    return null;
+  }
+}
+
 /** A mirror that has not reported for this long counts as not running. */
 const reportAgeMsMax = 60_000;
 
@@ -16,7 +42,7 @@ export interface MirrorReport {
   readonly syncedAt: number;
   /** The topic has never caught up, and `syncedAt` is when its copy began. */
   readonly isFirstCopy: boolean;
-  /** The destination's topic is not a mirror, and lacks records of the source. */
+  /** The destination's topic is not a mirror, or no longer one, and lacks records of the source. */
   readonly isSkipped: boolean;
   /** Offsets that the source retains, and those of them that remain to be copied. */
   readonly offsets: number;

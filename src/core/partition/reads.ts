@@ -21,6 +21,7 @@ import {
   batchHeaderBytes,
   mayLackRecords,
 } from "../../wire/batch.ts";
+import { hideMirroredMarkers } from "../../wire/mirrored_batches.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
 import { nodeOwner, ownerOf as clientOwnerOf } from "../../contracts/host/memory_plan.ts";
 import { type Client, ClientLookups, lookupWeightMax } from "./client_lookups.ts";
@@ -122,8 +123,14 @@ export class Reads implements PartitionFeature {
    * Like `read`, but continues while the batches may have no record for the client, unless they end
    * the range or the client has no memory left. kafkajs and kafka-go advance only by records.
    */
-  readRecords(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client: Client): void {
-    this.#readRecords(parts, bytesMax, done, client, null);
+  readRecords(
+    parts: readonly ReadPart[],
+    bytesMax: number,
+    done: OnParts,
+    client: Client,
+    hidesMarkers = false,
+  ): void {
+    this.#readRecords(parts, bytesMax, done, client, hidesMarkers, null);
   }
 
   /**
@@ -135,9 +142,13 @@ export class Reads implements PartitionFeature {
     bytesMax: number,
     done: OnParts,
     client: Client,
+    hidesMarkers: boolean,
     kept: Uint8Array[] | null,
   ): void {
-    const onRead: OnParts = (outcomes) => {
+    const onRead: OnParts = (stored) => {
+      const outcomes = hidesMarkers
+        ? stored.map((each) => ({ ...each, records: hideMirroredMarkers(each.records) }))
+        : stored;
       const isStuck = (part: ReadPart, i: number): boolean => {
         const { records, nextOffset } = elementAt(outcomes, i);
         return nextOffset < part.limit && mayLackRecords(records, part.offset);
@@ -170,7 +181,7 @@ export class Reads implements PartitionFeature {
       });
       if (next.every((part, i) => part === parts[i]))
         return done(this.#prependHeads(heads, outcomes, client));
-      this.#readRecords(next, widest, done, client, heads);
+      this.#readRecords(next, widest, done, client, hidesMarkers, heads);
     };
     this.read(parts, bytesMax, onRead, client);
   }

@@ -18,6 +18,16 @@ export const mirrorBugs: readonly PlantedBug[] = [
     violation: /M1/,
     overrides: { nodes: 1, faults: "", workloads: "mirror" },
   },
+  {
+    name: "mirror-drops-markers",
+    description:
+      "a mirrored marker becomes an empty batch, which librdkafka's position never passes",
+    edits: [
+      ["src/wire/mirrored_batches.ts", "isMarker && keepsMarkers", "isMarker && !keepsMarkers"],
+    ],
+    violation: /M4/,
+    overrides: { nodes: 1, faults: "", workloads: "mirror" },
+  },
 ];
 
 export const scriptedMirrorBugs: readonly ScriptedBug[] = [

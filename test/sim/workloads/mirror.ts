@@ -4,18 +4,19 @@
 //   M1  The topic has exactly the source's committed records, each at its offset.
 //   M2  It rejects every other producer.
 //   M3  A fetch returns a batch with records, unless none is left below the high watermark.
+//   M4  Each marker of the source is a marker, until it is compacted.
 
 import { viewOf } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
-import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
+import { cutoverLevel, mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import {
   batchEndOffset,
   batchesOf,
   batchRecordsCount,
   stampBatch,
 } from "../../../src/wire/batch.ts";
-import { buildMarker } from "../../../src/wire/markers.ts";
+import { buildMarker, readMarker } from "../../../src/wire/markers.ts";
 import { convertBatches } from "../../../src/wire/mirrored_batches.ts";
 import { buildBatch, readBatch } from "../../../src/wire/records.ts";
 import { isRejected } from "../../../src/wire/rejection.ts";
@@ -33,6 +34,7 @@ const endOf = (batch: Uint8Array): number => batchEndOffset(viewOf(batch), 0);
 
 /** A log that grows on demand. A record's value is its offset. */
 class Source {
+  readonly markers = new Set<number>();
   readonly committed = new Set<number>();
   readonly #batches: Uint8Array[] = [];
   readonly #aborted: { producerId: number; firstOffset: number }[] = [];
@@ -73,6 +75,7 @@ class Source {
   }
 
   #add(batch: Uint8Array): void {
+    if (readMarker(batch, 0) !== null) this.markers.add(this.#end);
     stampBatch(viewOf(batch), 0, this.#end, 0);
     this.#end = endOf(batch);
     this.#batches.push(batch);
@@ -97,6 +100,7 @@ function* run(scenario: Scenario): Task {
   for (const [id, each] of scenario.createdTopics)
     if (each === model) scenario.createdTopics.delete(id);
   const source = new Source(random);
+  const keepsMarkers = cluster.image.featureLevel >= cutoverLevel;
   const client = new Client(scenario);
   /** The highest offset that any append was acknowledged up to. */
   let end = 0;
@@ -121,7 +125,7 @@ function* run(scenario: Scenario): Task {
         if (result === undefined || !isOk(result)) continue;
         position = result.offset;
       }
-      const converted = convertBatches(source.fetch(position), position);
+      const converted = convertBatches(source.fetch(position), position, keepsMarkers);
       if (converted.error !== null) fail(`M1: ${converted.error}`);
       const results = yield* produce(own, converted.batches);
       const isCopied =
@@ -148,6 +152,10 @@ function* run(scenario: Scenario): Task {
     const next = Math.max(...batches.map(endOf));
     const found = new Set<number>();
     for (const batch of batches) {
+      const marker = readMarker(batch, 0);
+      if (marker === null && source.markers.has(endOf(batch) - 1) && keepsMarkers && !isCompacted)
+        fail(`M4: offset ${endOf(batch) - 1} has lost its marker`);
+      if (marker !== null) continue;
       const records = readBatch(batch);
       for (const { offset, value } of isRejected(records)
         ? fail("M1: a batch is malformed")
@@ -159,12 +167,15 @@ function* run(scenario: Scenario): Task {
     }
     const slot = cluster.image.topicByName(name)?.slotOf(0) ?? fail("a topic disappeared");
     const compactedTo = isCompacted ? cluster.image.prefixOf(slot).end : 0;
+    // A pass commits in steps, so the record that supersedes another can still be in the tail.
+    const storedTo = Math.max(compactedTo, end, result.highWatermark);
     const all = [...source.committed];
     for (const offset of all.filter((each) => each >= from && each < next && !found.has(each)))
       scenario.checkDurable(
-        all.some(
-          (later) => later > offset && later < compactedTo && (later - offset) % keyCount === 0,
-        ),
+        offset < compactedTo &&
+          all.some(
+            (later) => later > offset && later < storedTo && (later - offset) % keyCount === 0,
+          ),
         () => `M1: offset ${offset} is missing`,
       );
     if (

@@ -69,6 +69,11 @@ export class FetchJob {
     return this.call.version > newestVersions.kafkaGo || this.call.request.sessionEpoch >= 0;
   }
 
+  /** kafka-go returns a marker as a record, which a failover would add to any topic (ADR 118). */
+  get deliversMarkers(): boolean {
+    return !this.acceptsLoneEmptyBatch;
+  }
+
   /** Includes idle partitions. */
   get partitionCount(): number {
     return this.incremental && this.session !== null ? this.session.parts.size : this.parts.length;

@@ -356,7 +356,7 @@ export class Fetches {
       }
       this.#completeOrPark(job, failed);
     };
-    broker.partitions.reads.readRecords(reads, job.bytesMax, found, job.call);
+    broker.partitions.reads.readRecords(reads, job.bytesMax, found, job.call, job.deliversMarkers);
   }
 
   /**

@@ -13,6 +13,8 @@ import {
   BatchSummary,
   Codec,
 } from "../../../contracts/log/batch_summary.ts";
+import { cutoverLevel } from "../../../contracts/operations/mirror.ts";
+import { markerBatchBytes } from "../../../wire/markers.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 import { errorsOf } from "../../../wire/record_validation.ts";
 import type { Topic } from "../../metadata/metadata.ts";
@@ -52,11 +54,16 @@ export function validateMirroredBatch(
   const offsets = field(BatchSummary.lastOffsetDelta) + 1;
   if (field(BatchSummary.baseOffset) + offsets > mirroredEndMax)
     return fail(result, ErrorCode.INVALID_RECORD, "offsets from 2^52 on cannot be mirrored");
+  const isMarker =
+    broker.image.featureLevel >= cutoverLevel &&
+    attributes === Attribute.control &&
+    field(BatchSummary.bytes) === markerBatchBytes &&
+    offsets === 1;
   const isValid =
     (errorsOf(summaries, at, topic.configs) & ~BatchError.records) === 0 &&
     Number.isSafeInteger(field(BatchSummary.maxTimestamp)) &&
     (attributes & Attribute.codecMask) <= Codec.zstd &&
-    (attributes & (Attribute.transactional | Attribute.control)) === 0 &&
+    (isMarker || (attributes & (Attribute.transactional | Attribute.control)) === 0) &&
     field(BatchSummary.producerId) === -1 &&
     field(BatchSummary.baseOffset) >= 0 &&
     count >= 0 &&

@@ -14,7 +14,7 @@ import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../base/limits.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
-import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { largestBatchOf } from "../../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { configWeightOf, resourceWeightOf } from "../metadata_weights.ts";
@@ -77,6 +77,7 @@ export interface TopicConfigs {
   readonly deleteRetentionMs: number;
   readonly durability: "fsync" | "os";
   readonly isMirrored: boolean;
+  readonly isPromoted: boolean;
   readonly isTiered: boolean;
   readonly allowsUncleanElection: boolean;
   readonly isRemoteCopyDisabled: boolean;
@@ -153,6 +154,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     "pyralog.durability",
     (draft, text) => (draft.durability = text.trim() === "os" ? "os" : "fsync"),
   ],
+  [mirrorPromotionConfig, (draft, text) => (draft.isPromoted = text !== "")],
   [mirrorSourceConfig, (draft, text) => (draft.isMirrored = text.trim() !== "")],
   [
     "pyralog.write.quorum.floor",
@@ -198,6 +200,7 @@ const blank: TopicConfigs = {
   deleteRetentionMs: 0,
   durability: "fsync",
   isMirrored: false,
+  isPromoted: false,
   isTiered: false,
   allowsUncleanElection: false,
   isRemoteCopyDisabled: false,

@@ -3,7 +3,7 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
-import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import {
   any,
   atLeast,
@@ -278,6 +278,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     oneOf("fsync", "os"),
     ["pyralog.durability"],
     "When a replica acknowledges: 'fsync' after syncing to disk, 'os' once in the page cache.",
+  ),
+  setting(
+    mirrorPromotionConfig,
+    "string",
+    "",
+    any,
+    [],
+    "The source and the end offsets that this topic had when 'pyralog mirror' promoted it. A rollback needs them.",
   ),
   setting(
     mirrorSourceConfig,

@@ -18,7 +18,7 @@ import {
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { copyOf } from "../../../text/abbreviate.ts";
-import { mirrorLevel } from "./plan_features.ts";
+import { validateMirrorLevel } from "./plan_features.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { numberOf, validateValue, validateType } from "../configs/config_spec.ts";
 import {
@@ -280,6 +280,7 @@ function validateValues(
         ErrorCode.INVALID_CONFIG,
         image.configs.validateTopicConfigs(after) ??
           validateMirrorChange(image, change.name, after) ??
+          validateMirrorLevel(image.featureLevel, after) ??
           validateTieringChange(image, change.name, after),
       );
     }
@@ -318,7 +319,7 @@ function validateMirrorChange(
   const before = image.configs.of(ConfigResource.topic, name).get(mirrorSourceConfig);
   if (source === undefined || source === before) return null;
   // Tools read all configs of a topic and write them back.
-  if (source === "" && image.featureLevel >= mirrorLevel) return null;
+  if (source === "") return null;
   return `${mirrorSourceConfig} can be set only when the topic is created; "pyralog mirror" does that`;
 }
 

@@ -8,6 +8,11 @@
 //
 // Invariants: the level never decreases, and every registered node supports it.
 
+import {
+  cutoverLevel,
+  mirrorPromotionConfig,
+  mirrorSourceConfig,
+} from "../../../contracts/operations/mirror.ts";
 import type { Command } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { MetadataView } from "../image/metadata_view.ts";
@@ -34,7 +39,7 @@ export const bucketClaimLevel = 4;
 /** From this level, an imported schema keeps its GUID, which older versions drop (ADR 77). */
 export const importedGuidLevel = 3;
 /** From this level, a topic can be mirrored. Older versions would let any producer write to it (ADR 89). */
-export const mirrorLevel = 3;
+const mirrorLevel = 3;
 /** From this level, share groups have records and peer messages (ADR 91). */
 export const shareGroupLevel = 3;
 /** From this level, the state of a share group has packed runs and counts deleted records (ADR 91). */
@@ -57,6 +62,20 @@ export const transactionOwnerLevel = 3;
 export const deletionMarkLevel = 3;
 /** From this level, replicas report spans, and the metadata has each node's deleting defaults (ADR 115). */
 export const retentionLevel = 4;
+
+/** Returns why a topic cannot have the mirror's configs yet, or null. */
+export function validateMirrorLevel(
+  level: number,
+  configs: ReadonlyMap<string, string>,
+): string | null {
+  for (const [name, needed] of [
+    [mirrorSourceConfig, mirrorLevel],
+    [mirrorPromotionConfig, cutoverLevel],
+  ] as const)
+    if (configs.has(name) && level < needed)
+      return `${name} needs feature level ${needed}; run "pyralog cluster upgrade finalize"`;
+  return null;
+}
 
 export function planFeatures(
   image: MetadataView,

@@ -15,11 +15,10 @@ import { partitionsMax, partitionsPerCommandMax } from "../../../base/limits.ts"
 import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
-import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { metadataWeightMaxOf, partitionWeight, textWeightOf } from "../metadata_weights.ts";
 import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
-import { mirrorLevel } from "./plan_features.ts";
+import { validateMirrorLevel } from "./plan_features.ts";
 import { leaderCandidates } from "./plan_partitions.ts";
 import { excessCharsOf, internalTopicLayout } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -238,9 +237,7 @@ function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResu
     return { code: ErrorCode.INVALID_CONFIG, message };
   }
   const error =
-    values.has(mirrorSourceConfig) && image.featureLevel < mirrorLevel
-      ? `${mirrorSourceConfig} needs feature level ${mirrorLevel}; run "pyralog cluster upgrade finalize"`
-      : image.configs.validateTopicConfigs(values);
+    validateMirrorLevel(image.featureLevel, values) ?? image.configs.validateTopicConfigs(values);
   return error === null ? null : { code: ErrorCode.INVALID_CONFIG, message: error };
 }
 

@@ -39,7 +39,9 @@ const sourceCharsMax = 512;
 async function listMirrors(session: Session, query: Static<typeof pageQuery>) {
   const topics = await listTopics(session);
   const isVisible = (name: string) => session.isAllowed("DescribeConfigs", "Topic", name);
-  const hasMirrors = topics.some(({ name, isMirrored }) => isMirrored && isVisible(name));
+  const hasMirrors = topics.some(
+    ({ name, configs }) => (configs.isMirrored || configs.isPromoted) && isVisible(name),
+  );
   if (hasMirrors) await awaitCoordinator(session, mirrorGroup);
   const reports = hasMirrors ? await fetchMirrorReports(session) : null;
   const now = Date.now();

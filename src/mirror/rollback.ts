@@ -1,0 +1,141 @@
+// `pyralog mirror rollback`: appends to the source what the destination has received since the
+// promotion, and moves the groups to the same records there (ADR 120).
+
+import { fetchCommits, keyOf } from "../admin/admin.ts";
+import { elementAt } from "../base/arrays.ts";
+import { NameMap } from "../base/name_map.ts";
+import { Time } from "../client/client.ts";
+import { mirrorPromotionConfig, type Promotion } from "../contracts/operations/mirror.ts";
+import { plural } from "../text/plural.ts";
+import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
+import { isCompacted, valueOf } from "./configs.ts";
+import { commitPositions, findHiddenGroups, hasMembers, readGroups } from "./group_offsets.ts";
+import { findUnmatched } from "./obstacles.ts";
+import type { Log } from "./partition_copy.ts";
+import { PartitionReturn, rollbackGroup } from "./partition_return.ts";
+
+export interface RollbackOptions {
+  readonly topics: Selector;
+  readonly groups: Selector;
+  /** The compacted topics that go back although tombstones may have expired. */
+  readonly allowsGaps: Selector;
+  readonly ignoresMembers: boolean;
+  /** Proceeds although other producers have written to the source since the promotion. */
+  readonly ignoresStrays: boolean;
+  /** Runs before the first record is copied. */
+  readonly copySchemas: () => Promise<void>;
+  readonly onProgress: Log;
+  readonly log: Log;
+}
+
+/** Each partition holds a fetch response and a decompressed batch. */
+const concurrency = 8;
+
+/** Returns why the rollback is incomplete, or the partitions with their new ends in the source. */
+export async function rollBack(clusters: Clusters, options: RollbackOptions) {
+  const { source, destination } = clusters;
+  const plan = await planRollback(clusters, options);
+  if (typeof plan === "string") return plan;
+  const { partitions, promotions } = plan;
+  const byKey = new NameMap(partitions.map((each) => [keyOf(each), each]));
+  const hidden = await findHiddenGroups(destination, options.groups);
+  if (hidden !== null) options.log("warning: groups that your user may not describe stay behind");
+  const groups = await readGroups(destination, options.groups, byKey);
+  const active = groups.find(hasMembers);
+  if (active !== undefined && !options.ignoresMembers)
+    return `group ${active.group} still has members; stop them, or use --ignore-members`;
+  for (const { group, offsets } of groups)
+    for (const { offset, ...id } of offsets)
+      if (byKey.get(keyOf(id))?.addPosition(offset) === false)
+        return `group ${group} has not read ${keyOf(id)} from offset ${offset}, which the source has deleted; let it catch up, or use --exclude-groups`;
+  await forEachConcurrently(partitions, (each) => each.resume());
+  const stray = partitions.find(({ strayFrom }) => strayFrom !== null);
+  if (stray !== undefined && !options.ignoresStrays)
+    return `another producer has written to ${keyOf(stray)} in the source, from offset ${stray.strayFrom}, and groups could skip those records; stop it, save them with "pyralog export", and add --ignore-stray-records`;
+
+  await options.copySchemas();
+  let copied = 0;
+  const onCopied = (count: number) =>
+    options.onProgress(`copied ${plural((copied += count), "record")}`);
+  await forEachConcurrently(partitions, (each) => each.copy(onCopied), concurrency);
+
+  for (const group of groups) {
+    const offsets = [];
+    for (const each of group.offsets) {
+      const offset = await byKey.get(keyOf(each))?.translate(each.offset);
+      if (offset !== undefined && offset >= 0) offsets.push({ ...each, offset });
+    }
+    if (offsets.length > 0 && !(await commitPositions(source, { ...group, offsets })))
+      return `group ${group.group} has members in the source; stop them`;
+  }
+  const ends = await destination.offsets(partitions, Time.latest);
+  const moved = partitions.find(({ end }, i) => end !== ends[i]);
+  if (moved !== undefined)
+    return `${keyOf(moved)} still gets records, or has an open transaction; stop its producers`;
+  const latest = await readGroups(destination, options.groups, byKey);
+  const advanced = latest.find(({ offsets }, i) => !Bun.deepEquals(offsets, groups[i]?.offsets));
+  if (advanced !== undefined) return `group ${advanced.group} still commits offsets; stop it`;
+  // From now on, a repeated command must not move the groups of the running applications.
+  await forEachConcurrently(promotions, ([name, promotion]) =>
+    destination.admin.configureTopic(name, {
+      [mirrorPromotionConfig]: JSON.stringify({ ...promotion, isRolledBack: true }),
+    }),
+  );
+  options.log(
+    `copied ${plural(copied, "record")} and the offsets of ${plural(groups.length, "group")}`,
+  );
+  return partitions.map(({ topic, partition, sourceEnd: end }) => ({ topic, partition, end }));
+}
+
+async function planRollback(
+  clusters: Clusters,
+  { topics: selects, allowsGaps, log }: RollbackOptions,
+) {
+  const { source, destination } = clusters;
+  const [theirs, { topics }] = [await source.topics(selects), await destination.topics(selects)];
+  const unmatched = findUnmatched(selects, [...topics.keys()]);
+  if (unmatched.length > 0) return unmatched.join("\n");
+  // The source never stopped being the only place to write these.
+  for (const { name } of await destination.mirroredTopics(selects)) topics.delete(name);
+  const names = [...topics.keys()];
+  const recorded = await destination.promotions(names);
+  const [limits, configs] = [await source.configs(names), await destination.configs(names)];
+  const commits = await destination.network.atCoordinator(rollbackGroup, (node) =>
+    fetchCommits(node, rollbackGroup),
+  );
+  const checkpoints = new NameMap(commits.map((each) => [keyOf(each), each.metadata]));
+  const promotions = new NameMap<string, Promotion>();
+  const partitions: PartitionReturn[] = [];
+  for (const [name, topic] of topics) {
+    const [promotion, original] = [recorded.get(name), theirs.topics.get(name)];
+    if (promotion?.source !== `${theirs.id}/${original?.topicId}`)
+      return `${name} was not promoted from a topic that the source has; use --exclude, and move it with "pyralog export" and "pyralog import"`;
+    if (promotion.isRolledBack) {
+      log(`skipping ${name}: it was rolled back already`);
+      continue;
+    }
+    const ids = partitionsOf(topic);
+    if (original?.partitions.length !== ids.length)
+      return `${name} has ${original?.partitions.length} partitions in the source, but ${ids.length} here; add the missing ones`;
+    const tombstoneMs = Number(valueOf(configs.get(name), "delete.retention.ms"));
+    if (
+      isCompacted(configs.get(name)) &&
+      Date.now() - promotion.at > tombstoneMs &&
+      !allowsGaps(name)
+    )
+      return `${name} was promoted more than delete.retention.ms ago, so keys that were deleted since can remain in the source; to accept that, add --allow-gaps ${name}`;
+    const [originals, copies] = await Promise.all([source.ranges(ids), destination.ranges(ids)]);
+    promotions.set(name, promotion);
+    for (const [i, id] of ids.entries())
+      partitions.push(
+        new PartitionReturn(clusters, id, {
+          promotedAt: promotion.ends[id.partition] ?? 0,
+          sourceStart: elementAt(originals, i).start,
+          range: elementAt(copies, i),
+          batchBytesMax: Number(valueOf(limits.get(name), "max.message.bytes")),
+          checkpoint: checkpoints.get(keyOf(id)),
+        }),
+      );
+  }
+  return { partitions, promotions };
+}

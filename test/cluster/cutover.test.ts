@@ -1,0 +1,325 @@
+// `pyralog mirror promote` and `rollback` between two nodes: what is in the way, what a promotion
+// records, and interruptions of the way back. test/conformance/migration.test.ts runs real applications.
+
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
+import { randomBytes } from "node:crypto";
+import { Client } from "../../src/client/client.ts";
+import { Connection } from "../../src/client/connection.ts";
+import type { Acl } from "../../src/contracts/access/acls.ts";
+import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
+import { acls, entryCopier, findMovedAcls } from "../../src/mirror/access.ts";
+import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
+import { valueOf } from "../../src/mirror/configs.ts";
+import { commitPositions } from "../../src/mirror/group_offsets.ts";
+import { rollBack } from "../../src/mirror/rollback.ts";
+import { convertBatches } from "../../src/wire/mirrored_batches.ts";
+import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
+import { cli, RunningCli } from "../harness/process/cli.ts";
+import { until } from "../harness/until.ts";
+import { get, startHttp } from "../http/http.ts";
+import { call } from "../registry/http.ts";
+
+type Side = Awaited<ReturnType<typeof start>>;
+const stack = new AsyncDisposableStack();
+let old: Side;
+let next: Side;
+
+async function start() {
+  const http = await startHttp({
+    kafka: {
+      "offsets.topic.num.partitions": 1,
+      "transaction.state.log.num.partitions": 1,
+      "log.retention.check.interval.ms": 86_400_000,
+    },
+    authorization: { superUser: "User:ANONYMOUS", allowsUnprotected: false },
+  });
+  stack.defer(() => http.server.dispose());
+  const options = { bootstrap: [http.server.address] };
+  const [client, cluster] = [stack.use(new Client(options)), stack.use(new Cluster(options))];
+  return { ...http, client, cluster, admin: client.admin };
+}
+
+const command = (name: string, topics: string, ...flags: string[]) => [
+  ...["mirror", name, "--topics", topics, "-b", next.server.address],
+  ...[name === "rollback" ? "--to" : "--from", old.server.address, ...flags],
+];
+const schemaFlags = () => ["--schemas", `${old.base()}/registry`, "--http", next.base()];
+const promote = (topics: string, ...flags: string[]) =>
+  cli(command("promote", topics, "--timeout", "1ms", "--quiet-period", "1ms", ...flags));
+const failure = (text: string) => ({ code: 1, err: expect.stringContaining(text) });
+
+const send = (
+  { client }: Side,
+  topic: string,
+  value: string | Uint8Array,
+  timestamp = Date.now(),
+) => client.producer({ compression: "zstd" }).send({ topic, key: "k", value, timestamp });
+
+async function transact(
+  { cluster }: Side,
+  topic: string,
+  value: string,
+  outcome: "commit" | "abort",
+) {
+  const producer = new TransactionalProducer(cluster.network, topic);
+  await producer.init();
+  await producer.write(topic, Buffer.from(value), 2);
+  await producer.end(outcome);
+  await producer.init();
+}
+
+/** Returns the first character of each record, from the group's position on. */
+async function read({ client, admin }: Side, topic: string, group = "none"): Promise<string> {
+  const from = { offset: (await admin.groups.offsets(group))[0]?.offset ?? 0 };
+  const options = { untilEnd: true, isolation: "read_committed" } as const;
+  const batches = await Array.fromAsync(client.consumer([{ topic, from }], options));
+  return String.fromCharCode(
+    ...batches.flatMap(({ records }) => records.map(({ value }) => value?.[0] ?? 0)),
+  );
+}
+
+const commit = (
+  { cluster }: Side,
+  group: string,
+  topic: string,
+  offset: number,
+  type = "classic",
+) =>
+  commitPositions(cluster, {
+    group,
+    type,
+    state: "",
+    protocol: "",
+    offsets: [{ topic, partition: 0, offset, metadata: "" }],
+  });
+
+beforeAll(async () => {
+  [old, next] = await Promise.all([start(), start()]);
+  const topics: Record<string, Record<string, string>> = {
+    ...{ jobs: {}, moved: {}, typed: {}, stray: {}, large: {}, __named: {} },
+    "dlq.jobs": { "errors.deadletterqueue.group.enable": "true" },
+    "retention.ms": { "retention.ms": "3600000" },
+    "retention.bytes": { "retention.bytes": "1000" },
+    resumed: { "max.message.bytes": "1000" },
+    table: { "cleanup.policy": "compact", "delete.retention.ms": "1" },
+  };
+  for (const [name, configs] of Object.entries(topics)) {
+    await old.admin.createTopic({ name, configs });
+    await send(
+      old,
+      name,
+      `a${randomBytes(name === "retention.bytes" ? 2000 : 0).toBase64()}`,
+      Date.now() - 7_200_000,
+    );
+    await send(old, name, "b");
+  }
+  const mirror = new RunningCli(command("run", Object.keys(topics).join(), ...schemaFlags()));
+  stack.defer(() => mirror.signal("SIGKILL"));
+  for (const name of Object.keys(topics))
+    await until(`${name} is copied`, async () => (await read(next, name).catch(String)) === "ab");
+}, 120_000);
+afterAll(() => stack.disposeAsync());
+
+async function expectObstacle(topics: string, text: string): Promise<void> {
+  expect(await cli(command("check", topics))).toMatchObject({
+    code: 1,
+    out: expect.stringContaining(text),
+  });
+  expect(await promote(topics)).toMatchObject(failure(text));
+}
+
+test("cutover: every entry of --topics must select a topic", async () => {
+  await expectObstacle("__named,job", '"job" in --topics selects no topic');
+  expect(await promote("__named")).toMatchObject({ code: 0 });
+});
+
+test("cutover: a share group keeps its start offset, its configs and its dead-letter topic", async () => {
+  const name = "errors.deadletterqueue.topic.name";
+  for (const group of ["workers", "unstarted"])
+    await old.admin.configure({ group }, { [name]: "dlq.jobs" });
+  await commit(old, "workers", "jobs", -1, "share");
+  await expectObstacle("jobs,dlq.jobs", "no stored start offset for jobs/0");
+  await commit(old, "workers", "jobs", 1, "share");
+  await expectObstacle("jobs", "add dlq.jobs to --topics");
+  await until("a standby would have it", async () => (await read(next, "jobs", "workers")) === "b");
+  expect(await promote("jobs,dlq.jobs")).toMatchObject({ code: 0 });
+  for (const group of ["workers", "unstarted"])
+    expect(valueOf(await next.admin.groups.configs(group), name)).toBe("dlq.jobs");
+});
+
+test.each(["retention.ms", "retention.bytes"])(
+  "cutover: %s must not delete unread records",
+  async (name) => {
+    await commit(old, "slow", name, 0);
+    await expectObstacle(name, `group slow has not read ${name}/0 from offset 0, which ${name}`);
+    await commit(old, "slow", name, 1);
+    expect(await promote(name)).toMatchObject({
+      code: 0,
+      err: expect.stringContaining(`beyond its ${name}`),
+    });
+  },
+);
+
+test("cutover: a copy that lacks its last marker is not promoted, and skipped offsets end in one", async () => {
+  const id = { topic: "unmarked", partition: 0 };
+  const original = await old.admin.createTopic({ name: id.topic });
+  await transact(old, id.topic, "a", "commit");
+  const configs = {
+    [mirrorSourceConfig]: `${(await old.admin.cluster()).clusterId}/${original.topicId}`,
+  };
+  const { topicId } = await next.admin.createTopic({ name: id.topic, configs });
+  for (const offset of [0, 2]) {
+    const { batches } = convertBatches(await old.cluster.fetchOne(id, offset), offset, false);
+    await appendBatches(
+      await next.cluster.network.any(),
+      batches.map((batch) => ({ ...id, topicId, batch })),
+    );
+  }
+  await expectObstacle(id.topic, "lacks its last transaction marker");
+  await cli([
+    "mirror",
+    "failover",
+    "--topics",
+    id.topic,
+    "--skip-offsets",
+    "7",
+    "--yes",
+    "-b",
+    next.server.address,
+  ]);
+  expect((await next.cluster.fetchOne(id, 9)).records).toHaveLength(78);
+  expect((await next.cluster.promotions([id.topic])).get(id.topic)?.ends).toEqual([3]);
+});
+
+test("cutover: the source has no say in the ACLs of a promoted topic and of its users", async () => {
+  const acl = (user: string, resourceName: string, fields: Partial<Acl> = {}): Acl => ({
+    ...{ resourceType: "Topic", resourceName, patternType: "Literal", principal: `User:${user}` },
+    ...{ host: "*", operation: "Read", permission: "Allow", ...fields },
+  });
+  const kept = [
+    acl("shop", "moved"),
+    acl("shop", "g", { resourceType: "Group" }),
+    acl("audit", "mov", { patternType: "Prefixed" }),
+  ];
+  const all = [...kept, acl("shop", "later"), acl("other", "g", { resourceType: "Group" })];
+  const copy = entryCopier(
+    acls,
+    { source: old.cluster, destination: next.cluster },
+    () => {},
+    findMovedAcls,
+  );
+  await old.admin.acls.create(all);
+  await copy();
+  expect(await promote("moved")).toMatchObject({ code: 0 });
+  await old.admin.acls.delete(all);
+  await old.admin.acls.create([acl("*", "moved", { permission: "Deny" })]);
+  await copy();
+  expect(new Set(await next.admin.acls.list())).toEqual(new Set(kept));
+});
+
+test("cutover: both registries accept schemas without sharing an ID, and a rollback merges them", async () => {
+  expect(await promote("typed", ...schemaFlags())).toMatchObject({ code: 0 });
+  expect(await call(next.server, "POST /subjects/new/versions", { schema: '"int"' })).toMatchObject(
+    { id: 10_000_001 },
+  );
+  expect(await call(old.server, "POST /subjects/old/versions", { schema: '"long"' })).toMatchObject(
+    { id: 1 },
+  );
+  expect(await cli(command("rollback", "typed", ...schemaFlags()))).toMatchObject({ code: 0 });
+  expect(await call(old.server, "GET /schemas/ids/10000001")).toMatchObject({ schema: '"int"' });
+  expect(await call(old.server, "POST /subjects/a/versions", { schema: '"float"' })).toMatchObject({
+    id: 10_000_002,
+  });
+  expect(await call(next.server, "POST /subjects/b/versions", { schema: '"bytes"' })).toMatchObject(
+    { id: 20_000_001 },
+  );
+});
+
+test("cutover: a forgotten producer is reported, and stops a rollback", async () => {
+  await promote("stray");
+  for (const value of "cd") await send(next, "stray", value);
+  await commit(next, "past", "stray", 3);
+  await send(old, "stray", "x");
+  await until("it is reported", async () =>
+    /export stray --from 0:2"/.test(
+      (await get(`${next.base()}/v1/mirrors?prefix=stray`)).body.items[0]?.error,
+    ),
+  );
+  expect((await cli(command("verify", "stray"))).out).toContain("after the promotion");
+  expect(await cli(command("rollback", "stray"))).toMatchObject(
+    failure("stray/0 in the source, from offset 2"),
+  );
+  expect(await cli(command("rollback", "stray", "--ignore-stray-records"))).toMatchObject({
+    code: 0,
+  });
+  expect([await read(old, "stray"), await read(old, "stray", "past")]).toEqual(["abxcd", "d"]);
+  await commit(old, "past", "stray", 5);
+  expect((await cli(command("rollback", "stray"))).err).toContain("rolled back already");
+  expect(await read(old, "stray", "past")).toBe("");
+});
+
+test("cutover: a rollback stops at a rejected record, and it and import compress one that needs it", async () => {
+  await promote("large");
+  await next.admin.configureTopic("large", { "max.message.bytes": 3e6 });
+  for (const value of ["c".repeat(2e6), `d${randomBytes(1.2e6).toBase64()}`, "e"])
+    await send(next, "large", value);
+  expect(await cli(command("rollback", "large"))).toMatchObject(failure("large/0 from offset 3"));
+  expect(await read(old, "large")).toBe("abc");
+  await old.admin.configureTopic("large", { "max.message.bytes": 1.5e6 });
+  expect(await cli(command("rollback", "large"))).toMatchObject({ code: 0 });
+  const file = `${next.server.dataDir}.ndjson`;
+  await cli(["export", "large", "--file", file, "-b", next.server.address]);
+  expect(await cli(["import", "large", file, "-b", old.server.address])).toMatchObject({ code: 0 });
+  expect(await read(old, "large")).toBe("abcdeabcde");
+});
+
+test("cutover: a rollback refuses to lose tombstones or unread records", async () => {
+  await promote("table");
+  expect(await cli(command("rollback", "table"))).toMatchObject(failure("--allow-gaps table"));
+  await commit(next, "early", "table", 0);
+  await old.admin.configureTopic("table", { "cleanup.policy": "delete" });
+  await old.admin.deleteRecords("table", 0, 1);
+  expect(await cli(command("rollback", "table", "--allow-gaps", "table"))).toMatchObject(
+    failure("the source has deleted"),
+  );
+});
+
+test("cutover: a rollback that fails before and after each append moves every record and position once", async () => {
+  const topic = "resumed";
+  await promote(topic);
+  for (const value of "cdXefXg")
+    await transact(next, topic, value.repeat(250), value === "X" ? "abort" : "commit");
+  const groups = Array.from({ length: 24 }, (_, offset) => `at-${offset}`);
+  for (const [offset, group] of groups.entries())
+    await commit(next, group, topic, offset, offset % 5 === 0 ? "share" : "classic");
+  const request = Reflect.get(Connection.prototype, "request");
+  let appends = 0;
+  using _ = spyOn(Connection.prototype, "request").mockImplementation(async function (
+    this: Connection,
+    ...args
+  ) {
+    if (args[0].name !== "Produce") return request.apply(this, args) as never;
+    if (++appends % 2 === 0) await request.apply(this, args);
+    throw new Error("interrupted");
+  });
+  const options = {
+    ...{ topics: (name: string) => name === topic, groups: () => true, allowsGaps: () => false },
+    ...{
+      ignoresMembers: false,
+      ignoresStrays: false,
+      copySchemas: async () => {},
+      onProgress() {},
+      log() {},
+    },
+  };
+  const run = () =>
+    rollBack({ source: old.cluster, destination: next.cluster }, options).catch(String);
+  // No checkpoint has this group's position.
+  await next.admin.groups.delete("at-6");
+  for (let i = 0; i < 8; i += 1) expect(await run()).toBe("Error: interrupted");
+  await commit(next, "at-6", topic, 6);
+  expect(await run()).toEqual([{ topic, partition: 0, end: 12 }]);
+  expect(await read(old, topic)).toBe("abccddeeffgg");
+  for (const group of groups)
+    expect(await read(old, topic, group)).toBe(await read(next, topic, group));
+});
