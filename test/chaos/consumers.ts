@@ -99,9 +99,14 @@ async function pause(node: number): Promise<void> {
 }
 
 async function drain(node: number): Promise<void> {
-  await operator.run(`cluster drain ${node}`);
+  // A request fails if the controller changes meanwhile.
+  const post = (verb: string) =>
+    until(`the ${verb} of node ${node} is accepted`, async () => {
+      return (await fetch(`${operator.url()}/v1/nodes/${node}/${verb}`, { method: "POST" })).ok;
+    });
+  await post("drain");
   await Bun.sleep(1000);
-  await operator.run(`cluster undrain ${node}`);
+  await post("undrain");
 }
 
 /** Reassigns partitions, including a coordinator's, to nodes other than their leaders. */

@@ -85,8 +85,10 @@ async function checkLeaders(cluster: Cluster): Promise<void> {
   await produce(cluster, "steady load", flags.seconds);
   const after = await leaders();
   const logs = ids.map((id) => cluster.server(id).log()).join("\n");
-  if (after !== before || /node-(fenced|disk-impaired|isolated)/.test(logs))
-    throw new Error(`${logs}\nleaders and epochs were ${before}, and are ${after}`);
+  console.log(`leaders and epochs were ${before}, and are ${after}`);
+  if (after === before && !/node-(fenced|disk-impaired|isolated)/.test(logs)) return;
+  console.error(`${logs}\na partition has a new epoch, or a node was taken out of service`);
+  process.exitCode = 1;
 }
 
 async function restartInTurn(cluster: Cluster): Promise<void> {
