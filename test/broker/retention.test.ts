@@ -73,11 +73,11 @@ for (const featureLevel of [3, 4])
       const log = new Log(5, { strategy, featureLevel });
       log.write(9, 19_000, 9, 9, 9, 0, ...Array<number>(20).fill(19_000));
       log.stop(log.follower);
-      expect(log.wait()).toBe(5);
+      expect(log.wait(2000)).toBe(5);
       log.configure("retention.bytes", 10 * batchBytes);
-      expect(log.wait()).toBe(26);
+      expect(log.wait(2000)).toBe(26);
       log.write(...Array<number>(15).fill(0));
-      expect(log.wait()).toBe(31);
+      expect(log.wait(2000)).toBe(31);
     },
   );
 
@@ -91,6 +91,29 @@ test("retention: a hole in the leader's store expires only once no replica can h
   follower.store.lose(slot, 1);
   log.cluster.unfence(follower.machine.id);
   expect(log.wait()).toBe(2);
+});
+
+test("retention: continues under writes after every batch was lost", () => {
+  const log = new Log(1);
+  log.write(9);
+  log.leader.store.lose(slot, 1);
+  log.wait();
+  for (let i = 0; i < 5; i += 1) {
+    log.write(9);
+    log.wait(50);
+  }
+  expect(log.wait(0)).toBeGreaterThan(1);
+});
+
+test("retention: frees space for an epoch recovery that waits for full disks", () => {
+  const log = new Log(3);
+  log.write(1, 1, 1);
+  log.wait();
+  Object.defineProperty(log.follower.store, "credit", { value: 0 });
+  produceBatch(log.leader, batchOf(["a"]));
+  log.stop(log.leader);
+  log.configure("retention.ms", 3_600_000);
+  expect([log.wait(), log.cluster.image.epochStateOf(slot)]).toEqual([3, "recovering"]);
 });
 
 test("retention: uncommitted batches do not count toward retention.bytes", () => {

@@ -269,6 +269,7 @@ export class Partitions {
       this.streams.hasBacklog ||
       this.#loader.hasBacklog ||
       this.#retention.hasBacklog ||
+      this.spans.waitingCount > 0 ||
       this.#reconfigured.size > 0
     );
   }

@@ -466,13 +466,18 @@ export function nameOf(image: ClusterImage, slot: Slot): string {
 }
 
 function* differingDefaults({ configs }: ClusterImage): Iterable<HealthReason> {
-  for (const { name, used, nodes } of configs.overruledDefaults()) {
-    const [node, own] = elementAt([...nodes], 0);
+  for (const { name, used, nodes } of configs.differingDefaults()) {
+    const values = Array.from(
+      Map.groupBy(nodes.keys(), (node) => nodes.get(node)),
+      ([value, ids]) =>
+        `${value} on node${ids.length > 1 ? "s" : ""} ${ids.sort((a, b) => a - b).join(", ")}`,
+    );
+    const effect = used === "" ? "neither delete nor compact" : `use ${name}=${used}`;
     yield {
       code: "defaults-differ",
       severity: "degraded",
-      node,
-      message: `node ${node} has the default ${name}=${own}, but topics use ${name}=${used}, because another node keeps more`,
+      node: none,
+      message: `the default of ${name} is ${values.join(" and ")}, so topics without their own ${effect}`,
       remedy:
         "give all nodes the same value in their files and per-broker configs, or set it for the whole cluster or the topic",
     };

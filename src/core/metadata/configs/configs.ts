@@ -287,13 +287,13 @@ export class Configs {
     return hasChanged;
   }
 
-  /** The nodes whose own default would delete more than the one in use, for each such config. */
-  *overruledDefaults(): Iterable<{ name: string; used: string; nodes: Map<NodeId, string> }> {
+  /** The deleting defaults in which the nodes differ: the value in use, and that of each node. */
+  *differingDefaults(): Iterable<{ name: string; used: string; nodes: Map<NodeId, string> }> {
     for (const [spec, used] of this.#deletingDefaults) {
       const nodes = this.#defaultsByNode(spec);
-      for (const [node, own] of nodes)
-        if (safestOf(spec, own, used) === safestOf(spec, own, own)) nodes.delete(node);
-      if (nodes.size > 0) yield { name: spec.name, used, nodes };
+      // Values can differ in their spelling alone.
+      if (nodes.values().some((own) => safestOf(spec, own, used) !== safestOf(spec, own, own)))
+        yield { name: spec.name, used, nodes };
     }
   }
 

@@ -41,8 +41,8 @@ function isCurrent(image: ClusterImage, trim: Trim): boolean {
     const isCommitted = target === 0 || image.epochEnd(slot, target, offset).end >= offset;
     return isCommitted && topic.allowsDeleteRecords;
   }
-  // The later records that made the partition too large may be truncated too.
-  if (target < image.leaderSinceOf(slot)) return false;
+  // A later leader's seal may have truncated the records that the decision counted.
+  if (target < Math.min(image.leaderSinceOf(slot), image.targetOf(slot))) return false;
   if (!topic.deletes || keepsMore(topic.retentionMs, retentionMs)) return false;
   if (keepsMore(topic.retentionBytes, retentionBytes)) return false;
   // Tiering may have been enabled, and records wait for their upload. Compacted chunks do not.

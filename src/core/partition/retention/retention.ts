@@ -1,11 +1,11 @@
 // Applies retention.ms and retention.bytes to the tails of the partitions that this node leads (ADR 115).
 // The cleaner and the uploader apply them to the chunks before a tail.
 //
-//   span_reads.ts       the times and sizes of the committed log, from the replicas' indexes
-//   size_count.ts       the count for retention.bytes
-//   cluster_clock.ts    the time by which records expire
+//   span_reads.ts          the times and sizes of the committed log, from the replicas' indexes
+//   size_count.ts          the count for retention.bytes
+//   cluster_clock.ts       the time by which records expire
 //   defaults_reporter.ts   this node's part in the defaults that delete
-//   trim_proposals.ts   commits the new log start offsets, unless their reasons no longer hold
+//   trim_proposals.ts      commits the new log start offsets, unless their reasons no longer hold
 //
 // Invariant: nothing is deleted at or after the first record that must be kept.
 
@@ -13,7 +13,7 @@ import { type Offset, offset, type Slot, slot as slotOf } from "../../../base/id
 import { run, type Steps } from "../../../base/steps.ts";
 import type { RetentionLimits } from "../../../contracts/host/commands.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import type { Environment } from "../environment.ts";
+import { type Environment, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { Reads } from "../reads.ts";
 import type { ClusterClock } from "./cluster_clock.ts";
@@ -32,12 +32,14 @@ interface Logs {
   readonly reads: Reads;
   readonly spans: SpanReads;
   readonly clock: ClusterClock;
+  isLeader(slot: Slot): boolean;
+  isStored(slot: Slot): boolean;
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
   expire(slot: Slot, logStart: Offset, limits: RetentionLimits): void;
 }
 
-/** What the last check of an open partition has found. It only saves later checks their I/O. */
+/** What the last check of a partition has found. It only saves later checks their I/O. */
 interface Checked {
   /** The start of the tail and the high watermark that `oldest` and `kept` refer to. */
   start: number;
@@ -87,7 +89,16 @@ export class Retention implements PartitionFeature {
     if (this.#sizes.size > 0) this.#sizes.get(slot)?.onCommitted(bytes);
   }
 
-  onLeadershipLost(slot: Slot): void {
+  onLeadershipGained(slot: Slot): void {
+    this.#forget(slot);
+  }
+
+  onChange(slot: Slot): void {
+    if (!this.#logs.isOpen(slot)) this.#forget(slot);
+  }
+
+  /** Also interrupts the partition's check. */
+  #forget(slot: Slot): void {
     this.#checked.delete(slot);
     this.#sizes.delete(slot);
   }
@@ -103,15 +114,21 @@ export class Retention implements PartitionFeature {
     if (!this.hasBacklog && now - this.#roundStartedAt >= intervalMs)
       [this.#nextSlot, this.#roundStartedAt] = [0, now];
     const end = Math.min(image.slotCount, this.#nextSlot + visitsPerTick);
-    for (; this.#nextSlot < end && this.#running.size < concurrentChecks; this.#nextSlot += 1)
+    const runningMax = concurrentChecks + this.#logs.spans.waitingCount;
+    for (; this.#nextSlot < end && this.#running.size < runningMax; this.#nextSlot += 1)
       this.#visit(slotOf(this.#nextSlot));
     if (!this.hasBacklog) this.#nextSlot = Infinity;
+  }
+
+  /** Includes a leader in epoch recovery, which on full disks waits for retention to free space. */
+  #isLed(slot: Slot): boolean {
+    return this.#logs.isStored(slot) && this.#logs.isLeader(slot);
   }
 
   #visit(slot: Slot): void {
     const { image } = this.#env;
     const topic = image.slotTopic(slot);
-    if (topic === undefined || !this.#logs.isOpen(slot) || this.#running.has(slot)) return;
+    if (topic === undefined || !this.#isLed(slot) || this.#running.has(slot)) return;
     if (this.#expirableTo(slot) <= image.logStartOf(slot)) return;
     const checked = this.#checked.get(slot) ?? {
       start: -1,
@@ -125,7 +142,7 @@ export class Retention implements PartitionFeature {
     run<unknown>(
       this.#check(slot, topic, checked),
       () => this.#running.delete(slot),
-      () => (this.#logs.isOpen(slot) && this.#checked.get(slot) === checked ? undefined : null),
+      () => (this.#isLed(slot) && this.#checked.get(slot) === checked ? undefined : null),
     );
   }
 
@@ -176,6 +193,8 @@ export class Retention implements PartitionFeature {
       const part = yield* cursor.next();
       if (part.kind === "lost") continue;
       if (part.kind !== "stored") {
+        const remedy = "no replica of this offset responds; check pyralog health";
+        logPartition(this.#env, slot, "warn", "retention-blocked", { offset: start, remedy });
         checked.start = -1;
         break;
       }
@@ -191,6 +210,7 @@ export class Retention implements PartitionFeature {
       this.#expire(slot, to, limits);
       bytes = 0;
     }
+    if (checked.oldest === Infinity) checked.start = -1;
     if (to === limit || isTimeStepDue(topic, time, checked.oldest)) this.#expire(slot, to, limits);
   }
 

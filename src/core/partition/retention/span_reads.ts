@@ -7,6 +7,7 @@ import { assert } from "../../../base/assert.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import { type NodeId, offset } from "../../../base/ids.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
+import type { ReadPart } from "../../../contracts/host/node_contract.ts";
 import { copysetCount, replicaNodesOf, replicasAt } from "../../../contracts/log/copyset.ts";
 import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import {
@@ -49,6 +50,7 @@ export class SpanReads implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #reads: Reads;
+  readonly #readWaiters: (() => void)[] = [];
 
   constructor(env: Environment, peers: PeerChannel, reads: Reads) {
     this.#env = env;
@@ -58,7 +60,22 @@ export class SpanReads implements PartitionFeature {
 
   /** The caller must interrupt the cursor's steps when this node no longer leads the partition. */
   open(walk: Walk): SpanCursor {
-    return new SpanCursor(this.#env, this, this.#reads, walk);
+    return new SpanCursor(this.#env, this, walk);
+  }
+
+  /** The cursors that wait to read batches. */
+  get waitingCount(): number {
+    return this.#readWaiters.length;
+  }
+
+  tick(): void {
+    this.#readWaiters.shift()?.();
+  }
+
+  /** One such read starts in each tick, because a walk can take a whole partition over the network. */
+  *readBatches(part: ReadPart): Steps<Uint8Array> {
+    yield (resume) => this.#readWaiters.push(resume);
+    return (yield* this.#reads.readOne(part)).records;
   }
 
   *readPage(node: NodeId, query: SpanQuery): Steps<SpanPage> {
@@ -93,7 +110,6 @@ class SpanCursor {
   at: number;
   readonly #env: Environment;
   readonly #pages: SpanReads;
-  readonly #reads: Reads;
   readonly #walk: Walk;
   readonly #epochs: PartitionEpochs;
   /** The last page of each node. A node whose request failed gets no other. */
@@ -102,11 +118,10 @@ class SpanCursor {
   // plain: the leader assigns offsets
   readonly #committed = new Map<number, Span>();
 
-  constructor(env: Environment, pages: SpanReads, reads: Reads, walk: Walk) {
+  constructor(env: Environment, pages: SpanReads, walk: Walk) {
     this.at = walk.from;
     this.#env = env;
     this.#pages = pages;
-    this.#reads = reads;
     this.#walk = walk;
     this.#epochs = env.image.epochsOf(walk.slot);
   }
@@ -153,7 +168,7 @@ class SpanCursor {
     const { slot, limit } = this.#walk;
     let start = this.at;
     const part = { slot, offset: offset(start), limit, bytesMax: readBytes };
-    for (const batch of batchesOf((yield* this.#reads.readOne(part)).records)) {
+    for (const batch of batchesOf(yield* this.#pages.readBatches(part))) {
       const view = viewOf(batch);
       const [end, timestamp] = [batchEndOffset(view, 0), batchMaxTimestamp(view, 0)];
       this.#committed.set(start, { start, end, epoch, bytes: batch.byteLength, timestamp });
