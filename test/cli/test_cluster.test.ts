@@ -78,6 +78,11 @@ test.each([
   expect(await cli.waitForExit()).toBe(1);
 });
 
+test("test cluster: the write quorum follows default.replication.factor", async () => {
+  const { receive } = run("--nodes=2", "--set=default.replication.factor=1", "--topic=orders");
+  expect(await receive()).toContain("ok");
+});
+
 async function countRecords(client: Client): Promise<number> {
   const batches = await Array.fromAsync(client.consumer([{ topic: "orders" }], { untilEnd: true }));
   return batches.flatMap(({ records }) => records).length;

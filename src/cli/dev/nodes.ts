@@ -386,9 +386,7 @@ export class DevNodes {
       const peers = this.ports.map((each) => `${host}:${each.peer}`);
       settings["server.peer_addr"] = `${host}:${peer}`;
       settings["cluster.bootstrap_servers"] = peers.join(",");
-      const replicationFactor = Math.min(count, replicationFactorMax);
-      settings["replication.replication_factor"] = replicationFactor;
-      settings["replication.write_quorum"] = Math.floor(replicationFactor / 2) + 1;
+      settings["replication.replication_factor"] = Math.min(count, replicationFactorMax);
     }
     const texts = Object.entries(settings).map(([name, value]) => `${name}=${value}`);
     return [...texts, ...this.options.settings].flatMap((text) => ["--set", text]);

@@ -388,6 +388,8 @@ test("server: a Kafka config is answered with our setting, or a warning if it is
   ])
     expect(problem({ set: [`${name}=1`] }).message).toContain(`did you mean "${setting}"?`);
   expect(load({ set: ["num.partitions=3"] }).config.kafkaSettings.get("num.partitions")).toBe("3");
+  for (const each of ["share.coordinator.state.topic.min.isr=1", "group.share.enable=true"])
+    expect(load({ set: [each] }).warnings).toEqual([expect.stringContaining("has no effect")]);
   const env = { KAFKA_CFG_NODE_ID: "2", KAFKA_HOME: "/opt/kafka" };
   expect(load({ set: ["kafka.replica_fetch_max_bytes=1"], env }).warnings).toEqual([
     "KAFKA_CFG_NODE_ID is ignored; use PYRALOG_SERVER_NODE_ID",

@@ -58,6 +58,11 @@ const unneededFamilies: readonly (readonly [names: RegExp, reason: string])[] = 
   ],
   [/^transaction\.state\.log\.min\.isr$/, "min.insync.replicas applies to __transaction_state"],
   [/^transaction\.abort\.timed\.out\./, "a transaction is aborted as soon as it times out"],
+  [/^share\.coordinator\./, "the group coordinator stores the state of share groups"],
+  [
+    /^group\.(share\.enable|coordinator\.rebalance\.protocols)$/,
+    "no group protocol has to be turned on",
+  ],
   [/^(kafka\.)?metrics\./, "metrics are served to Prometheus"],
 ];
 
