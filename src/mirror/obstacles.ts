@@ -59,7 +59,7 @@ export async function findLeftBehind(
   return originals.flatMap((topic): Finding[] => {
     const { name: subject, topicId } = topic;
     const promotion = promotions.get(subject);
-    if (promotion === undefined || promotion.isRolledBack) {
+    if (promotion === undefined || promotion.rolledBackTo !== undefined) {
       const message = promotion
         ? `${subject} was rolled back to the source; to migrate it again, delete it in the destination, or else use --exclude`
         : `${subject} is not mirrored; if the destination has its own topic of that name, use --exclude, or remove that topic if it is unused`;
@@ -71,7 +71,7 @@ export async function findLeftBehind(
     const strays = partitionsOf(topic).filter(
       (id) => (ends.get(keyOf(id)) ?? 0) > (known[id.partition] ?? 0),
     );
-    const message = `${subject} was promoted, but the source has later records in ${plural(strays.length, "partition")}; stop their producer, and save them there with "pyralog export ${subject} --from ${from.join()}"`;
+    const message = `${subject} was promoted, but the source has later records in ${plural(strays.length, "partition")}; stop their producer, and save them with "pyralog --profile SOURCE export ${subject} --from ${from.join()}"`;
     return strays.length > 0 ? [{ level: "warning", subject, message }] : [];
   });
 }

@@ -3,6 +3,7 @@
 
 import { fetchCommits, keyOf } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
+import { stringBytesMax } from "../base/limits.ts";
 import { NameMap } from "../base/name_map.ts";
 import { Time } from "../client/client.ts";
 import { mirrorPromotionConfig, type Promotion } from "../contracts/operations/mirror.ts";
@@ -51,7 +52,7 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   await forEachConcurrently(partitions, (each) => each.resume());
   const stray = partitions.find(({ strayFrom }) => strayFrom !== null);
   if (stray !== undefined && !options.ignoresStrays)
-    return `another producer has written to ${keyOf(stray)} in the source, from offset ${stray.strayFrom}, and groups could skip those records; stop it, save them with "pyralog export", and add --ignore-stray-records`;
+    return `another producer has written to ${keyOf(stray)} in the source, from offset ${stray.strayFrom}, and groups could skip those records; stop it, save them with "pyralog --profile SOURCE export", and add --ignore-stray-records`;
 
   await options.copySchemas();
   let copied = 0;
@@ -76,11 +77,13 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   const advanced = latest.find(({ offsets }, i) => !Bun.deepEquals(offsets, groups[i]?.offsets));
   if (advanced !== undefined) return `group ${advanced.group} still commits offsets; stop it`;
   // From now on, a repeated command must not move the groups of the running applications.
-  await forEachConcurrently(promotions, ([name, promotion]) =>
-    destination.admin.configureTopic(name, {
-      [mirrorPromotionConfig]: JSON.stringify({ ...promotion, isRolledBack: true }),
-    }),
-  );
+  await forEachConcurrently(promotions, ([name, promotion]) => {
+    const text = JSON.stringify(promotion);
+    return destination.admin.configureTopic(name, {
+      [mirrorPromotionConfig]:
+        text.length <= stringBytesMax ? text : JSON.stringify({ ...promotion, rolledBackTo: [] }),
+    });
+  });
   options.log(
     `copied ${plural(copied, "record")} and the offsets of ${plural(groups.length, "group")}`,
   );
@@ -110,11 +113,16 @@ async function planRollback(
     const [promotion, original] = [recorded.get(name), theirs.topics.get(name)];
     if (promotion?.source !== `${theirs.id}/${original?.topicId}`)
       return `${name} was not promoted from a topic that the source has; use --exclude, and move it with "pyralog export" and "pyralog import"`;
-    if (promotion.isRolledBack) {
+    const ids = partitionsOf(topic);
+    const copies = await destination.ranges(ids);
+    const { rolledBackTo } = promotion;
+    if (rolledBackTo !== undefined) {
+      const from = ids.map((_, i) => `${i}:${rolledBackTo[i] ?? 0}`);
+      if (rolledBackTo.length > 0 && copies.some(({ end }, i) => end > (rolledBackTo[i] ?? 0)))
+        return `${name} has received records here since its rollback; stop their producer, save them with "pyralog export ${name} --from ${from.join()}", import them in the source, and add the topic to --exclude`;
       log(`skipping ${name}: it was rolled back already`);
       continue;
     }
-    const ids = partitionsOf(topic);
     if (original?.partitions.length !== ids.length)
       return `${name} has ${original?.partitions.length} partitions in the source, but ${ids.length} here; add the missing ones`;
     const tombstoneMs = Number(valueOf(configs.get(name), "delete.retention.ms"));
@@ -124,8 +132,8 @@ async function planRollback(
       !allowsGaps(name)
     )
       return `${name} was promoted more than delete.retention.ms ago, so keys that were deleted since can remain in the source; to accept that, add --allow-gaps ${name}`;
-    const [originals, copies] = await Promise.all([source.ranges(ids), destination.ranges(ids)]);
-    promotions.set(name, promotion);
+    const originals = await source.ranges(ids);
+    promotions.set(name, { ...promotion, rolledBackTo: copies.map(({ end }) => end) });
     for (const [i, id] of ids.entries())
       partitions.push(
         new PartitionReturn(clusters, id, {

@@ -241,7 +241,7 @@ test("cutover: a forgotten producer is reported, and stops a rollback", async ()
   await commit(next, "past", "stray", 3);
   await send(old, "stray", "x");
   await until("it is reported", async () =>
-    /export stray --from 0:2"/.test(
+    /--profile SOURCE export stray --from 0:2"/.test(
       (await get(`${next.base()}/v1/mirrors?prefix=stray`)).body.items[0]?.error,
     ),
   );
@@ -256,6 +256,8 @@ test("cutover: a forgotten producer is reported, and stops a rollback", async ()
   await commit(old, "past", "stray", 5);
   expect((await cli(command("rollback", "stray"))).err).toContain("rolled back already");
   expect(await read(old, "stray", "past")).toBe("");
+  await send(next, "stray", "y");
+  expect(await cli(command("rollback", "stray"))).toMatchObject(failure("export stray --from 0:4"));
 });
 
 test("cutover: a rollback stops at a rejected record, and it and import compress one that needs it", async () => {

@@ -18,7 +18,8 @@ export interface Promotion {
   readonly at: number;
   /** By partition: both clusters have the same records below this offset. */
   readonly ends: readonly number[];
-  readonly isRolledBack?: boolean;
+  /** Set by a completed rollback: the destination's ends then, or none if they do not fit a config. */
+  readonly rolledBackTo?: readonly number[];
 }
 
 /** Returns null unless the text is a promotion. */
