@@ -35,6 +35,23 @@ test("joining: a node that loses power before it has metadata finds the controll
   expect(cluster.image.nodeOf(node.id)?.state).toBe("active");
 });
 
+test("joining: a node finds a controller that joined while it was down", () => {
+  const cluster = new SteadyCluster(2).start();
+  const [first, second] = [cluster.node(1), cluster.node(2)];
+  cluster.commit({ kind: "allocate-producer-ids", count: 1 });
+  cluster.runFor(500);
+  second.crash();
+  cluster.runFor(500);
+  for (const node of [cluster.addNode(), cluster.addNode()]) node.start();
+  cluster.runUntil("three voters", () => first.process?.control.core.members.voters.length === 3);
+  cluster.runFor(500);
+  first.crash();
+  cluster.runUntil("a new controller", () => cluster.controller !== undefined);
+  for (const node of [first, second]) node.start();
+  cluster.runUntil("node 2 to register", () => second.isReady);
+  expect(cluster.controller?.id).toBeGreaterThan(2);
+});
+
 test.each([
   ["an initial member", 3],
   ["a later one", 4],

@@ -713,7 +713,7 @@ export class ControlNode {
         this.isRemoved = true;
         return this.#out.log("warn", "node-removed", removedFields);
       case "redirect":
-        return this.#discovery.addPeer(message);
+        return this.#discovery.onRedirect(message);
       case "node-heartbeat":
         if (this.image.nodeOf(from)?.bootId !== message.bootId) {
           this.#reachability.unregistered.add(from);

@@ -61,6 +61,13 @@ export class Discovery {
     return member;
   }
 
+  /** A registered address must not replace a newer one from that peer's own greeting. */
+  onRedirect(controller: PeerEndpoint): void {
+    const known = this.#host.image.nodeOf(controller.node);
+    if (known?.peerHost !== controller.host || known.peerPort !== controller.port)
+      this.addPeer(controller);
+  }
+
   /** Adds a peer that is not registered or has changed its address. */
   addPeer({ node, host, port }: PeerEndpoint): void {
     const incarnation = this.#host.image.nodeOf(node)?.incarnation;
@@ -83,18 +90,27 @@ export class Discovery {
 
   /** Greets the peers if that is due. Returns the new cluster once the bootstrap servers agree. */
   greet(now: number, raft: Raft | null): Origin | null {
-    const { image, address } = this.#host;
+    const { address } = this.#host;
     // A node that is the only bootstrap server has no peer to wait for.
     if (now < this.#greetAt || (this.memberByNode.size === 0 && this.bootstrap === null))
       return null;
-    // A node without metadata can receive from the controller before it knows where to respond.
-    const leader = raft?.leader ?? null;
-    if (leader !== null && (image.nodeCount > 0 || this.nodeByMember.has(leader))) return null;
+    if (raft !== null && this.#hasControllerAddress(raft)) return null;
     this.#greetAt = now + announceIntervalMs;
     const { clusterId, seen } = this.bootstrap?.greeting() ?? { clusterId: "", seen: [] };
     const greeting: Greeting = { kind: "greeting", ...address, clusterId, seen };
     for (const node of this.memberByNode.keys()) this.#effects.send(node, greeting);
     return this.bootstrap?.agreedOrigin() ?? null;
+  }
+
+  /** A node that has missed the controller's registration receives from it, but cannot respond. */
+  #hasControllerAddress({ leader, role }: Raft): boolean {
+    const { image } = this.#host;
+    if (leader === null) return false;
+    if (role === "leader") return image.nodeCount > 0;
+    return (
+      this.nodeByMember.has(leader) ||
+      [...image.nodes()].some(({ memberId }) => memberId === leader)
+    );
   }
 
   /** `origin` is how this node's cluster began, if its journal still says so. */
@@ -113,10 +129,9 @@ export class Discovery {
     this.#effects.stepRaft({ kind: "member-connected", member });
     const initial = origin?.configuration ?? emptyConfiguration;
     const isInitialMember = [...initial.voters, ...initial.learners].includes(member);
-    if (!isInitialMember) {
-      if (raft.role !== "leader") return this.#redirectToController(from);
-      this.#admit(raft, member);
-    }
+    const isBootstrapping = isInitialMember && greeting.clusterId !== "";
+    if (!isBootstrapping && raft.role !== "leader") return this.#redirectToController(from);
+    if (!isInitialMember) this.#admit(raft, member);
     if (greeting.clusterId === "") return;
     const clusterId = origin?.clusterId ?? this.#host.image.clusterId;
     const configuration = isInitialMember ? initial : emptyConfiguration;
@@ -127,7 +142,7 @@ export class Discovery {
   #redirectToController(to: NodeId): void {
     const { leader, image } = this.#host;
     const known = leader === null ? undefined : image.nodeOf(leader);
-    if (known === undefined || known.peerPort === 0) return;
+    if (known === undefined || known.peerPort === 0 || leader === to) return;
     const { node, peerHost: host, peerPort: port } = known;
     this.#effects.send(to, { kind: "redirect", node, host, port });
   }

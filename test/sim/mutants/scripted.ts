@@ -232,8 +232,8 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/controller/discovery.ts",
-        "&& (image.nodeCount > 0 || this.nodeByMember.has(leader))",
-        "",
+        "this.#hasControllerAddress(raft)",
+        "raft.leader !== null",
       ],
     ],
     test: ["test/sim/joining.test.ts", "loses power before it has metadata"],
