@@ -422,6 +422,7 @@ export const bucketClaim = struct({
   generation: int64,
   node: int32,
   bootId: int64,
+  starts: array(int64),
   wall: int64,
   snapshotRetentionMs: int64,
   retiredClusters: array(string),

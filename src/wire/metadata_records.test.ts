@@ -240,6 +240,7 @@ const samples: readonly MetadataRecord[] = [
       generation: 7,
       node: 2,
       bootId: 9,
+      starts: [4],
       wall: 5,
       snapshotRetentionMs: 3,
       retiredClusters: ["a"],

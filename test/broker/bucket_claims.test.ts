@@ -51,14 +51,53 @@ describe("a copy of the cluster", () => {
     expect([original.write(1).wait().offsets, original.health.error]).toEqual([[0, 3, 3], null]);
   });
 
-  test("does not overwrite the objects of an original that restarts from the same state", () => {
+  test("does not overwrite the objects of a running original, which ignores its start", () => {
     const [original, copy] = originalAndCopy();
-    original.leader.powerCut();
-    original.write(1, 500, original.cluster.wall - 1);
-    expect(copy.write(1).objects).toHaveLength(4);
+    copy.write(1);
+    expect(original.write(1, 500, original.cluster.wall - 1).objects).toHaveLength(4);
     runTogether(original, copy);
-    expect([original.read(), original.health.error]).toEqual([[0, 1, 2], null]);
+    expect([original.read(), conflictsOf(original.leader)]).toEqual([[0, 1, 2], 0]);
     expect(copy.health.error).toContain(conflict);
+  });
+
+  test.each([0, 2])(
+    "yields to an original that starts later and uploads (%d restarts)",
+    (count) => {
+      const [original, copy] = originalAndCopy();
+      copy.wait(100);
+      original.leader.powerCut();
+      const { generation } = original.cluster.image.bucketClaim;
+      expect(original.write(1).offsets).toEqual([0, 3, 3]);
+      expect(original.cluster.image.bucketClaim.generation).toBe(generation);
+      for (let i = 0; i < count; i += 1) copy.wait(100).leader.powerCut();
+      runTogether(copy.write(1).wait(4000), original);
+      expect([original.read(), original.health.error]).toEqual([[0, 1, 2], null]);
+      expect(copy.health.error).toContain(conflict);
+    },
+  );
+
+  test("that uploads first makes a starting original keep its records on disk", () => {
+    const [original, copy] = originalAndCopy();
+    copy.write(1);
+    original.leader.powerCut();
+    runTogether(original.write(1), copy);
+    expect([original.read(), original.offsets]).toEqual([
+      [0, 1, 2],
+      [0, 2, 2],
+    ]);
+    expect(original.health.error).toContain(conflict);
+  });
+
+  test("a node in a crash loop is not one, and keeps uploading", () => {
+    const log = new Tiered().create(allRemote).write(1).wait();
+    const starts = () =>
+      log.cluster.bucket.keys("markers/").filter((key) => key.endsWith("-start"));
+    for (let end = 2; end <= 5; end += 1) {
+      log.leader.powerCut();
+      expect([log.write(1).offsets[2], conflictsOf(log.leader)]).toEqual([end, 0]);
+    }
+    expect(starts()).toHaveLength(4);
+    expect([log.wait(4000).health.error, starts()]).toEqual([null, []]);
   });
 
   test("takes over once the operator has deleted the objects that the remedy names", () => {

@@ -282,7 +282,7 @@ export type PlannedCommand =
   | { readonly kind: "elect-unclean"; readonly partitions: readonly PartitionName[] }
   /** Sets `ClusterImage.bucketMarker`, unless it is set. The proposer has stored that object. */
   | { readonly kind: "choose-bucket"; readonly marker: string }
-  /** Sets `ClusterImage.bucketClaim`, if this is its next generation. */
+  /** Sets `ClusterImage.bucketClaim`, if this is its next generation. The current one adds `starts`. */
   | { readonly kind: "claim-bucket"; readonly claim: BucketClaim }
   /** Changes a remote log. Skipped unless its version is `parent` and the proposer is still the leader. */
   | (PartitionName & {

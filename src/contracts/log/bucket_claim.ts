@@ -9,19 +9,22 @@ export interface CleanupTerms {
   readonly retiredClusters: readonly string[];
 }
 
-/** All fields but `generation` describe the node that proposed the claim. */
+/** All fields but `generation` and `starts` describe the node that proposed the claim. */
 export interface BucketClaim extends CleanupTerms {
   /** Increases by one with each claim. */
   readonly generation: number;
   readonly node: number;
   /** Random, so it distinguishes two clusters that reach the same generation. */
   readonly bootId: number;
+  /** The boot IDs of the nodes that have announced their start in this generation. */
+  readonly starts: readonly number[];
 }
 
 export const noClaim: BucketClaim = {
   generation: 0,
   node: -1,
   bootId: 0,
+  starts: [],
   wall: 0,
   snapshotRetentionMs: 0,
   retiredClusters: [],
@@ -43,7 +46,13 @@ export function claimKey(cluster: string, { generation, bootId }: BucketClaim): 
   return `${claimPrefix(cluster)}${generation}-${bootId}`;
 }
 
-/** Returns NaN if `key` is not a claim of that cluster. */
+export const startSuffix = "-start";
+
+export function startKey(cluster: string, claim: BucketClaim, bootId: number): string {
+  return claimKey(cluster, { ...claim, bootId }) + startSuffix;
+}
+
+/** Returns NaN if `key` is not a claim or a start marker of that cluster. */
 export function generationOf(cluster: string, key: string): number {
   const prefix = claimPrefix(cluster);
   return key.startsWith(prefix) ? Number.parseInt(key.slice(prefix.length), 10) : Number.NaN;

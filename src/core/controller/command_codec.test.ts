@@ -155,6 +155,7 @@ const commands: ByKind<Command> = {
       wall: 5,
       snapshotRetentionMs: 3,
       retiredClusters: ["a"],
+      starts: [4],
     },
   },
   "commit-upload": {

@@ -36,6 +36,13 @@ export const scriptedRemoteBugs: readonly ScriptedBug[] = [
     violation: /expect\(received\)/,
   },
   {
+    name: "copy-ignores-start-markers",
+    description: "a copy deletes what the original uploaded while both waited to claim the bucket",
+    edits: [[remoteIo, "this.isConfirmed && key.endsWith", "key.endsWith"]],
+    test: [claimTests, "yields to an original that starts later"],
+    violation: /expect\(received\)/,
+  },
+  {
     name: "cleanup-by-one-node",
     description: "one node's clock expires the snapshots",
     edits: [[cleanup, "needsSecondNode(image) ?", "false ?"]],
@@ -110,7 +117,7 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
   {
     name: "claim-checked-by-stale-metadata",
     description: "a node that is behind in the metadata takes its cluster for a copy",
-    edits: [[remoteIo, "markers.some(isUnexplained) &&", "false &&"]],
+    edits: [[remoteIo, "this.#findUnexplained(markers) !== undefined &&", "false &&"]],
     violation: /bucket-conflict/,
     overrides: {
       ...oneNode,

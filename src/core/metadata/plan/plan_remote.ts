@@ -19,8 +19,12 @@ export function planBucket(image: ClusterImage, marker: string): Plan {
 }
 
 export function planClaim(image: ClusterImage, claim: BucketClaim): Plan {
-  const isNext = claim.generation === image.bucketClaim.generation + 1;
-  const records: MetadataRecord[] = isNext ? [{ kind: "bucket-claim", claim }] : [];
+  const current = image.bucketClaim;
+  const starts = current.starts.concat(claim.starts.filter((id) => !current.starts.includes(id)));
+  const records: MetadataRecord[] = [];
+  if (claim.generation === current.generation + 1) records.push({ kind: "bucket-claim", claim });
+  else if (claim.generation === current.generation && starts.length > current.starts.length)
+    records.push({ kind: "bucket-claim", claim: { ...current, starts } });
   return { records, outcome: { kind: "claim-bucket" } };
 }
 

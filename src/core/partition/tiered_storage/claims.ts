@@ -6,6 +6,8 @@
 // 1. The disks are copied at generation 7, and the copy starts. It finds claim 7, and waits.
 // 2. The original commits and stores claim 8.
 // 3. The copy finds claim 8 and stops, before it has deleted anything or stored a snapshot.
+//
+// If the original is waiting too, the first to upload or claim wins; see `RemoteIo.announceStart`.
 
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
@@ -22,11 +24,6 @@ const intervalMsMax = 60_000;
 const renewalIntervals = { highest: 1, other: 1.5, lowest: 2, starting: 3 };
 
 export class Claims {
-  /**
-   * Whether the cluster has committed a claim since this node started or found a foreign one, or does
-   * not use claims yet. Snapshots and cleanup wait for that.
-   */
-  isConfirmed = false;
   readonly #env: Environment;
   readonly #io: RemoteIo;
   /** Null until the first tick. */
@@ -42,15 +39,15 @@ export class Claims {
   tick(): void {
     const { generation } = this.#env.image.bucketClaim;
     if (generation === this.#generation) return;
-    this.isConfirmed = this.#generation !== null || generation === 0;
+    this.#io.isConfirmed = this.#generation !== null || generation === 0;
     this.#generation = generation;
     this.#waitingSince = this.#env.now;
   }
 
   /** An outage does not count toward the wait, because it may keep the original from renewing too. */
   onProbeFailed(): void {
-    if (this.#io.conflict !== null && this.#generation !== 0) this.isConfirmed = false;
-    if (!this.isConfirmed) this.#waitingSince = this.#env.now;
+    if (this.#io.conflict !== null && this.#generation !== 0) this.#io.isConfirmed = false;
+    if (!this.#io.isConfirmed) this.#waitingSince = this.#env.now;
   }
 
   isRenewalDue({ snapshotIntervalMs, cleanupIntervalMs }: RemoteSettings): boolean {
@@ -59,7 +56,7 @@ export class Claims {
     if (this.#generation === 0) return image.topicCount > 0;
     const intervalMs = Math.min(intervalMsMax, snapshotIntervalMs, cleanupIntervalMs);
     const intervals = (now - this.#waitingSince) / intervalMs;
-    if (!this.isConfirmed) return intervals >= renewalIntervals.starting;
+    if (!this.#io.isConfirmed) return intervals >= renewalIntervals.starting;
     const online = [...image.nodes()]
       .map(({ node }) => node)
       .filter((node) => isOnline(this.#env, node));
@@ -76,6 +73,8 @@ export class Claims {
     const { markers } = this.#io;
     this.tick();
     if (!this.isRenewalDue(remote)) return null;
+    const startError = yield* this.#io.announceStart();
+    if (startError !== null || this.#io.isStartUnannounced) return startError;
     // A copy that cannot write to the bucket must not get ahead of the original's generations.
     if (current.generation > 0 && !markers.includes(claimKey(clusterId, current))) {
       const error = yield* this.#store([]);
@@ -85,6 +84,7 @@ export class Claims {
       generation: current.generation + 1,
       node: settings.nodeId,
       bootId: settings.bootId,
+      starts: [],
       wall: Math.floor(this.#env.wall),
       snapshotRetentionMs: remote.snapshotRetentionMs,
       retiredClusters: remote.retiredClusters,

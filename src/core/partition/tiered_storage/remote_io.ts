@@ -3,8 +3,15 @@
 import { elementAt, noBytes } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type { Slot } from "../../../base/ids.ts";
+import { NameSet } from "../../../base/name_map.ts";
 import type { ChunkError } from "../../../contracts/host/chunk_tasks.ts";
-import { claimKey, claimPrefix, generationOf } from "../../../contracts/log/bucket_claim.ts";
+import {
+  claimKey,
+  claimPrefix,
+  generationOf,
+  startKey,
+  startSuffix,
+} from "../../../contracts/log/bucket_claim.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import {
   chunkIndexAt,
@@ -53,6 +60,11 @@ export class RemoteIo implements PartitionFeature {
   markers: readonly string[] = [];
   /** The error message while the bucket has a claim that this cluster did not commit. */
   conflict: string | null = null;
+  /**
+   * Whether the cluster has committed a claim since this node started or found a foreign one, or does
+   * not use claims yet. Snapshots and cleanup wait for that. `Claims` sets it.
+   */
+  isConfirmed = false;
   readonly #env: Environment;
   readonly #lease: ReadLease;
   readonly tasks = new Callbacks<RemoteResult>();
@@ -73,7 +85,30 @@ export class RemoteIo implements PartitionFeature {
 
   /** Until then, an upload could replace the replicas with an object that no other node can read. */
   get isBucketVerified(): boolean {
-    return this.#foundMarker === this.#env.image.bucketMarker;
+    return this.#foundMarker === this.#env.image.bucketMarker && !this.isStartUnannounced;
+  }
+
+  get isStartUnannounced(): boolean {
+    const { clusterId, bucketClaim } = this.#env.image;
+    if (this.isConfirmed || bucketClaim.generation === 0) return false;
+    return !this.markers.includes(startKey(clusterId, bucketClaim, this.#env.settings.bootId));
+  }
+
+  /**
+   * Commits and stores this node's start marker, and then probes, so at most one of two waiting
+   * clusters goes on. Call after a successful probe. Returns a bucket error or null.
+   */
+  *announceStart(): Steps<string | null> {
+    if (!this.isStartUnannounced) return null;
+    const { image, settings } = this.#env;
+    const isCommitted = (): boolean => image.bucketClaim.starts.includes(settings.bootId);
+    const claim = { ...image.bucketClaim, starts: [settings.bootId] };
+    if (!isCommitted())
+      yield* waitFor((done) => this.#env.propose({ kind: "claim-bucket", claim }, done));
+    if (!isCommitted()) return null;
+    const marker = startKey(image.clusterId, image.bucketClaim, settings.bootId);
+    const result = yield* this.run({ kind: "put-marker", marker, replaced: [] });
+    return result.kind === "error" ? result.message : yield* this.probe();
   }
 
   /** Checks that this node reaches the cluster's bucket and may change it. Returns an error or null. */
@@ -86,21 +121,31 @@ export class RemoteIo implements PartitionFeature {
       return result.message;
     }
     const { markers } = result;
-    const isUnexplained = (key: string): boolean =>
-      generationOf(image.clusterId, key) >= image.bucketClaim.generation &&
-      key !== claimKey(image.clusterId, image.bucketClaim);
     // This node may only be behind in the metadata.
     if (
-      markers.some(isUnexplained) &&
+      this.#findUnexplained(markers) !== undefined &&
       !(yield* waitFor<boolean>((done) => metadataBarrier.wait(done)))
     )
       return "the controller is unavailable";
-    const foreign = markers.find(isUnexplained);
+    const foreign = this.#findUnexplained(markers);
     if (foreign !== undefined) return this.#onForeignClaim(foreign);
     this.conflict = null;
     this.markers = markers;
     if (marker !== "") this.#foundMarker = marker;
     return null;
+  }
+
+  /** A running cluster ignores start markers, and its next claim makes them obsolete. */
+  #findUnexplained(markers: readonly string[]): string | undefined {
+    const { clusterId, bucketClaim: claim } = this.#env.image;
+    const own = new NameSet(claim.starts.map((bootId) => startKey(clusterId, claim, bootId)));
+    own.add(claimKey(clusterId, claim));
+    return markers.find(
+      (key) =>
+        generationOf(clusterId, key) >= claim.generation &&
+        !own.has(key) &&
+        !(this.isConfirmed && key.endsWith(startSuffix)),
+    );
   }
 
   #onForeignClaim(key: string): string {
@@ -113,7 +158,7 @@ export class RemoteIo implements PartitionFeature {
     return because;
   }
 
-  /** Like `probe`, but first proposes this node's bucket if the cluster has none. */
+  /** Like `probe`, but proposes this node's bucket if the cluster has none, and announces a start. */
   *verifyBucket(): Steps<string | null> {
     const { image, settings } = this.#env;
     const hasBucket = (): boolean => image.bucketMarker !== "";
@@ -125,7 +170,8 @@ export class RemoteIo implements PartitionFeature {
       if (result.kind === "error") return result.message;
       yield* waitFor((done) => this.#env.propose({ kind: "choose-bucket", marker }, done));
     }
-    return hasBucket() ? yield* this.probe() : "the controller is unavailable";
+    if (!hasBucket()) return "the controller is unavailable";
+    return (yield* this.probe()) ?? (yield* this.announceStart());
   }
 
   /** The committed chunk or manifest that covers an offset. */

@@ -126,7 +126,7 @@ export class RemoteStorage implements PartitionFeature {
     const { image, settings } = this.#env;
     if (kind === "probe") return true;
     if (kind === "claim") return this.#claims.isRenewalDue(remote);
-    if (!this.#claims.isConfirmed || !this.#isLowestOnline()) return false;
+    if (!this.io.isConfirmed || !this.#isLowestOnline()) return false;
     return (
       kind === "snapshot" || !needsSecondNode(image) || image.bucketClaim.node !== settings.nodeId
     );
