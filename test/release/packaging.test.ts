@@ -159,7 +159,8 @@ test("release: the archive's documentation has no dead links", () => {
   const documents = [...new Bun.Glob("**/*.md").scanSync(unpacked)];
   expect(documents).toContain("README.md");
   const dead = documents.flatMap((document) => {
-    const text = readFileSync(join(unpacked, document), "utf8");
+    // Code can look like a link, such as a generic function in Go.
+    const text = readFileSync(join(unpacked, document), "utf8").replace(/^```[^]*?^```/gm, "");
     return [...text.matchAll(/\]\(([^)#]+)[^)]*\)/g)]
       .map(([, link = ""]) => link)
       .filter((link) => !/^[a-z]+:/.test(link))
