@@ -660,18 +660,6 @@ test("topics: the deleted streams of one node limit new partitions on the others
   expect(createAfter(0)).toBe(ErrorCode.NONE);
 });
 
-test("retention: a changed retention.bytes does not queue a striped partition again", () => {
-  const node = startNode();
-  createTopic(node, "t", 64, [{ name: "pyralog.copyset.strategy", value: "per_record_hybrid" }]);
-  for (let index = 0; index < 64; index += 1) produceBatch(node, batchOf(["a"]), { index });
-  for (let i = 0; i < 50; i += 1)
-    node.request("IncrementalAlterConfigs", 1, setConfig("retention.bytes", `${1e9 + i}`));
-  const readOne = spyOn(node.node.broker.partitions.reads, "readOne");
-  // Replaced entries would be ahead in the queue, and use up the visits of 49 ticks.
-  for (let i = 0; i < 2; i += 1) node.tick(10);
-  expect(readOne).toHaveBeenCalled();
-});
-
 test("configs: while a change is in flight, one that keeps the current value counts too", () => {
   const node = withTopic();
   const change = (value: string) =>

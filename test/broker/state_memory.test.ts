@@ -261,7 +261,9 @@ test("memory: one user's groups do not displace another's from the lag samples",
   Object.assign(broker.image.settings, { memory: planMemory(512e6) });
   const history = new History(broker, () => null);
   await history.sample({ count: 0, buckets: [] }, async () => ({ kind: "lost" }));
-  const tracked = samples.map(([{ id }]) => id).filter((id) => history.progressOf(id) !== null);
+  const tracked = samples
+    .map(([{ id }]) => id)
+    .filter((id) => (history.progressOf(id)?.partitions.length ?? 0) > 0);
   expect([tracked.length, tracked.includes("late")]).toEqual([512, true]);
 });
 

@@ -20,12 +20,14 @@ test("metadata: a node that starts above the limit warns, and health shows the w
       node: { "server.memory_limit": "512MB" },
       dataDir: large.dataDir,
     });
-    expect(small.log()).toContain("metadata-over-limit");
     await using client = new Client({ bootstrap: [small.address] });
     const { nodes } = await client.admin.health(3000);
     const metadata = nodes[0]?.pools.find(({ name }) => name === "metadata");
     expect(metadata?.holders).toEqual([{ owner: "topics", held: 50_000_064 }]);
     expect(metadata?.used).toBeGreaterThan(metadata?.capacity ?? Infinity);
+    // The log is buffered, so it can lag behind the ready message.
+    await small.stop();
+    expect(small.log()).toContain("metadata-over-limit");
   } finally {
     await small?.dispose();
     await large.dispose();
