@@ -9,7 +9,6 @@ import { plantedBugs } from "./sim/mutants/catalog.ts";
 import { scriptedBugs } from "./sim/mutants/scripted.ts";
 import { checkDocument } from "./tidy/documents.ts";
 import { findCycles, submoduleOf } from "./tidy/cycles.ts";
-import { checkHashing } from "./tidy/hashing.ts";
 import { checkModule, importedPaths, modules } from "./tidy/modules.ts";
 import { checkCode, checkFileName, checkWording } from "./tidy/text.ts";
 import { checkFailureModes } from "./tidy/failure_modes.ts";
@@ -39,10 +38,6 @@ test("tidy: imports follow the module table and pure modules are pure", () => {
 
 test("tidy: casts are justified, assert messages are literal, no test is skipped, files have headers", () => {
   expect(everything.flatMap((path) => checkCode(path, files.read(path)))).toEqual([]);
-});
-
-test("tidy: request handlers keep the keys that clients choose in a NameMap or NameSet", () => {
-  expect([...shipped].flatMap(([path, text]) => checkHashing(path, text))).toEqual([]);
 });
 
 test("tidy: no import cycles between modules or folders of src/server", () => {

@@ -1,7 +1,7 @@
 // Measures what ACLs cost a producer, and how closely quotas hold.
 
 import type { Acl } from "../../src/contracts/access/acls.ts";
-import { anonymous } from "../../src/contracts/host/node_contract.ts";
+import { anonymous } from "../../src/base/principals.ts";
 import { Client } from "../../src/client/client.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Side } from "../harness/rounds.ts";

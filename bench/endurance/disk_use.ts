@@ -11,7 +11,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { segmentBytesMin } from "../../src/base/limits.ts";
+import { segmentBytesMin } from "../../src/limits/limits.ts";
 import { createTopic, fetchPartition, produce } from "../../test/harness/kafka/apis.ts";
 import { encodeBatch, readBatches, singleRecordBatch } from "../../test/harness/kafka/batch.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";

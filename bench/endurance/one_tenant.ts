@@ -11,7 +11,7 @@
 import { randomBytes } from "node:crypto";
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
-import { largestBatchOf, planMemory } from "../../src/contracts/host/memory_plan.ts";
+import { largestBatchOf, planMemory } from "../../src/limits/memory_plan.ts";
 import { MediaType } from "../../src/server/listeners/http/media_types.ts";
 import { planBatchWorkers } from "../../src/server/validation/task_scheduler.ts";
 import { bytesOf } from "../../src/text/units.ts";

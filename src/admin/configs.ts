@@ -2,7 +2,6 @@
 
 import type { DescribeConfigsResponse } from "../../proto/kafka/32_describe_configs.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { NameMap, NameSet } from "../base/name_map.ts";
 import { plural } from "../text/plural.ts";
 import { count, withoutUnit } from "../text/units.ts";
 import { type Cluster, checkResult, type Endpoint } from "./endpoint.ts";
@@ -93,7 +92,7 @@ export async function describeConfigsOfTopics(
   keys: readonly string[] | null = null,
   onDenied?: (topic: string) => void,
 ): Promise<Map<string, ConfigEntry[]>> {
-  const found = new NameMap<string, ConfigEntry[]>();
+  const found = new Map<string, ConfigEntry[]>();
   for (let from = 0; from < topics.length; from += topicsPerRequest) {
     const resources = topics.slice(from, from + topicsPerRequest).map((name) => ({
       resourceType: topicResource,
@@ -158,7 +157,7 @@ export async function previewDeletion(
   const parts = responses.flat();
   type Part = (typeof parts)[number];
   const select = (isSelected: (part: Part) => boolean) => {
-    const names = new NameSet(parts.filter(isSelected).map(({ name }) => name));
+    const names = new Set(parts.filter(isSelected).map(({ name }) => name));
     const selected = parts.filter(({ name }) => names.has(name));
     const total = (key: "retained" | "expired") =>
       selected.reduce((sum, each) => sum + each[key], 0);

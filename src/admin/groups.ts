@@ -2,7 +2,6 @@
 
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../base/ids.ts";
-import { NameMap } from "../base/name_map.ts";
 import { assignmentOf, createAssignmentBudget, describedPartitions } from "../wire/assignment.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 import { PartitionMap } from "./partition_map.ts";
@@ -202,7 +201,7 @@ export async function fetchCommits(
 ): Promise<CommittedOffset[]> {
   const topics =
     selected &&
-    [...NameMap.groupBy(selected, ({ topic }) => topic)].map(([name, each]) => ({
+    [...Map.groupBy(selected, ({ topic }) => topic)].map(([name, each]) => ({
       name,
       topicId: noTopicId,
       partitionIndexes: each.map(({ partition }) => partitionIndex(partition)),

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { planMemory } from "../contracts/host/memory_plan.ts";
+import { planMemory } from "../limits/memory_plan.ts";
 import { combineHealth } from "./health.ts";
 
 /** A null limit stands for a node of version 0.2.0, which reports no pools. */

@@ -1,6 +1,5 @@
 // Collects and combines the health reports of all nodes. Kafka brokers do not support this.
 
-import { NameMap } from "../base/name_map.ts";
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
 import { isOffline } from "../contracts/host/commands.ts";
 import { largestBatchesOf, type NodePools } from "../contracts/operations/batch_limits.ts";
@@ -95,7 +94,7 @@ function compareLargestBatches(nodes: readonly NodePools[]) {
 
 /** The nodes report different partitions: one its view of the cluster, the others what they lead. */
 function combineProblems(responses: readonly DescribeHealthResponse[]) {
-  const byCode = new NameMap<
+  const byCode = new Map<
     string,
     Omit<DescribeHealthResponse["problems"][number], "partitions"> & { partitions: string[] }
   >();

@@ -3,7 +3,6 @@
 
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
 import { partitionIndex } from "../base/ids.ts";
-import { NameMap, NameSet } from "../base/name_map.ts";
 import type { LagTrend } from "../text/lag_summary.ts";
 import { type Cluster, checkResult, type PartitionId } from "./endpoint.ts";
 import {
@@ -197,7 +196,7 @@ async function describeBacklogs(
   offsets: readonly (PartitionId & { readonly offset: number | null })[],
   { members }: GroupDescription,
 ): Promise<DescribeBacklogResponse[] | null> {
-  const topics = [...NameMap.groupBy(offsets, ({ topic }) => topic)].map(([name, ofTopic]) => ({
+  const topics = [...Map.groupBy(offsets, ({ topic }) => topic)].map(([name, ofTopic]) => ({
     name,
     // An assignment comes from a client, and may have any partition number.
     partitions: ofTopic.flatMap(({ partition, offset }) =>
@@ -218,7 +217,7 @@ function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: reado
   type Described = Pick<PartitionFacts, "backlog" | "problem" | "retentionMs" | "retentionBytes">;
   const merged = new PartitionMap<{ -readonly [K in keyof Described]: Described[K] }>();
   const topics = responses.flatMap((response) => response.topics);
-  const byName = new NameMap(topics.map((topic) => [topic.name, topic]));
+  const byName = new Map(topics.map((topic) => [topic.name, topic]));
   for (const id of ids) {
     const {
       partitionCount = 0,
@@ -235,9 +234,7 @@ function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: reado
   }
   for (const { name: topic, partitions, problems } of topics) {
     const entryOf = (partition: number) => merged.get({ topic, partition });
-    const problemOf = new NameMap(
-      problems.flatMap((each) => each.partitions.map((at) => [at, each])),
-    );
+    const problemOf = new Map(problems.flatMap((each) => each.partitions.map((at) => [at, each])));
     for (const [partition, problem] of problemOf) {
       const entry = entryOf(partition);
       if (entry !== undefined && entry.backlog === undefined) entry.problem = problem;
@@ -255,15 +252,11 @@ function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: reado
 
 /** Omits a transaction that hangs, that the caller may not describe, or whose coordinator is down. */
 async function findTransactionalIds(cluster: Cluster, blocked: readonly PartitionFacts[]) {
-  const producerIds = new NameSet(
-    blocked.map(({ backlog }) => backlog?.transactionProducerId ?? -1),
-  );
-  if (producerIds.size === 0) return new NameMap<number, string>();
+  const producerIds = new Set(blocked.map(({ backlog }) => backlog?.transactionProducerId ?? -1));
+  if (producerIds.size === 0) return new Map<number, string>();
   const found = await cluster.eachNode((node) =>
     listTransactions(node, [...producerIds]).catch(() => []),
   );
   const ongoing = found.flat().filter(({ state }) => !/^(Complete|Empty)/.test(state));
-  return new NameMap(
-    ongoing.map(({ producerId, transactionalId }) => [producerId, transactionalId]),
-  );
+  return new Map(ongoing.map(({ producerId, transactionalId }) => [producerId, transactionalId]));
 }

@@ -1,6 +1,5 @@
 // The rules that explain a group's lag (ADR 88). docs/operations/consumer_lag.md states them for users.
 
-import { NameMap, NameSet } from "../base/name_map.ts";
 import type { DescribeProgressResponse } from "../../proto/kafka/1020_describe_progress.ts";
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
 import {
@@ -196,8 +195,8 @@ function memberName({ clientId, host }: Pick<GroupMember, "clientId" | "host">):
 }
 
 function throttlesOf({ group, throttled }: GroupFacts): DerivedFacts["throttles"] {
-  const byName = new NameMap(throttled.toReversed().map((each) => [memberName(each), each]));
-  return new NameMap(group.members.map((member) => [member, byName.get(memberName(member))]));
+  const byName = new Map(throttled.toReversed().map((each) => [memberName(each), each]));
+  return new Map(group.members.map((member) => [member, byName.get(memberName(member))]));
 }
 
 /** The members have had time to show how fast they are. */
@@ -424,7 +423,7 @@ function warningRules(isStuck: (partition: PartitionFacts) => boolean): readonly
 }
 
 function apply(rule: Rule, partitions: readonly PartitionFacts[], facts: DerivedFacts) {
-  const groups = NameMap.groupBy(partitions, (each) => rule.select(each, facts));
+  const groups = Map.groupBy(partitions, (each) => rule.select(each, facts));
   groups.delete(false);
   return [...groups.values()].flatMap(([first, ...rest]): LagFinding[] => {
     if (first === undefined) return [];
@@ -446,24 +445,24 @@ export async function diagnose(
   pause: () => Promise<void> | null = () => null,
 ): Promise<LagTrend & Record<"causes" | "warnings", LagFinding[]>> {
   const trend = trendOf(group);
-  const totals = NameMap.groupBy(group.partitions, ({ topic }) => topic)
+  const totals = Map.groupBy(group.partitions, ({ topic }) => topic)
     .entries()
     .map(([topic, all]) => {
       const produceRate = sum(all, ({ progress }) => progress?.produceRate);
       return [topic, { count: all.length, lag: sum(all, ({ lag }) => lag), produceRate }] as const;
     });
-  const busyMembers = new NameSet(group.partitions.filter(isSlow).map(({ member }) => member));
+  const busyMembers = new Set(group.partitions.filter(isSlow).map(({ member }) => member));
   const netRate = sum(group.partitions, ({ progress }) =>
     progress ? (1 - trendShareMin) * progress.consumeRate - progress.produceRate : 0,
   );
   const isGaining = trend.trend === "shrinking" || netRate > 0;
   const facts = {
     ...group,
-    totals: new NameMap(totals),
+    totals: new Map(totals),
     busyMembers,
     isGaining,
     hasCommits: group.partitions.some(({ offset }) => offset !== null),
-    unsubscribed: new NameSet(group.unsubscribedTopics),
+    unsubscribed: new Set(group.unsubscribedTopics),
     throttles: throttlesOf(group),
   };
   const causes: LagFinding[] = [];
@@ -508,7 +507,7 @@ export function diagnoseQueue(group: string, progress: ShareProgress, problem: s
     partitions: ids.map(({ topic, partition }) => ({ topic, partition })),
   });
   const waiting = progress.filter(({ archiving }) => archiving > 0);
-  const byReason = NameMap.groupBy(waiting, (each) => problem || each.deadLetterFailure);
+  const byReason = Map.groupBy(waiting, (each) => problem || each.deadLetterFailure);
   byReason.delete("");
   const causes = Array.from(byReason, ([reason, ids]) => findingOf(reason, ids));
   return { causes, warnings: problem && causes.length === 0 ? [findingOf(problem, [])] : [] };

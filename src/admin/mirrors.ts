@@ -1,6 +1,5 @@
 // The mirrored topics of a cluster, and what `pyralog mirror` has reported about them.
 
-import { NameMap } from "../base/name_map.ts";
 import {
   mirrorGroup,
   type MirrorReport,
@@ -16,7 +15,7 @@ export async function describeMirrorSources(
   node: Endpoint,
   topics: readonly string[],
 ): Promise<Map<string, string>> {
-  const sources = new NameMap<string, string>();
+  const sources = new Map<string, string>();
   for (const [topic, [config]] of await describeConfigsOfTopics(node, topics, [mirrorSourceConfig]))
     if (config?.value) sources.set(topic, config.value);
   return sources;
@@ -24,7 +23,7 @@ export async function describeMirrorSources(
 
 /** By topic. `node` is the coordinator of `mirrorGroup`. */
 export async function fetchMirrorReports(node: Endpoint): Promise<Map<string, MirrorReport>> {
-  const reports = new NameMap<string, MirrorReport>();
+  const reports = new Map<string, MirrorReport>();
   for (const { topic, metadata } of await fetchCommits(node, mirrorGroup)) {
     const report = parseMirrorReport(metadata);
     if (report !== null) reports.set(topic, report);

@@ -1,10 +1,9 @@
 // A map by topic and partition. Unlike a key from `keyOf`, an entry does not copy the topic's name.
 
-import { NameMap } from "../base/name_map.ts";
 import type { PartitionId } from "./endpoint.ts";
 
 export class PartitionMap<V> {
-  readonly #topics = new NameMap<string, NameMap<number, V>>();
+  readonly #topics = new Map<string, Map<number, V>>();
 
   /** The last entry for a partition wins. */
   static of<T extends PartitionId>(entries: Iterable<T>): PartitionMap<T> {
@@ -19,7 +18,7 @@ export class PartitionMap<V> {
 
   set({ topic, partition }: PartitionId, value: V): void {
     let partitions = this.#topics.get(topic);
-    if (partitions === undefined) this.#topics.set(topic, (partitions = new NameMap()));
+    if (partitions === undefined) this.#topics.set(topic, (partitions = new Map()));
     partitions.set(partition, value);
   }
 

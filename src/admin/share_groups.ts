@@ -3,7 +3,6 @@
 import type { DescribeShareProgressResponse } from "../../proto/kafka/1030_describe_share_progress.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { none, offset as offsetOf, partitionIndex } from "../base/ids.ts";
-import { NameMap } from "../base/name_map.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 
 export type ShareProgress = DescribeShareProgressResponse["partitions"];
@@ -89,7 +88,7 @@ export async function alterShareOffsets(
   group: string,
   offsets: readonly (PartitionId & { readonly offset: number })[],
 ): Promise<void> {
-  const topics = [...NameMap.groupBy(offsets, ({ topic }) => topic)].map(([topicName, all]) => ({
+  const topics = [...Map.groupBy(offsets, ({ topic }) => topic)].map(([topicName, all]) => ({
     topicName,
     partitions: all.map((each) => ({
       partitionIndex: partitionIndex(each.partition),

@@ -1,6 +1,5 @@
 // Combines the DescribeStorage responses of all nodes, for the admin client and the HTTP API.
 
-import { NameMap, NameSet } from "../base/name_map.ts";
 import type { DescribeStorageResponse } from "../../proto/kafka/1001_describe_storage.ts";
 import type { PartitionProblem } from "../contracts/operations/partition_problems.ts";
 
@@ -59,10 +58,10 @@ export function combineStorage(
   responses: readonly (DescribeStorageResponse & { readonly node: number })[],
 ): TopicStorage {
   // During a failover, two nodes can report the same partition.
-  const partitions = new NameMap(
+  const partitions = new Map(
     responses.flatMap((response) => response.partitions).map((each) => [each.partition, each]),
   );
-  const remote = new NameMap(
+  const remote = new Map(
     responses.flatMap((response) => response.remote).map((each) => [each.partition, each]),
   );
   return {
@@ -87,8 +86,8 @@ export function combineStorage(
 /** A node without a controller may be cut off, so it counts only if no node has one. */
 function combineProblems(responses: readonly DescribeStorageResponse[]): TopicStorage["problems"] {
   const current = responses.filter(({ isWithoutController }) => !isWithoutController);
-  const byCode = new NameMap<string, TopicStorage["problems"][number]>();
-  const seen = new NameSet<number>();
+  const byCode = new Map<string, TopicStorage["problems"][number]>();
+  const seen = new Set<number>();
   for (const { problems } of current.length > 0 ? current : responses)
     for (const problem of problems)
       for (const partition of problem.partitions) {

@@ -1,7 +1,6 @@
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { Deadlines } from "./deadlines.ts";
-import { hashedNamesMax } from "./name_map.ts";
 
 test("deadlines: an entry expires once, at its latest deadline, unless it is canceled", () => {
   const operation = fc.record({
@@ -46,21 +45,4 @@ test("deadlines: an expiring entry can set itself again and cancel another in it
       deadlines.set("a", now + 100);
     });
   expect(expired).toEqual(["a@100", "a@200"]);
-});
-
-test("deadlines: only a bounded number of names are hashed, and all expire in order", () => {
-  const deadlines = new Deadlines<string>();
-  const names = Array.from({ length: 2000 }, (_, i) => `name-${i}`);
-  {
-    using sets = spyOn(Map.prototype, "set");
-    using adds = spyOn(Set.prototype, "add");
-    for (const name of names) deadlines.set(name, 100);
-    const hashed = [...sets.mock.calls, ...adds.mock.calls].filter(
-      ([key]) => typeof key === "string",
-    );
-    expect(hashed.length).toBe(2 * hashedNamesMax);
-  }
-  const expired: string[] = [];
-  deadlines.advance(100, (name) => expired.push(name));
-  expect([expired, deadlines.size]).toEqual([names, 0]);
 });

@@ -2,14 +2,13 @@
 // Clients choose some entries, such as transactional IDs, and with their timeouts the buckets.
 
 import { assert } from "./assert.ts";
-import { NameMap, NameSet } from "./name_map.ts";
 
 /** Width of one bucket: the tick interval. */
 const bucketMs = 10;
 
 export class Deadlines<T> {
-  readonly #buckets = new NameMap<number, Set<T>>();
-  readonly #bucketByEntry = new NameMap<T, number>();
+  readonly #buckets = new Map<number, Set<T>>();
+  readonly #bucketByEntry = new Map<T, number>();
   /** The last bucket that expired. */
   #current = 0;
 
@@ -27,7 +26,7 @@ export class Deadlines<T> {
     this.cancel(entry);
     const bucket = Math.max(Math.ceil(deadline / bucketMs), this.#current + 1);
     this.#bucketByEntry.set(entry, bucket);
-    this.#buckets.set(bucket, (this.#buckets.get(bucket) ?? new NameSet<T>()).add(entry));
+    this.#buckets.set(bucket, (this.#buckets.get(bucket) ?? new Set<T>()).add(entry));
   }
 
   cancel(entry: T): void {

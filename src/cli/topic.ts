@@ -11,7 +11,7 @@ import {
   type TopicStorage,
   UnreachableError,
 } from "../client/client.ts";
-import { largestBatchOf, memoryLimitMin, planMemory } from "../contracts/host/memory_plan.ts";
+import { largestBatchOf, memoryLimitMin, planMemory } from "../limits/memory_plan.ts";
 import { largestBatchesOf } from "../contracts/operations/batch_limits.ts";
 import { sizeWarning, topicConfigWarning } from "../contracts/operations/ineffective_configs.ts";
 import { bytesOf } from "../text/units.ts";

@@ -1,7 +1,7 @@
 // `pyralog user ...`: manage the users that log in with a password.
 
 import { fchmodSync, fstatSync } from "node:fs";
-import { passwordCharsMin } from "../base/limits.ts";
+import { passwordCharsMin } from "../limits/limits.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { generateSecret } from "./credentials.ts";

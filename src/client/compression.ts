@@ -4,7 +4,7 @@
 import { gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import type * as WasmCodecs from "./wasm_codecs.ts";
 import { Codec } from "../contracts/log/batch_summary.ts";
-import { decompressedBatchBytesMax } from "../base/limits.ts";
+import { decompressedBatchBytesMax } from "../limits/limits.ts";
 import { batchHeaderBytes, replaceRecords } from "../wire/batch.ts";
 
 export type Compression = "none" | "gzip" | "zstd";

@@ -4,7 +4,7 @@
 import { version as softwareVersion } from "../../package.json" with { type: "json" };
 import { assert } from "../base/assert.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { responseBytesMax } from "../base/limits.ts";
+import { responseBytesMax } from "../limits/limits.ts";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { type AnyApi, type ApiName, apis } from "../wire/apis.ts";
 import { decodeResponse } from "../wire/codec.ts";

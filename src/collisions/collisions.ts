@@ -1,7 +1,7 @@
 // Detects names that were chosen to collide. JavaScriptCore's string hash has no secret, so they take
 // quadratic time in a Map, and in JSON.parse, which interns keys and short values.
 
-import { collidingNamesMax } from "../base/limits.ts";
+import { collidingNamesMax } from "../limits/limits.ts";
 
 /** A shorter text parses in milliseconds even if all its strings collide. */
 const jsonBytesMin = 16 * 1024;

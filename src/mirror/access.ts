@@ -1,7 +1,6 @@
 // Copies ACLs and client quotas. The destination has entries of its own, such as the mirror's ACLs, so
 // an entry is removed only if this process has seen it disappear from the source.
 
-import { NameMap, NameSet } from "../base/name_map.ts";
 import { isQuotaKey, type QuotaEntity } from "../contracts/access/quotas.ts";
 import type { Acl } from "../contracts/access/acls.ts";
 import { plural } from "../text/plural.ts";
@@ -63,7 +62,7 @@ export async function findMovedAcls(destination: Cluster, current: readonly Acl[
       ? names.some((name) => name.startsWith(resourceName))
       : promotions.has(resourceName) || (resourceName === "*" && names.length > 0));
   const grants = current.filter((acl) => acls.isGrant(acl) && coversPromoted(acl));
-  const users = new NameSet(grants.map(({ principal }) => principal));
+  const users = new Set(grants.map(({ principal }) => principal));
   const hasMoved = (user: string) =>
     user === "User:*" ? users.size > 0 : users.has(user) || users.has("User:*");
   return (acl: Acl) =>
@@ -78,17 +77,17 @@ export function entryCopier<T>(
   findMoved?: (destination: Cluster, current: readonly T[]) => Promise<(entry: T) => boolean>,
 ): () => Promise<void> {
   /** The keys that the source has had, until a copy has removed them. */
-  let seen = new NameSet<string>();
+  let seen = new Set<string>();
   let isFirst = true;
-  let ignored = new NameSet<string>();
+  let ignored = new Set<string>();
   const read = async (cluster: Cluster) =>
-    new NameMap((await kind.list(cluster)).map((entry) => [kind.keyOf(entry), entry]));
+    new Map((await kind.list(cluster)).map((entry) => [kind.keyOf(entry), entry]));
   return async () => {
     const [wanted, current] = [await read(source), await read(destination)];
     // This comes last, so that it knows every promotion that preceded a change.
     const isMoved = (await findMoved?.(destination, [...current.values()])) ?? (() => false);
     const logged = ignored;
-    ignored = new NameSet();
+    ignored = new Set();
     const isCopied = ([key, entry]: [string, T]): boolean => {
       if (!isMoved(entry)) return true;
       ignored.add(key);
@@ -101,7 +100,7 @@ export function entryCopier<T>(
       .filter(isCopied);
     const extra = [...current].filter(([key]) => !wanted.has(key));
     const removed = extra.filter(([key]) => seen.has(key)).filter(isCopied);
-    seen = new NameSet([...wanted.keys(), ...removed.map(([key]) => key)]);
+    seen = new Set([...wanted.keys(), ...removed.map(([key]) => key)]);
     const apply = async (entries: [string, T][], action: "add" | "remove", verb: string) => {
       // A Deny is added before the Allows, and removed after them. They never share a request, because
       // its entries succeed or fail independently.

@@ -5,12 +5,11 @@ import { type ConfigEntry, keyOf } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId } from "../base/ids.ts";
-import { batchBytesMax, segmentBytesMin } from "../base/limits.ts";
-import { NameMap, NameSet } from "../base/name_map.ts";
+import { batchBytesMax, segmentBytesMin } from "../limits/limits.ts";
 import { KafkaError, type TopicMetadata } from "../client/client.ts";
 import { type AclOperation, aclOperations } from "../contracts/access/acls.ts";
 import { isQuotaKey } from "../contracts/access/quotas.ts";
-import { largestBatchOf, memoryLimitMin, planMemory } from "../contracts/host/memory_plan.ts";
+import { largestBatchOf, memoryLimitMin, planMemory } from "../limits/memory_plan.ts";
 import { mirrorSourceConfig } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
 import { withoutUnit } from "../text/units.ts";
@@ -58,7 +57,7 @@ class Check {
   readonly #options: CheckOptions;
   readonly #findings: Finding[] = [];
   /** Of the topics that are still to be created. */
-  readonly #replicas = new NameMap<string, number>();
+  readonly #replicas = new Map<string, number>();
 
   constructor({ source, destination }: Clusters, options: CheckOptions) {
     this.#source = source;
@@ -70,7 +69,7 @@ class Check {
     const { id, topics } = await this.#source.topics(this.#options.topics);
     const existing = (await this.#destination.topics(this.#options.topics)).topics;
     const mirrored = await this.#destination.mirroredTopics(this.#options.topics);
-    const sources = new NameMap(mirrored.map(({ name, source }) => [name, source]));
+    const sources = new Map(mirrored.map(({ name, source }) => [name, source]));
     if (topics.size === 0)
       this.#add("error", "topics", "the source has no matching topic that this user may describe");
     for (const message of findUnmatched(this.#options.topics, [...topics.keys()]))
@@ -78,7 +77,7 @@ class Check {
     for (const message of await findUnrecordable(this.#destination))
       this.#add("error", "cluster", message);
     /** By topic that is still to be promoted. */
-    const configs = new NameMap<string, readonly ConfigEntry[]>();
+    const configs = new Map<string, readonly ConfigEntry[]>();
     const clusters = { source: this.#source, destination: this.#destination };
     await forEachConcurrently(topics.values(), (topic) =>
       this.#attempt(topic.name, async () => {
@@ -158,7 +157,7 @@ class Check {
     };
     const created = await validate({});
     this.#replicas.set(name, created.replicationFactor);
-    const known = new NameSet(created.configs?.map((config) => config.name));
+    const known = new Set(created.configs?.map((config) => config.name));
     const copied: Record<string, string> = {};
     for (const { name: config, value, source: origin } of entries) {
       if (value === null || config in overrides || config === mirrorSourceConfig) continue;
@@ -268,7 +267,7 @@ class Check {
     const quotas = await list("quotas", copiesQuotas, () => admin.quotas.list());
     if (quotas.length > 0 && !copiesQuotas)
       this.#add("warning", "quotas", "the source has client quotas; copy them with --quotas");
-    for (const key of new NameSet(quotas.flatMap(({ values }) => Object.keys(values))))
+    for (const key of new Set(quotas.flatMap(({ values }) => Object.keys(values))))
       if (!isQuotaKey(key)) this.#add("warning", "quotas", `Pyralog does not support ${key}`);
     const ours = await list("users", false, () => this.#destination.admin.users.list());
     for (const { name } of await list("users", false, () => admin.users.list()))
@@ -286,7 +285,7 @@ class Check {
       this.#replicas.has(topic),
     );
     let [bytes, needed] = [0, 0];
-    for (const replicas of NameMap.groupBy(sizes, keyOf).values()) {
+    for (const replicas of Map.groupBy(sizes, keyOf).values()) {
       const size = Math.max(...replicas.map((replica) => replica.bytes));
       bytes += size;
       needed += size * (this.#replicas.get(elementAt(replicas, 0).topic) ?? 1);

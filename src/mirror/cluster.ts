@@ -21,7 +21,6 @@ import {
   type TopicId,
   topicId,
 } from "../base/ids.ts";
-import { NameMap } from "../base/name_map.ts";
 import { type ClientOptions, KafkaError, Time, type TopicMetadata } from "../client/client.ts";
 import {
   Admin,
@@ -84,7 +83,7 @@ export class Cluster implements AsyncDisposable {
     const selected = topics.filter(
       ({ name, internal }) => !internal && name !== "_schemas" && selects(name),
     );
-    return { id: clusterId ?? "", topics: new NameMap(selected.map((each) => [each.name, each])) };
+    return { id: clusterId ?? "", topics: new Map(selected.map((each) => [each.name, each])) };
   }
 
   /** The selected topics that are mirrored to this cluster, each with the ID of its source. */
@@ -104,7 +103,7 @@ export class Cluster implements AsyncDisposable {
     const configs = await this.atAnyNode((node) =>
       describeConfigsOfTopics(node, topics, [mirrorPromotionConfig], () => {}),
     );
-    const promotions = new NameMap<string, Promotion>();
+    const promotions = new Map<string, Promotion>();
     for (const [topic, [config]] of configs) {
       const promotion = config?.value ? parsePromotion(config.value) : null;
       if (promotion !== null) promotions.set(topic, promotion);
@@ -133,7 +132,7 @@ export class Cluster implements AsyncDisposable {
 
   /** Commits by topic ID, so that a deleted topic is left out instead of retried. */
   async commitReports(reports: readonly TopicReport[]): Promise<void> {
-    const topicIds = new NameMap(reports.map((each) => [each.topic, topicId(each.topicId)]));
+    const topicIds = new Map(reports.map((each) => [each.topic, topicId(each.topicId)]));
     for (let from = 0; from < reports.length; from += reportsPerCommit) {
       const commits = reports.slice(from, from + reportsPerCommit).map(({ topic, report }) => ({
         topic,
@@ -269,7 +268,7 @@ export async function fetchBatches<P extends FetchPart>(
   } as const;
   const { errorCode, responses } = await node.call("Fetch", request, version);
   if (errorCode !== 0) throw new KafkaError(errorCode, "fetch");
-  const byKey = new NameMap(
+  const byKey = new Map(
     parts.map((part) => [`${version < 13 ? part.topic : part.topicId}/${part.partition}`, part]),
   );
   return responses.flatMap(({ topic, topicId: id, partitions }) =>

@@ -7,7 +7,6 @@
 
 import { keyOf, type PartitionId } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { NameMap } from "../base/name_map.ts";
 import { type ConsumedRecord, KafkaError } from "../client/client.ts";
 import { Consumer, type FetchedBatch, recordsOf } from "../client/internal.ts";
 import { hashRecords, hasSameRecords } from "../wire/mirrored_batches.ts";
@@ -157,11 +156,11 @@ export async function compareTails(
   tails: readonly (PartitionId & { readonly start: number; readonly isCompacted: boolean })[],
 ): Promise<string | null> {
   const readHashes = async ({ network }: Cluster) => {
-    const hashes = new NameMap<string, Map<number, string>>();
+    const hashes = new Map<string, Map<number, string>>();
     const assignments = tails.map((each) => ({ ...each, from: { offset: each.start } }));
     const options = { untilEnd: true, isolation: "read_committed" } as const;
     for await (const batch of new Consumer(network, assignments, options)) {
-      const byOffset = hashes.get(keyOf(batch)) ?? new NameMap<number, string>();
+      const byOffset = hashes.get(keyOf(batch)) ?? new Map<number, string>();
       hashes.set(keyOf(batch), byOffset);
       for (const record of batch.records) byOffset.set(record.offset, hashOf(record));
     }
@@ -201,8 +200,8 @@ function isSame(a: Uint8Array | null, b: Uint8Array | null): boolean {
 
 /** The offset of each key's latest value in each cluster, by a 64-bit hash of the key. */
 class LatestValues {
-  readonly #originals = new NameMap<number | bigint, number>();
-  readonly #copies = new NameMap<number | bigint, number>();
+  readonly #originals = new Map<number | bigint, number>();
+  readonly #copies = new Map<number | bigint, number>();
 
   readonly add: OnRecord = (original, copy) => {
     const key = (original ?? copy)?.key;
@@ -216,7 +215,7 @@ class LatestValues {
 
   /** Either cluster may have removed a value in favor of a record at `end` or later. */
   async findDifference(source: Cluster, id: PartitionId, end: number): Promise<string | null> {
-    const differing = new NameMap<number | bigint, string>();
+    const differing = new Map<number | bigint, string>();
     for (const [side, values, others] of [
       ["source", this.#originals, this.#copies],
       ["destination", this.#copies, this.#originals],

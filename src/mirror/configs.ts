@@ -1,7 +1,6 @@
 // Which topic configs a mirror copies. It copies effective values, including the source's broker
 // defaults, because a different default retention or cleanup policy would delete records.
 
-import { NameMap } from "../base/name_map.ts";
 import type { ConfigEntry } from "../admin/admin.ts";
 import { ignoredReason } from "../contracts/operations/ineffective_configs.ts";
 
@@ -23,7 +22,7 @@ export function configChanges(
   destination: readonly ConfigEntry[],
   overrides: ConfigOverrides = {},
 ): Record<string, string> {
-  const current = new NameMap(destination.map((entry) => [entry.name, entry]));
+  const current = new Map(destination.map((entry) => [entry.name, entry]));
   const changes: Record<string, string> = {};
   for (const { name, value, source: origin } of source) {
     const ours = current.get(name);

@@ -5,8 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { elementAt, noBytes, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { FairQueue } from "../base/fair_queue.ts";
-import { NameMap } from "../base/name_map.ts";
+import { FairQueue } from "../limits/fair_queue.ts";
 import { KafkaError, UnreachableError } from "../client/client.ts";
 import { oversizedBatchCode } from "../contracts/operations/batch_limits.ts";
 import { batchEndOffset } from "../wire/batch.ts";
@@ -48,7 +47,7 @@ export class Copier {
   readonly #clusters: Clusters;
   readonly #bytesPerSecond: number;
   readonly #signal: AbortSignal;
-  readonly #loops = new NameMap<number, Promise<void>>();
+  readonly #loops = new Map<number, Promise<void>>();
   /** The partitions whose task is queued or running. */
   readonly #busy = new Set<PartitionCopy>();
   /** Topics take turns, because one with thousands of failing partitions always has a task due. */
@@ -128,7 +127,7 @@ export class Copier {
         (1000 * bytes) / this.#bytesPerSecond;
       await appending;
       const appends = fetched.flatMap((each) => this.#convert(each));
-      const byLeader = NameMap.groupBy(appends, ({ copy }) => copy.destinationLeader);
+      const byLeader = Map.groupBy(appends, ({ copy }) => copy.destinationLeader);
       appending = Promise.all(
         Array.from(byLeader, ([to, each]) => this.#appendAll(node, to, each)),
       );
@@ -184,7 +183,7 @@ export class Copier {
    * partitions with a large batch take turns on a connection that only this loop uses.
    */
   async #appendAll(from: number, to: number, appends: readonly Append[]): Promise<void> {
-    const large = new Set(appends.filter(isLarge).map(({ copy }) => copy)); // plain: objects
+    const large = new Set(appends.filter(isLarge).map(({ copy }) => copy));
     const others = appends.filter(({ copy }) => !large.has(copy));
     await this.#append(to, "produce", others);
     for (const copy of large) {

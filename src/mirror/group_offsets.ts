@@ -16,7 +16,6 @@ import {
   listConfiguredGroups,
 } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { NameMap, NameSet } from "../base/name_map.ts";
 import { IncompleteListError, KafkaError } from "../client/client.ts";
 import { commitOffsets } from "../client/internal.ts";
 import { mirrorGroup } from "../contracts/operations/mirror.ts";
@@ -122,7 +121,7 @@ export class GroupOffsets {
   readonly #clusters: Clusters;
   readonly #log: Log;
   /** By group: what this process last committed, and when. */
-  readonly #copied = new NameMap<string, { offsets: readonly CommittedOffset[]; at: number }>();
+  readonly #copied = new Map<string, { offsets: readonly CommittedOffset[]; at: number }>();
   #configuredAt = -Infinity;
 
   constructor(clusters: Clusters, log: Log) {
@@ -142,7 +141,7 @@ export class GroupOffsets {
       errors.push(error);
       return error.found;
     });
-    const groups = new NameMap(selectGroups(listed, selects).map((each) => [each.group, each]));
+    const groups = new Map(selectGroups(listed, selects).map((each) => [each.group, each]));
     for (const group of this.#copied.keys()) if (!groups.has(group)) this.#copied.delete(group);
     const fetched: GroupPositions[] = [];
     const onError = (error: unknown) => errors.push(error);
@@ -150,7 +149,7 @@ export class GroupOffsets {
     await forEachConcurrently(groups.values(), (group) =>
       offsetsOf(source, group).then((offsets) => fetched.push({ ...group, offsets }), onError),
     );
-    const ends = fetched.length > 0 ? await findEnds() : new NameMap<string, number>();
+    const ends = fetched.length > 0 ? await findEnds() : new Map<string, number>();
     await forEachConcurrently(fetched, (group) => this.copy(group, ends).then(report, onError));
     if (performance.now() - this.#configuredAt >= refreshMs)
       await this.copyMissingConfigs(selects).catch(onError);
@@ -163,7 +162,7 @@ export class GroupOffsets {
     this.#configuredAt = performance.now();
     const configured = (await source.atAnyNode(listConfiguredGroups)).filter(selects);
     if (configured.length === 0) return;
-    const known = new NameSet((await destination.admin.groups.list()).map(({ group }) => group));
+    const known = new Set((await destination.admin.groups.list()).map(({ group }) => group));
     await forEachConcurrently(configured, async (group) => {
       const reason = known.has(group) ? null : await this.#copyConfigs({ group, type: "unknown" });
       if (reason !== null) this.#log(reason);
@@ -220,5 +219,5 @@ export async function commitPositions(
 }
 
 async function offsetsByKey(cluster: Cluster, group: Group): Promise<Map<string, number>> {
-  return new NameMap((await offsetsOf(cluster, group)).map((each) => [keyOf(each), each.offset]));
+  return new Map((await offsetsOf(cluster, group)).map((each) => [keyOf(each), each.offset]));
 }

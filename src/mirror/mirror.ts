@@ -13,7 +13,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { keyOf } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { NameMap, NameSet } from "../base/name_map.ts";
 import { KafkaError, type TopicMetadata, UsageError } from "../client/client.ts";
 import { type MirrorReport, mirrorSourceConfig } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
@@ -81,15 +80,15 @@ export class Mirror {
   readonly #log: Log;
   readonly #signal: AbortSignal;
   readonly #copier: Copier;
-  readonly #topics = new NameMap<string, Topic>();
-  readonly #notices = new NameSet<string>();
+  readonly #topics = new Map<string, Topic>();
+  readonly #notices = new Set<string>();
   /** The destination's topics that are not mirrors and lack records. */
   #skipped: readonly TopicReport[] = [];
   /** Creates the topics that an earlier look found missing, while the others are copied. */
   #creation: Promise<void> | null = null;
   #configsCopiedAt = -Infinity;
   /** Why the last copy of the schemas failed: as a whole, or by subject. */
-  #schemaErrors: string | ReadonlyMap<string, string> = new NameMap();
+  #schemaErrors: string | ReadonlyMap<string, string> = new Map();
 
   constructor(clusters: Clusters, options: MirrorOptions, log: Log, signal: AbortSignal) {
     this.#clusters = clusters;
@@ -205,7 +204,7 @@ export class Mirror {
     }
     // Otherwise a new topic that `ours` has would not count as a mirror.
     if (missing.length > 0 || wasCreating) mirrored = await destination.mirroredTopics(selects);
-    const marked = new NameSet(mirrored.map(({ name }) => name));
+    const marked = new Set(mirrored.map(({ name }) => name));
     mirrored = mirrored.filter((topic) => topic.source.startsWith(`${theirs.id}/`));
     const isNew = ({ name }: TopicMetadata) => !this.#topics.has(name);
     const reports = mirrored.some(isNew) ? await destination.reports() : null;
@@ -266,7 +265,7 @@ export class Mirror {
   }
 
   #forgetAllBut(mirrored: readonly TopicMetadata[]): void {
-    const ids = new NameSet(mirrored.map(({ topicId }) => topicId));
+    const ids = new Set(mirrored.map(({ topicId }) => topicId));
     for (const { name, destinationId, copies } of this.#topics.values()) {
       if (ids.has(destinationId)) continue;
       this.#topics.delete(name);
@@ -343,18 +342,18 @@ export class Mirror {
     const { source, destination } = this.#clusters;
     const { topics } = await source.topics(this.#options.topics);
     const mirrored = await destination.mirroredTopics((name) => this.#topics.has(name));
-    const ids = new NameSet(mirrored.map(({ topicId }) => topicId));
+    const ids = new Set(mirrored.map(({ topicId }) => topicId));
     const intact = [...this.#copier.copies].filter(
       ({ state, of }) =>
         state === "copying" &&
         ids.has(of.destinationId) &&
         topics.get(of.name)?.topicId === of.sourceId,
     );
-    return new NameMap(intact.map((copy) => [keyOf(copy), copy.end]));
+    return new Map(intact.map((copy) => [keyOf(copy), copy.end]));
   }
 
   async #report(): Promise<void> {
-    const reports = new NameMap(this.#skipped.map((each) => [each.topic, each]));
+    const reports = new Map(this.#skipped.map((each) => [each.topic, each]));
     for (const topic of this.#topics.values()) {
       // The lag is unknown until every partition has tried to resume.
       const isStarting = topic.copies.length === 0 || topic.copies.some((each) => each.isStarting);

@@ -3,7 +3,6 @@
 
 import { type ConfigEntry, keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt, viewOf } from "../base/arrays.ts";
-import { NameMap } from "../base/name_map.ts";
 import { Time, type TopicMetadata } from "../client/client.ts";
 import { Attribute } from "../contracts/log/batch_summary.ts";
 import { plural } from "../text/plural.ts";
@@ -55,7 +54,7 @@ export async function findLeftBehind(
   const promotions = await destination.promotions(originals.map(({ name }) => name));
   const ids = originals.flatMap(partitionsOf);
   const found = await source.offsets(ids, Time.latest);
-  const ends = new NameMap(ids.map((id, i) => [keyOf(id), elementAt(found, i)]));
+  const ends = new Map(ids.map((id, i) => [keyOf(id), elementAt(found, i)]));
   return originals.flatMap((topic): Finding[] => {
     const { name: subject, topicId } = topic;
     const promotion = promotions.get(subject);
@@ -107,7 +106,7 @@ export async function findObstacles(
   const logs = await describeLogs(clusters.source, topics.flatMap(partitionsOf), configs);
   const findings: Finding[] = [];
   const exceeding = [...logs.values()].filter(({ exceeded }) => exceeded.length > 0);
-  for (const [subject, all] of NameMap.groupBy(exceeding, ({ topic }) => topic)) {
+  for (const [subject, all] of Map.groupBy(exceeding, ({ topic }) => topic)) {
     const message = `${subject} may have records beyond its ${elementAt(all, 0).exceeded.join(" and ")} in ${plural(all.length, "partition")}, and Pyralog deletes those right after the promotion`;
     findings.push({ level: "warning", subject, message });
   }
@@ -148,7 +147,7 @@ async function describeLogs(
   }));
   const [ranges, retained] = await Promise.all([source.ranges(ids), source.admin.offsets(queries)]);
   const sized = queries.filter(({ bytesMax }) => bytesMax < Infinity);
-  const sizes = await findSizes(source, [...NameMap.groupBy(sized, ({ topic }) => topic).keys()]);
+  const sizes = await findSizes(source, [...Map.groupBy(sized, ({ topic }) => topic).keys()]);
   const logs = queries.map((query, i) => {
     const [{ start, end }, { offset }] = [elementAt(ranges, i), elementAt(retained, i)];
     const expiredTo = query.timestamp === 0 ? start : offset < 0 ? end : offset;
@@ -159,13 +158,13 @@ async function describeLogs(
     ];
     return { ...query, start, end, expiredTo, isLarge, exceeded };
   });
-  return new NameMap(logs.map((log) => [keyOf(log), log]));
+  return new Map(logs.map((log) => [keyOf(log), log]));
 }
 
 /** Omits what is unknown: a replica may not hold the whole log, and sizes need a permission. */
 async function findSizes(source: Cluster, topics: readonly string[]) {
   const configs = await source.configs(topics);
-  const sizes = new NameMap<string, number>();
+  const sizes = new Map<string, number>();
   for (const replica of topics.length > 0 ? await source.admin.sizes().catch(() => []) : []) {
     const own = configs.get(replica.topic);
     if (valueOf(own, "remote.storage.enable") === "true") continue;

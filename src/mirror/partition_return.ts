@@ -7,7 +7,6 @@
 import { checkResult, keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt, viewOf } from "../base/arrays.ts";
 import { none, noTopicId, partitionIndex } from "../base/ids.ts";
-import { NameMap } from "../base/name_map.ts";
 import { type ConsumedRecord, Time } from "../client/client.ts";
 import {
   atLeader,
@@ -70,7 +69,7 @@ export class PartitionReturn implements PartitionId {
   readonly #clusters: Clusters;
   readonly #setup: Setup;
   readonly #positions: number[] = [];
-  readonly #pairs = new NameMap<number, number>();
+  readonly #pairs = new Map<number, number>();
   /** The destination's offset at which the next batch starts. */
   #next: number;
   #producerId = -1;

@@ -4,8 +4,7 @@
 import { describeMirrorSources, keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { stringBytesMax } from "../base/limits.ts";
-import { NameMap, NameSet } from "../base/name_map.ts";
+import { stringBytesMax } from "../limits/limits.ts";
 import { KafkaError, Time, type TopicMetadata } from "../client/client.ts";
 import { atLeader } from "../client/internal.ts";
 import {
@@ -107,7 +106,7 @@ export async function promote(
       await options.copySchemas();
       quiet.isCompared = true;
     }
-    const byKey = new NameMap(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
+    const byKey = new Map(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
     reason ??= await copyGroups(clusters, topics, byKey, options);
     isReady = reason === null;
     if (reason === null || reason === "") continue;
@@ -137,7 +136,7 @@ async function findMismatch(
     if (original.partitions.length !== partitions.length)
       return `${name} has ${original.partitions.length} partitions in the source, but ${partitions.length} here`;
   }
-  const names = new NameSet(topics.map(({ name }) => name));
+  const names = new Set(topics.map(({ name }) => name));
   const others = [...theirs.topics.values()].filter(({ name }) => !names.has(name));
   for (const { level, message } of await findLeftBehind(clusters, theirs.id, others))
     if (level === "error") errors.push(message);
@@ -208,7 +207,7 @@ async function compareConfigs(
       configChanges(theirs.get(name) ?? [], ours.get(name) ?? []),
     ))
       log(`warning: ${name} has ${config}=${value} only in the source`);
-  return new NameSet(names.filter((name) => isCompacted(theirs.get(name))));
+  return new Set(names.filter((name) => isCompacted(theirs.get(name))));
 }
 
 /** Returns the first difference in the last records. */

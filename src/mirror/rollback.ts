@@ -3,8 +3,7 @@
 
 import { fetchCommits, keyOf } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
-import { stringBytesMax } from "../base/limits.ts";
-import { NameMap } from "../base/name_map.ts";
+import { stringBytesMax } from "../limits/limits.ts";
 import { Time } from "../client/client.ts";
 import { mirrorPromotionConfig, type Promotion } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
@@ -38,7 +37,7 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   const plan = await planRollback(clusters, options);
   if (typeof plan === "string") return plan;
   const { partitions, promotions } = plan;
-  const byKey = new NameMap(partitions.map((each) => [keyOf(each), each]));
+  const byKey = new Map(partitions.map((each) => [keyOf(each), each]));
   const hidden = await findHiddenGroups(destination, options.groups);
   if (hidden !== null) options.log("warning: groups that your user may not describe stay behind");
   const groups = await readGroups(destination, options.groups, byKey);
@@ -106,8 +105,8 @@ async function planRollback(
   const commits = await destination.network.atCoordinator(rollbackGroup, (node) =>
     fetchCommits(node, rollbackGroup),
   );
-  const checkpoints = new NameMap(commits.map((each) => [keyOf(each), each.metadata]));
-  const promotions = new NameMap<string, Promotion>();
+  const checkpoints = new Map(commits.map((each) => [keyOf(each), each.metadata]));
+  const promotions = new Map<string, Promotion>();
   const partitions: PartitionReturn[] = [];
   for (const [name, topic] of topics) {
     const [promotion, original] = [recorded.get(name), theirs.topics.get(name)];

@@ -2,7 +2,6 @@
 
 import { keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
-import { NameMap } from "../base/name_map.ts";
 import { Time } from "../client/client.ts";
 import { plural } from "../text/plural.ts";
 import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
@@ -75,5 +74,5 @@ async function awaitCopies(
     )
       break;
   }
-  return new NameMap(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
+  return new Map(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
 }

@@ -1,9 +1,8 @@
 // Charges the registry's contents to the `schemas` pool. The log does not say which client wrote a
 // record, so what this node has not appended itself is charged to the node (ADR 81).
 
-import { NameMap, NameSet } from "../base/name_map.ts";
-import { Budget } from "../base/budget.ts";
-import { canAddState, nodeOwner } from "../contracts/host/memory_plan.ts";
+import { Budget } from "../limits/budget.ts";
+import { nodeOwner } from "../limits/memory_plan.ts";
 import { stringifyJson } from "../text/json_text.ts";
 import { attributesOf, RegistryCode, RegistryError } from "./contract.ts";
 import type { Change } from "./records.ts";
@@ -42,9 +41,9 @@ export class Holdings {
   /** The total size of the entries that have been replaced or deleted. */
   releasedBytes = 0;
   readonly #budget: Budget;
-  readonly #entries = new NameMap<string, { readonly owner: string; readonly bytes: number }>();
+  readonly #entries = new Map<string, { readonly owner: string; readonly bytes: number }>();
   /** The entries of this node's last append. */
-  #appended = { owner: nodeOwner, keys: new NameSet<string>() };
+  #appended = { owner: nodeOwner, keys: new Set<string>() };
   /** The tombstones of this node's clients. They take no memory, but every load reads them. */
   #tombstones: Budget;
   #tombstonesSinceMs = performance.now();
@@ -75,7 +74,7 @@ export class Holdings {
       // node A and replace them through node B without end, because that frees its share on A.
       if (bytes > 0 || previous?.owner === owner) growth += bytes - (previous?.bytes ?? 0);
     }
-    if (growth > 0 && !canAddState(this.#budget, owner, growth)) {
+    if (growth > 0 && !this.#budget.canCharge(owner, growth)) {
       this.#budget.recordRejection(owner);
       throw new RegistryError(
         RegistryCode.notPermitted,
@@ -83,12 +82,12 @@ export class Holdings {
       );
     }
     const addsEntry = entries.some(({ key, bytes }) => bytes > 0 && !this.#entries.has(key));
-    if (addsEntry && !canAddState(this.#tombstones, owner, tombstoneBytes))
+    if (addsEntry && !this.#tombstones.canCharge(owner, tombstoneBytes))
       throw new RegistryError(
         RegistryCode.notPermitted,
         `${owner} has deleted too many versions and settings recently. Wait for delete.retention.ms of _schemas, or lower it.`,
       );
-    this.#appended = { owner, keys: new NameSet(entries.map(({ key }) => key)) };
+    this.#appended = { owner, keys: new Set(entries.map(({ key }) => key)) };
     return replaced;
   }
 

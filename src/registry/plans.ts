@@ -2,7 +2,6 @@
 // to append, or throws a `RegistryError`.
 
 import { elementAt } from "../base/arrays.ts";
-import { NameSet } from "../base/name_map.ts";
 import {
   type Mode,
   RegistryCode,
@@ -64,7 +63,7 @@ function checkUnreferenced(
   versions: readonly SchemaVersion[],
   isPermanent: boolean,
 ): void {
-  const deleted = new NameSet(versions);
+  const deleted = new Set(versions);
   for (const each of versions) {
     const referrer = state.referrersOf(each, isPermanent).find((other) => !deleted.has(other));
     if (referrer === undefined) continue;

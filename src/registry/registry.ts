@@ -4,7 +4,6 @@
 // Invariants: an ID never identifies two schemas, and a new version was checked against exactly the
 // versions that precede it in the log. Both follow from the conditional append in store.ts.
 
-import { NameMap, NameSet } from "../base/name_map.ts";
 import { stringifyJson } from "../text/json_text.ts";
 import {
   deriveGuid,
@@ -247,7 +246,7 @@ export class SchemaRegistry {
     const normalize =
       request.normalize || (!isImport && state.configOf(request.subject).normalize === true);
     // Pins a reference to "latest". That takes a scan of the subject, and thousands can name the same.
-    const pinned = new NameMap<string, number>();
+    const pinned = new Map<string, number>();
     const pin = (reference: Reference): number => {
       const key = `${reference.version}/${reference.subject}`;
       const version = pinned.get(key) ?? state.resolve(reference, true).version;
@@ -269,7 +268,7 @@ export class SchemaRegistry {
     };
     const candidate = { ...request, ...description, normalize, references, schema: text };
     checkSize(candidate);
-    return { ...candidate, compatible: new NameSet(), unresolved: new WeakSet() };
+    return { ...candidate, compatible: new Set(), unresolved: new WeakSet() };
   }
 
   async #digestsOf(

@@ -1,6 +1,5 @@
 // The registry's contents: the result of applying the records of `_schemas` in order.
 
-import { NameMap, NameSet } from "../base/name_map.ts";
 import { type SchemaId } from "../contracts/log/schema_frame.ts";
 import { JsonText, readMembers, readScalar } from "../text/json_text.ts";
 import {
@@ -27,15 +26,15 @@ const idsSkippedPerRestore = 1_000_000;
 const referenceBytes = 256;
 /** Up to this many versions with one ID are searched in the order of their registration. */
 const scannedVersionsMax = 32;
-const none: ReadonlySet<SchemaVersion> = new NameSet();
+const none: ReadonlySet<SchemaVersion> = new Set();
 
-class Index<K> extends NameMap<K, Set<SchemaVersion>> {
+class Index<K> extends Map<K, Set<SchemaVersion>> {
   at(key: K): ReadonlySet<SchemaVersion> {
     return this.get(key) ?? none;
   }
 
   update(key: K, version: SchemaVersion, isPresent: boolean): void {
-    const versions = this.get(key) ?? new NameSet();
+    const versions = this.get(key) ?? new Set();
     if (isPresent) this.set(key, versions.add(version));
     else if (versions.delete(version) && versions.size === 0) this.delete(key);
   }
@@ -45,10 +44,10 @@ export class RegistryState {
   /** The offset after the last applied record. */
   end = 0;
   /** By subject. Null is the global setting. */
-  readonly configs = new NameMap<string | null, SubjectConfig>();
-  readonly modes = new NameMap<string | null, Mode>();
+  readonly configs = new Map<string | null, SubjectConfig>();
+  readonly modes = new Map<string | null, Mode>();
   /** By `version/subject`. */
-  readonly #versions = new NameMap<string, SchemaVersion>();
+  readonly #versions = new Map<string, SchemaVersion>();
   readonly #byReference = new Index<string>();
   readonly #bySubject = new Index<string>();
   readonly #byId = new Index<number>();
@@ -57,7 +56,7 @@ export class RegistryState {
   readonly #byGuid = new Index<string>();
   readonly #byText = new Index<string>();
   /** By subject: how many of its live versions have each ID or GUID. */
-  readonly #liveIds = new NameMap<string, Map<SchemaId, number>>();
+  readonly #liveIds = new Map<string, Map<SchemaId, number>>();
   #idMax = 0;
   #idMark: IdMark | null = null;
 
@@ -102,8 +101,8 @@ export class RegistryState {
       this.#byReference.update(keyOf(reference), version, isPresent);
     this.#idMax = Math.max(this.#idMax, version.id);
     if (version.deleted) return;
-    const counts = this.#liveIds.get(version.subject) ?? new NameMap<SchemaId, number>();
-    for (const id of new NameSet([version.id, deriveGuid(version), guidOf(version)]))
+    const counts = this.#liveIds.get(version.subject) ?? new Map<SchemaId, number>();
+    for (const id of new Set([version.id, deriveGuid(version), guidOf(version)]))
       setOrDelete(counts, id, (counts.get(id) ?? 0) + (isPresent ? 1 : -1) || null);
     setOrDelete(this.#liveIds, version.subject, counts.size > 0 ? counts : null);
   }
@@ -176,7 +175,7 @@ export class RegistryState {
     includeDeleted: boolean,
   ): SchemaVersion {
     // As in Confluent, the last value of a key counts.
-    const distinct = [...new NameMap(entries)];
+    const distinct = [...new Map(entries)];
     const found = this.requireSubject(subject, includeDeleted).findLast(({ metadata }) => {
       const properties = propertiesOf(metadata);
       return distinct.every(([key, value]) => value !== undefined && properties.get(key) === value);
@@ -264,9 +263,9 @@ export class RegistryState {
    */
   sourceOf(schema: Schema, walk = { size: 0 }): Source {
     const { closureBytesMax, closureCountMax } = registryLimits;
-    const direct = new NameMap(schema.references.map((reference) => [reference.name, reference]));
+    const direct = new Map(schema.references.map((reference) => [reference.name, reference]));
     const dependencies: { name: string; text: string }[] = [];
-    const visited = new NameSet<string>();
+    const visited = new Set<string>();
     walk.size = schema.schema.length;
     const grow = (bytes: number): void => {
       walk.size += bytes;
@@ -295,7 +294,7 @@ function keyOf({ subject, version }: Pick<Reference, "subject" | "version">): st
   return `${version}/${subject}`;
 }
 
-const noProperties: ReadonlyMap<string, string> = new NameMap();
+const noProperties: ReadonlyMap<string, string> = new Map();
 const propertiesByMetadata = new WeakMap<JsonText, ReadonlyMap<string, string>>();
 
 /** `metadata.properties`. It is kept with the metadata, so that a search scans no text. */
@@ -304,7 +303,7 @@ export function propertiesOf(metadata: JsonText | undefined): ReadonlyMap<string
   const known = propertiesByMetadata.get(metadata);
   if (known !== undefined) return known;
   const json = readMembers(Buffer.from(metadata.text)).get("properties");
-  const properties = new NameMap<string, string>();
+  const properties = new Map<string, string>();
   for (const [key, value] of json === undefined ? [] : readMembers(json)) {
     const scalar = readScalar(value);
     // Java reads a JSON number or boolean as its text.

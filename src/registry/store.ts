@@ -10,9 +10,8 @@
 // change. If the write then makes none, or plans for long, it appends an ID mark instead. Clock skew
 // affects only this order.
 
-import { Budget } from "../base/budget.ts";
-import { NameMap } from "../base/name_map.ts";
-import { nodeOwner } from "../contracts/host/memory_plan.ts";
+import { Budget } from "../limits/budget.ts";
+import { nodeOwner } from "../limits/memory_plan.ts";
 import { RegistryCode, RegistryError } from "./contract.ts";
 import { Holdings } from "./holdings.ts";
 import type { Plan } from "./plans.ts";
@@ -86,7 +85,7 @@ export class RegistryStore {
   #nextSync: Promise<LogSnapshot> | null = null;
   #lastWrite: Promise<unknown> = Promise.resolve();
   /** By owner: settles when its last write has ended. */
-  readonly #lastWriteOf = new NameMap<string, Promise<unknown>>();
+  readonly #lastWriteOf = new Map<string, Promise<unknown>>();
   readonly #queuedWrites = new Budget(queuedWritesMax);
   readonly #holdings: Holdings;
 

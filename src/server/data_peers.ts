@@ -37,7 +37,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
       host: hostname,
       port,
       sink: this,
-      budget: host.budgets.peers,
+      budget: host.budgets.replication,
       log,
     });
     this.requests = new PeerRequests(this.#peers, host.budgets, host.slices);

@@ -4,7 +4,7 @@
 
 import { ControlThread } from "./host/control/control_thread.ts";
 import { exitOnBug, FatalError } from "./process/exit.ts";
-import { deferJit } from "./process/jit.ts";
+import { deferJit } from "./runtime/jit.ts";
 import type { StartOptions } from "./startup.ts";
 
 /** Runs a node, or the nodes of a machine, until it is stopped and returns the exit code. */

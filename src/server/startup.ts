@@ -4,7 +4,7 @@
 import { manifestLimits } from "../contracts/host/remote_tasks.ts";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
-import { acceptGate } from "./process/accept_gate.ts";
+import { acceptGate } from "./runtime/accept_gate.ts";
 import { newActivityCounters } from "./process/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
@@ -249,7 +249,7 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
 
 function remoteSettingsOf({ storage: { remote }, memory }: Config): RemoteSettings {
   return {
-    chunkBytes: Math.min(remote.chunk_size, Math.floor(memory.pools.uploads / 2)),
+    chunkBytes: Math.min(remote.chunk_size, Math.floor(memory.pools.background / 2)),
     manifests: manifestLimits,
     cacheBytes: memory.pools.remoteCache,
     uploadIntervalMs: remote.upload_interval_ms,

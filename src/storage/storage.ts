@@ -1,7 +1,7 @@
 // The TypeScript interface to the Zig storage engine: a data directory and its two stores.
 // Opening and closing block on the disk. store.ts has the operations on a store.
 
-import { creditRequiredMax, streamsMax } from "../base/limits.ts";
+import { creditRequiredMax, streamsMax } from "../limits/limits.ts";
 import { layouts, Status } from "./abi.gen.ts";
 import { type Library, library } from "./library.ts";
 import { idOfBytes } from "./topic_id_bytes.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { jsonDepthMax } from "../base/limits.ts";
+import { jsonDepthMax } from "../limits/limits.ts";
 import { countJsonValues, isJson, JsonScanner } from "./json_scanner.ts";
 
 const names = ["key", "value"];

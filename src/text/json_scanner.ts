@@ -2,7 +2,7 @@
 // their size in the text. `JsonScanner` finds the source bytes of values, so that they can be stored
 // exactly as written. It only matches brackets and quotes; `isJson` checks the syntax.
 
-import { jsonDepthMax } from "../base/limits.ts";
+import { jsonDepthMax } from "../limits/limits.ts";
 
 const quote = 0x22;
 const comma = 0x2c;

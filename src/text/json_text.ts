@@ -1,8 +1,7 @@
 // JSON that is kept as text. JSON.parse interns keys and short strings in one table per thread, where
 // colliding ones slow down every later parse for as long as they are kept. Nothing here interns.
 
-import { jsonValuesMax } from "../base/limits.ts";
-import { NameMap } from "../base/name_map.ts";
+import { jsonValuesMax } from "../limits/limits.ts";
 import { afterScalar, afterWhitespace, hasMoreJsonValues, JsonScanner } from "./json_scanner.ts";
 
 /** A value that `stringifyJson` writes as `text`. */
@@ -63,9 +62,9 @@ function readString(json: Uint8Array): string {
 }
 
 /** The fields of an object, or none for another value. The last of duplicate fields wins. */
-export function readMembers(json: Uint8Array): NameMap<string, Uint8Array> {
+export function readMembers(json: Uint8Array): Map<string, Uint8Array> {
   const entries = scanner.reset(json).readEntries();
-  return new NameMap(entries.map(([name, value]) => [readString(name), value]));
+  return new Map(entries.map(([name, value]) => [readString(name), value]));
 }
 
 /**
@@ -98,7 +97,7 @@ function spell(json: Uint8Array): string {
       return `[${elements.join()}]`;
     }
     if (peek() !== openBrace) return JSON.stringify(readScalar(takeScalar()));
-    const values = new NameMap<string, string>();
+    const values = new Map<string, string>();
     while (hasElement(closeBrace)) {
       const name = readString(takeScalar());
       at = afterWhitespace(json, at) + 1;

@@ -1,7 +1,5 @@
 // Lists of partitions in messages.
 
-import { NameMap } from "../base/name_map.ts";
-
 /** ["t/0", "t/1", "t/2", "u/5"] -> "t/0-2, u/5". */
 export function formatPartitions(partitions: readonly string[]): string {
   return formatPartitionIds(
@@ -15,7 +13,7 @@ export function formatPartitions(partitions: readonly string[]): string {
 export function formatPartitionIds(
   ids: readonly { readonly topic: string; readonly partition: number }[],
 ): string {
-  return [...NameMap.groupBy(ids, ({ topic }) => topic)]
+  return [...Map.groupBy(ids, ({ topic }) => topic)]
     .map(
       ([topic, all]) => `${topic}/${ranges(all.map((id) => id.partition).sort((a, b) => a - b))}`,
     )

@@ -5,7 +5,6 @@
 // at its alternations. The pieces are compiled and matched one after the other.
 
 import type * as Re2 from "re2js";
-import { NameSet } from "../base/name_map.ts";
 
 /** Kafka's limit on a string. Splitting may repeat this many more characters. */
 const patternCharsMax = 32_767;
@@ -224,7 +223,7 @@ export function* filterByRegex(
   texts: readonly string[],
 ): Generator<number, Set<string> | string, void> {
   if (pattern.length > patternCharsMax) return `it is longer than ${patternCharsMax} characters`;
-  const matches = new NameSet<string>();
+  const matches = new Set<string>();
   const pieces = [pattern];
   let repeatedChars = 0;
   for (let piece = pieces.pop(); piece !== undefined; piece = pieces.pop()) {

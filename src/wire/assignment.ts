@@ -1,7 +1,7 @@
 // Decodes a consumer group member's assignment (ConsumerProtocolAssignment, v0-3): an int16
 // version, a name and an array of partitions per topic, then the assignor's user data.
 
-import { groupPartitionsMax, topicNameMax } from "../base/limits.ts";
+import { groupPartitionsMax, topicNameMax } from "../limits/limits.ts";
 
 export interface AssignedPartition {
   readonly topic: string;

@@ -9,7 +9,7 @@ import {
   requestElementsMax,
   stringBytesMax,
   taggedFieldsMax,
-} from "../base/limits.ts";
+} from "../limits/limits.ts";
 import { array, int32, int8, message, string, versionMax } from "../../proto/schema.ts";
 import { OffsetCommitValue } from "../../proto/records/consumer_offsets.ts";
 import {

@@ -9,7 +9,7 @@
 import { assert, AssertionError } from "../base/assert.ts";
 import { truncateMessage } from "../base/error_code.ts";
 import { noTopicId } from "../base/ids.ts";
-import { fitsInString } from "../base/limits.ts";
+import { fitsInString } from "../limits/limits.ts";
 import type { Api, Fields, Message, Struct } from "../../proto/schema.ts";
 import { decoderSource } from "./compile_decode.ts";
 import { encoderSource } from "./compile_encode.ts";

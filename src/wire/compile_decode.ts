@@ -6,7 +6,7 @@
 // element budget), `reader`, and the bindings from codec.ts: fail, readString, readUuid, noBytes,
 // noTopicId.
 
-import { namedElementWeight, requestElementBytes, taggedFieldsMax } from "../base/limits.ts";
+import { namedElementWeight, requestElementBytes, taggedFieldsMax } from "../limits/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
   defaultOf,

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { messageBytesMax, requestBytesMax } from "../base/limits.ts";
+import { messageBytesMax, requestBytesMax } from "../limits/limits.ts";
 import { type AnyApi, apis } from "./apis.ts";
 import { decodeResponse } from "./codec.ts";
 import {

@@ -4,7 +4,7 @@
 // supports. The client id is a non-compact string in both request headers.
 
 import { assert } from "../base/assert.ts";
-import { messageBytesMax } from "../base/limits.ts";
+import { messageBytesMax } from "../limits/limits.ts";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { type AnyApi, apiOf } from "./apis.ts";
 import { encodeMessage } from "./codec.ts";

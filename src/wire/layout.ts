@@ -3,7 +3,7 @@
 
 import { assert } from "../base/assert.ts";
 import { noTopicId } from "../base/ids.ts";
-import { nestingMax } from "../base/limits.ts";
+import { nestingMax } from "../limits/limits.ts";
 import { type FieldSpec, type Fields, type Message, versionMax } from "../../proto/schema.ts";
 
 export type AnyMessage = Message<Fields>;

@@ -4,7 +4,6 @@
 //   value  version int16 (0), coordinator epoch int32
 
 import { viewOf } from "../base/arrays.ts";
-import { NameSet } from "../base/name_map.ts";
 import { Attribute } from "../contracts/log/batch_summary.ts";
 import { batchAttributes, batchEndOffset, batchProducerEpoch, batchProducerId } from "./batch.ts";
 import { buildBatch, readBatch } from "./records.ts";
@@ -59,7 +58,7 @@ export function readMarker(bytes: Uint8Array, at: number): Marker | null {
 export class BatchFilter {
   /** The aborted transactions that have not started yet, latest first. */
   readonly #upcoming: AbortedTransaction[];
-  readonly #abortedProducers = new NameSet<number>();
+  readonly #abortedProducers = new Set<number>();
 
   constructor(aborted: readonly AbortedTransaction[] | null) {
     this.#upcoming = aborted?.toSorted((a, b) => b.firstOffset - a.firstOffset) ?? [];

@@ -2,7 +2,7 @@
 // too many is therefore rewritten before it is decoded: the first ones stay, and the rest become the
 // value of one more header, in the encoding that they had in the record.
 
-import { jsonHeadersMax } from "../base/limits.ts";
+import { jsonHeadersMax } from "../limits/limits.ts";
 import { Codec } from "../contracts/log/batch_summary.ts";
 import { type Checksum, type RecordCursor, replaceRecords } from "./batch.ts";
 import type { RecordHeader } from "./records.ts";

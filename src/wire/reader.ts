@@ -1,7 +1,7 @@
 // The input of a decoder. Compiled decoders keep their position in a local and call these methods
 // only on slow paths, passing the end of the message each time.
 
-import { taggedFieldsMax } from "../base/limits.ts";
+import { taggedFieldsMax } from "../limits/limits.ts";
 import { fail } from "./rejection.ts";
 
 /** For messages from trusted sources, which only their size bounds. */

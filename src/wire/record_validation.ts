@@ -10,7 +10,7 @@ import {
   BatchError,
 } from "../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { recordErrorsMax } from "../base/limits.ts";
+import { recordErrorsMax } from "../limits/limits.ts";
 import { batchCodec, RecordCursor } from "./batch.ts";
 
 /** The topic configs that apply to individual records. */

@@ -11,7 +11,6 @@ import {
 } from "../contracts/log/schema_frame.ts";
 import { RecordCursor } from "./batch.ts";
 import { Varints } from "./varints.ts";
-import { NameMap } from "../base/name_map.ts";
 
 /** Distinct IDs in the keys, or in the values, of one batch. */
 export const schemaIdsMax = 1000;
@@ -32,7 +31,7 @@ function isEqualAt(
 
 /** Collects the schema IDs of one part of a batch's records. Positions are in `records`. */
 class IdCollector {
-  readonly ids = new NameMap<SchemaId, number>();
+  readonly ids = new Map<SchemaId, number>();
   readonly #records: Uint8Array;
   readonly #headerName: Uint8Array;
   /** Of the current record. Null if the part is null. */

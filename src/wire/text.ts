@@ -3,7 +3,7 @@
 // reuse the string's hash.
 
 import { assert } from "../base/assert.ts";
-import { fitsInString, stringBytesMax } from "../base/limits.ts";
+import { fitsInString, stringBytesMax } from "../limits/limits.ts";
 import { fail } from "./rejection.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });

@@ -2,7 +2,7 @@
 // `view` and the position in locals. A method that may grow the buffer takes the position and
 // returns the next one, and the caller then reloads `bytes` and `view`.
 
-import { messageBytesMax, stringBytesMax } from "../base/limits.ts";
+import { messageBytesMax, stringBytesMax } from "../limits/limits.ts";
 
 const encoder = new TextEncoder();
 /** Strings up to this length try the ASCII fast path, where the compact length is one byte. */

@@ -7,7 +7,7 @@ import { Kafka, logLevel, type SASLOptions } from "kafkajs";
 import {
   unauthenticatedConnectionsMax,
   unauthenticatedRequestBytesMax,
-} from "../../src/base/limits.ts";
+} from "../../src/limits/limits.ts";
 import { saslMechanisms } from "../../src/contracts/access/sasl.ts";
 import { Client, type ClientOptions, type SaslOptions } from "../../src/client/client.ts";
 import { apis } from "../../src/wire/apis.ts";

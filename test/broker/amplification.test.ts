@@ -10,7 +10,7 @@ import type { MetadataResponse } from "../../proto/kafka/03_metadata.ts";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
-import { responseBytesMax, responseEntriesMax } from "../../src/base/limits.ts";
+import { responseBytesMax, responseEntriesMax } from "../../src/limits/limits.ts";
 import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { encodeResponseFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";

@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { offset, type Slot } from "../../src/base/ids.ts";
-import { planMemory } from "../../src/contracts/host/memory_plan.ts";
+import { planMemory } from "../../src/limits/memory_plan.ts";
 import { localEndOf, totalBytes } from "../../src/contracts/log/prefix.ts";
 import { metadataWeightsOf } from "../../src/core/metadata/metadata.ts";
 import { failedRead } from "../../src/core/partition/compaction/chunk_io.ts";
@@ -51,7 +51,7 @@ test.each([
 ])("compaction: %d aborted transactions leave a key map of %d bytes", (count, expected) => {
   const cluster = startCluster(1, { "log.cleaner.backoff.ms": "100" });
   const node = cluster.node(1);
-  node.node.broker.budgets.cleaner.capacity = 1_024_000;
+  node.node.broker.budgets.background.capacity = 1_024_000;
   const producer = new TestProducer(cluster, 2);
   for (let i = 0; i < count; i += 1)
     expect([producer.produce(), producer.end("abort")]).toEqual([0, 0]);
@@ -89,7 +89,7 @@ function startSideBySide(bytesPerSecond: number) {
     Object.entries(configs).map(([name, value]) => ({ name, value })),
   );
   const { budgets, image } = node.node.broker;
-  const pool = budgets.cleaner;
+  const pool = budgets.background;
   pool.capacity = 100_000;
   /** Compacts up to `end`, and returns the most that the pool has held. */
   const compact = (end: number): number => {
@@ -138,7 +138,7 @@ test("compaction: passes take turns to hold a large batch", () => {
 function queueOffloads() {
   const log = new Tiered({ chunkBytes: 1e6 }).create({ "retention.ms": "-1" }, "t", 12);
   const { budgets, partitions } = log.leader.node.broker;
-  budgets.cleaner.capacity = 20_000;
+  budgets.background.capacity = 20_000;
   for (let index = 0; index < 12; index += 1)
     for (let producerId = 0; producerId < 25; producerId += 1)
       produceBatch(log.leader, idempotentBatch(producerId), { index });
@@ -148,7 +148,7 @@ function queueOffloads() {
   log.configure(allRemote);
   log.wait();
   const resume = () => Object.defineProperty(chunks, "isListed", { value: true, writable: true });
-  return { log, pool: budgets.cleaner, resume };
+  return { log, pool: budgets.background, resume };
 }
 
 function idempotentBatch(producerId: number): Uint8Array {

@@ -64,7 +64,7 @@ test("compaction: a trim does not fail a pass that waits for memory", () => {
   });
   const node = cluster.node(1);
   const { budgets, partitions } = node.node.broker;
-  budgets.cleaner.capacity = 100_000;
+  budgets.background.capacity = 100_000;
   configure(cluster, { "max.message.bytes": "8000000" });
   const large = batchOf(["v".repeat(5e6)]);
   for (const index of [0, 1])

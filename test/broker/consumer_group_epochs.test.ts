@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { groupEpochMax, groupJoinEpochMax } from "../../src/base/limits.ts";
+import { groupEpochMax, groupJoinEpochMax } from "../../src/limits/limits.ts";
 import { GroupWriter } from "../../src/core/coordinator/consumer/group_writer.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { describe, heartbeat, start } from "./consumer_group_requests.ts";

@@ -5,7 +5,7 @@ import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import type { ListGroupsResponse } from "../../proto/kafka/16_list_groups.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
-import { openWaitMsMax } from "../../src/base/limits.ts";
+import { openWaitMsMax } from "../../src/limits/limits.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { createTopic } from "./data_requests.ts";

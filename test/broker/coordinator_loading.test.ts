@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import type { DescribeGroupsResponse } from "../../proto/kafka/15_describe_groups.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { coordinatorRequestsParkedMax } from "../../src/base/limits.ts";
+import { coordinatorRequestsParkedMax } from "../../src/limits/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { heartbeatRequest } from "./consumer_group_requests.ts";

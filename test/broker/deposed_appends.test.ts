@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { leaderEpoch, nodeId, noTopicId, offset, partitionIndex } from "../../src/base/ids.ts";
-import { openWaitMsMax } from "../../src/base/limits.ts";
+import { openWaitMsMax } from "../../src/limits/limits.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { DeposedAppends } from "../../src/core/partition/deposed_appends.ts";
 

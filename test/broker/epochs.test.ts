@@ -6,7 +6,11 @@ import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_
 import type { OffsetForLeaderEpochResponse } from "../../proto/kafka/23_offset_for_leader_epoch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, offset as toOffset } from "../../src/base/ids.ts";
-import { partitionsPerCommandMax, retryIntervalMs, proposalWaitMs } from "../../src/base/limits.ts";
+import {
+  partitionsPerCommandMax,
+  retryIntervalMs,
+  proposalWaitMs,
+} from "../../src/limits/limits.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { roundTrip, versionsOf, create, withTopics, produce } from "./admin_requests.ts";
 import { batchOf, produceRequest } from "./data_requests.ts";

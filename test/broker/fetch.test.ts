@@ -9,7 +9,7 @@ import {
   fetchSessionPartitionsMax,
   fetchWaitMsMax,
   topicNameMax,
-} from "../../src/base/limits.ts";
+} from "../../src/limits/limits.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import {
   baseOffsets,
@@ -256,7 +256,7 @@ describe("limits of fetch sessions", () => {
     );
     expect(grown?.errorCode).toBe(ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
     expect(grown?.responses).toEqual([]);
-    expect(node.node.broker.budgets.fetchSessions.used).toBe(0);
+    expect(node.node.broker.budgets.state.used).toBe(0);
     expect(sessions.get(id)).toBeUndefined();
   });
 
@@ -279,7 +279,7 @@ describe("limits of fetch sessions", () => {
 
   test("sessions are charged with their names, and forgetting or closing releases them", () => {
     const node = withTopic();
-    const pool = node.node.broker.budgets.fetchSessions;
+    const pool = node.node.broker.budgets.state;
     const name = "n".repeat(topicNameMax);
     const id = openSession(node, wide(100, 0, 0, 0, name));
     const used = pool.used;
@@ -299,7 +299,7 @@ describe("limits of fetch sessions", () => {
     ["slots", "10", 1e9],
   ])("a user that has taken the cache's %s gives way to others", (_, slots, capacity) => {
     const node = withTopic({ "max.incremental.fetch.session.cache.slots": slots });
-    const pool = Object.assign(node.node.broker.budgets.fetchSessions, { capacity });
+    const pool = Object.assign(node.node.broker.budgets.state, { capacity });
     const ids = Array.from({ length: 30 }, () => openAs(node, "greedy", wide(10, 0, 0)));
     expect([ids[0] === 0, ids.at(-1)]).toEqual([false, 0]);
     for (const user of "abcde") expect(openAs(node, user, wide(10, 0, 0))).toBeGreaterThan(0);
@@ -332,7 +332,7 @@ describe("limits of fetch sessions", () => {
     expect(node.request<FetchResponse>("Fetch", 12, wide(1, id, 1, 0, long))?.errorCode).toBe(
       ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
     );
-    expect(node.node.broker.budgets.fetchSessions.used).toBe(0);
+    expect(node.node.broker.budgets.state.used).toBe(0);
   });
 
   test("a session rejects a second fetch while the first is in flight", () => {

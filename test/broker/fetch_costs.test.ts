@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { type NodeId, offset, type Slot } from "../../src/base/ids.ts";
-import { peerRequestMsMax, retryIntervalMs } from "../../src/base/limits.ts";
+import { peerRequestMsMax, retryIntervalMs } from "../../src/limits/limits.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { freeWakesMax, immediateVisitsMax } from "../../src/core/broker/fetch/fetches.ts";
 import type { PeerChannel } from "../../src/core/partition/peer_channel.ts";
@@ -122,7 +122,7 @@ test("read_committed: a follower caches a bounded number of aborted transactions
   const cluster = withAborts(3, 10);
   const node = cluster.node((leaderOf(cluster, "t").machine.id % 3) + 1);
   const { broker } = node.node;
-  broker.budgets.producers.capacity = 256 * 5;
+  broker.budgets.state.capacity = 256 * 5;
   /** The aborted transactions that are cached now. If there are none, the follower requests them. */
   const cachedAt = (from: number): number | undefined => {
     broker.begin(node);

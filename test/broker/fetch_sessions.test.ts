@@ -5,7 +5,7 @@ import type { FetchRequest, FetchResponse } from "../../proto/kafka/01_fetch.ts"
 import type { Acl } from "../../src/contracts/access/acls.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
-import { followerFetchIdleMs, leaderContactTimeoutMs } from "../../src/base/limits.ts";
+import { followerFetchIdleMs, leaderContactTimeoutMs } from "../../src/limits/limits.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { SimRandom } from "../sim/random.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";

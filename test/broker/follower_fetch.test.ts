@@ -4,7 +4,7 @@ import { describe, expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { leaderContactTimeoutMs } from "../../src/base/limits.ts";
+import { leaderContactTimeoutMs } from "../../src/limits/limits.ts";
 import type { Slot } from "../../src/base/ids.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import {

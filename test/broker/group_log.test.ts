@@ -11,7 +11,7 @@ import {
   coordinatorLoadBytes,
   groupMetadataBytesMax,
   coordinatorRequestsParkedMax,
-} from "../../src/base/limits.ts";
+} from "../../src/limits/limits.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { shardOf } from "../../src/core/coordinator/coordinator.ts";
 import { startNode } from "../sim/scripted.ts";

@@ -13,8 +13,8 @@ import {
   joinProtocolsMax,
   namedElementWeight,
   protocolNameMax,
-} from "../../src/base/limits.ts";
-import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
+} from "../../src/limits/limits.ts";
+import { nodeOwner } from "../../src/limits/memory_plan.ts";
 import { planShareHeartbeat } from "../../src/core/coordinator/coordinator.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { complete } from "../differential/session.ts";
@@ -106,7 +106,7 @@ test.each(["OffsetFetch", "DescribeGroups", "SyncGroup"] as const)(
 
 test("group memory: a client stays charged for its state in a group that another one writes to", () => {
   const node = start();
-  const { groups } = node.node.broker.budgets;
+  const { state: groups } = node.node.broker.budgets;
   const metadata = "m".repeat(4000);
   sendAs(node, "mallory", "OffsetCommit", 9, commitRequest(node, 9, 1, { metadata }));
   const held = groups.heldBy("User:mallory");
@@ -335,7 +335,7 @@ test("group memory: a static member that rejoins an inherited group stays charge
     sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, { ...heartbeatRequest(id, 0), ...fields });
   beat(before, "first", {});
   const node = restart(before);
-  const pool = node.node.broker.budgets.groups;
+  const pool = node.node.broker.budgets.state;
   pool.capacity = 400_000;
   for (const instanceId of namesOf(50)) {
     const fields = { instanceId, rackId: "r".repeat(2500), subscribedTopicNames: [] };

@@ -13,7 +13,7 @@ import {
   groupTopicsMax,
   joinProtocolsMax,
   parkedBatchesMax,
-} from "../../src/base/limits.ts";
+} from "../../src/limits/limits.ts";
 import { immediateResultBytesMax } from "../../src/core/coordinator/runtime/runtime.ts";
 import { assignmentOf } from "../../src/wire/assignment.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";

@@ -2,9 +2,8 @@
 
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { groupRecordsPerStep } from "../../src/base/limits.ts";
+import { groupRecordsPerStep } from "../../src/limits/limits.ts";
 import { stepsMsMax } from "../../src/core/broker/group_steps.ts";
-import { NameSet } from "../../src/base/name_map.ts";
 import { Shard } from "../../src/core/coordinator/coordinator.ts";
 import { recordsPerStepOf } from "../../src/core/coordinator/group/records.ts";
 import { encodeAcl } from "../../src/wire/acls.ts";
@@ -91,7 +90,7 @@ test("group steps: the shards share one set of the deleted topics", () => {
   for (const groupId of ["a", "b"])
     begin(node, "OffsetCommit", 8, { groupId, generationIdOrMemberEpoch: -1, topics })();
   expect([groups.loadedShards.length, groups.bytes > 0]).toEqual([50, true]);
-  const adds = spyOn(NameSet.prototype, "add");
+  const adds = spyOn(Set.prototype, "add");
   cluster.commit({ kind: "delete-topics", topics: names.map((name) => idOf(node, name)) });
   cluster.tick(500, 10);
   expect(adds.mock.calls.length).toBeLessThan(10 * names.length);

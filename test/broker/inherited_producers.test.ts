@@ -11,7 +11,7 @@ import { batchOf, produceBatch, produceRequest } from "./data_requests.ts";
 const capacity = 100_000;
 
 function poolOf(node: ScriptedNode) {
-  return Object.assign(node.node.broker.budgets.producers, { capacity });
+  return Object.assign(node.node.broker.budgets.state, { capacity });
 }
 
 function produce(node: ScriptedNode, index: number, producerId: number, name = "t") {

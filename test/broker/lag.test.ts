@@ -2,8 +2,8 @@
 
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { coordinatorResultBytesMax, gatewayElementBytes } from "../../src/base/limits.ts";
-import { anonymous } from "../../src/contracts/host/node_contract.ts";
+import { coordinatorResultBytesMax, gatewayElementBytes } from "../../src/limits/limits.ts";
+import { anonymous } from "../../src/base/principals.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
 import { commit, joinAndSync, startCoordinator } from "./group_requests.ts";

@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, noTopicId, offset, slot as slotOf } from "../../src/base/ids.ts";
-import { leadershipReturnIntervalMs, leadershipReturnsMax } from "../../src/base/limits.ts";
+import { leadershipReturnIntervalMs, leadershipReturnsMax } from "../../src/limits/limits.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { LeadershipReturn } from "../../src/core/controller/leadership_return.ts";
 

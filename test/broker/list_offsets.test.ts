@@ -3,7 +3,7 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { lookupWaitMsMax } from "../../src/base/limits.ts";
+import { lookupWaitMsMax } from "../../src/limits/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { listOffset, produceBatch, record, withTopic } from "./data_requests.ts";

@@ -3,7 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { elementAt, viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { batchRecordsMax, mirroredEndMax } from "../../src/base/limits.ts";
+import { batchRecordsMax, mirroredEndMax } from "../../src/limits/limits.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";

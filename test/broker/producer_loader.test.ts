@@ -3,12 +3,15 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import { elementAt, noBytes, viewOf } from "../../src/base/arrays.ts";
 import { keyedProducerIdMin, offset, type Slot } from "../../src/base/ids.ts";
-import { producersPerPartitionMax } from "../../src/base/limits.ts";
+import { producersPerPartitionMax } from "../../src/limits/limits.ts";
 import { waitFor } from "../../src/base/steps.ts";
 import { batchHeaderBytes } from "../../src/wire/batch.ts";
 import { epochsOf, placementOf } from "../../src/core/replication/fixture.ts";
-import { headersPerStepMax, ProducerLoader } from "../../src/core/partition/producer_loader.ts";
-import { ProducerTable } from "../../src/core/partition/producers.ts";
+import {
+  headersPerStepMax,
+  ProducerLoader,
+} from "../../src/core/partition/producers/producer_loader.ts";
+import { ProducerTable } from "../../src/core/partition/producers/producers.ts";
 
 const wall = 1.8e12;
 

@@ -5,7 +5,7 @@ import { beforeEach, describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
-import { producerLoadsMax } from "../../src/base/limits.ts";
+import { producerLoadsMax } from "../../src/limits/limits.ts";
 import { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
 

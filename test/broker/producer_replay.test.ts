@@ -3,8 +3,11 @@
 import { expect, spyOn, test } from "bun:test";
 import { offset } from "../../src/base/ids.ts";
 import { run, Signal } from "../../src/base/steps.ts";
-import { headersPerStepMax, replayRuns } from "../../src/core/partition/producer_loader.ts";
-import { ProducerTable } from "../../src/core/partition/producers.ts";
+import {
+  headersPerStepMax,
+  replayRuns,
+} from "../../src/core/partition/producers/producer_loader.ts";
+import { ProducerTable } from "../../src/core/partition/producers/producers.ts";
 import { Table } from "./compaction_fixture.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
 import { Tiered } from "./tiered_fixture.ts";

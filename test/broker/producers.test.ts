@@ -9,7 +9,7 @@ import {
   keyedProducersPerPartitionMax,
   producerLoadRetryMs,
   producerLoadsMax,
-} from "../../src/base/limits.ts";
+} from "../../src/limits/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
@@ -166,10 +166,10 @@ describe("caches of a node with a small pool", () => {
   test("a batch does not overtake a rejected one that was evicted", () => {
     const node = withTopic({}, 3);
     const { producers } = node.node.broker.partitions;
-    node.node.broker.budgets.producers.capacity = 2048;
+    node.node.broker.budgets.state.capacity = 2048;
     for (const index of [0, 1, 2]) producers.onRejected(slot(index), 7, 0, 5, "User:a");
     expect([...producers.slots()]).toEqual([]);
-    node.node.broker.budgets.producers.capacity = mebibyte;
+    node.node.broker.budgets.state.capacity = mebibyte;
     const results = [6, 7, 5, 6, 7].map((sequence) => produce(node, batchOf(7, sequence)));
     const retry = -ErrorCode.KAFKA_STORAGE_ERROR;
     expect(results).toEqual([retry, retry, 0, 1, 2]);
@@ -179,14 +179,14 @@ describe("caches of a node with a small pool", () => {
   test("each partition indexes as few as one aborted transaction", () => {
     const node = withTopic({}, 8);
     for (let index = 0; index < 8; index += 1) produce(node, batchOf(7, 0), index);
-    node.node.broker.budgets.producers.capacity = 1024;
+    node.node.broker.budgets.state.capacity = 1024;
     expect(node.node.broker.partitions.producers.abortedMax).toBe(1);
   });
 
   test("idle partitions give up aborted transactions as other partitions get producers", () => {
     const node = withTopic({}, 64);
     const { producers } = node.node.broker.partitions;
-    node.node.broker.budgets.producers.capacity = mebibyte;
+    node.node.broker.budgets.state.capacity = mebibyte;
     const counts = [];
     const indexes = [];
     for (let index = 0; index < 64; index += 1) {

@@ -5,9 +5,9 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt, viewOf } from "../../src/base/arrays.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { abortedPerPartitionMax } from "../../src/base/limits.ts";
-import { ProducerLoader } from "../../src/core/partition/producer_loader.ts";
-import { ProducerTable } from "../../src/core/partition/producers.ts";
+import { abortedPerPartitionMax } from "../../src/limits/limits.ts";
+import { ProducerLoader } from "../../src/core/partition/producers/producer_loader.ts";
+import { ProducerTable } from "../../src/core/partition/producers/producers.ts";
 import { batchBaseOffset, batchEndOffset, batchesOf } from "../../src/wire/batch.ts";
 import { BatchFilter, buildMarker, readMarker } from "../../src/wire/markers.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
@@ -278,7 +278,7 @@ test.each([1, Infinity])(
       limit,
       done,
     ) {
-      cluster.node(1).node.broker.budgets.producers.capacity = 15 * 512;
+      cluster.node(1).node.broker.budgets.state.capacity = 15 * 512;
       load.call(this, slot, limit, (table) => {
         if (table?.abortedCount) counts.push(table.abortedCount);
         done(table);
@@ -292,7 +292,7 @@ test.each([1, Infinity])(
     // A load ends as soon as it has a current snapshot. Replays run side by side, so each keeps less.
     expect(counts).toHaveLength(3);
     for (const count of counts) expect(count).toBeWithin(1, bytes === 1 ? 16 : 15);
-    cluster.node(1).node.broker.budgets.producers.capacity = 2 ** 24;
+    cluster.node(1).node.broker.budgets.state.capacity = 2 ** 24;
     expect(readCommitted(cluster.node(1))).toEqual([40]);
   },
 );

@@ -8,7 +8,7 @@ import { ConsumerProtocolSubscription } from "../../proto/records/consumer_proto
 import { shareRecordTypes } from "../../proto/records/share_groups.ts";
 import * as transactions from "../../proto/records/transaction_state.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
-import { stringBytesMax } from "../../src/base/limits.ts";
+import { stringBytesMax } from "../../src/limits/limits.ts";
 import * as codec from "../../src/wire/codec.ts";
 import { elementOf, membersOf } from "../../src/wire/layout.ts";
 import { complete } from "../differential/session.ts";

@@ -13,7 +13,7 @@ describe("tiered storage: limits", () => {
     const configs = { "remote.storage.enable": `${isTiered}`, "max.message.bytes": "4000000" };
     const log = new Tiered(settings).create(configs, "t", 3);
     const { leader } = log;
-    const { uploads } = leader.node.broker.budgets;
+    const { background: uploads } = leader.node.broker.budgets;
     uploads.capacity = 6 * mebibyte;
     const run = leader.runRemoteTask.bind(leader);
     const puts: (() => void)[] = [];
@@ -32,7 +32,7 @@ describe("tiered storage: limits", () => {
   test("producer tables are charged, and built one at a time if they exceed the pool", () => {
     const log = new Tiered(settings).create({ "segment.ms": "1" }, "t", 3);
     const { leader, cluster } = log;
-    const { uploads } = leader.node.broker.budgets;
+    const { background: uploads } = leader.node.broker.budgets;
     const write = (from: number, to: number): void => {
       for (let producerId = from; producerId < to; producerId += 1) {
         const batch = batchOf(

@@ -298,7 +298,7 @@ describe("manifests: the upload of a compacted prefix", () => {
     const { leader } = log;
     const { budgets, partitions } = leader.node.broker;
     const bytes = new Uint8Array(3 * 1024 * 1024);
-    budgets.uploads.capacity = 4 * bytes.length;
+    budgets.background.capacity = 4 * bytes.length;
     partitions.reads.prefix.readProducers = function* () {
       yield (resume) => resume();
       return { status: "ok", bytes, searchedTo: count };
@@ -306,7 +306,7 @@ describe("manifests: the upload of a compacted prefix", () => {
     const runTask = leader.runRemoteTask.bind(leader);
     const isCharged: boolean[] = [];
     leader.runRemoteTask = (request, task) => {
-      if (task.kind === "put") isCharged.push(budgets.uploads.used > bytes.length);
+      if (task.kind === "put") isCharged.push(budgets.background.used > bytes.length);
       runTask(request, task);
     };
     upload(log);

@@ -79,7 +79,7 @@ test("tiered storage: uploads run in parallel, up to the setting and the memory"
   const mostConcurrent = (kafka: Record<string, string>, capacity = Infinity): number => {
     const log = new Tiered({}, 1, { kafka }).create(untiered, "t", 16).fill(1, 100);
     const { leader } = log;
-    leader.node.broker.budgets.uploads.capacity = capacity;
+    leader.node.broker.budgets.background.capacity = capacity;
     const run = leader.runRemoteTask.bind(leader);
     let puts = 0;
     leader.runRemoteTask = (request, task) =>

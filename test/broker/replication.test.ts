@@ -6,7 +6,7 @@ import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, noTopicId, partitionIndex, type Slot } from "../../src/base/ids.ts";
-import { lookupWaitMsMax } from "../../src/base/limits.ts";
+import { lookupWaitMsMax } from "../../src/limits/limits.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import {
   baseOffsets,

@@ -14,7 +14,7 @@ import {
   planningWorkPerTick,
   proposalWaitMs,
   slotQuarantineMs,
-} from "../../src/base/limits.ts";
+} from "../../src/limits/limits.ts";
 import {
   churnRefillIntervalMs,
   clientStreamsMax,
@@ -29,7 +29,7 @@ import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.t
 import { PeerProbes } from "../../src/core/broker/health/peer_probes.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { Stripes } from "../../src/core/metadata/placement/stripes.ts";
-import { ProducerTable } from "../../src/core/partition/producers.ts";
+import { ProducerTable } from "../../src/core/partition/producers/producers.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
 import { planForMetadata } from "../harness/metadata_limit.ts";

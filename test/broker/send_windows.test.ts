@@ -34,7 +34,7 @@ function produceDuringStall() {
 
 test("send windows: a follower whose ring is full gets every batch once", () => {
   const { cluster, slot, follower, batchesSent } = produceDuringStall();
-  const { peers } = follower.node.broker.budgets;
+  const { replication: peers } = follower.node.broker.budgets;
   cluster.tick(200);
   expect(peers.used).toBeGreaterThan(30 * batch.byteLength);
   // One sync completes, and the disk stalls again with most of the backlog left.
@@ -97,7 +97,7 @@ test("send windows: the backlog is released when the disk turns out to be full",
   const { follower } = produceDuringStall();
   follower.post({ kind: "disk-state", isWritable: false });
   follower.runUntilIdle();
-  expect(follower.node.broker.budgets.peers.used).toBe(0);
+  expect(follower.node.broker.budgets.replication.used).toBe(0);
 });
 
 test("send windows: a committed batch that waits for a follower does not keep its request", async () => {

@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { groupEpochMax, groupJoinEpochMax, groupsPerShardMax } from "../../src/base/limits.ts";
+import { groupEpochMax, groupJoinEpochMax, groupsPerShardMax } from "../../src/limits/limits.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
 import { decodeGroupRecord } from "../../src/core/coordinator/groups.ts";
 import type { ShareGroup } from "../../src/core/coordinator/share/share_group.ts";
@@ -304,7 +304,7 @@ test("share groups: the state of a deleted topic is removed, also from a shard t
 test("share groups: a client cannot exceed its share of the memory for groups", () => {
   const cluster = startQueue();
   heartbeat(cluster, "a");
-  cluster.node(1).node.broker.budgets.groups.capacity = 0;
+  cluster.node(1).node.broker.budgets.state.capacity = 0;
   expect(heartbeat(cluster, "b").errorCode).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
   expect(reset(cluster, 0, "t", "new")).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
   // The leader does not retry, so the response needs no time to pass.
@@ -316,7 +316,7 @@ test("share groups: a client cannot exceed its share of the memory for groups", 
 
 test("share groups: an assignment needs memory, also if its topic is created after the join", () => {
   const cluster = startQueue();
-  const { groups } = cluster.node(1).node.broker.budgets;
+  const { state: groups } = cluster.node(1).node.broker.budgets;
   const { memberEpoch } = heartbeat(cluster, "a", 0, { subscribedTopicNames: ["wide"] });
   cluster.createTopic("wide", 1000);
   const { capacity, used } = groups;
@@ -330,7 +330,7 @@ test("share groups: an assignment needs memory, also if its topic is created aft
 
 test("share groups: an assignor in the background is charged, and ends with its group", () => {
   const cluster = startQueue();
-  const { groups } = cluster.node(1).node.broker.budgets;
+  const { state: groups } = cluster.node(1).node.broker.budgets;
   const subscribedTopicNames = Array.from({ length: 18_000 }, (_, i) => `${i}`);
   const { memberEpoch } = heartbeat(cluster, "a", 0, { subscribedTopicNames });
   const running = groups.used;
@@ -364,7 +364,7 @@ test("share groups: an ID is short, and a large client cannot take every place i
     for (const group of shares.byId.values().take(1).toArray())
       for (let i = 1; i < groupsPerShardMax / 2; i += 1) shares.byId.set(`${i}`, group);
   expect(reset(cluster, 0, "t", "small")).toBe(ErrorCode.NONE);
-  budgets.groups.capacity = 16 * budgets.groups.used;
+  budgets.state.capacity = 16 * budgets.state.used;
   expect(reset(cluster, 0, "t", "large")).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
 });
 

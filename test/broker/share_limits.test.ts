@@ -8,9 +8,8 @@ import {
   abortedPerPartitionMax,
   lookupsPerOwnerMax,
   topicMetricsMax,
-} from "../../src/base/limits.ts";
-import { NameMap } from "../../src/base/name_map.ts";
-import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
+} from "../../src/limits/limits.ts";
+import { nodeOwner } from "../../src/limits/memory_plan.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { abortedEntryBytes } from "../../src/core/broker/fetch/fetches.ts";
@@ -157,7 +156,7 @@ test("share limits: a sample looks up no group by its ID, and knows its user", (
   usersOf(worker.node)("User:a");
   worker.take();
   const { broker } = worker.node.node;
-  const get = spyOn(NameMap.prototype, "get");
+  const get = spyOn(Map.prototype, "get");
   const queues = sampleQueues(broker);
   const keys = get.mock.calls.map(([key]): unknown => key);
   get.mockRestore();
@@ -475,7 +474,7 @@ test("share limits: a scrape looks up no name for each loaded partition", async 
   expect(isLoaded()).toBe(true);
   const metrics = shareMetrics({ broker } as MetricSources);
   const metric = metrics.find((each) => Reflect.get(each, "name") === "pyralog_share_records");
-  using lookups = spyOn(NameMap.prototype, "get");
+  using lookups = spyOn(Map.prototype, "get");
   expect((await metric?.get())?.values).toContainEqual({
     labels: { group: "g", topic: "wide", state: "in-flight" },
     value: broker.shares.fetches.stats.delivered,

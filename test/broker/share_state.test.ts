@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type Effects, internalCaller } from "../../src/contracts/host/node_contract.ts";
 import { slot } from "../../src/base/ids.ts";
-import { shareBackoffsMax } from "../../src/base/limits.ts";
+import { shareBackoffsMax } from "../../src/limits/limits.ts";
 import { AcknowledgeType } from "../../src/contracts/log/share.ts";
 import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
 import { retriesPerSecondMax } from "../../src/core/broker/share/dead_letters.ts";

@@ -11,7 +11,7 @@ import {
   lookupsPerOwnerMax,
   partitionWeight,
   proposalsMax,
-} from "../../src/base/limits.ts";
+} from "../../src/limits/limits.ts";
 import { logBurstBytes } from "../../src/core/broker/client_proposals.ts";
 import { run } from "../../src/base/steps.ts";
 import { ChunkIo, queuedChunkLookupsMax } from "../../src/core/partition/compaction/chunk_io.ts";

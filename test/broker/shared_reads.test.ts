@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { Slot } from "../../src/base/ids.ts";
-import { lookupsPerOwnerMax, outputStallMs } from "../../src/base/limits.ts";
+import { lookupsPerOwnerMax, outputStallMs } from "../../src/limits/limits.ts";
 import { FetchSession } from "../../src/core/broker/fetch/fetch_sessions.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";

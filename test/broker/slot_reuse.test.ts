@@ -5,7 +5,7 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
 import { leaderEpoch, nodeId, offset, type Slot } from "../../src/base/ids.ts";
-import { lookupsPerOwnerMax, slotQuarantineMs } from "../../src/base/limits.ts";
+import { lookupsPerOwnerMax, slotQuarantineMs } from "../../src/limits/limits.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { Replicator } from "../../src/core/replication/replication.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";

@@ -7,9 +7,8 @@ import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts
 import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
 import type { TxnOffsetCommitResponse } from "../../proto/kafka/28_txn_offset_commit.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { groupBytesMax } from "../../src/base/limits.ts";
-import { NameMap } from "../../src/base/name_map.ts";
-import { type PoolName, planMemory } from "../../src/contracts/host/memory_plan.ts";
+import { groupBytesMax } from "../../src/limits/limits.ts";
+import { type PoolName, planMemory } from "../../src/limits/memory_plan.ts";
 import { ShardMemory } from "../../src/core/coordinator/runtime/shard_memory.ts";
 import { sampleGroups } from "../../src/server/observability/group_sampler.ts";
 import { History } from "../../src/server/observability/history.ts";
@@ -101,7 +100,7 @@ test.each([
   (name, capacity) => {
     const add = entries[name];
     let node = start();
-    let pool = poolOf(node, name, capacity);
+    let pool = poolOf(node, "state", capacity);
     const count = countUntilRejected((i) => add(node, "hog", i));
     const held = pool.heldBy("User:hog");
     expect(held / capacity).toBeWithin(0.6, 0.76);
@@ -113,7 +112,7 @@ test.each([
     expect(stateRejectionCounts(budgets)).toContainEqual([`${name} memory exhausted`, 1]);
 
     node = node.powerCut();
-    pool = poolOf(node, name, capacity / 2);
+    pool = poolOf(node, "state", capacity / 2);
     expect(add(node, "hog", count - 1)).toBe(0);
     expect(pool.used).toBeGreaterThanOrEqual(held);
     expect(countUntilRejected((i) => add(node, "hog", count + i))).toBeLessThan(count / 10);
@@ -123,7 +122,7 @@ test.each([
 
 test("memory: a transactional offset commit charges its producer to the client", () => {
   const node = start();
-  const pool = poolOf(node, "producers", 10_000);
+  const pool = poolOf(node, "state", 10_000);
   const commit = (user: string, i: number) => {
     const { identity } = new TestProducer(node.cluster, 2, `${user}-${i}`);
     const topics = [{ name: "t", partitions: [{}] }];
@@ -140,7 +139,7 @@ test("memory: a transactional offset commit charges its producer to the client",
 
 test("memory: a topic's excess of producers leaves room for the same user's other topics", () => {
   const node = start();
-  const pool = poolOf(node, "producers", 10_000);
+  const pool = poolOf(node, "state", 10_000);
   const count = countUntilRejected((i) => produceFirst(node, "job", "hog", i));
   expect(produceFirst(node, "job", "hog", count)).toBe(ErrorCode.POLICY_VIOLATION);
   expect(produceFirst(node, "job", "other", 0)).toBe(0);
@@ -152,7 +151,7 @@ test("memory: a topic's excess of producers leaves room for the same user's othe
 
 test("memory: producers that grow beyond the pool leave a bounded room for small users", () => {
   const node = start();
-  const pool = poolOf(node, "producers", 20_000);
+  const pool = poolOf(node, "state", 20_000);
   let count = 0;
   while (produceFirst(node, "hog", "hog", count) === ErrorCode.NONE) count += 1;
   for (let producerId = 0; producerId < count; producerId += 1)
@@ -199,9 +198,9 @@ test("memory: each offset is charged for the group ID that its tombstone repeats
   const node = start();
   const groupId = "g".repeat(30_000);
   commitAs(node, "hog", { groupId });
-  const before = node.node.broker.budgets.groups.used;
+  const before = node.node.broker.budgets.state.used;
   commitAs(node, "hog", { groupId, topic: "other" });
-  expect(node.node.broker.budgets.groups.used - before).toBeGreaterThan(groupId.length);
+  expect(node.node.broker.budgets.state.used - before).toBeGreaterThan(groupId.length);
 });
 
 test.each(["added", "inherited"])(
@@ -273,7 +272,7 @@ test("memory: a lag sample looks up no group by its ID, which a long prefix make
   const groupId = "g".repeat(30_000);
   commitAs(node, "hog", { groupId });
   const history = new History(broker, () => null);
-  const lookups = [spyOn(NameMap.prototype, "get"), spyOn(NameMap.prototype, "set")];
+  const lookups = [spyOn(Map.prototype, "get"), spyOn(Map.prototype, "set")];
   await history.sample({ count: 0, buckets: [] }, async () => ({ kind: "lost" }));
   const keys = lookups.flatMap(({ mock }) => mock.calls.map((args): unknown => args[0]));
   for (const each of lookups) each.mockRestore();

@@ -1,7 +1,7 @@
 // Per-topic metrics: which topics are reported, and when their counters reset.
 
 import { describe, expect, test } from "bun:test";
-import { partitionMetricsMax, topicMetricsMax } from "../../src/base/limits.ts";
+import { partitionMetricsMax, topicMetricsMax } from "../../src/limits/limits.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { create } from "./admin_requests.ts";
 import { batchOf, createTopic, fetchPartition, produceBatch, withTopic } from "./data_requests.ts";

@@ -5,7 +5,7 @@ import { describe, expect, test } from "bun:test";
 import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex, producerId } from "../../src/base/ids.ts";
-import { transactionBytesMax } from "../../src/base/limits.ts";
+import { transactionBytesMax } from "../../src/limits/limits.ts";
 import { ShardOperation } from "../../src/core/coordinator/runtime/state_machine.ts";
 import { TransactionShard } from "../../src/core/coordinator/transaction/shard.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
@@ -19,7 +19,7 @@ import {
   startCluster,
   TestProducer,
 } from "./transaction_requests.ts";
-import { Budget } from "../../src/base/budget.ts";
+import { Budget } from "../../src/limits/budget.ts";
 import { ShardMemory } from "../../src/core/coordinator/runtime/shard_memory.ts";
 
 const unstable = `error ${ErrorCode.UNSTABLE_OFFSET_COMMIT}`;
@@ -214,7 +214,7 @@ describe("transactions", () => {
       new TestProducer(cluster, 2, "idle".repeat(100)),
       new TestProducer(cluster, 2, "busy"),
     ];
-    const pool = cluster.node(1).node.broker.budgets.transactions;
+    const pool = cluster.node(1).node.broker.budgets.state;
     pool.capacity = 2 * pool.used;
     const late = new TestProducer(cluster, 2, "late".repeat(100));
     expect([late.init(), busy.produce()]).toEqual([ErrorCode.COORDINATOR_NOT_AVAILABLE, 0]);
@@ -228,7 +228,7 @@ describe("transactions", () => {
     const cluster = startCluster();
     const producer = new TestProducer(cluster, 1);
     expect(producer.add(0)).toBe(0);
-    const pool = cluster.node(1).node.broker.budgets.transactions;
+    const pool = cluster.node(1).node.broker.budgets.state;
     pool.capacity = Math.ceil(pool.used / 0.75);
     expect(producer.add(1)).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
     expect([producer.produce(0), producer.end("commit"), producer.add(1)]).toEqual([0, 0, 0]);
@@ -274,7 +274,7 @@ describe("transactions", () => {
   test("without memory for producers, a transaction without records ends and leaves no state", () => {
     const cluster = startCluster();
     const producer = new TestProducer(cluster, 1);
-    const pool = cluster.node(1).node.broker.budgets.producers;
+    const pool = cluster.node(1).node.broker.budgets.state;
     pool.capacity = 0;
     expect([producer.add(0), producer.end("abort")]).toEqual([0, 0]);
     cluster.tick(100);

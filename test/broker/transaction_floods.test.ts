@@ -101,7 +101,7 @@ test("transaction floods: requests that wait for the controller are charged afte
 
 test("transaction floods: producers that have only a marker take a small part of the pool", () => {
   const cluster = startCluster();
-  const { producers } = cluster.node(1).node.broker.budgets;
+  const { state: producers } = cluster.node(1).node.broker.budgets;
   producers.capacity = 16_000;
   for (let i = 0; i < 50; i += 1) {
     const producer = new TestProducer(cluster, 1, `tx-${i}`);
@@ -112,7 +112,7 @@ test("transaction floods: producers that have only a marker take a small part of
   expect(producers.holders()).toEqual([{ owner: "transaction markers", held: 1000 }]);
   // A load replays the markers that had no room.
   cluster.restart(1);
-  const restarted = cluster.node(1).node.broker.budgets.producers;
+  const restarted = cluster.node(1).node.broker.budgets.state;
   restarted.capacity = producers.capacity;
   cluster.tick(500);
   expect(new TestProducer(cluster, 2).produce(0)).toBe(0);
@@ -128,7 +128,7 @@ test.each([1, 2] as const)(
     cluster.restart(producer.coordinator.machine.id);
     cluster.tick(500);
     expect(producer.produce(0)).toBe(0);
-    const owners = producer.coordinator.node.broker.budgets.transactions.holders();
+    const owners = producer.coordinator.node.broker.budgets.state.holders();
     expect(owners.map(({ owner }) => owner)).toContain("127.0.0.1");
   },
 );
@@ -225,7 +225,7 @@ test("transaction floods: a waiting batch is charged for its transactional ID", 
 test("transaction floods: offsets stay charged to their client when the transaction commits", () => {
   const cluster = startCluster();
   const producer = new TestProducer(cluster, 2);
-  const { groups } = cluster.node(1).node.broker.budgets;
+  const { state: groups } = cluster.node(1).node.broker.budgets;
   expect(producer.commitOffset(1)).toBe(0);
   const pendingBytes = groups.used;
   const topics = [{ name: "t", partitions: [{ committedOffset: 0 }] }];

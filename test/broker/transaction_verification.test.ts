@@ -208,13 +208,13 @@ test("verification: a malformed peer message is logged and dropped", () => {
 test("verification: it is not resent if the coordinator lacks memory, which counts the rejections", () => {
   const { cluster, producer, partition } = startWithOtherLeader(2);
   const { budgets } = producer.coordinator.node.broker;
-  const { capacity } = budgets.transactions;
-  budgets.transactions.capacity = 0;
+  const { capacity } = budgets.state;
+  budgets.state.capacity = 0;
   const { wall } = cluster;
   for (let i = 0; i < 3; i += 1)
     expect(producer.produce(partition)).toBe(ErrorCode.NOT_ENOUGH_REPLICAS);
   expect(cluster.wall - wall).toBeLessThan(1000);
-  expect(budgets.transactions.rejections).toBe(3);
-  budgets.transactions.capacity = capacity;
+  expect(budgets.state.rejections).toBe(3);
+  budgets.state.capacity = capacity;
   expect(producer.produce(partition)).toBe(0);
 });

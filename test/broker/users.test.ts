@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import type { DescribeUserScramCredentialsResponse } from "../../proto/kafka/50_describe_user_scram_credentials.ts";
 import type { AlterUserScramCredentialsResponse } from "../../proto/kafka/51_alter_user_scram_credentials.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { usersPerRequestMax } from "../../src/base/limits.ts";
+import { usersPerRequestMax } from "../../src/limits/limits.ts";
 import { buildImage, fixtureSettings, snapshotOf } from "../../src/core/metadata/fixture.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { roundTrip } from "./admin_requests.ts";

@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { metadataIndex, nodeId } from "../../src/base/ids.ts";
-import { metadataEntryBytesMax } from "../../src/base/limits.ts";
+import { metadataEntryBytesMax } from "../../src/limits/limits.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 

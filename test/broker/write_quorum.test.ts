@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
-import { pausedTimeoutMsMax } from "../../src/base/limits.ts";
+import { pausedTimeoutMsMax } from "../../src/limits/limits.ts";
 import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { Call, Input } from "../../src/contracts/host/node_contract.ts";
 import { snapshotBatches } from "../../src/core/controller/image_codec.ts";

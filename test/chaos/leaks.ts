@@ -3,7 +3,7 @@
 // the first fifth with those at the end, and exits with 1 if either has grown by more than 10%.
 
 import { parseArgs } from "node:util";
-import { slotQuarantineMs } from "../../src/base/limits.ts";
+import { slotQuarantineMs } from "../../src/limits/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { Session } from "../differential/session.ts";
 import { apiVersions } from "../harness/kafka/apis.ts";

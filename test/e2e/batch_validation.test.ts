@@ -13,7 +13,7 @@ import {
 } from "@platformatic/wasm-utils";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { decodedHeadersMax, decompressedBatchBytesMax } from "../../src/base/limits.ts";
+import { decodedHeadersMax, decompressedBatchBytesMax } from "../../src/limits/limits.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
 import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
 import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";

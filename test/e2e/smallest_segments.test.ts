@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { stagingBytesMin, segmentBytesMin } from "../../src/base/limits.ts";
+import { stagingBytesMin, segmentBytesMin } from "../../src/limits/limits.ts";
 import { Server } from "../harness/servers/server.ts";
 
 let server: Server;

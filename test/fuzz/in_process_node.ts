@@ -2,10 +2,10 @@
 // validation, host, data node and control node over in-memory disks and sockets. Everything runs
 // synchronously, so a run is reproducible.
 
-import { requestBytesMax } from "../../src/base/limits.ts";
+import { requestBytesMax } from "../../src/limits/limits.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
-import { decompressedBatchBytesMax } from "../../src/base/limits.ts";
-import { TimeSlices } from "../../src/server/access/time_slices.ts";
+import { decompressedBatchBytesMax } from "../../src/limits/limits.ts";
+import { TimeSlices } from "../../src/server/admission/time_slices.ts";
 import { executeTask } from "../../src/server/validation/batch_tasks.ts";
 import { Host, type HostDisk } from "../../src/server/host/host.ts";
 import { KafkaConnection, type KafkaSocket } from "../../src/server/listeners/kafka/connection.ts";

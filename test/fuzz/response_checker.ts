@@ -4,7 +4,7 @@
 
 import type { FieldSpec } from "../../proto/schema.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { requestBytesMax } from "../../src/base/limits.ts";
+import { requestBytesMax } from "../../src/limits/limits.ts";
 import type { AnyApi } from "../../src/wire/apis.ts";
 import { decodeRequest, decodeResponse } from "../../src/wire/codec.ts";
 import { decodeRequestHeader, decodeResponseHeader } from "../../src/wire/frame.ts";

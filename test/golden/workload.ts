@@ -2,7 +2,7 @@
 
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { assert } from "../../src/base/assert.ts";
-import { blockShift } from "../../src/base/limits.ts";
+import { blockShift } from "../../src/limits/limits.ts";
 import { type Acl, Client } from "../../src/client/client.ts";
 import { check } from "../../src/client/responses.ts";
 import { apis } from "../../src/wire/apis.ts";

@@ -1,7 +1,7 @@
 // Lets a test fill the cluster's metadata with a few entries.
 
 import { countLeading } from "../../src/base/arrays.ts";
-import { type MemoryPlan, planMemory } from "../../src/contracts/host/memory_plan.ts";
+import { type MemoryPlan, planMemory } from "../../src/limits/memory_plan.ts";
 import { metadataWeightMaxOf } from "../../src/core/metadata/metadata.ts";
 
 /** A plan with ordinary pools, whose limit lets the metadata weigh `bytes` without a bucket. */

@@ -1,7 +1,7 @@
 // Consuming over HTTP.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { httpPartitionsMax, httpRecordsMax } from "../../src/base/limits.ts";
+import { httpPartitionsMax, httpRecordsMax } from "../../src/limits/limits.ts";
 import { kcat } from "../harness/tools/kcat.ts";
 import { curl, get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
 

@@ -14,7 +14,7 @@ import { parseArgs } from "node:util";
 import type { MetadataRecord } from "../../proto/records/metadata.ts";
 import { memberId, nodeId, noTopicId, offset, partitionIndex } from "../../src/base/ids.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { snapshotAfterBytes } from "../../src/base/limits.ts";
+import { snapshotAfterBytes } from "../../src/limits/limits.ts";
 import { manifestLimits } from "../../src/contracts/host/remote_tasks.ts";
 import { emptyPrefix } from "../../src/contracts/log/prefix.ts";
 import { emptyRemoteLog, singleChunk } from "../../src/contracts/log/remote_log.ts";

@@ -1,8 +1,8 @@
 // The write protocol on an in-memory log that loses responses, compacts, and loses its tail.
 
 import { expect, spyOn, test } from "bun:test";
-import { Budget } from "../../src/base/budget.ts";
-import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
+import { Budget } from "../../src/limits/budget.ts";
+import { nodeOwner } from "../../src/limits/memory_plan.ts";
 import { guidOf } from "../../src/registry/contract.ts";
 import { decodeChange, encodeChange, type LogRecord } from "../../src/registry/records.ts";
 import type { RunTask } from "../../src/registry/formats/tasks.ts";

@@ -2,17 +2,17 @@
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, spyOn, test } from "bun:test";
-import { Budget } from "../../src/base/budget.ts";
+import { Budget } from "../../src/limits/budget.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import {
   namedElementWeight,
   pipelinedRequestsPerSecondMax,
   requestElementsMax,
-} from "../../src/base/limits.ts";
-import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
+} from "../../src/limits/limits.ts";
+import { nodeOwner } from "../../src/limits/memory_plan.ts";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { AbandonedRequests } from "../../src/server/access/abandoned_requests.ts";
-import { TimeSlices } from "../../src/server/access/time_slices.ts";
+import { TimeSlices } from "../../src/server/admission/time_slices.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";

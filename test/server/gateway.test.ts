@@ -71,7 +71,7 @@ test("gateway: the results that an owner's requests hold stay within its share",
   for (const each of sessions) each.release();
   requests.charge(owner, -held);
   expect(new Set(results.map(({ status }) => status)).size).toBe(2);
-  expect(used).toBeLessThanOrEqual(requests.shareMaxOf(owner));
+  expect(used).toBeLessThanOrEqual(requests.allowanceMaxOf(owner));
 });
 
 test("gateway: a full pool rejects the result of a read, but not that of a ShareFetch", async () => {
@@ -141,7 +141,7 @@ test("gateway: the batches beyond an owner's share have one problem together", a
 test("gateway: only a request that could fit on an idle node gets a retriable error", async () => {
   const sessionOf = () => new Session(gateway, { ...caller, principal: "User:large" });
   const [first, second] = [sessionOf(), sessionOf()];
-  const bytesMax = requests.shareMaxOf(first.owner);
+  const bytesMax = requests.allowanceMaxOf(first.owner);
   const half = Math.ceil(bytesMax / 2) + 1;
   first.reserve(half);
   expect(() => second.reserve(half)).toThrow("Retry after");
@@ -161,7 +161,7 @@ test("gateway: only a request that could fit on an idle node gets a retriable er
 
 test("gateway: batches that do not fit beside their own body share an error that is not retriable", async () => {
   const session = new Session(gateway, caller);
-  session.retain(requests.shareMaxOf(session.owner) - 100_000);
+  session.retain(requests.allowanceMaxOf(session.owner) - 100_000);
   const records = [0, 1].map((partition) => ({ ...recordOf(100_000), partition }));
   const batcher = new RecordBatcher(session, session.topic("wide"), -1);
   const { problems } = await sendRecords(batcher, records);

@@ -3,7 +3,7 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
-import { inlineBatchBytesMax } from "../../src/base/limits.ts";
+import { inlineBatchBytesMax } from "../../src/limits/limits.ts";
 import { clusterResource } from "../../src/contracts/access/acls.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { DeadLetterHeader } from "../../src/contracts/log/share.ts";

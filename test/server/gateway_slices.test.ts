@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { Elysia } from "elysia";
 import { nodeId, noTopicId } from "../../src/base/ids.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
-import { type SliceHost, TimeSlices } from "../../src/server/access/time_slices.ts";
+import { type SliceHost, TimeSlices } from "../../src/server/admission/time_slices.ts";
 import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
 import { awaitCoordinator } from "../../src/server/gateway/groups/requests.ts";
 import { busy } from "../../src/server/gateway/problems.ts";

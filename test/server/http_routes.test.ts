@@ -5,7 +5,7 @@ import { Elysia } from "elysia";
 import { connect } from "node:net";
 import { lagFindingCodes } from "../../src/admin/admin.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
-import { lagPartitionBytes } from "../../src/base/limits.ts";
+import { lagPartitionBytes } from "../../src/limits/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { Users } from "../../src/core/metadata/metadata.ts";
 import { Authenticator, type LoginAttempt } from "../../src/server/access/auth/authenticator.ts";

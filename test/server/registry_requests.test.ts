@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { gatewayElementBytes } from "../../src/base/limits.ts";
+import { gatewayElementBytes } from "../../src/limits/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { RegistryState } from "../../src/registry/state.ts";
 import { Page } from "../../src/server/gateway/page.ts";
@@ -133,7 +133,7 @@ test.each([
 });
 
 test("registry: a waiting task fails once many schemas have been deleted", async () => {
-  const { schemas } = gateway.budgets;
+  const { state: schemas } = gateway.budgets;
   const { capacity } = schemas;
   const old = await registryOf(writer);
   const digest = ({ run } = old) =>

@@ -82,7 +82,7 @@ test("http: the member of a poll keeps no copy of its group ID that is not charg
   for (const name of topics) node.createTopic(name, 1);
   const unchargedBytes = (): number => {
     Bun.gc(true);
-    return heapSize() - host.budgets.connections.used - host.budgets.groups.used;
+    return heapSize() - host.budgets.connections.used - host.budgets.state.used;
   };
   const unchargedPerMember = async (group: string): Promise<number> => {
     const path = `/v1/groups/${encodeURIComponent(group)}/poll`;

@@ -10,7 +10,7 @@ import {
   certificatesProblem,
   peerCertificateProblem,
 } from "../../src/server/config/certificates.ts";
-import { lingeringSocketsMax } from "../../src/server/sockets/close_socket.ts";
+import { lingeringSocketsMax } from "../../src/server/runtime/close_socket.ts";
 import { createTopic } from "../harness/kafka/apis.ts";
 import { createCertificate, type Certificate } from "../harness/tools/certificates.ts";
 import { cli } from "../harness/process/cli.ts";

@@ -3,7 +3,7 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { Slot } from "../../src/base/ids.ts";
-import { voterReplaceAfterMs } from "../../src/base/limits.ts";
+import { voterReplaceAfterMs } from "../../src/limits/limits.ts";
 import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";

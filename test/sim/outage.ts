@@ -5,7 +5,7 @@
 // the cluster's own status. A copyset that the cluster could have placed better is a violation.
 
 import { type NodeId, type Slot, slot as slotOf } from "../../src/base/ids.ts";
-import { diskRecoveryMsMin, diskSlowFactor, proposalWaitMs } from "../../src/base/limits.ts";
+import { diskRecoveryMsMin, diskSlowFactor, proposalWaitMs } from "../../src/limits/limits.ts";
 import { copysetCount, memberAt, type Placement } from "../../src/contracts/log/copyset.ts";
 import { unsealedEpoch } from "../../src/contracts/log/epochs.ts";
 import { isImpaired } from "../../src/core/metadata/metadata.ts";

@@ -1,13 +1,14 @@
 // The modules of src/, the imports allowed between them, and the definition of purity. Changing the
 // table changes the architecture; keep ARCHITECTURE.md in step.
 
-const shared = ["base", "text", "contracts"];
+const shared = ["base", "limits", "text", "contracts"];
 
 /** Maps each module to the modules it may import. A module may list only modules above it. */
 export const modules: Readonly<Record<string, readonly string[]>> = {
   base: [],
-  text: ["base"],
-  contracts: ["base"],
+  limits: ["base"],
+  text: ["base", "limits"],
+  contracts: ["base", "limits"],
   proto: [],
   wire: [...shared, "proto"],
   raft: shared,
@@ -24,7 +25,7 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   admin: [...shared, "wire"],
   client: [...shared, "wire", "admin", "membership"],
   mirror: [...shared, "wire", "admin", "client"],
-  collisions: ["base"],
+  collisions: ["base", "limits"],
   registry: [...shared, "collisions"],
   object_store: shared,
   // metadata declares the `[kafka]` settings that the server's configuration validates.

@@ -3,7 +3,6 @@
 import { describe, expect, test } from "bun:test";
 import { checkDocument, type Tree } from "./documents.ts";
 import { findCycles, submoduleOf } from "./cycles.ts";
-import { checkHashing } from "./hashing.ts";
 import { checkModule } from "./modules.ts";
 import { checkFailureModes, failureModesPath } from "./failure_modes.ts";
 import { checkCode, codeOf, checkFileName, checkWording } from "./text.ts";
@@ -276,27 +275,4 @@ describe("tidy: documents", () => {
     expect(check(path, { [path]: cut, "docs/adr/README.md": map })).toContain("'## Decision'");
     expect(check("docs/adr/a.md", { "docs/adr/a.md": adr })).toContain("name the ADR");
   });
-});
-
-test.each([
-  ["  const ids = new Set(request.ids);", 1],
-  ["const cache = new Map<string, Slot>();", 1],
-  ["  const byId = new Map<\n    TopicId,\n    Slot\n  >();", 1],
-  ["  return Map.groupBy(topics, nameOf);", 1],
-  ["  return NameMap.groupBy(new NameSet(topics), nameOf);", 0],
-  ["  const leaders = new Set<NodeId>();", 0],
-  ['const states = new Set(["Empty"]);', 0],
-  ["  // plain: the keys are validated.\n  const ids = new Set(request.ids);", 0],
-])("tidy: plain collections in a handler (%j)", (text, count) => {
-  expect(checkHashing("src/core/broker/api/a.ts", text)).toHaveLength(count);
-  expect(checkHashing("src/core/raft/a.ts", text)).toEqual([]);
-});
-
-test.each([
-  ["class Wheel<T> {\n  readonly #entries = new Set<T>();\n}", 1],
-  ["class Queue<T, Key extends string> {\n  readonly #lines = new Map<Key, T>();\n}", 1],
-  ["function count<Key>(keys: Key[]) {\n  return new Set<Key>(keys);\n}", 1],
-  ["class Queue<T> {\n  readonly #lines = new Map<Slot, T>();\n}", 0],
-])("tidy: plain collections with a generic key (%j)", (text, count) => {
-  expect(checkHashing("src/base/a.ts", text)).toHaveLength(count);
 });

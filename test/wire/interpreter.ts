@@ -1,7 +1,7 @@
 // A reference codec that interprets a schema field by field. Tests compare the compiled codec with
 // it; the two share only the helpers in layout.ts. Decoding throws RangeError for malformed input.
 
-import { taggedFieldsMax } from "../../src/base/limits.ts";
+import { taggedFieldsMax } from "../../src/limits/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
   type AnyMessage,

@@ -2,7 +2,7 @@
 
 import { QueryCache, QueryClient, useQuery } from "@tanstack/preact-query";
 import { useRef } from "preact/hooks";
-import { httpTopicPageMax } from "../../base/limits.ts";
+import { httpTopicPageMax } from "../../limits/limits.ts";
 import { historyMs, sampleIntervalMs } from "../../contracts/operations/recent_activity.ts";
 import {
   ApiError,

@@ -2,7 +2,7 @@
 // and its types are looked up in `HttpApi`, so an API change that breaks the console fails to compile.
 
 import { devHeader } from "../../contracts/operations/dev_cluster.ts";
-import { httpPageMax } from "../../base/limits.ts";
+import { httpPageMax } from "../../limits/limits.ts";
 import type { HttpApi } from "../../server/listeners/http/api.ts";
 
 type At<T, K> = K extends keyof T ? T[K] : never;

@@ -4,6 +4,7 @@
 // Effects are method calls rather than objects, which avoids an allocation for each. The host
 // performs or queues them, and never calls back into the node during a step.
 
+import { internalPrincipal } from "../../base/principals.ts";
 import type { RecentActivity } from "../operations/recent_activity.ts";
 import type { BatchRejection } from "../log/batch_summary.ts";
 import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
@@ -23,9 +24,6 @@ import type {
 } from "../../base/ids.ts";
 import type { ScramKeys, ScramMechanism } from "../access/sasl.ts";
 import type { RemoteResult, RemoteTask } from "./remote_tasks.ts";
-
-/** Kafka's principal for a client that has not authenticated. */
-export const anonymous = "User:ANONYMOUS";
 
 /** The client behind a request. A forwarded request keeps its original caller. */
 export interface Caller {
@@ -48,8 +46,8 @@ export interface BatchTracer {
   onAcknowledged(from: NodeId, slot: Slot, base: Offset, lastBase: Offset): void;
 }
 
-/** The server itself: a super user without quotas. A client's principal starts with "User:". */
-export const internalCaller: Caller = { principal: "Node:internal", clientAddress: "" };
+/** The server itself: a super user without quotas. */
+export const internalCaller: Caller = { principal: internalPrincipal, clientAddress: "" };
 
 export type AuditEvent =
   | "authentication-failed"

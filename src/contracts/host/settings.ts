@@ -3,7 +3,7 @@
 
 import type { CopysetStrategy } from "../log/copyset.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { MemoryPlan } from "./memory_plan.ts";
+import type { MemoryPlan } from "../../limits/memory_plan.ts";
 import type { RemoteSettings } from "./remote_tasks.ts";
 
 export interface Settings {

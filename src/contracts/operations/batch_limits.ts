@@ -1,13 +1,13 @@
 // Explains which limit a batch exceeds, so that the log, health, the CLI and HTTP say the same.
 
-import { batchBytesMax } from "../../base/limits.ts";
+import { batchBytesMax } from "../../limits/limits.ts";
 import {
   largestBatchOf,
   type ListenerPools,
   type MemoryPlan,
   planMemory,
   servedBytesMaxOf,
-} from "../host/memory_plan.ts";
+} from "../../limits/memory_plan.ts";
 import type { Settings } from "../host/settings.ts";
 
 const mebibyte = 1024 * 1024;

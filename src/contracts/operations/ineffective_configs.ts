@@ -1,8 +1,8 @@
 // Kafka configs that are accepted for compatibility but do not do what their user expects. The node
 // log, DescribeConfigs, the CLI and the documentation all take their explanation from here.
 
-import { requestBytesMax } from "../../base/limits.ts";
-import { largestBatchOf, largestRequestOf, type ListenerPools } from "../host/memory_plan.ts";
+import { requestBytesMax } from "../../limits/limits.ts";
+import { largestBatchOf, largestRequestOf, type ListenerPools } from "../../limits/memory_plan.ts";
 
 /** Topic and broker config names with the reason that they are ignored. The first match wins. */
 const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [

@@ -9,7 +9,7 @@ import type { Command, Outcome, OutcomeOf } from "../../contracts/host/commands.
 import { type NodeId, none, type Slot } from "../../base/ids.ts";
 import type { Call, Effects, Input } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
-import { type Budgets, createBudgets } from "../../contracts/host/memory_plan.ts";
+import { type Budgets, createBudgets } from "../../limits/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
@@ -41,7 +41,7 @@ import { Rebalancer } from "./rebalance/rebalancer.ts";
 import { Shares } from "./share/shares.ts";
 import { OversizedBatches } from "./oversized_batches.ts";
 import { TopicCounts } from "./topic_counts.ts";
-import { TransactionalBatches } from "./transactional_batches.ts";
+import { TransactionalBatches } from "./produce/transactional_batches.ts";
 
 /** The handler of one Kafka API. ApiVersions advertises those registered in `apis.ts`. */
 export interface ApiHandler {

@@ -2,7 +2,7 @@
 // disconnect, so its owner is charged one slot and the request's memory until the outcome arrives.
 
 import { elementAt } from "../../base/arrays.ts";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { slot as slotOf } from "../../base/ids.ts";
 import {
@@ -16,8 +16,7 @@ import {
   replicationFactorMax,
   requestElementBytes,
   streamsMax,
-} from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
+} from "../../limits/limits.ts";
 import { type Action, clusterResource } from "../../contracts/access/acls.ts";
 import type {
   Command,
@@ -26,7 +25,7 @@ import type {
   Outcome,
   OutcomeOf,
 } from "../../contracts/host/commands.ts";
-import { ownerOf } from "../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
 import { type Call, type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import {
   type BulkCommand,
@@ -200,7 +199,7 @@ export class ClientProposals {
   /** The callbacks of the commands that have been sent to the controller. */
   readonly #submitted = new Set<(outcome: Outcome) => void>();
   /** Bulk commands that wait until their owner has less than a tick of work in `#planning`. */
-  readonly #waiting = new NameMap<string, (() => void)[]>();
+  readonly #waiting = new Map<string, (() => void)[]>();
   /** When the reconfigured partitions are paid off at `reconfiguredPerMs`. */
   #reconfiguredPaidAt = 0;
   /** Finished config changes that stay in `#planning` until they are paid off, oldest first. */
@@ -214,7 +213,7 @@ export class ClientProposals {
   /** When the bytes that the metadata log has grown by are paid off at `logBytesPerMs`. */
   #logPaidAt = 0;
   /** What each owner has proposed since the log has exceeded its burst. */
-  readonly #excessWeights = new NameMap<string, number>();
+  readonly #excessWeights = new Map<string, number>();
   readonly #epochChanges: Allowance = {
     countMax: epochChangesMax,
     intervalMs: epochChangeIntervalMs,

@@ -2,8 +2,8 @@
 // requests arrive, but one event can resume thousands of them. Beyond an allowance per tick, the large
 // and the repeated ones wait again, and their owners take turns.
 
-import { FairQueue } from "../../base/fair_queue.ts";
-import { ownerOf } from "../../contracts/host/memory_plan.ts";
+import { FairQueue } from "../../limits/fair_queue.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 
 /** More than the thread can evaluate between two ticks, so that it never waits idle. */

@@ -6,8 +6,8 @@
 // request with a part of the change applied, and a retry completes it.
 
 import { ErrorCode } from "../../base/error_code.ts";
-import { groupRecordsPerStep } from "../../base/limits.ts";
-import { ownerOf } from "../../contracts/host/memory_plan.ts";
+import { groupRecordsPerStep } from "../../limits/limits.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import {
   type Operation,

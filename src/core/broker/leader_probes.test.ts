@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId, type Slot } from "../../base/ids.ts";
-import { leaderPingMsMax } from "../../base/limits.ts";
+import { leaderPingMsMax } from "../../limits/limits.ts";
 import { type Environment, type PeerChannel, PeerRequests } from "../partition/partition.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 

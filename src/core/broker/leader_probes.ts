@@ -6,7 +6,7 @@
 // A leader that times out is not waited for again until it responds.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { leaderPingMsMax } from "../../base/limits.ts";
+import { leaderPingMsMax } from "../../limits/limits.ts";
 import type {
   Environment,
   MessageHandlers,
@@ -32,7 +32,6 @@ export class LeaderProbes implements PartitionFeature {
   /** One function for each waiting response, which checks its leaders again. */
   readonly #waiting = new Set<() => void>();
   /** The functions that end the waits of each connection. */
-  // plain: the node assigns connection ids
   readonly #byConnection = new Map<number, Set<() => void>>();
   readonly #unreachable = new Set<NodeId>();
 

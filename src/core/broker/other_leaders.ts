@@ -16,7 +16,6 @@ interface Host extends Environment {
 
 export class OtherLeaders {
   readonly #host: Host;
-  // plain: the keys are objects
   readonly #cached = new Map<Topic | "all", Leaders>();
   #cachedVersion = -1;
   /** The image's index does not count the parts of a snapshot. */

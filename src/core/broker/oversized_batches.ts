@@ -7,7 +7,7 @@
 import { viewOf } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
-import { servedBytesMaxOf } from "../../contracts/host/memory_plan.ts";
+import { servedBytesMaxOf } from "../../limits/memory_plan.ts";
 import {
   describeLimitToServe,
   isNodeLimit,
@@ -43,7 +43,7 @@ interface OversizedBatch {
 export class OversizedBatches {
   readonly #env: Environment;
   /** By partition and base offset. Each entry takes a read of tens of megabytes, which bounds them. */
-  readonly #stored = new Map<Slot, Map<number, OversizedBatch>>(); // plain: the leader assigns offsets
+  readonly #stored = new Map<Slot, Map<number, OversizedBatch>>();
   #rejectionLoggedAt = -Infinity;
 
   constructor(env: Environment) {
@@ -79,7 +79,7 @@ export class OversizedBatches {
     const { now, image, settings } = this.#env;
     const base = batchBaseOffset(view, 0);
     const reason = `its batch of ${bytes} bytes needs ${describeLimitToServe(settings.memory, bytes)}`;
-    const batches = this.#stored.get(slot) ?? new Map<number, OversizedBatch>(); // plain: as above
+    const batches = this.#stored.get(slot) ?? new Map<number, OversizedBatch>();
     const [topic, from, end] = [
       image.slotTopic(slot),
       Math.min(offset, base),

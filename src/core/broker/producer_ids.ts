@@ -2,7 +2,7 @@
 // cluster and never reused: a restart abandons the rest of the block.
 
 import { type ProducerId, producerId } from "../../base/ids.ts";
-import { producerIdBlock } from "../../base/limits.ts";
+import { producerIdBlock } from "../../limits/limits.ts";
 import type { Environment } from "../partition/partition.ts";
 import type { ResumedBatches } from "./produce/resumed_batches.ts";
 

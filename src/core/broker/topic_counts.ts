@@ -2,7 +2,7 @@
 // Kafka.
 
 import type { Slot } from "../../base/ids.ts";
-import { partitionMetricsMax, topicMetricsMax } from "../../base/limits.ts";
+import { partitionMetricsMax, topicMetricsMax } from "../../limits/limits.ts";
 import type { ClusterImage, Topic } from "../metadata/metadata.ts";
 import type { Partitions } from "../partition/partition.ts";
 

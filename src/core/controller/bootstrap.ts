@@ -11,7 +11,7 @@
 // supplies the cluster ID.
 
 import type { MemberId, NodeId } from "../../base/ids.ts";
-import { raftInitialVotersMax } from "../../base/limits.ts";
+import { raftInitialVotersMax } from "../../limits/limits.ts";
 import type { Greeting } from "./control_codec.ts";
 import type { Origin } from "./journal.ts";
 import { initialConfiguration } from "./raft_values.ts";

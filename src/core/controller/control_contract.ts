@@ -2,8 +2,12 @@
 
 import type { Command, Outcome } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId, LogPosition } from "../../base/ids.ts";
-import { metadataSliceBytes, snapshotAfterBytes, snapshotAfterEntries } from "../../base/limits.ts";
-import { type MemoryPlan, scaleToLimit } from "../../contracts/host/memory_plan.ts";
+import {
+  metadataSliceBytes,
+  snapshotAfterBytes,
+  snapshotAfterEntries,
+} from "../../limits/limits.ts";
+import { type MemoryPlan, scaleToLimit } from "../../limits/memory_plan.ts";
 import { type Index, type RaftLimits, raftLimits } from "../raft/raft.ts";
 
 export interface ControlLimits {

@@ -21,8 +21,8 @@ import {
   metadataLogBytesMin,
   partitionWeight,
   planningWorkPerTick,
-} from "../../base/limits.ts";
-import { planMemory } from "../../contracts/host/memory_plan.ts";
+} from "../../limits/limits.ts";
+import { planMemory } from "../../limits/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { ClusterImage, ConfigResource, outdated, splitCommandLevel } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";

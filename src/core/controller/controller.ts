@@ -20,7 +20,11 @@ import {
   none,
   type LogPosition,
 } from "../../base/ids.ts";
-import { commandBytesMax, metadataEntryBytesMax, planningWorkPerTick } from "../../base/limits.ts";
+import {
+  commandBytesMax,
+  metadataEntryBytesMax,
+  planningWorkPerTick,
+} from "../../limits/limits.ts";
 import type { ControllerState, QuorumState } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";

@@ -2,7 +2,7 @@
 // cluster from those greetings (ADR 18); an existing cluster admits the node as a learner.
 
 import type { MemberId, NodeId } from "../../base/ids.ts";
-import { announceIntervalMs } from "../../base/limits.ts";
+import { announceIntervalMs } from "../../limits/limits.ts";
 import { type ClusterImage, replacementLevel } from "../metadata/metadata.ts";
 import { emptyConfiguration, type Raft, type RaftInput } from "../raft/raft.ts";
 import type { Bootstrap } from "./bootstrap.ts";

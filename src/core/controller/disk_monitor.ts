@@ -15,7 +15,7 @@ import {
   diskSlowMs,
   flapWindowMs,
   leadershipBackoffMsMax,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { isOffline, type PartitionName } from "../../contracts/host/commands.ts";
 import { minCopysetOverlap, nodesetOf } from "../../contracts/log/copyset.ts";
 import type { ClusterImage } from "../metadata/metadata.ts";

@@ -6,7 +6,7 @@ import {
   pausedTimeoutMsMax,
   pauseMemoryMs,
   rejoinHoldMs,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { FailureDetector, loadingDataAgeMs } from "./failure_detector.ts";
 
 const node = nodeId(1);

@@ -32,7 +32,7 @@ import {
   pausedTimeoutMsMax,
   pauseMemoryMs,
   rejoinHoldMs,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 
 /**
  * The least `dataAgeMs` that a node reports while it loads a snapshot. It is not enough to fence the

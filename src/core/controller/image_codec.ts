@@ -2,7 +2,7 @@
 // metadata never determines how long a thread is busy (ADR 85).
 
 import { noBytes } from "../../base/arrays.ts";
-import { partitionWeight } from "../../base/limits.ts";
+import { partitionWeight } from "../../limits/limits.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
 import { encodeMetadata, readMetadata, slicesOf } from "../../wire/metadata_records.ts";
 import { type ClusterImage, snapshotSteps } from "../metadata/metadata.ts";

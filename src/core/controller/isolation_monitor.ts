@@ -8,7 +8,7 @@
 // in which no node reaches another. Moving leaders would make both of those worse.
 
 import type { NodeId } from "../../base/ids.ts";
-import { isolationHoldMs } from "../../base/limits.ts";
+import { isolationHoldMs } from "../../limits/limits.ts";
 import { isOffline } from "../../contracts/host/commands.ts";
 import type { ClusterImage } from "../metadata/metadata.ts";
 

@@ -12,7 +12,7 @@
 import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { type LogPosition, toLogPosition } from "../../base/ids.ts";
-import { frameOverheadBytes } from "../../base/limits.ts";
+import { frameOverheadBytes } from "../../limits/limits.ts";
 import {
   type Configuration,
   type Entry,

@@ -9,7 +9,7 @@ import { elementAt } from "../../base/arrays.ts";
 import type { Command, PartitionName } from "../../contracts/host/commands.ts";
 import { copysetStrategies, memberAt } from "../../contracts/log/copyset.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../base/ids.ts";
-import { leadershipReturnIntervalMs, leadershipReturnsMax } from "../../base/limits.ts";
+import { leadershipReturnIntervalMs, leadershipReturnsMax } from "../../limits/limits.ts";
 import {
   canLead,
   type ClusterImage,

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import type { PlannedCommand } from "../../contracts/host/commands.ts";
 import { nodeId } from "../../base/ids.ts";
-import { leaderRebalanceIntervalMs } from "../../base/limits.ts";
+import { leaderRebalanceIntervalMs } from "../../limits/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { ClusterImage, plan } from "../metadata/metadata.ts";

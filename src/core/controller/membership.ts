@@ -10,7 +10,7 @@ import {
   missedHeartbeatsMax,
   proposalRetryMs,
   voterReplaceAfterMs,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { dueInRound } from "../../base/rotation.ts";
 import {
   type ClusterImage,

@@ -8,7 +8,7 @@ import { assert } from "../../base/assert.ts";
 import type { Command, Outcome } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { proposalsMax, proposalWaitMs } from "../../base/limits.ts";
+import { proposalsMax, proposalWaitMs } from "../../limits/limits.ts";
 import type { Index, Term } from "../raft/raft.ts";
 
 /** Identifies the recipient of an outcome. A null `node` is this node. */

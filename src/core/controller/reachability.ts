@@ -4,7 +4,7 @@
 // still has a controller and therefore newer metadata.
 
 import type { NodeId } from "../../base/ids.ts";
-import { announceIntervalMs, leaderlessTimeoutsMax } from "../../base/limits.ts";
+import { announceIntervalMs, leaderlessTimeoutsMax } from "../../limits/limits.ts";
 import type { ControllerState } from "../../contracts/host/node_contract.ts";
 import type { ClusterImage } from "../metadata/metadata.ts";
 import { type Configuration, isQuorum } from "../raft/raft.ts";

@@ -12,7 +12,7 @@ import {
   metadataSnapshotBytesMax,
   partitionWeight,
   snapshotAfterBytes,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import type { Index, Raft, RaftInput, SnapshotMetadata } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import type { Settings } from "../../contracts/host/settings.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { none, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
-import { pendingMembersPerGroupMax } from "../../base/limits.ts";
+import { pendingMembersPerGroupMax } from "../../limits/limits.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type GroupRecord, shardOf } from "./coordinator.ts";
 import { textOf, ShardFixture } from "./group/fixture.ts";

@@ -18,10 +18,9 @@
 // state of the shard that wrote it, and a group without durable state, members or pending members
 // is removed.
 
-import { NameMap } from "../../base/name_map.ts";
 import { assert, assertNever } from "../../base/assert.ts";
 import type { PartitionIndex, TopicId } from "../../base/ids.ts";
-import { groupRecordsPerStep, retentionOffsetsPerTick } from "../../base/limits.ts";
+import { groupRecordsPerStep, retentionOffsetsPerTick } from "../../limits/limits.ts";
 import type { Random } from "../../base/random.ts";
 import type { Marker } from "../../wire/markers.ts";
 import { Deadlines } from "../../base/deadlines.ts";
@@ -168,7 +167,7 @@ export class Shard {
       regexResolver: new RegexResolver(settings.cluster, settings.work, (resolution, owner) =>
         settings.execute((operation) => storeRegex(this.#state, operation, resolution), owner),
       ),
-      groups: new NameMap(),
+      groups: new Map(),
       pendingOffsets: new PendingOffsets(settings.memory),
       bytes: 0,
     };
@@ -335,7 +334,7 @@ export class Shard {
 
   /** Committed offsets by topic and partition. Empty if the group has none. */
   allCommitted(groupId: string): ReadonlyMap<string, ReadonlyMap<PartitionIndex, CommittedOffset>> {
-    return this.#state.groups.get(groupId)?.offsets ?? new NameMap();
+    return this.#state.groups.get(groupId)?.offsets ?? new Map();
   }
 
   membershipOf(groupId: string) {
@@ -485,7 +484,7 @@ export class Shard {
       groupId,
       offsetBytes(groupId, topic, value) - offsetBytes(groupId, topic, partitions?.get(partition)),
     );
-    if (partitions === undefined) offsets.set(topic, new NameMap([[partition, value]]));
+    if (partitions === undefined) offsets.set(topic, new Map([[partition, value]]));
     else partitions.set(partition, value);
   }
 

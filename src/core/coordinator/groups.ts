@@ -3,8 +3,7 @@
 import type { ShareMessage } from "../../../proto/records/share_messages.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, noTopicId, type Slot, type TopicId } from "../../base/ids.ts";
-import { groupMetadataBytesMax } from "../../base/limits.ts";
-import { NameSet } from "../../base/name_map.ts";
+import { groupMetadataBytesMax } from "../../limits/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import { type GroupRecord, type GroupSettings, Shard } from "./coordinator.ts";
@@ -42,7 +41,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     const random = new Random(host.settings.seed, randomStream);
     super(host, {
       topic: "__consumer_offsets",
-      pool: "groups",
+      pool: "state",
       createShard: (slot, memory) =>
         new Shard(this.#settings(slot, memory), random, subscribedTopics),
       encode: encodeGroupRecord,
@@ -90,7 +89,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   /** Deletes the committed offsets of the topic. */
   onTopicDeleted(topic: Topic): void {
     const isFirst = this.#deleted === null;
-    this.#deleted ??= { names: new NameSet(), ids: new NameSet() };
+    this.#deleted ??= { names: new Set(), ids: new Set() };
     this.#deleted.names.add(topic.name);
     this.#deleted.ids.add(topic.id);
     if (isFirst) this.#scanForDeleted();

@@ -2,7 +2,6 @@
 
 import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
-import { NameMap, NameSet } from "../../base/name_map.ts";
 import { blankMetadata, ConsumerGroup } from "./consumer/consumer_group.ts";
 import { Group } from "./group/group.ts";
 import { consumerTablesBytes, groupBytes } from "./group/memory.ts";
@@ -12,7 +11,7 @@ import { partitionBytes, topicBytes } from "./transaction/records.ts";
 function heapBytesOf(create: (name: string) => unknown, length = 10_000): number {
   const heapSize = () => (Bun.gc(true), heapStats().heapSize);
   const before = heapSize();
-  const table = new NameMap(Array.from({ length }, (_, i) => [`${i}`, create(`${i}`)]));
+  const table = new Map(Array.from({ length }, (_, i) => [`${i}`, create(`${i}`)]));
   return (heapSize() - before) / table.size;
 }
 
@@ -22,7 +21,7 @@ test("coordinator memory: an empty KIP-848 group takes about what it is charged"
 });
 
 test("coordinator memory: a topic of a transaction takes about what it is charged", () => {
-  const bytes = heapBytesOf(() => new NameSet([0]));
+  const bytes = heapBytesOf(() => new Set([0]));
   expect(bytes).toBeLessThan(1.25 * (topicBytes("0000") + partitionBytes));
 });
 

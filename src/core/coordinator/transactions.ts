@@ -8,12 +8,11 @@
 //
 // After a failover, an ongoing transaction continues or times out, and a prepared one repeats 3.
 
-import { NameMap } from "../../base/name_map.ts";
 import type { TransactionMessage } from "../../../proto/records/transaction_messages.ts";
 import { Deadlines } from "../../base/deadlines.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, ProducerId, Slot } from "../../base/ids.ts";
-import { waiterBytes } from "../../base/limits.ts";
+import { waiterBytes } from "../../limits/limits.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { transactionOwnerLevel } from "../metadata/metadata.ts";
 import { hashOwner } from "../partition/partition.ts";
@@ -101,13 +100,13 @@ export class Transactions extends CoordinatorRuntime<
   readonly #markerSender: MarkerSender;
   readonly #verifier: Verifier;
   /** Requests that wait for a prepared transaction, by transactional id and in arrival order. */
-  readonly #blocked = new NameMap<string, Request[]>();
+  readonly #blocked = new Map<string, Request[]>();
   readonly #blockedUntil = new Deadlines<string>();
 
   constructor(host: TransactionsHost) {
     super(host, {
       topic: "__transaction_state",
-      pool: "transactions",
+      pool: "state",
       createShard: (slot, memory) =>
         new TransactionShard({
           expirationMs: host.image.configs.brokerNumber("transactional.id.expiration.ms"),

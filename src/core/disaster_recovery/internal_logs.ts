@@ -4,7 +4,6 @@
 import { viewOf } from "../../base/arrays.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { none, offset } from "../../base/ids.ts";
-import { NameMap } from "../../base/name_map.ts";
 import { batchAttributes, batchProducerId } from "../../wire/batch.ts";
 import { readMarker } from "../../wire/markers.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../wire/records.ts";
@@ -23,7 +22,7 @@ function recordsOf(batch: Uint8Array): readonly StoredRecord[] {
  * decision to its batches, so the decisions of older clients are not used.
  */
 export class CommittedTransactions {
-  readonly #epochs = new NameMap<number, number>();
+  readonly #epochs = new Map<number, number>();
 
   add(batch: Uint8Array): void {
     for (const stored of recordsOf(batch)) {
@@ -45,12 +44,12 @@ type OffsetCommit = Extract<GroupRecord, { kind: "offset-commit" }>;
 /** The committed offsets in one partition of `__consumer_offsets`. */
 export class GroupOffsets {
   /** The latest record of each key. A null commit is a tombstone. */
-  readonly #latest = new NameMap<
+  readonly #latest = new Map<
     string,
     { readonly at: number; readonly commit: OffsetCommit | null }
   >();
   /** By producer ID. */
-  readonly #pending = new NameMap<number, StoredRecord[]>();
+  readonly #pending = new Map<number, StoredRecord[]>();
 
   /** Call in offset order. A compacted batch is committed even without a marker. */
   add(batch: Uint8Array, isCompacted: boolean): void {

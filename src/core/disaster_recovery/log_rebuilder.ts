@@ -11,7 +11,6 @@
 
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { NameMap } from "../../base/name_map.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import {
@@ -50,7 +49,7 @@ export class LogRebuilder {
   readonly #committed: CommittedTransactions;
   readonly #wall: number;
   /** By producer ID. */
-  readonly #open = new NameMap<number, { readonly epoch: number; mustAbort: boolean }>();
+  readonly #open = new Map<number, { readonly epoch: number; mustAbort: boolean }>();
   #output: Uint8Array[] = [];
   #highestEpoch = 0;
 

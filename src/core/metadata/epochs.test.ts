@@ -4,7 +4,7 @@ import { nodesetOf } from "../../contracts/log/copyset.ts";
 import { ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { leaderEpoch, noTopicId, nodeId, offset, partitionIndex } from "../../base/ids.ts";
-import { placementsKeptMin } from "../../base/limits.ts";
+import { placementsKeptMin } from "../../limits/limits.ts";
 import { MetadataFixture } from "./fixture.ts";
 
 const replicated = { "default.replication.factor": "3", "min.insync.replicas": "2" };

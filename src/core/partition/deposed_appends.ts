@@ -14,7 +14,7 @@
 import { assert } from "../../base/assert.ts";
 import { ownerOf } from "../../contracts/log/epochs.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
-import { openWaitMsMax } from "../../base/limits.ts";
+import { openWaitMsMax } from "../../limits/limits.ts";
 import type { Environment } from "./environment.ts";
 import type { PartitionFeature } from "./features.ts";
 

@@ -1,6 +1,6 @@
 // Tracks how many bytes the local store can stage without blocking (ADR 13).
 
-import { frameOverheadBytes } from "../../base/limits.ts";
+import { frameOverheadBytes } from "../../limits/limits.ts";
 
 export class DiskCredit {
   /** The size and free space of the file system, or -1 if unknown. */

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { diskSlowMs, diskStallMs } from "../../base/limits.ts";
+import { diskSlowMs, diskStallMs } from "../../limits/limits.ts";
 import { DiskWatch } from "./disk_watch.ts";
 
 /** Returns the wait after `bytes` have been unsynced for `ms`, with a tick every `stepMs`. */

@@ -1,7 +1,7 @@
 // Measures how long this node has been waiting for its data disk (ADR 66). It follows one group of
 // appends and one read at a time, so its cost does not depend on the load.
 
-import { diskBytesPerMsMin, diskStallMs, tickLateMsMax } from "../../base/limits.ts";
+import { diskBytesPerMsMin, diskStallMs, tickLateMsMax } from "../../limits/limits.ts";
 
 export interface DiskActivity {
   /** The log positions that the staged batches need the disk to reach. */

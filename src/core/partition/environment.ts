@@ -8,9 +8,9 @@ import {
 } from "../../contracts/host/commands.ts";
 import type { Callbacks } from "../../base/callbacks.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { erasureIntervalMs } from "../../base/limits.ts";
+import { erasureIntervalMs } from "../../limits/limits.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
-import type { Budgets } from "../../contracts/host/memory_plan.ts";
+import type { Budgets } from "../../limits/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { type ClusterImage, isImpaired, type Topic } from "../metadata/metadata.ts";
 

@@ -4,7 +4,7 @@
 import type { PartitionName } from "../../contracts/host/commands.ts";
 import { type Gap, mergeGaps } from "../../contracts/log/epochs.ts";
 import type { Slot } from "../../base/ids.ts";
-import { retryIntervalMs } from "../../base/limits.ts";
+import { retryIntervalMs } from "../../limits/limits.ts";
 import type { Environment } from "./environment.ts";
 
 const partitionsPerCommandMax = 2048;

@@ -39,7 +39,7 @@ import {
   diskStallMs,
   openWaitMsMax,
   repairBytesPerMs,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime, stampBatch } from "../../wire/batch.ts";
 import { deletionMarkLevel, type MetadataChange, partitionLimitOf } from "../metadata/metadata.ts";
@@ -61,16 +61,16 @@ import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "./environment.ts";
 import { Features } from "./features.ts";
-import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
-import { nodeOwner } from "../../contracts/host/memory_plan.ts";
+import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
+import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { PeerChannel } from "./peer_channel.ts";
 import { type AnyMessage, isReplicationMessage, kindsWithoutReplica } from "./peer_messages.ts";
-import { ProducerLoader } from "./producer_loader.ts";
-import { ProducerStates } from "./producer_state.ts";
-import { ProducerStateSource } from "./producer_state_source.ts";
-import { Reads } from "./reads.ts";
+import { ProducerLoader } from "./producers/producer_loader.ts";
+import { ProducerStates } from "./producers/producer_state.ts";
+import { ProducerStateSource } from "./producers/producer_state_source.ts";
+import { Reads } from "./reads/reads.ts";
 import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
 import { type PendingRequests, SlotRecycler } from "./slot_recycler.ts";
@@ -80,7 +80,7 @@ import { BlockSizes } from "./striping/block_sizes.ts";
 import { FullnessReporter } from "./striping/fullness.ts";
 import { UnownedBatches } from "./striping/unowned_batches.ts";
 import { UncleanElections } from "./unclean_elections.ts";
-import { TimeLookups } from "./time_lookups.ts";
+import { TimeLookups } from "./reads/time_lookups.ts";
 import { ClusterClock } from "./retention/cluster_clock.ts";
 import { DefaultsReporter } from "./retention/defaults_reporter.ts";
 import { Retention } from "./retention/retention.ts";
@@ -91,7 +91,7 @@ import { RemoteIo } from "./tiered_storage/remote_io.ts";
 import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
 import { Uploader } from "./tiered_storage/uploader.ts";
 
-export { ClientLookups, lookupWeightMax } from "./client_lookups.ts";
+export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
@@ -99,7 +99,7 @@ export type { PeerChannel } from "./peer_channel.ts";
 export { hashOwner } from "./peer_messages.ts";
 export { type PeerRequest, PeerRequests } from "./peer_requests.ts";
 export type { SealWaiter } from "./deposed_appends.ts";
-export { ProducerTable } from "./producers.ts";
+export { ProducerTable } from "./producers/producers.ts";
 export {
   type Acknowledgment,
   type AcquiredRange,

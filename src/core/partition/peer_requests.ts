@@ -10,7 +10,7 @@
 // So IDs count up from the boot ID, which is 52 random bits.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { peerRequestMsMax, retryIntervalMs } from "../../base/limits.ts";
+import { peerRequestMsMax, retryIntervalMs } from "../../limits/limits.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import { type Environment, isOnline } from "./environment.ts";
 import type { AnyMessage } from "./peer_messages.ts";

@@ -10,7 +10,7 @@ import {
   type Slot,
   type LogPosition,
 } from "../../base/ids.ts";
-import { creditRequiredMax, sealsPerCommandMax } from "../../base/limits.ts";
+import { creditRequiredMax, sealsPerCommandMax } from "../../limits/limits.ts";
 import type { Command } from "../../contracts/host/commands.ts";
 import type { ReplicaBatch, ReadPurpose } from "../../contracts/log/replica_batch.ts";
 import {

@@ -4,8 +4,8 @@ import { viewOf } from "../../base/arrays.ts";
 import { type Offset, offset, type Slot } from "../../base/ids.ts";
 import type { Steps } from "../../base/steps.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
-import type { Client } from "./client_lookups.ts";
-import type { Reads } from "./reads.ts";
+import type { Client } from "./reads/client_lookups.ts";
+import type { Reads } from "./reads/reads.ts";
 
 /** How much is read, at evenly spaced offsets. */
 const sampleBytes = 64 * 1024;

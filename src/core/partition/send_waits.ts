@@ -1,7 +1,7 @@
 // Responses that wait for room in the send buffer to a node. Their bytes are discarded meanwhile, and
 // read again afterward. Partitions take turns. The requesters bound their number.
 
-import { FairQueue } from "../../base/fair_queue.ts";
+import { FairQueue } from "../../limits/fair_queue.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { type Steps, waitFor } from "../../base/steps.ts";
 import type { Environment } from "./environment.ts";

@@ -15,7 +15,7 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
-import { slotQuarantineMs } from "../../base/limits.ts";
+import { slotQuarantineMs } from "../../limits/limits.ts";
 import type { Environment } from "./environment.ts";
 import type { Features, PartitionFeature } from "./features.ts";
 

@@ -3,7 +3,7 @@
 // the replication protocol, this is only a delay in the network.
 
 import type { NodeId } from "../../base/ids.ts";
-import { creditRequiredMax } from "../../base/limits.ts";
+import { creditRequiredMax } from "../../limits/limits.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import type { Environment } from "./environment.ts";
 import type { AnyMessage } from "./peer_messages.ts";
@@ -36,7 +36,7 @@ export class StoreBacklog {
     if (message.kind !== "store" && message.kind !== "window-probe") return false;
     const batchBytes = message.kind === "store" ? message.batch.byteLength : 0;
     if (this.#entries.length === 0 && !this.#mustWait(batchBytes)) return false;
-    const { peers } = this.#env.budgets;
+    const { replication: peers } = this.#env.budgets;
     const size = bytes.byteLength + entryOverheadBytes;
     if (!peers.canCharge(ownerOf(from), size)) return true;
     peers.charge(ownerOf(from), size);
@@ -51,7 +51,7 @@ export class StoreBacklog {
     let count = 0;
     for (const { from, bytes, batchBytes } of this.#entries) {
       if (this.#mustWait(batchBytes) || this.#disk.credit < creditMin) break;
-      this.#env.budgets.peers.charge(ownerOf(from), -(bytes.byteLength + entryOverheadBytes));
+      this.#env.budgets.replication.charge(ownerOf(from), -(bytes.byteLength + entryOverheadBytes));
       deliver(from, bytes);
       count += 1;
     }

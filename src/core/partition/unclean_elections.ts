@@ -3,7 +3,7 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
-import { sealsPerCommandMax } from "../../base/limits.ts";
+import { sealsPerCommandMax } from "../../limits/limits.ts";
 import type { CommandResult, PartitionName } from "../../contracts/host/commands.ts";
 import { previewUncleanElection, validateUncleanLevel } from "../metadata/metadata.ts";
 import type { Replicator } from "../replication/replication.ts";

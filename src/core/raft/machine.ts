@@ -3,7 +3,7 @@
 
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
-import { raftJournalSlowMs } from "../../base/limits.ts";
+import { raftJournalSlowMs } from "../../limits/limits.ts";
 import { Random } from "../../base/random.ts";
 import { rotationRounds } from "../../base/rotation.ts";
 import {

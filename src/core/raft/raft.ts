@@ -35,7 +35,7 @@ import {
   raftRemovedMax,
   raftUncommittedBytesMax,
   raftVotersMax,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import type {
   Configuration,
   Entry,

@@ -1,7 +1,7 @@
 // A follower with a slow journal keeps receiving entries, but they count only once synced (ADR 67).
 
 import { expect, test } from "bun:test";
-import { raftJournalSlowMs } from "../../base/limits.ts";
+import { raftJournalSlowMs } from "../../limits/limits.ts";
 import {
   a,
   b,

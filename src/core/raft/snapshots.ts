@@ -4,7 +4,7 @@
 // it. After a crash in between, startup writes the reset.
 
 import { assert } from "../../base/assert.ts";
-import { metadataLogBytesMin } from "../../base/limits.ts";
+import { metadataLogBytesMin } from "../../limits/limits.ts";
 import type { MemberId } from "../../base/ids.ts";
 import type { Index, SnapshotChunk, SnapshotMetadata, SnapshotReply } from "./contract.ts";
 import { mayMatchSnapshot } from "./log.ts";

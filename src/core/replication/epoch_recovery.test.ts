@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { nodeId, offset, type Slot, slot as slotOf } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../base/limits.ts";
+import { transferBytesPerMs } from "../../limits/limits.ts";
 import { Random } from "../../base/random.ts";
 import { copysetAt } from "../../contracts/log/copyset.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";

@@ -41,7 +41,7 @@ import {
   type PartitionEpochs,
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../base/limits.ts";
+import { transferBytesPerMs } from "../../limits/limits.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import {
   countAt,

@@ -2,7 +2,7 @@
 
 import { expect, mock, test } from "bun:test";
 import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
-import { excessGapIntervalMs, excessGapsMax, gapEpochMsMax } from "../../base/limits.ts";
+import { excessGapIntervalMs, excessGapsMax, gapEpochMsMax } from "../../limits/limits.ts";
 import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import type { ReplicationLimits } from "./settings.ts";
 

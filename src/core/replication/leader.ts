@@ -35,7 +35,7 @@ import {
   excessGapsMax,
   tightQuorumResignAfterMs,
   transferBytesPerMs,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
 import { type SendWindows, unsent } from "./send_windows.ts";

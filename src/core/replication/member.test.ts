@@ -2,8 +2,8 @@
 
 import { expect, test } from "bun:test";
 import { offset, type Slot, slot as slotOf } from "../../base/ids.ts";
-import { peerRequestMsMax, transferBytesPerMs } from "../../base/limits.ts";
-import { largestBatchOf, planMemory } from "../../contracts/host/memory_plan.ts";
+import { peerRequestMsMax, transferBytesPerMs } from "../../limits/limits.ts";
+import { largestBatchOf, planMemory } from "../../limits/memory_plan.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import { replicationLimitsOf } from "./settings.ts";
 

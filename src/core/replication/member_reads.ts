@@ -8,9 +8,13 @@
 // too, and partitions take turns.
 
 import { assert } from "../../base/assert.ts";
-import { FairQueue } from "../../base/fair_queue.ts";
+import { FairQueue } from "../../limits/fair_queue.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { diskRequestsQueuedMax, peerRequestMsMax, transferBytesPerMs } from "../../base/limits.ts";
+import {
+  diskRequestsQueuedMax,
+  peerRequestMsMax,
+  transferBytesPerMs,
+} from "../../limits/limits.ts";
 import { isReplicaAt } from "../../contracts/log/copyset.ts";
 import { epochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";

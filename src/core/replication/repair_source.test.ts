@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { leaderEpoch, offset } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../base/limits.ts";
+import { transferBytesPerMs } from "../../limits/limits.ts";
 import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 
 const digestRequest = {

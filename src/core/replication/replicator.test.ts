@@ -4,7 +4,7 @@ import { describe, expect, test } from "bun:test";
 import { ModelStore } from "../../../test/sim/component/replication/store.ts";
 import type { Placement } from "../../contracts/log/copyset.ts";
 import { metadataIndex, nodeId, type NodeId, type Offset, toLogPosition } from "../../base/ids.ts";
-import { batchOverheadBytes } from "../../base/limits.ts";
+import { batchOverheadBytes } from "../../limits/limits.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import { epochsOf, placementOf, slot } from "./fixture.ts";
 import type { PeerMessage } from "./messages.ts";

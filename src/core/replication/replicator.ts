@@ -22,7 +22,7 @@ import {
   unsealedEpoch,
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
-import { excessGapIntervalMs, tickLateMsMax } from "../../base/limits.ts";
+import { excessGapIntervalMs, tickLateMsMax } from "../../limits/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";

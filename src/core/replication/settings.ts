@@ -1,8 +1,8 @@
-// Replication limits and intervals. `base/limits.ts` documents them; simulations use much smaller
+// Replication limits and intervals. `limits/limits.ts` documents them; simulations use much smaller
 // ones.
 
-import * as limits from "../../base/limits.ts";
-import { largestBatchOf, type MemoryPlan, scaleToLimit } from "../../contracts/host/memory_plan.ts";
+import * as limits from "../../limits/limits.ts";
+import { largestBatchOf, type MemoryPlan, scaleToLimit } from "../../limits/memory_plan.ts";
 
 export interface ReplicationLimits {
   readonly blocksInFlightMax: number;

@@ -1,6 +1,5 @@
 // What the registry needs from a schema format. Every function throws an Error for invalid input.
 
-import { NameMap, NameSet } from "../../base/name_map.ts";
 import { type Incompatibility, registryLimits, type Source } from "../contract.ts";
 
 export interface Description {
@@ -83,12 +82,12 @@ const reportedMax = 20;
  * that were found meanwhile are forgotten, because a union may go on to try another branch.
  */
 export class PairCache<T> {
-  readonly #results = new NameMap<T, Map<T, readonly Incompatibility[]>>();
+  readonly #results = new Map<T, Map<T, readonly Incompatibility[]>>();
   readonly #compatible: (readonly [reader: T, writer: T])[] = [];
   readonly #assumed = new Set<readonly Incompatibility[]>();
 
   compare(reader: T, writer: T, run: () => readonly Incompatibility[]): readonly Incompatibility[] {
-    const byWriter = this.#results.get(reader) ?? new NameMap<T, readonly Incompatibility[]>();
+    const byWriter = this.#results.get(reader) ?? new Map<T, readonly Incompatibility[]>();
     const known = byWriter.get(writer);
     if (known !== undefined) {
       this.#assumed.add(known);
@@ -97,7 +96,7 @@ export class PairCache<T> {
     const assumption: readonly Incompatibility[] = [];
     const start = this.#compatible.length;
     this.#results.set(reader, byWriter.set(writer, assumption));
-    const result = [...new NameSet(run())].slice(0, reportedMax);
+    const result = [...new Set(run())].slice(0, reportedMax);
     byWriter.set(writer, result);
     if (result.length === 0) this.#compatible.push([reader, writer]);
     else if (this.#assumed.has(assumption))

@@ -4,7 +4,6 @@
 
 import { heapSize } from "bun:jsc";
 import { noBytes } from "../../base/arrays.ts";
-import { NameMap } from "../../base/name_map.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
 import { registryLimits, type Source } from "../contract.ts";
 import { avro } from "./avro/avro.ts";
@@ -28,7 +27,7 @@ const formats: Readonly<Record<Source["schemaType"], Format<unknown>>> = {
 const cachedCharsMax = 1_000_000;
 const initialHeapBytes = heapSize();
 const incompatibilitiesMax = 100;
-const cache = new NameMap<string, unknown>();
+const cache = new Map<string, unknown>();
 let cachedChars = 0;
 
 function parse(source: Source): unknown {

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import { AbandonedRequests } from "./abandoned_requests.ts";
 
 test("abandoned requests: stay charged until the response or the deadline", () => {

@@ -1,8 +1,8 @@
 // A request can outlive its connection, for example while it waits for a lookup or a coordinator. It
 // stays charged to its owner until the node responds, so that disconnecting frees nothing early.
 
-import { Budget } from "../../base/budget.ts";
-import { smallRequestBytesMax } from "../../base/limits.ts";
+import { Budget } from "../../limits/budget.ts";
+import { smallRequestBytesMax } from "../../limits/limits.ts";
 
 /** Longer than a request waits with its contents. One that a disconnect cancels gets no response. */
 const holdMsMax = 30_000;

@@ -5,7 +5,6 @@
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { NameMap, NameSet } from "../../base/name_map.ts";
 import { withCodeNames } from "../../wire/acls.ts";
 import type { ApiName, apis } from "../../wire/apis.ts";
 
@@ -37,7 +36,7 @@ function byName(
   entries: readonly { name: string }[],
   results: readonly (Result & { name: string })[],
 ) {
-  const entryOf = new NameMap(entries.map((entry) => [entry.name, entry]));
+  const entryOf = new Map(entries.map((entry) => [entry.name, entry]));
   return results.map(
     ({ name, errorCode, errorMessage }): Change => [entryOf.get(name), errorCode, errorMessage],
   );
@@ -55,7 +54,7 @@ const splitters: Splitters = {
   DeleteRecords: (request, { topics }) =>
     topics.flatMap(({ name, partitions }, t) => {
       // A timeout has no low watermark. The last entry of a repeated partition takes effect.
-      const offsets = new NameMap(
+      const offsets = new Map(
         request.topics[t]?.partitions.map((each) => [each.partitionIndex, each.offset]),
       );
       return partitions.map(
@@ -79,8 +78,8 @@ const splitters: Splitters = {
   IncrementalAlterConfigs: ({ resources }, { responses }) => byIndex(resources, responses),
   AlterClientQuotas: (request, response) => byIndex(request.entries, response.entries),
   AlterUserScramCredentials({ deletions, upsertions }, { results }) {
-    const deleted = NameMap.groupBy(deletions, ({ name }) => name);
-    const upserted = NameMap.groupBy(upsertions, ({ name }) => name);
+    const deleted = Map.groupBy(deletions, ({ name }) => name);
+    const upserted = Map.groupBy(upsertions, ({ name }) => name);
     return results.map(({ user, errorCode }) => [
       { deletions: deleted.get(user), upsertions: upserted.get(user) },
       errorCode,
@@ -94,7 +93,7 @@ const splitters: Splitters = {
           byResult(partitions, (results) => ({
             groupId,
             name,
-            partitions: [...new NameSet(results.map(({ partitionIndex }) => partitionIndex))],
+            partitions: [...new Set(results.map(({ partitionIndex }) => partitionIndex))],
           })),
         )
       : [[{ groupId }, response.errorCode]],
@@ -121,7 +120,7 @@ const splitters: Splitters = {
       ? response.responses.map(({ topicName, errorCode }) => [{ groupId, topicName }, errorCode])
       : [[{ groupId }, response.errorCode]],
   OffsetCommit: ({ groupId, topics, retentionTimeMs }, response) => {
-    const byTopic = NameMap.groupBy(topics.entries(), ([, { name, topicId }]) => name || topicId);
+    const byTopic = Map.groupBy(topics.entries(), ([, { name, topicId }]) => name || topicId);
     return [...byTopic.values()].flatMap((entries) => {
       const [, { name, topicId }] = elementAt(entries, 0);
       const results = entries.flatMap(([t, { partitions }]) =>
@@ -136,9 +135,7 @@ const splitters: Splitters = {
         ...(retentionTimeMs !== -1 && { retentionTimeMs }),
         ...(name === "" ? { topicId } : { name }),
         partitions: [
-          ...new NameMap(
-            each.map(({ partition }) => [partition.partitionIndex, partition]),
-          ).values(),
+          ...new Map(each.map(({ partition }) => [partition.partitionIndex, partition])).values(),
         ],
       }));
     });
@@ -164,9 +161,9 @@ const splitters: Splitters = {
     ),
   AlterPartitionReassignments({ topics }, { responses }) {
     // A denied response repeats a name as often as the request does.
-    const entriesOf = new NameMap(
+    const entriesOf = new Map(
       Array.from(
-        NameMap.groupBy(topics, ({ name }) => name),
+        Map.groupBy(topics, ({ name }) => name),
         ([name, all]) => [name, all.flatMap((topic) => topic.partitions)],
       ),
     );

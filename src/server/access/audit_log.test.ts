@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
-import { auditBacklogBytesMax } from "../../base/limits.ts";
-import { planMemory } from "../../contracts/host/memory_plan.ts";
+import { auditBacklogBytesMax } from "../../limits/limits.ts";
+import { planMemory } from "../../limits/memory_plan.ts";
 import { isWrite } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
 import { hasSplitter } from "./audit_changes.ts";

@@ -8,16 +8,15 @@ import type {
 } from "../../../proto/kafka/08_offset_commit.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { countLeading, elementAt } from "../../base/arrays.ts";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
-import { aclNameCharsMax } from "../../base/limits.ts";
-import { NameSet } from "../../base/name_map.ts";
+import { aclNameCharsMax } from "../../limits/limits.ts";
 import {
   type MemoryPlan,
   ownerOf,
   scaleToLimit,
   trackedKeysMaxOf,
-} from "../../contracts/host/memory_plan.ts";
+} from "../../limits/memory_plan.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
@@ -58,7 +57,7 @@ export class AuditLog {
   readonly #unreported = new Map<AuditEvent, number>();
   readonly #now: () => number;
   /** When a connection, or a principal, last committed for a group without being a member. */
-  readonly #committedAt = new Map<number, number>(); // plain: by `keyIdOf`
+  readonly #committedAt = new Map<number, number>();
   /** Forgetting a series only adds a line. */
   readonly #committersMax: number;
   #expiry: Timer | undefined;
@@ -234,7 +233,7 @@ function* linesOf(changes: readonly Change[]): Iterable<Fields> {
   let line = "";
   let lineBytes = 0;
   // Of identical entries, the last one takes effect.
-  const texts = [...new NameSet(changes.map(([change]) => serialize(change)).reverse())].reverse();
+  const texts = [...new Set(changes.map(([change]) => serialize(change)).reverse())].reverse();
   for (const text of texts) {
     const bytes = 1 + loggedBytesOf(text);
     if (line !== "" && lineBytes + bytes + 1 > requestBytesMax) {

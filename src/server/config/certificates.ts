@@ -2,7 +2,7 @@
 // show up only as failed client handshakes.
 
 import { assert } from "../../base/assert.ts";
-import { tlsHandshakeBytesMax } from "../../base/limits.ts";
+import { tlsHandshakeBytesMax } from "../../limits/limits.ts";
 
 /** PEM-encoded. */
 export interface Certificates {

@@ -38,7 +38,7 @@ import {
   settingsOfNode,
 } from "./machine.ts";
 import { memoryPlanOf, memoryWarningOf } from "./memory.ts";
-import { type MemoryPlan } from "../../contracts/host/memory_plan.ts";
+import { type MemoryPlan } from "../../limits/memory_plan.ts";
 import { counterpartOf, replacedKafkaConfigs, settingFor } from "./kafka_properties.ts";
 import { withoutUnit } from "../../text/units.ts";
 import { readSecurity, type SecurityConfig } from "./security.ts";

@@ -9,8 +9,8 @@ import {
   machineNodesMax,
   stagingBytesMin,
   segmentBytesMin,
-} from "../../base/limits.ts";
-import { memoryLimitMin } from "../../contracts/host/memory_plan.ts";
+} from "../../limits/limits.ts";
+import { memoryLimitMin } from "../../limits/memory_plan.ts";
 import { saslMechanisms } from "../../contracts/access/sasl.ts";
 import { bytesOf } from "../../text/units.ts";
 

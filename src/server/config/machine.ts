@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { availableParallelism, hostname } from "node:os";
 import { join, resolve } from "node:path";
 import { formatAddress, isWildcard, parseAddress } from "../../base/address.ts";
-import { machineNodesMax } from "../../base/limits.ts";
+import { machineNodesMax } from "../../limits/limits.ts";
 import { ConfigError } from "./config_error.ts";
 import type { ListenerSection, Sections } from "./config_keys.ts";
 import { defaultMemoryLimit } from "./memory.ts";

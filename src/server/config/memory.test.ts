@@ -22,7 +22,6 @@ test("memory: the pools leave room for the runtime, also beside explicit cache s
     ["512MB", 512e6],
     ["512000000", 512e6],
     ["1.5Gi", 1.5 * 2 ** 30, ...caches],
-    ["1GB", 1e9, "server.producer_state_size=256MB"],
     ["64GiB", 2 ** 36],
   ] as const) {
     const { limit, staging, pools } = planOf(`server.memory_limit=${text}`, ...set);
@@ -34,7 +33,7 @@ test("memory: the pools leave room for the runtime, also beside explicit cache s
 });
 
 test("memory: the limit that an error suggests is accepted", () => {
-  const set = ["server.producer_state_size=256MB", "storage.cache.max_size=256MiB"];
+  const set = ["storage.cache.max_size=256MiB", "storage.remote.cache_size=200000000"];
   const problemOf = (limit: string, nodes: number): string => {
     try {
       planOf(`server.memory_limit=${limit}`, `server.nodes=${nodes}`, ...set);
@@ -45,15 +44,9 @@ test("memory: the limit that an error suggests is accepted", () => {
   };
   for (const nodes of [1, 2]) {
     const problem = problemOf("512MB", nodes);
-    expect(problem).toContain("size = 256MB and storage.cache.max_size = 256MiB;");
+    expect(problem).toContain("size = 256MiB and storage.remote.cache_size = 200MB;");
     expect(problemOf(/raise it to (\w+)/.exec(problem)?.[1] ?? "", nodes)).toBe("");
   }
-});
-
-test("memory: producer state can get a larger part of the limit", () => {
-  const size = "server.producer_state_size=256MB";
-  expect(planOf("server.memory_limit=1GB", size).pools.producers).toBe(256e6);
-  expect(() => planOf("server.memory_limit=512MB", size)).toThrow("raise it to");
 });
 
 test("memory: a limit that is too small is rejected", () => {

@@ -1,7 +1,7 @@
 // Derives the memory plan from server.memory_limit, or from the memory that the process may use.
 
 import { totalmem } from "node:os";
-import { memoryLimitMin, type MemoryPlan, planMemory } from "../../contracts/host/memory_plan.ts";
+import { memoryLimitMin, type MemoryPlan, planMemory } from "../../limits/memory_plan.ts";
 import { ConfigError } from "./config_error.ts";
 import { type Sections, sizeText } from "./config_keys.ts";
 
@@ -24,12 +24,10 @@ export function memoryPlanOf({ server, storage }: Sections, nodeCount = 1): Memo
   const fixed = {
     staging: storage.cache.max_size,
     remoteCache: storage.remote.cache_size,
-    producers: server.producer_state_size,
   };
   const smallest = planMemory(memoryLimitMin);
   const raised = (
     [
-      ["server.producer_state_size", fixed.producers ?? 0, smallest.pools.producers],
       ["storage.cache.max_size", fixed.staging ?? 0, smallest.staging],
       ["storage.remote.cache_size", fixed.remoteCache ?? 0, smallest.pools.remoteCache],
     ] as const

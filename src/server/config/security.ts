@@ -1,7 +1,7 @@
 // Reads and validates the node's certificates, secrets and OIDC settings.
 
 import { isLoopback, parseAddress } from "../../base/address.ts";
-import { clusterSecretsMax, passwordCharsMin, userNameCharsMax } from "../../base/limits.ts";
+import { clusterSecretsMax, passwordCharsMin, userNameCharsMax } from "../../limits/limits.ts";
 import { type Certificates, certificatesProblem, peerCertificateProblem } from "./certificates.ts";
 import { ConfigError, readProblem } from "./config_error.ts";
 import type { Sections } from "./config_keys.ts";

@@ -7,7 +7,6 @@ import { batchBaseOffset, batchEndOffset, batchesOf, batchLeaderEpoch } from "..
 import { minCopysetOverlap } from "../../contracts/log/copyset.ts";
 import { unsealedEpoch } from "../../contracts/log/epochs.ts";
 import type { Slot } from "../../base/ids.ts";
-import { NameMap } from "../../base/name_map.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import type { ChunkFiles } from "../background/chunks/chunk_files.ts";
 import {
@@ -72,7 +71,7 @@ export class Survivors {
         .flatMap((file) => parseChunkFileName(file) ?? [])
         .map((name) => ({ files, name })),
     );
-    this.#chunks = NameMap.groupBy(chunks, ({ name }) => `${name.topic}/${name.partition}`);
+    this.#chunks = Map.groupBy(chunks, ({ name }) => `${name.topic}/${name.partition}`);
   }
 
   /** The partition's intact chunk files, including those that the metadata does not list. */

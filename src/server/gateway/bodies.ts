@@ -1,7 +1,7 @@
 // The memory and the deadline of a request body while it is being read.
 
-import type { Budget, Claim } from "../../base/budget.ts";
-import { gatewayRequestBytes, receiveTimeoutMs } from "../../base/limits.ts";
+import type { Budget, Claim } from "../../limits/budget.ts";
+import { gatewayRequestBytes, receiveTimeoutMs } from "../../limits/limits.ts";
 import { exceedsShare, noRequestMemory, Problem, requestShareUsed } from "./problems.ts";
 
 /** A client may send one byte per chunk. */
@@ -60,7 +60,7 @@ export class PendingBody {
     if (this.#isReleased) return;
     gateway.checkMemory();
     const { requests } = gateway.budgets;
-    const bytesMax = requests.shareMaxOf(owner);
+    const bytesMax = requests.allowanceMaxOf(owner);
     if (this.#claim.amount + bytes > bytesMax) throw exceedsShare(bytesMax);
     if (!requests.makeRoom(owner, bytes)) throw noRequestMemory(requests, owner);
     this.#claim.resize(this.#claim.amount + bytes);

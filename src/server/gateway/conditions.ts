@@ -4,7 +4,7 @@
 // hashed from the payload. The idempotent producer rules then return the original offset for a
 // retry, even after a restart, and reject the same key with another payload as out of order.
 // Records without a record key are partitioned by the Idempotency-Key. A retry is no longer
-// recognized after partitions are added, or after its key is evicted (core/partition/producers.ts).
+// recognized after partitions are added, or after its key is evicted (core/partition/producers/producers.ts).
 
 import { keyedProducerIdMin, type Offset, offset } from "../../base/ids.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";

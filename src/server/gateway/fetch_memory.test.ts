@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import { FetchMemory } from "./fetch_memory.ts";
 import { busy } from "./problems.ts";
 

@@ -2,7 +2,7 @@
 // dropped if they do not fit. A new batch can wake thousands of polls in one step, so charging their
 // results afterward would be too late.
 
-import type { Budget, Claim } from "../../base/budget.ts";
+import type { Budget, Claim } from "../../limits/budget.ts";
 import { busy } from "./problems.ts";
 import { retryMsMax } from "./router.ts";
 

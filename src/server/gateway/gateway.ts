@@ -2,15 +2,10 @@
 // requests share: routing, memory budgets and open streams. Each request runs in a `Session`.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { gatewayRequestBytes, streamBytes } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
-import type { Claim } from "../../base/budget.ts";
-import {
-  type Budgets,
-  ownerOf,
-  storedRecordsBytesMaxOf,
-} from "../../contracts/host/memory_plan.ts";
-import type { SocketTable } from "../access/socket_table.ts";
+import { gatewayRequestBytes, streamBytes } from "../../limits/limits.ts";
+import type { Claim } from "../../limits/budget.ts";
+import { type Budgets, ownerOf, storedRecordsBytesMaxOf } from "../../limits/memory_plan.ts";
+import type { SocketTable } from "../admission/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
@@ -70,7 +65,7 @@ export class Gateway {
   /** Open polls, which are aborted at shutdown. */
   readonly polls = new Set<AbortController>();
   /** Each audits a change whose result is not known yet. `stop` calls and removes them. */
-  readonly pendingAudits = new Set<() => void>(); // plain: functions
+  readonly pendingAudits = new Set<() => void>();
   /** The request bodies that are being read, oldest first. */
   readonly bodies = new Set<PendingBody>();
   readonly #host: Host;
@@ -81,9 +76,9 @@ export class Gateway {
   #isStopped = false;
   #burstSize = 0;
   /** By owner, the requests that have started without a time slice since this turn became long. */
-  readonly #skippedSlices = new NameMap<string, number>();
+  readonly #skippedSlices = new Map<string, number>();
   /** By owner, the WebSockets that have overflowed since then. */
-  readonly #overflows = new NameMap<string, number>();
+  readonly #overflows = new Map<string, number>();
   /** When this turn started its first request, in monotonic ms, and the end of the turn. */
   #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
 

@@ -2,7 +2,6 @@
 // Session, for a token from POST /v1/sessions.
 
 import { unmapAddress } from "../../base/address.ts";
-import { NameSet } from "../../base/name_map.ts";
 import type { Identity, Login } from "../access/auth/identity.ts";
 import type { SaslOptions } from "../access/auth/sasl_session.ts";
 import { Problem } from "./problems.ts";
@@ -11,7 +10,7 @@ import { Problem } from "./problems.ts";
 const immediateHeaderCharsMax = 4096;
 
 function schemesOf({ mechanisms }: SaslOptions): string[] {
-  return [...new NameSet(mechanisms.map((each) => (each === "OAUTHBEARER" ? "Bearer" : "Basic")))];
+  return [...new Set(mechanisms.map((each) => (each === "OAUTHBEARER" ? "Bearer" : "Basic")))];
 }
 
 /** Returns null unless the header has one of the schemes. */

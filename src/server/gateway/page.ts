@@ -3,7 +3,7 @@
 
 import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { gatewayElementBytes } from "../../base/limits.ts";
+import { gatewayElementBytes } from "../../limits/limits.ts";
 import { readBatch, type StoredRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 

@@ -1,12 +1,11 @@
 // A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
 // and cuts the batches to a page within a budget.
 
-import type { Claim } from "../../base/budget.ts";
+import type { Claim } from "../../limits/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
-import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
-import { type MemoryPlan, servedBytesMaxOf } from "../../contracts/host/memory_plan.ts";
+import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../limits/limits.ts";
+import { type MemoryPlan, servedBytesMaxOf } from "../../limits/memory_plan.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import {
   describeLimitToServe,
@@ -361,7 +360,7 @@ export class UndecodableRecord extends Problem {
   ) {
     const at = positions.get(partition) ?? 0;
     const summary = `the record at offset ${at} of partition ${partition} is in a batch ${reason}`;
-    const from = formatPositions(new NameMap(positions).set(partition, next));
+    const from = formatPositions(new Map(positions).set(partition, next));
     super(slug, `${summary}.${remedy} To skip it, continue at offset ${next} (from=${from}).`, {
       partition,
       next,
@@ -377,7 +376,7 @@ export function parsePositions(text: string, countMax: number): ReadonlyMap<numb
   const parts = text.split(",", countMax + 1);
   if (parts.length > countMax) return null;
   if (!/^\d{1,10}:\d{1,16}(,\d{1,10}:\d{1,16})*$/.test(text)) return null;
-  const positions = new NameMap<number, number>();
+  const positions = new Map<number, number>();
   for (const part of parts) {
     const [partition = "", at = ""] = part.split(":");
     if (!Number.isSafeInteger(Number(at))) return null;

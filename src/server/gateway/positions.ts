@@ -3,8 +3,7 @@
 import { isRfc3339 } from "../../text/units.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
-import { httpPartitionsMax } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
+import { httpPartitionsMax } from "../../limits/limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { type Session, partitionOf } from "./session.ts";
 import { type Positions, parsePositions } from "./poll.ts";
@@ -44,7 +43,7 @@ export async function positionsFrom(
 ): Promise<Positions> {
   const partitions = partitionsOf(topic, selected);
   const at = await startOf(session, topic, partitions, from, isolation);
-  const positions: Positions = new NameMap();
+  const positions: Positions = new Map();
   for (const partition of partitions) positions.set(partition, at(partition));
   return positions;
 }
@@ -87,7 +86,7 @@ export async function startOf(
     };
   }
   const explicit = /^offset:\d{1,16}$/.test(from)
-    ? new NameMap(partitions.map((partition) => [partition, Number(from.slice("offset:".length))]))
+    ? new Map(partitions.map((partition) => [partition, Number(from.slice("offset:".length))]))
     : // A few too many get the better error for an unknown partition.
       parsePositions(from, topic.slots.length + 1000);
   const isValid = explicit !== null && [...explicit.values()].every(Number.isSafeInteger);

@@ -1,7 +1,7 @@
 // Errors of the HTTP and RPC APIs, as RFC 9457 problem details. One table defines the status and
 // title of each problem type, and another maps Kafka error codes to them.
 
-import type { Budget } from "../../base/budget.ts";
+import type { Budget } from "../../limits/budget.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
 import { isNodeLimit } from "../../contracts/operations/batch_limits.ts";

@@ -1,7 +1,7 @@
 import { heapStats } from "bun:jsc";
 import { expect, spyOn, test } from "bun:test";
 import { partitionIndex } from "../../base/ids.ts";
-import { createBudgets } from "../../contracts/host/memory_plan.ts";
+import { createBudgets } from "../../limits/memory_plan.ts";
 import { BatchBuilder } from "../../wire/records.ts";
 import { RecordBatcher } from "./record_batcher.ts";
 import { Session } from "./session.ts";

@@ -2,8 +2,7 @@
 
 import { freeBuffer } from "../../base/arrays.ts";
 import { type Offset, type PartitionIndex } from "../../base/ids.ts";
-import { gatewayElementBytes } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
+import { gatewayElementBytes } from "../../limits/limits.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
@@ -31,7 +30,7 @@ export class ProduceResults {
   /** -1: see `problems`. */
   readonly offsets: number[] = [];
   readonly timestamps: number[] = [];
-  readonly problems = new NameMap<number, Problem>();
+  readonly problems = new Map<number, Problem>();
   readonly #charge: (bytes: number) => void;
   #lastProblem: Problem | null = null;
 

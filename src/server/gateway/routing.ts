@@ -3,7 +3,6 @@
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { NameMap, NameSet } from "../../base/name_map.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../requests/request.ts";
 
@@ -47,7 +46,7 @@ function byLeader<Q extends { readonly topics: readonly { partitions: readonly u
   indexOf: (partition: Q["topics"][number]["partitions"][number]) => number,
 ): Parts<Q> {
   const topic = only(body.topics);
-  const groups = NameMap.groupBy(topic.partitions, (partition) =>
+  const groups = Map.groupBy(topic.partitions, (partition) =>
     leaderOf(topology, metadata?.slotOf(indexOf(partition))),
   );
   return [...groups].map(([node, partitions]) => [
@@ -64,7 +63,7 @@ function toAllCoordinators<Q>(topology: Topology, name: string, body: Q): Parts<
   const topic = topology.image.topicByName(name);
   if (topic === undefined) return [[topology.self, body]];
   const coordinators = Array.from(topic.slots, (_, i) => leaderOf(topology, topic.slotOf(i)));
-  return [...new NameSet(coordinators)].map((node) => [node, body]);
+  return [...new Set(coordinators)].map((node) => [node, body]);
 }
 
 function toTransaction<Q>(topology: Topology, id: string | null, body: Q): Parts<Q> {

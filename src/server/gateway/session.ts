@@ -40,11 +40,10 @@ import {
   type ResponseBody,
 } from "../requests/request.ts";
 import { traceparentLength } from "../observability/tracing/trace_frame.ts";
-import type { Claim } from "../../base/budget.ts";
-import { auditBacklogBytesMax, gatewayRequestBytes, readBytesMin } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
-import { ownerOf } from "../../contracts/host/memory_plan.ts";
-import type { ClientSocket } from "../access/socket_table.ts";
+import type { Claim } from "../../limits/budget.ts";
+import { auditBacklogBytesMax, gatewayRequestBytes, readBytesMin } from "../../limits/limits.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
+import type { ClientSocket } from "../admission/socket_table.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
 import {
@@ -98,11 +97,11 @@ export class Session implements Endpoint, Cluster {
   /** What `release` has left charged. */
   #releasedBytes = 0;
   /** The operations that this request relies on. `checkAccess` checks them again. */
-  readonly #grants = new NameMap<string, readonly [AclOperation, ResourceType, string]>();
+  readonly #grants = new Map<string, readonly [AclOperation, ResourceType, string]>();
   /** The version of the ACLs that allows all of those, or -1. A request can wait once for each. */
   #grantedVersion = -1;
   /** By slot, while it has batches in flight. */
-  readonly #queues = new NameMap<number | undefined, ProduceQueue>();
+  readonly #queues = new Map<number | undefined, ProduceQueue>();
 
   /** `identity` is the caller's login. The node's own sessions have none. */
   constructor(
@@ -158,7 +157,7 @@ export class Session implements Endpoint, Cluster {
   /** Returns a problem if this request alone would exceed its owner's share with `bytes` more. */
   #findExcess(bytes: number): Problem | null {
     if (this.#retainedBytes === null) return null;
-    const bytesMax = this.gateway.budgets.requests.shareMaxOf(this.owner);
+    const bytesMax = this.gateway.budgets.requests.allowanceMaxOf(this.owner);
     const isExceeded = this.#retainedBytes + this.#inFlightBytes + bytes > bytesMax;
     return isExceeded ? exceedsShare(bytesMax) : null;
   }

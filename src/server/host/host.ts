@@ -26,7 +26,7 @@ import {
   smallRequestBytesMax,
   readBytesMin,
   creditRequiredMax,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import type {
   Call,
   DiskEffects,
@@ -42,11 +42,11 @@ import type { InjectedFailure } from "../../contracts/operations/supervision.ts"
 import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
-import { type Budgets, nodeOwner } from "../../contracts/host/memory_plan.ts";
+import { type Budgets, nodeOwner } from "../../limits/memory_plan.ts";
 import { AbandonedRequests } from "../access/abandoned_requests.ts";
-import { ConnectionSlots } from "../access/connection_slots.ts";
-import { SocketTable } from "../access/socket_table.ts";
-import { TimeSlices } from "../access/time_slices.ts";
+import { ConnectionSlots } from "../admission/connection_slots.ts";
+import { SocketTable } from "../admission/socket_table.ts";
+import { TimeSlices } from "../admission/time_slices.ts";
 import { AuditLog } from "../access/audit_log.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk, Reader } from "./disk/disk.ts";

@@ -2,9 +2,9 @@
 // certificates, and drains them at shutdown. Optional parts are imported lazily to keep startup fast.
 
 import { isLoopback, parseAddress } from "../../base/address.ts";
-import { bytesPerConnection } from "../access/connection_slots.ts";
-import { largestRequestOf, trackedKeysMaxOf } from "../../contracts/host/memory_plan.ts";
-import { anonymous } from "../../contracts/host/node_contract.ts";
+import { bytesPerConnection } from "../admission/connection_slots.ts";
+import { largestRequestOf, trackedKeysMaxOf } from "../../limits/memory_plan.ts";
+import { anonymous } from "../../base/principals.ts";
 import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.ts";
 import type { Login } from "../access/auth/identity.ts";
 import { type SaslOptions, SaslSession } from "../access/auth/sasl_session.ts";
@@ -17,7 +17,7 @@ import type { HttpListener } from "./http/listener.ts";
 import type { MetricsListener } from "./http/metrics_listener.ts";
 import type { Monitoring } from "./http/routes/monitoring.ts";
 import { type BoundEndpoint, type KafkaLimits, KafkaListener } from "./kafka/listener.ts";
-import { acceptGate } from "../process/accept_gate.ts";
+import { acceptGate } from "../runtime/accept_gate.ts";
 import { connectionLimit, reserveForPeers } from "../process/fd_limit.ts";
 import { bindFailure, portSetting } from "../process/ports.ts";
 import type { Log } from "../observability/log.ts";

@@ -1,6 +1,5 @@
 // Consumer lag. A group's coordinator reports it, and samples the offsets during the scrape.
 
-import { NameMap } from "../../base/name_map.ts";
 import { sampleGroups } from "./group_sampler.ts";
 import {
   groupGauge,
@@ -20,7 +19,7 @@ async function lagsOf({ broker, request }: MetricSources): Promise<Sample[]> {
   const samples: Sample[] = [];
   for (const [group, { offsets }] of await sampleGroups(broker, request)) {
     const label = groupLabelOf(group.id);
-    for (const [topic, partitions] of NameMap.groupBy(offsets, (each) => each.topic)) {
+    for (const [topic, partitions] of Map.groupBy(offsets, (each) => each.topic)) {
       let sum = 0;
       for (const { offset, end = Number.NaN } of partitions) sum += Math.max(0, end - offset);
       if (!Number.isNaN(sum)) samples.push([label, topic, sum]);

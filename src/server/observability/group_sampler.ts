@@ -10,8 +10,7 @@ import type {
 } from "../../../proto/kafka/02_list_offsets.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, none, type PartitionIndex, type Slot } from "../../base/ids.ts";
-import { NameMap } from "../../base/name_map.ts";
-import { type MemoryPlan, scaleToLimit } from "../../contracts/host/memory_plan.ts";
+import { type MemoryPlan, scaleToLimit } from "../../limits/memory_plan.ts";
 import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import { IsolationLevel } from "../../wire/markers.ts";
@@ -60,7 +59,7 @@ function selectSeries<Group extends { readonly writer: string | null }, Topic, S
   const seriesMax = scaleToLimit(limits.seriesMax, memory);
   const offsetsMax = scaleToLimit(limits.offsetsMax, memory);
   type Demand = { series: Series<Group, Topic, State>[]; offsetCount: number };
-  const owners = new NameMap<string | null, Demand>();
+  const owners = new Map<string | null, Demand>();
   for (const shard of groups.loadedShards)
     for (const group of groupsOf(shard)) {
       const topics = topicsOf(group);
@@ -103,7 +102,7 @@ function committedOffsets(broker: Broker, memory: MemoryPlan | undefined) {
     ({ offsets }) => offsets,
     memory,
   );
-  return [...NameMap.groupBy(selected, ({ group }) => group)].flatMap(([group, series]) => {
+  return [...Map.groupBy(selected, ({ group }) => group)].flatMap(([group, series]) => {
     const offsets: Offset[] = [];
     let committedAt = 0;
     for (const { topic, partitions } of series)
@@ -151,7 +150,7 @@ export async function endOffsets(
     Map.groupBy(online, (slot) => image.leaderOf(slot)),
     async ([leader, led]) => {
       const topics = Array.from(
-        NameMap.groupBy(led, (slot) => image.slotTopic(slot)?.name ?? ""),
+        Map.groupBy(led, (slot) => image.slotTopic(slot)?.name ?? ""),
         ([name, ofTopic]) => ({
           name,
           partitions: ofTopic.map(

@@ -1,6 +1,5 @@
 // Derives a group's progress from periodic samples of its committed offsets and the end offsets.
 
-import { NameMap } from "../../base/name_map.ts";
 import {
   type GroupProgress,
   historyMs,
@@ -97,7 +96,7 @@ class PartitionTracker {
 /** All times are whole, monotonic ms. */
 export class GroupTracker {
   #last: Omit<GroupSample, "offsets"> | null = null;
-  #partitions = new NameMap<string, PartitionTracker>();
+  #partitions = new Map<string, PartitionTracker>();
   #standaloneCommits = 0;
   readonly #rebalancedAt: number[] = [];
   /** Parallel arrays, because a node may track thousands of groups. */
@@ -113,7 +112,7 @@ export class GroupTracker {
     else if (group.committedAt !== last.committedAt) this.#standaloneCommits += 1;
 
     const previous = this.#partitions;
-    this.#partitions = new NameMap();
+    this.#partitions = new Map();
     let lag = 0;
     for (const sample of offsets) {
       const key = `${sample.topic}/${sample.partition}`;

@@ -151,7 +151,7 @@ test("server: an immediate exit writes the queued lines, or gives up if it canno
 
 test("server: a small node buffers fewer lines, and the largest change displaces none", () => {
   const script = `
-    import { planMemory } from "../../contracts/host/memory_plan.ts";
+    import { planMemory } from "../../limits/memory_plan.ts";
     import { createLog, standardError } from "./log.ts";
     const request = "x".repeat(2 ** 16);
     // No write completes in this turn.

@@ -6,7 +6,7 @@
 
 import { writeSync } from "node:fs";
 import pino from "pino";
-import { type MemoryPlan, scaleToLimit } from "../../contracts/host/memory_plan.ts";
+import { type MemoryPlan, scaleToLimit } from "../../limits/memory_plan.ts";
 import { Loggers } from "../../contracts/operations/loggers.ts";
 import { atomicWriteBytes, fitLine } from "./log_size.ts";
 

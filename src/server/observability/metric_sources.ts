@@ -2,7 +2,6 @@
 
 import { Counter, Gauge } from "prom-client";
 import type { Slot } from "../../base/ids.ts";
-import { NameMap } from "../../base/name_map.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ListOffsetsAt } from "./group_sampler.ts";
 import type { RequestDurations } from "./request_duration.ts";
@@ -105,7 +104,7 @@ export function groupGauge(
   const metric = new Gauge({ name: `pyralog_${name}`, help, labelNames, registers: [] });
   const getEmpty = metric.get.bind(metric);
   metric.get = async () => {
-    const series = NameMap.groupBy(await read(), (sample) => JSON.stringify(sample.slice(0, -1)));
+    const series = Map.groupBy(await read(), (sample) => JSON.stringify(sample.slice(0, -1)));
     const values = Array.from(series.values(), (samples) => ({
       labels: Object.fromEntries(labelNames.map((label, at) => [label, samples[0]?.[at]])),
       value: samples.reduce((sum, sample) => sum + Number(sample.at(-1)), 0),

@@ -1,7 +1,7 @@
 // The progress of `pyralog mirror`, from its reports. Only the coordinator of its group has these.
 
 import type { Broker } from "../../core/broker/broker.ts";
-import { topicMetricsMax } from "../../base/limits.ts";
+import { topicMetricsMax } from "../../limits/limits.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import {
   isSkipped,

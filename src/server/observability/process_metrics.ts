@@ -2,7 +2,7 @@
 
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { Counter, Gauge } from "prom-client";
-import { residentBytes } from "../process/memory_watch.ts";
+import { residentBytes } from "../runtime/memory_watch.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import {
   type MetricSources,

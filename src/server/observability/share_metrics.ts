@@ -1,8 +1,7 @@
 // Share groups. A group's coordinator reports its stored state, which exists without workers too, and
 // the partition leaders report locks and traffic. Sum a metric over the nodes.
 
-import { topicMetricsMax } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
+import { topicMetricsMax } from "../../limits/limits.ts";
 import { AcknowledgeType, countRecords, RecordState, runsOf } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
@@ -111,7 +110,7 @@ function* recordsOf(broker: Broker): Iterable<Sample> {
 
 /** Only the leaders know the locks. The owners of the groups take turns until the limit is reached. */
 function* inFlightOf({ shares, image }: Broker): Iterable<Sample> {
-  const byOwner = NameMap.groupBy(shares.loaded.byGroup, ([, [first]]) => first?.owner);
+  const byOwner = Map.groupBy(shares.loaded.byGroup, ([, [first]]) => first?.owner);
   const turns = Array.from(byOwner.values(), (groups) => inFlightOfGroups(image, groups));
   let room = topicMetricsMax;
   for (const samples of turns) {

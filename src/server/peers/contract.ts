@@ -1,7 +1,7 @@
 // Types shared by the peer transport and its connections.
 
 import type { Socket } from "bun";
-import type { Budget } from "../../base/budget.ts";
+import type { Budget } from "../../limits/budget.ts";
 import { isLoopback } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Log } from "../observability/log.ts";

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { nodeId } from "../../base/ids.ts";
-import { peerHelloBytesMax } from "../../base/limits.ts";
+import { peerHelloBytesMax } from "../../limits/limits.ts";
 import {
   ServerHandshake,
   ClientHandshake,

@@ -15,7 +15,7 @@
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { viewOf } from "../../base/arrays.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
-import { clusterSecretsMax } from "../../base/limits.ts";
+import { clusterSecretsMax } from "../../limits/limits.ts";
 
 const channels = ["control", "data", "request"] as const;
 export type Channel = (typeof channels)[number];

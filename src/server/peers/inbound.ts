@@ -3,10 +3,10 @@
 
 import type { Socket } from "bun";
 import type { NodeId } from "../../base/ids.ts";
-import { peerFrameBytesMax, peerHandshakeMs, peerHelloBytesMax } from "../../base/limits.ts";
+import { peerFrameBytesMax, peerHandshakeMs, peerHelloBytesMax } from "../../limits/limits.ts";
 import { receiveFrom } from "../../storage/storage.ts";
-import { closeSocket } from "../sockets/close_socket.ts";
-import { descriptorOf } from "../sockets/descriptor.ts";
+import { closeSocket } from "../runtime/close_socket.ts";
+import { descriptorOf } from "../runtime/descriptor.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
 import { handshakeKeys, type TransportShared, isTrusted, tlsRemedy } from "./contract.ts";
 import {

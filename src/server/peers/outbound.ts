@@ -13,7 +13,7 @@ import {
   peerHelloBytesMax,
   peerReconnectMsMax,
   peerReconnectMsMin,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { hasFreeDescriptors } from "../process/fd_limit.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
 import {

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import type { Socket } from "bun";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import type { PeerSelf } from "./contract.ts";
 import { Outbox } from "./outbox.ts";
 

@@ -10,11 +10,11 @@ import {
   peerBacklogBytesMax,
   peerFrameBytesMax,
   peerSmallFrameBytesMax,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { sendTo } from "../../storage/storage.ts";
-import type { Budget } from "../../base/budget.ts";
+import type { Budget } from "../../limits/budget.ts";
 import type { TransportShared } from "./contract.ts";
-import { descriptorOf } from "../sockets/descriptor.ts";
+import { descriptorOf } from "../runtime/descriptor.ts";
 
 const bytesMin = 16 * 1024;
 /** An empty buffer is not charged. It is kept up to 1/16 of the budget, within this range. */

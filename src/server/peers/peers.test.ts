@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { until } from "../../../test/harness/until.ts";
 import { stallHandshakes } from "../../../test/hostile/stalled_handshake.ts";
 import { nodeId, type NodeId } from "../../base/ids.ts";
-import { peerFrameBytesMax, peerHandshakeMs, peerUnauthenticatedMax } from "../../base/limits.ts";
+import { peerFrameBytesMax, peerHandshakeMs, peerUnauthenticatedMax } from "../../limits/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
 import type { Log } from "../observability/log.ts";
 import { ServerHandshake, type Channel } from "./handshake.ts";

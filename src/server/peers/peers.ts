@@ -8,12 +8,12 @@
 import type { TCPSocketListener } from "bun";
 import { unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { Budget, type Claim } from "../../base/budget.ts";
+import { Budget, type Claim } from "../../limits/budget.ts";
 import {
   peerFrameBytesMax,
   peerHandshakeBytesMax,
   peerUnauthenticatedMax,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../sockets/frame_decoder.ts";
 import { listen } from "../sockets/listen.ts";

@@ -4,8 +4,8 @@ import { expect, spyOn, test } from "bun:test";
 import { readSync } from "node:fs";
 import type { Socket } from "bun";
 import { TcpSockets } from "../../storage/storage.ts";
-import { SharedListeners } from "../sockets/accept_limit.ts";
-import { descriptorOf } from "../sockets/descriptor.ts";
+import { SharedListeners } from "../runtime/accept_limit.ts";
+import { descriptorOf } from "../runtime/descriptor.ts";
 import { type InputHost, InputWatchdog } from "./input_watchdog.ts";
 
 const mebibyte = 1024 * 1024;

@@ -5,10 +5,10 @@
 // principals, and shares by address. Linux only.
 
 import { type Address, unmapAddress } from "../../base/address.ts";
-import { AddressBudget } from "../../base/address_budget.ts";
+import { AddressBudget } from "../../limits/address_budget.ts";
 import { TcpSockets } from "../../storage/storage.ts";
-import { portsOf } from "../sockets/accept_limit.ts";
-import { memoryLevels, msUntilGrown, residentBytes } from "./memory_watch.ts";
+import { portsOf } from "../runtime/accept_limit.ts";
+import { memoryLevels, msUntilGrown, residentBytes } from "../runtime/memory_watch.ts";
 import { inputBytesMin, ReadMeter } from "./read_meter.ts";
 
 /** The most that Bun buffers for a connection with input, which is one WebSocket message. */

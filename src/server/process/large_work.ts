@@ -3,7 +3,7 @@
 // copies of the records, and the allocator keeps a thread's freed memory until that thread collects. The
 // data thread and the workers for untrusted input take no turns.
 
-import { memoryLevels, residentBytes } from "./memory_watch.ts";
+import { memoryLevels, residentBytes } from "../runtime/memory_watch.ts";
 
 /** Work on fewer bytes needs no turn. */
 export const largeWorkBytesMin = 4 * 1024 * 1024;

@@ -3,7 +3,7 @@
 // read of them takes up to 10 ms, but no memory. Ordinary uploads are the opposite: they stay in memory,
 // which has its own rules, so most of their time does not count.
 
-import { dataThreadHangMs } from "../../base/limits.ts";
+import { dataThreadHangMs } from "../../limits/limits.ts";
 import type { TcpSockets } from "../../storage/storage.ts";
 
 /** Ordinary requests are smaller, and a receive buffer always holds more. */

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { dataThreadBusyMsMax } from "../../base/limits.ts";
+import { dataThreadBusyMsMax } from "../../limits/limits.ts";
 import { Activity, countActivity, newActivityCounters, StallDetector } from "./stall_detector.ts";
 
 function stalledMsAfter(durationMs: number, activities: readonly number[]): number {

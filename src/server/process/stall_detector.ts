@@ -4,7 +4,7 @@
 // that would give the other nodes as much work, and they would be fenced in turn.
 
 import { f64At } from "../../base/arrays.ts";
-import { dataThreadBusyMsMax } from "../../base/limits.ts";
+import { dataThreadBusyMsMax } from "../../limits/limits.ts";
 
 /**
  * Indexes of the shared counters. `work` counts steps, per-partition effects and client events.

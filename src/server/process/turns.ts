@@ -1,7 +1,7 @@
 // A weighted semaphore whose waiters take turns by owner.
 
 import { elementAt } from "../../base/arrays.ts";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import { run, type Steps } from "../../base/steps.ts";
 
 export class Turns {

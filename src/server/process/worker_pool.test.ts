@@ -5,7 +5,7 @@ import { until } from "../../../test/harness/until.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
-import { acceptGate } from "./accept_gate.ts";
+import { acceptGate } from "../runtime/accept_gate.ts";
 import { MonitoredWorker } from "./monitored_worker.ts";
 import { limitWorkers, replacementDelayMs, WorkerPool } from "./worker_pool.ts";
 

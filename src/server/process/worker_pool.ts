@@ -3,11 +3,11 @@
 // crashed. `serveTasks` is the worker's side.
 
 import { heapSize } from "bun:jsc";
-import { FairQueue } from "../../base/fair_queue.ts";
+import { FairQueue } from "../../limits/fair_queue.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
-import { acceptGate } from "./accept_gate.ts";
+import { acceptGate } from "../runtime/accept_gate.ts";
 import { LargeWork, largeWork } from "./large_work.ts";
-import { closeStatusFile, isMemoryShort } from "./memory_watch.ts";
+import { closeStatusFile, isMemoryShort } from "../runtime/memory_watch.ts";
 import {
   checkIntervalMs,
   MonitoredWorker,

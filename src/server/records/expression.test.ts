@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { storedJsonValuesMax } from "../../base/limits.ts";
+import { storedJsonValuesMax } from "../../limits/limits.ts";
 import { compileExpression, grownLengthMax } from "./expression.ts";
 
 function matches(text: string, value = '{"id":9007199254740993,"total":10.5,"n":2.0,"l":[1,2]}') {

@@ -3,8 +3,7 @@
 // cannot interrupt one long native call or huge allocation, so `restrict` rules those out.
 
 import { type ASTNode, Environment } from "@marcbachmann/cel-js";
-import { storedJsonValuesMax } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
+import { storedJsonValuesMax } from "../../limits/limits.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
 import { threadLimits } from "../../registry/formats/tasks.ts";
 import { hasMoreJsonValues } from "../../text/json_scanner.ts";
@@ -87,7 +86,7 @@ export type Predicate = (partition: number, record: StoredRecord, decode: Decode
 
 /** The CEL library recognizes a map by its `constructor`. */
 function headerMapOf(headers: StoredRecord["headers"]) {
-  const map = new NameMap(headers.map((each) => [each.key, textOf(each.value)]));
+  const map = new Map(headers.map((each) => [each.key, textOf(each.value)]));
   return Object.assign(map, { constructor: Map });
 }
 

@@ -9,8 +9,7 @@ import {
   inlineRecordsPerTurnMax,
   inlineRenderBytesMax,
   inlineRenderBytesPerTurnMax,
-} from "../../base/limits.ts";
-import { NameSet } from "../../base/name_map.ts";
+} from "../../limits/limits.ts";
 import type { SchemaId } from "../../contracts/log/schema_frame.ts";
 import { libraryPath } from "../../storage/storage.ts";
 import { Problem } from "../gateway/problems.ts";
@@ -160,7 +159,7 @@ export async function renderPage(
   page: Page,
   layout: Layout,
   { keyFormat, valueFormat }: Formats = {},
-  subjects = new NameSet<string>(),
+  subjects = new Set<string>(),
 ): Promise<Uint8Array<ArrayBuffer>> {
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");

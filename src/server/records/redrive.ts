@@ -6,7 +6,6 @@
 import { checkResult, describeConfigs, describeShareProgress } from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, offset as offsetOf, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
-import { NameMap, NameSet } from "../../base/name_map.ts";
 import { DeadLetterHeader } from "../../contracts/log/share.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { Isolation } from "../../wire/markers.ts";
@@ -61,7 +60,7 @@ export async function redrive(
   if (progress === null)
     throw session.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
   // Any worker can add a topic that it may read to the group's state.
-  const sources = new NameSet(topics.length > 0 ? topics : progress.map(({ topic }) => topic));
+  const sources = new Set(topics.length > 0 ? topics : progress.map(({ topic }) => topic));
   if (topics.length === 0 && sources.size !== 1)
     throw new Problem(
       "rejected",
@@ -83,7 +82,7 @@ export async function redrive(
     await startOf(session, topic, partitions, "earliest"),
     await startOf(session, topic, partitions, "latest"),
   ];
-  const positions = new NameMap(
+  const positions = new Map(
     partitions.map((each) => [each, Math.max(committed.get(each) ?? 0, firstOf(each))]),
   );
   const backlog = (): number =>
@@ -277,7 +276,7 @@ async function readOriginal(
   const poll = new Poll(
     session,
     topic,
-    new NameMap([[partitionOf(topic, partition), offset]]),
+    new Map([[partitionOf(topic, partition), offset]]),
     1,
     true,
     isolation,

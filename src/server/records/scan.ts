@@ -5,7 +5,7 @@
 
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { decodedBytesMax, decodedHeadersMax } from "../../base/limits.ts";
+import { decodedBytesMax, decodedHeadersMax } from "../../limits/limits.ts";
 import { type RecordPart, type SchemaId, schemaHeaders } from "../../contracts/log/schema_frame.ts";
 import { attempt } from "../../registry/formats/tasks.ts";
 import { nativeCrc32c } from "../../storage/storage.ts";

@@ -1,7 +1,6 @@
 // Decodes framed keys and values on a record worker. The worker has no registry: a task brings the
 // schemas that its caller may read, and reports the IDs that it lacks.
 
-import { NameMap, NameSet } from "../../base/name_map.ts";
 import {
   frameOf,
   payloadOf,
@@ -15,13 +14,13 @@ import type { Decoded, Schemas } from "../registry/serde.ts";
 
 export class SchemaDecoder {
   /** All IDs of the records that have an unknown one. */
-  readonly missing = new NameSet<SchemaId>();
+  readonly missing = new Set<SchemaId>();
   readonly #schemas: ReadonlyMap<SchemaId, Schemas[number][1]>;
-  readonly #decoders = new NameMap<SchemaId, Outcome<ReturnType<typeof decoderOf>>>();
+  readonly #decoders = new Map<SchemaId, Outcome<ReturnType<typeof decoderOf>>>();
   #charsLeft = threadLimits.decodedCharsMax;
 
   constructor(schemas: Schemas) {
-    this.#schemas = new NameMap(schemas);
+    this.#schemas = new Map(schemas);
   }
 
   /** True once the task has decoded so much that it should end. */

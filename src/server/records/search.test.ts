@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { createBudgets, planMemory } from "../../contracts/host/memory_plan.ts";
+import { createBudgets, planMemory } from "../../limits/memory_plan.ts";
 import { Search } from "./search.ts";
 
 test("search: one owner's searches leave room for the search of another", async () => {
@@ -24,5 +24,5 @@ test("search: one owner's searches leave room for the search of another", async 
   const results = ["a", "a", "a", "a", "b"].map(start);
   fetched.resolve({ responses: [] });
   expect(await Promise.all(results)).toEqual(["ok", "ok", "ok", "rejected", "ok"]);
-  expect([budgets.searches.used, budgets.responses.used]).toEqual([0, 0]);
+  expect([budgets.background.used, budgets.responses.used]).toEqual([0, 0]);
 });

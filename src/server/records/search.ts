@@ -3,10 +3,9 @@
 // requests: the ranges that remain go back to the client (ADR 86).
 
 import { viewOf } from "../../base/arrays.ts";
-import type { Claim } from "../../base/budget.ts";
+import type { Claim } from "../../limits/budget.ts";
 import { partitionIndex } from "../../base/ids.ts";
-import { decodedBytesMax } from "../../base/limits.ts";
-import { NameSet } from "../../base/name_map.ts";
+import { decodedBytesMax } from "../../limits/limits.ts";
 import type { OffsetRange, Partitioner } from "../../contracts/operations/search.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { batchBaseOffset } from "../../wire/batch.ts";
@@ -41,7 +40,7 @@ const growthMax = 4;
 /** The partitions that producers with this partitioner choose for a key. */
 export function partitionsFor(key: Uint8Array, name: Exclude<Partitioner, "any">, count: number) {
   const names = name === "common" ? (["murmur2", "crc32", "fnv1a"] as const) : [name];
-  return [...new NameSet(names.map((each) => partitionFor(key, each, count)))];
+  return [...new Set(names.map((each) => partitionFor(key, each, count)))];
 }
 
 function partitionFor(
@@ -89,7 +88,7 @@ export class Search {
 
   constructor(session: Session, topic: Topic, ranges: OffsetRange[], options: SearchOptions) {
     this.#session = session;
-    this.#memory = session.gateway.budgets.searches.claim(session.owner, () => this.#evict());
+    this.#memory = session.gateway.budgets.background.claim(session.owner, () => this.#evict());
     this.#topic = topic;
     this.ranges = ranges.filter(({ start, end }) => start < end);
     this.#options = options;
@@ -102,7 +101,7 @@ export class Search {
    * `timeoutMs` and some progress.
    */
   async run(timeoutMs: number, signal: AbortSignal): Promise<void> {
-    const { searches, responses } = this.#session.gateway.budgets;
+    const { background: searches, responses } = this.#session.gateway.budgets;
     const { owner } = this.#session;
     if (!searches.makeRoom(owner, turnBytes)) throw busy();
     this.#memory.resize(turnBytes);
@@ -123,7 +122,7 @@ export class Search {
   }
 
   async #takeTurns(deadline: number, signal: AbortSignal): Promise<void> {
-    const { searches } = this.#session.gateway.budgets;
+    const { background: searches } = this.#session.gateway.budgets;
     // Reports an invalid expression even if there are no records.
     if (this.ranges.length === 0 && this.#options.filter.expression !== undefined)
       await this.#scan({ partition: 0, start: 0, end: 0 }, new Uint8Array(0), null);
@@ -201,7 +200,7 @@ export class Search {
     });
     recordStats.records += result.scanned;
     if (result.missing.length > 0) {
-      const ids = [...new NameSet([...result.missing, ...(this.#schemas?.ids ?? [])])];
+      const ids = [...new Set([...result.missing, ...(this.#schemas?.ids ?? [])])];
       this.#schemas = await selectSchemas(this.#session, ids.slice(0, schemasMax));
     }
     return result;

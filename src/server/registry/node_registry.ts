@@ -1,10 +1,9 @@
 // The registry of a running node: connects it to `_schemas` and to the schema worker.
 
-import type { Budget } from "../../base/budget.ts";
-import { gatewayElementBytes } from "../../base/limits.ts";
-import { NameMap } from "../../base/name_map.ts";
+import type { Budget } from "../../limits/budget.ts";
+import { gatewayElementBytes } from "../../limits/limits.ts";
 import { internalCaller } from "../../contracts/host/node_contract.ts";
-import { nodeOwner } from "../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../limits/memory_plan.ts";
 import type { Source } from "../../registry/contract.ts";
 import { RegistryStore, SchemaRegistry } from "../../registry/registry.ts";
 import type { Gateway } from "../gateway/gateway.ts";
@@ -33,7 +32,7 @@ function dependencyBytesOf(args: readonly unknown[]): number {
 export class NodeRegistry extends SchemaRegistry {
   readonly worker: SchemaWorker;
   /** By owner: resolves when its last waiting reader resumes. */
-  readonly #lastTurns = new NameMap<string, Promise<void>>();
+  readonly #lastTurns = new Map<string, Promise<void>>();
   readonly #memory: Budget;
   /** Each cancels the tasks of the requests that started in that generation. */
   #generations = { previous: new AbortController(), current: new AbortController() };
@@ -49,9 +48,9 @@ export class NodeRegistry extends SchemaRegistry {
       ),
     });
     const log = new TopicLog(new Session(gateway, internalCaller));
-    super(new RegistryStore(log, gateway.budgets.schemas), worker.runnerFor(nodeOwner));
+    super(new RegistryStore(log, gateway.budgets.state), worker.runnerFor(nodeOwner));
     this.worker = worker;
-    this.#memory = gateway.budgets.schemas;
+    this.#memory = gateway.budgets.state;
     // A failure is reported to the next request that needs the log.
     const refresh = () => this.store.state.end > 0 && void Promise.allSettled([this.store.sync()]);
     setInterval(refresh, refreshMs).unref();

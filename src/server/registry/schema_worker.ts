@@ -1,7 +1,7 @@
 // Runs schema tasks in a Worker, and terminates it if a task exceeds a limit. An owner runs one task at
 // a time, and a second Worker starts if another owner would have to wait for it.
 
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { Outcome, RunTask, Tasks } from "../../registry/formats/tasks.ts";
 import { WorkerBusyError, WorkerError, WorkerPool } from "../process/worker_pool.ts";

@@ -1,7 +1,6 @@
 // Converts keys and values between Confluent's framing and JSON, with one worker task per schema.
 
-import { gatewayElementBytes } from "../../base/limits.ts";
-import { NameMap, type NameSet } from "../../base/name_map.ts";
+import { gatewayElementBytes } from "../../limits/limits.ts";
 import {
   latestVersion,
   RegistryError,
@@ -27,7 +26,7 @@ export type Decoded =
   | { readonly id?: number; readonly error: string }
   | null;
 
-/** What a worker needs to decode the frames with each ID. A NameMap cannot be sent to it. */
+/** What a worker needs to decode the frames with each ID. */
 export type Schemas = readonly (readonly [
   SchemaId,
   { readonly id?: number } & ({ readonly source: Source } | { readonly error: string }),
@@ -50,7 +49,7 @@ export interface SchemaSelection {
 export async function selectSchemas(
   session: Session,
   ids: readonly SchemaId[],
-  subjects?: NameSet<string>,
+  subjects?: Set<string>,
 ): Promise<SchemaSelection> {
   const state = await stateWith(session, ids);
   return { ids, collect: () => collectSchemas(session, state, ids, subjects) };
@@ -61,9 +60,9 @@ function collectSchemas(
   session: Session,
   state: RegistryState,
   ids: readonly SchemaId[],
-  subjects?: NameSet<string>,
+  subjects?: Set<string>,
 ): Schemas {
-  const schemas = new NameMap<SchemaId, Schemas[number][1]>();
+  const schemas = new Map<SchemaId, Schemas[number][1]>();
   let chars = 0;
   for (const id of ids) {
     if (chars > registryLimits.closureBytesMax) break;
@@ -92,7 +91,7 @@ export async function decodeFramed(
 ): Promise<Decoded[]> {
   const results: Decoded[] = inputs.map(() => null);
   const entries = inputs.flatMap((bytes, index) => (bytes === null ? [] : [{ bytes, index }]));
-  const byId = NameMap.groupBy(entries, ({ bytes }) => schemaIdOf(bytes));
+  const byId = Map.groupBy(entries, ({ bytes }) => schemaIdOf(bytes));
   byId.delete(noSchemaId);
   if (byId.size === 0) return results;
   // While it waits, the request keeps each input, its entry and a copy of its payload.

@@ -3,7 +3,6 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, offset, partitionIndex } from "../../base/ids.ts";
-import { NameMap } from "../../base/name_map.ts";
 import { schemasTopic, type Topic } from "../../core/metadata/metadata.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { LogRecord, LogSnapshot, SchemaLog } from "../../registry/registry.ts";
@@ -104,7 +103,7 @@ export class TopicLog implements SchemaLog {
   async #read(topic: Topic, from: number): ReturnType<LogSnapshot["read"]> {
     // A read from memory completes without yielding to other clients.
     await new Promise(setImmediate);
-    const poll = new Poll(this.#session, topic, new NameMap([[partition, from]]), pageBytes, true);
+    const poll = new Poll(this.#session, topic, new Map([[partition, from]]), pageBytes, true);
     const records: LogRecord[] = [];
     try {
       const page = await poll.next(Number.MAX_SAFE_INTEGER, 1000);

@@ -2,8 +2,7 @@
 // cost them a delivery attempt, so the leader reserves room first, and a response is never refused.
 // A node that forwards the fetch sends the size that it has reserved, and the leader stays within that.
 
-import type { Budget } from "../../base/budget.ts";
-import { NameMap } from "../../base/name_map.ts";
+import type { Budget } from "../../limits/budget.ts";
 
 /** A gateway reserves this much before it sends a ShareFetch. Only a larger batch exceeds it. */
 export const shareFetchBytes = 256 * 1024;
@@ -11,12 +10,12 @@ export const shareFetchBytes = 256 * 1024;
 export const rejectionsMax = 20;
 
 /** By pool and owner, the number of larger responses. Locks and sessions in the pool do not drain. */
-const largeCounts = new WeakMap<Budget, NameMap<string, number>>();
+const largeCounts = new WeakMap<Budget, Map<string, number>>();
 
 export class AcquiredRecords {
   readonly #budget: Budget;
   readonly #owner: string;
-  readonly #largeCounts: NameMap<string, number>;
+  readonly #largeCounts: Map<string, number>;
   readonly #onWait: () => void;
   #bytes = 0;
   #rejectionCount = 0;
@@ -26,7 +25,7 @@ export class AcquiredRecords {
     this.#onWait = onWait;
     this.#budget = budget;
     this.#owner = owner;
-    this.#largeCounts = largeCounts.get(budget) ?? new NameMap();
+    this.#largeCounts = largeCounts.get(budget) ?? new Map();
     largeCounts.set(budget, this.#largeCounts);
   }
 

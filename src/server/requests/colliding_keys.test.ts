@@ -4,7 +4,7 @@ import {
   impossiblePartitionsMax,
   partitionsMax,
   topicNameMax,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { engineHashOf } from "../../collisions/collisions.ts";
 import { hasCollidingKeys } from "./colliding_keys.ts";
 

@@ -1,8 +1,8 @@
 // Detects a request whose partition numbers could have been chosen to collide in a Map or Set.
 // JavaScriptCore's hash functions have no secret, and such keys take quadratic time in a handler.
-// Names need a `NameMap` instead, because one user can choose those that another user must send.
+// Names need a `Map` instead, because one user can choose those that another user must send.
 
-import { impossiblePartitionsMax, partitionsMax, topicNameMax } from "../../base/limits.ts";
+import { impossiblePartitionsMax, partitionsMax, topicNameMax } from "../../limits/limits.ts";
 
 /** A request with fewer elements is cheap even if they all collide. */
 const elementsMin = 2000;

@@ -3,8 +3,8 @@
 import type { Address } from "../../base/address.ts";
 import { assert } from "../../base/assert.ts";
 import { none } from "../../base/ids.ts";
-import { frameOverheadBytes, gatewayRequestBytes } from "../../base/limits.ts";
-import { ownerOf } from "../../contracts/host/memory_plan.ts";
+import { frameOverheadBytes, gatewayRequestBytes } from "../../limits/limits.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import { gatewayApiKeys } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";

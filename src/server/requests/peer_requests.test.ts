@@ -4,18 +4,18 @@ import { afterEach, beforeEach, expect, mock, spyOn, test } from "bun:test";
 import { complete } from "../../../test/differential/session.ts";
 import { until } from "../../../test/harness/until.ts";
 import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import {
   peerBacklogBytesMax,
   peerFrameBytesMax,
   peerPingsMissedMax,
   peerRequestsMax,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
 import { apis } from "../../wire/apis.ts";
 import { defaultOf } from "../../wire/layout.ts";
 import { PeerTransport } from "../peers/peers.ts";
-import { TimeSlices } from "../access/time_slices.ts";
+import { TimeSlices } from "../admission/time_slices.ts";
 import { anonymousIdentity } from "../access/auth/identity.ts";
 import { AcquiredRecords } from "./acquired_records.ts";
 import { PeerRequests } from "./peer_requests.ts";

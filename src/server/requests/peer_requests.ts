@@ -8,8 +8,8 @@
 
 import { PeerRequest, PeerRequestKind as Kind } from "../../../proto/records/peer_request.ts";
 import type { MessageOf } from "../../../proto/schema.ts";
-import { Budget } from "../../base/budget.ts";
-import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
+import { Budget } from "../../limits/budget.ts";
+import { type Budgets, ownerOf } from "../../limits/memory_plan.ts";
 import { assert } from "../../base/assert.ts";
 import { type NodeId, none } from "../../base/ids.ts";
 import {
@@ -17,13 +17,13 @@ import {
   peerPingsMissedMax,
   peerRequestsMax,
   retryIntervalMs,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { type AnyApi, apiOf, apis } from "../../wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { tryEncode, Writer } from "../../wire/writer.ts";
-import type { TimeSlices } from "../access/time_slices.ts";
+import type { TimeSlices } from "../admission/time_slices.ts";
 import { payloadBytesMax, type PeerSink, type PeerTransport } from "../peers/peers.ts";
 import { type AcquiredRecords, ForwardedRecords } from "./acquired_records.ts";
 import {

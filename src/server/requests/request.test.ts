@@ -1,5 +1,5 @@
 import { expect, mock, test } from "bun:test";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import { AcquiredRecords, rejectionsMax } from "./acquired_records.ts";
 import { admitResult, bodyBytesOf } from "./request.ts";
 

@@ -2,7 +2,7 @@
 
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
 import type { None, Offset } from "../../base/ids.ts";
-import type { Budget } from "../../base/budget.ts";
+import type { Budget } from "../../limits/budget.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { GatewayApis } from "../../core/node/node.ts";
 import { type ApiName, apis } from "../../wire/apis.ts";

@@ -2,8 +2,8 @@
 // owner that keeps the buffer full does not keep out the frames of the others. An owner's waiting
 // frames stay in order. The callers bound their number.
 
-import { FairQueue } from "../../base/fair_queue.ts";
-import { peerSmallFrameBytesMax } from "../../base/limits.ts";
+import { FairQueue } from "../../limits/fair_queue.ts";
+import { peerSmallFrameBytesMax } from "../../limits/limits.ts";
 
 /** How often the first frame is offered to a full send buffer. */
 const retryMs = 5;

@@ -4,7 +4,7 @@
 // garbage collector costs a page fault for every 4 KiB received.
 
 import { freeBuffer } from "../../base/arrays.ts";
-import { requestBytesMax } from "../../base/limits.ts";
+import { requestBytesMax } from "../../limits/limits.ts";
 
 /** Buffers for frames that span chunks, shared by all connections of a listener. */
 export class AssemblyPool {

@@ -2,7 +2,7 @@
 // before the client has proved anything, and Bun can neither lower that limit nor report it. The
 // HTTP and gRPC listeners learn from the kernel how much Bun has read, which works only on Linux.
 
-import type { Claim } from "../../base/budget.ts";
+import type { Claim } from "../../limits/budget.ts";
 import { TcpSockets } from "../../storage/storage.ts";
 
 /** Measured with a certificate of empty subjectAltName entries: 100 KB take 3.5 MiB. */

@@ -5,7 +5,7 @@ import { Duplex } from "node:stream";
 import { connect as connectTls } from "node:tls";
 import { createAuthority, issueCertificate } from "../../../test/harness/servers/pki.ts";
 import { until } from "../../../test/harness/until.ts";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../limits/budget.ts";
 import { LargeReads, listen } from "./listen.ts";
 
 test("server: four addresses with a failed large read end those of all addresses for an hour", () => {

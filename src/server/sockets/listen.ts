@@ -7,10 +7,10 @@
 import type { Socket, SocketHandler, TCPSocketListener } from "bun";
 import { unmapAddress } from "../../base/address.ts";
 import { freeBuffer, viewOf } from "../../base/arrays.ts";
-import type { Budget, Claim } from "../../base/budget.ts";
-import { tlsHandshakeBytesMax } from "../../base/limits.ts";
+import type { Budget, Claim } from "../../limits/budget.ts";
+import { tlsHandshakeBytesMax } from "../../limits/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
-import { countAccept } from "./accept_limit.ts";
+import { countAccept } from "../runtime/accept_limit.ts";
 import { memoryOfHandshake } from "./handshake_memory.ts";
 import { type Verification, VerificationTime } from "./verification_time.ts";
 

@@ -2,8 +2,8 @@
 // makes BoringSSL check every signature of an untrusted chain, and 70 tiny P-521 certificates fit in
 // one handshake and take 0.1 s (ADR 108).
 
-import { AddressBudget } from "../../base/address_budget.ts";
-import type { Claim } from "../../base/budget.ts";
+import { AddressBudget } from "../../limits/address_budget.ts";
+import type { Claim } from "../../limits/budget.ts";
 
 /** An address that has been charged this much within `chargeMs` cannot continue other handshakes. */
 const addressMsMax = 100;

@@ -2,7 +2,7 @@
 // the same code runs on the data thread and on a worker, and each returns only what its caller needs.
 
 import { type BatchRejection, Codec, BatchSummary } from "../../contracts/log/batch_summary.ts";
-import { decodedBytesMax, decodedHeadersMax, jsonHeadersMax } from "../../base/limits.ts";
+import { decodedBytesMax, decodedHeadersMax, jsonHeadersMax } from "../../limits/limits.ts";
 import type { LookupBy, PageBounds } from "../../contracts/host/node_contract.ts";
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { gzipSync } from "node:zlib";
 import embedded from "#native" with { type: "file" };
-import { largestBatchOf, planMemory } from "../../contracts/host/memory_plan.ts";
+import { largestBatchOf, planMemory } from "../../limits/memory_plan.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { library } from "../../storage/storage.ts";
 import { replaceRecords } from "../../wire/batch.ts";

@@ -11,7 +11,7 @@ import {
 } from "node:zlib";
 import { freeBuffer } from "../../base/arrays.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
-import { inlineBatchBytesMax } from "../../base/limits.ts";
+import { inlineBatchBytesMax } from "../../limits/limits.ts";
 import { nativeCompress, nativeDecompress } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes } from "../../wire/batch.ts";
 import { largeWork, largeWorkBytesMin } from "../process/large_work.ts";

@@ -18,7 +18,7 @@ import {
   summaryStride,
 } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { FairQueue } from "../../base/fair_queue.ts";
+import { FairQueue } from "../../limits/fair_queue.ts";
 import { noTopicId } from "../../base/ids.ts";
 import {
   decompressedBatchBytesMax,
@@ -26,9 +26,9 @@ import {
   newDecompressedBytesMax,
   requestBytesMax,
   requestElementBytes,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { clusterResource } from "../../contracts/access/acls.ts";
-import { type Budgets, limitsMirroredBatches, ownerOf } from "../../contracts/host/memory_plan.ts";
+import { type Budgets, limitsMirroredBatches, ownerOf } from "../../limits/memory_plan.ts";
 import type { Call, Caller } from "../../contracts/host/node_contract.ts";
 import { describeBatchLimit } from "../../contracts/operations/batch_limits.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";

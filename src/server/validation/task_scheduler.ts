@@ -10,13 +10,13 @@ import {
   nodeOwner,
   largestBatchOf,
   storedRecordsBytesMaxOf,
-} from "../../contracts/host/memory_plan.ts";
+} from "../../limits/memory_plan.ts";
 import {
   batchWorkersMax,
   inlineBatchBytesMax,
   inlineBytesPerTurnMax,
   newDecompressedBytesMax,
-} from "../../base/limits.ts";
+} from "../../limits/limits.ts";
 import { batchCodec } from "../../wire/batch.ts";
 import { Turns } from "../process/turns.ts";
 import { ExitCode } from "../process/exit.ts";

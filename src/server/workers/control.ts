@@ -3,7 +3,7 @@
 
 import { f64At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { metadataCopyBytes } from "../../base/limits.ts";
+import { metadataCopyBytes } from "../../limits/limits.ts";
 import { hostname } from "node:os";
 import { isWildcard } from "../../base/address.ts";
 import {
@@ -41,15 +41,15 @@ import type {
 } from "../host/control/control_messages.ts";
 import { ControlOutbox } from "../host/control/control_outbox.ts";
 import { corruptionFields } from "../host/disk/corruption.ts";
-import { deferJit } from "../process/jit.ts";
-import { isMemoryShort } from "../process/memory_watch.ts";
-import { PeriodicGc } from "../process/periodic_gc.ts";
+import { deferJit } from "../runtime/jit.ts";
+import { isMemoryShort } from "../runtime/memory_watch.ts";
+import { PeriodicGc } from "../runtime/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Activity, StallDetector } from "../process/stall_detector.ts";
 import { openMainThreadClock } from "../process/thread_cpu.ts";
 import { Ticker } from "../process/ticker.ts";
 import { InputWatchdog } from "../process/input_watchdog.ts";
-import { AcceptWatchdog } from "../sockets/accept_limit.ts";
+import { AcceptWatchdog } from "../runtime/accept_limit.ts";
 import {
   type DisconnectReason,
   type PeerAddress,

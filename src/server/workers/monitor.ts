@@ -1,7 +1,7 @@
 // Entry point of the monitor thread. It starts the workers for untrusted input, and terminates one whose
 // task takes too much memory. See monitored_worker.ts.
 
-import { residentBytes } from "../process/memory_watch.ts";
+import { residentBytes } from "../runtime/memory_watch.ts";
 import {
   checkIntervalMs,
   type MemoryLimits,

@@ -2,10 +2,10 @@
 
 import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { storedRecordsBytesMaxOf } from "../../contracts/host/memory_plan.ts";
+import { storedRecordsBytesMaxOf } from "../../limits/memory_plan.ts";
 import { metadataTasks } from "../../contracts/host/remote_tasks.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
-import { metadataSliceBytes, partitionWeight } from "../../base/limits.ts";
+import { metadataSliceBytes, partitionWeight } from "../../limits/limits.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { RemoteTasks } from "../background/tiered_storage/remote_tasks.ts";
 import type {
@@ -15,7 +15,7 @@ import type {
 } from "../background/tiered_storage/remote_worker.ts";
 import { RetryingBucket } from "../background/tiered_storage/retrying_bucket.ts";
 import { SharedBuffers } from "../background/tiered_storage/shared_buffers.ts";
-import { isMemoryShort } from "../process/memory_watch.ts";
+import { isMemoryShort } from "../runtime/memory_watch.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
 import { collectDecompressedRecords } from "../validation/compression.ts";
 

@@ -28,7 +28,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "loading producer state ignores the batch headers",
     edits: [
       [
-        "src/core/partition/producer_loader.ts",
+        "src/core/partition/producers/producer_loader.ts",
         "replayHeader(load.table, header, this.#env.wall);",
         "",
       ],
@@ -41,7 +41,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "batches after the producer snapshot are not replayed",
     edits: [
       [
-        "src/core/partition/producer_loader.ts",
+        "src/core/partition/producers/producer_loader.ts",
         "load.replayedTo = at;",
         "load.replayedTo = load.limit;",
       ],
@@ -54,7 +54,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a background load that skips a log without a snapshot counts as complete",
     edits: [
       [
-        "src/core/partition/producer_loader.ts",
+        "src/core/partition/producers/producer_loader.ts",
         "!load.table.hasSnapshotProducers) this.#finish(load, false);",
         "!load.table.hasSnapshotProducers) this.#finish(load, true);",
       ],
@@ -71,7 +71,7 @@ export const clusterBugs: readonly PlantedBug[] = [
   {
     name: "one-batch-per-producer",
     description: "the leader remembers one batch per producer although five can be in flight",
-    edits: [["src/base/limits.ts", "batchesPerProducerMax = 5", "batchesPerProducerMax = 1"]],
+    edits: [["src/limits/limits.ts", "batchesPerProducerMax = 5", "batchesPerProducerMax = 1"]],
     violation: /duplicate or reordered|as out of order/,
     overrides: { nodes: 1, faults: "crash,slowDisk", workloads: "" },
   },
@@ -107,7 +107,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a new producer's second batch overtakes its rejected first batch",
     edits: [
       [
-        "src/core/partition/rejected_batches.ts",
+        "src/core/partition/producers/rejected_batches.ts",
         "return isSequenceAfter(rejected.sequence, sequence);",
         "return false;",
       ],
@@ -160,7 +160,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a new leader loads producer state from the first replica that responds",
     edits: [
       [
-        "src/core/partition/producer_loader.ts",
+        "src/core/partition/producers/producer_loader.ts",
         "const hasQuorum = isCovered(",
         "const hasQuorum = members.some(isDone) || isCovered(",
       ],
@@ -179,7 +179,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a read falls back to other replicas after its topic was deleted",
     edits: [
       [
-        "src/core/partition/reads.ts",
+        "src/core/partition/reads/reads.ts",
         'if (image.slotTopic(part.slot) === undefined) return done(empty("failed", part));',
         "",
       ],
@@ -287,7 +287,11 @@ export const clusterBugs: readonly PlantedBug[] = [
     name: "truncated-limit-adopted",
     description: "a read that spans an unclean election gives its old limit to a peer",
     edits: [
-      ["src/core/partition/reads.ts", "part.limit > this.#highWatermarkOf(part.slot)", "false"],
+      [
+        "src/core/partition/reads/reads.ts",
+        "part.limit > this.#highWatermarkOf(part.slot)",
+        "false",
+      ],
     ],
     violation: /U4/,
     overrides: {},

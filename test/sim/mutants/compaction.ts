@@ -191,7 +191,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     description: "a replica's trimmed tail is reported to the client as deleted",
     edits: [
       [
-        "src/core/partition/reads.ts",
+        "src/core/partition/reads/reads.ts",
         'outcome.status === "out-of-range" && !this.#isDeleted(part)',
         "false",
       ],

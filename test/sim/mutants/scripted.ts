@@ -199,7 +199,13 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   {
     name: "trimmed-marker-leaves-transaction-open",
     description: "a snapshot below the log start offset contributes its open transactions",
-    edits: [["src/core/partition/producer_loader.ts", "load.table.transactions.open.clear();", ""]],
+    edits: [
+      [
+        "src/core/partition/producers/producer_loader.ts",
+        "load.table.transactions.open.clear();",
+        "",
+      ],
+    ],
     test: ["test/broker/read_committed.test.ts", "a snapshot does not reopen a transaction"],
     violation: /error: expect\(received\)/,
   },
@@ -213,7 +219,9 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   {
     name: "producer-replay-skips-gap",
     description: "headers count as contiguous although a batch is missing",
-    edits: [["src/core/partition/producer_loader.ts", "if (base <= next) next =", "next ="]],
+    edits: [
+      ["src/core/partition/producers/producer_loader.ts", "if (base <= next) next =", "next ="],
+    ],
     test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],
     violation: /error: expect\(received\)/,
   },

@@ -158,7 +158,11 @@ export const scriptedStripingBugs: readonly ScriptedBug[] = [
     name: "read-quorum-spans-reassignment",
     description: "a producer state load counts a node's response from before it copied the batches",
     edits: [
-      ["src/core/partition/producer_loader.ts", "needsHeaders && hasMoved(", "false && hasMoved("],
+      [
+        "src/core/partition/producers/producer_loader.ts",
+        "needsHeaders && hasMoved(",
+        "false && hasMoved(",
+      ],
     ],
     test: [tests, "producer state load does not count"],
     violation: /\+ +"baseOffset": 1/,

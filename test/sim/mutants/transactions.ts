@@ -4,7 +4,7 @@ import type { PlantedBug } from "./plant.ts";
 
 const index = "src/core/partition/transactions/transaction_index.ts";
 const partition = "src/core/partition/transactions/transactions.ts";
-const loader = "src/core/partition/producer_loader.ts";
+const loader = "src/core/partition/producers/producer_loader.ts";
 const cleaner = "src/core/partition/compaction/cleaner.ts";
 const shard = "src/core/coordinator/transaction/shard.ts";
 
@@ -46,7 +46,7 @@ export const transactionBugs: readonly PlantedBug[] = [
     description: "a batch that arrives after its abort marker opens a transaction",
     edits: [
       [
-        "src/core/broker/transactional_batches.ts",
+        "src/core/broker/produce/transactional_batches.ts",
         "if (code !== ErrorCode.NONE ||",
         'if (code !== ErrorCode.NONE || mode === "verify" ||',
       ],
@@ -66,7 +66,7 @@ export const transactionBugs: readonly PlantedBug[] = [
     description: "an open transaction is dropped when a new leader expires producers",
     edits: [
       [
-        "src/core/partition/producers.ts",
+        "src/core/partition/producers/producers.ts",
         "expire(wall: number): void {",
         "expire(wall: number): void { this.#transactions?.open.clear();",
       ],

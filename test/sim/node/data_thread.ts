@@ -1,7 +1,7 @@
 // Runs the production DataNode (broker, replication and coordinators) on the simulated network and
 // disk. It performs the effects that src/server/host/host.ts performs in production.
 
-import { decompressedBatchBytesMax } from "../../../src/base/limits.ts";
+import { decompressedBatchBytesMax } from "../../../src/limits/limits.ts";
 import { executeTask } from "../../../src/server/validation/batch_tasks.ts";
 import { summaryStride } from "../../../src/contracts/log/batch_summary.ts";
 import type { ChunkTask } from "../../../src/contracts/host/chunk_tasks.ts";
@@ -15,17 +15,17 @@ import {
   type TopicId,
   topicId,
 } from "../../../src/base/ids.ts";
-import {
-  anonymous,
-  type Call,
-  type Caller,
-  type Effects,
-  type Input,
-  type LookupQuery,
-  type PageBounds,
-  type ReadPart,
-  type SegmentUsage,
-  type UnownedRule,
+import { anonymous } from "../../../src/base/principals.ts";
+import type {
+  Call,
+  Caller,
+  Effects,
+  Input,
+  LookupQuery,
+  PageBounds,
+  ReadPart,
+  SegmentUsage,
+  UnownedRule,
 } from "../../../src/contracts/host/node_contract.ts";
 import type { SpanQuery } from "../../../src/contracts/log/spans.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";

@@ -10,7 +10,7 @@ import {
 } from "../../../contracts/access/acls.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { auditBacklogBytesMax } from "../../../base/limits.ts";
+import { auditBacklogBytesMax } from "../../../limits/limits.ts";
 import type { Call, Caller } from "../../../contracts/host/node_contract.ts";
 import { codeOf } from "../../../wire/acls.ts";
 import { apiOf } from "../../../wire/apis.ts";

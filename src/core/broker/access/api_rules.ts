@@ -5,7 +5,6 @@
 import type { RequestOf, ResponseOf } from "../../../../proto/schema.ts";
 import { type AclOperation, type Action, clusterResource } from "../../../contracts/access/acls.ts";
 import { none } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { ApiName, apis } from "../../../wire/apis.ts";
 import { lacksProtocol } from "../api/14_sync_group.ts";
 import type { GatewayApis } from "../api/gateway_apis.ts";
@@ -145,12 +144,10 @@ export const apiRules: Rules = {
   AlterUserScramCredentials: {
     ...alterCluster,
     denied: ({ deletions, upsertions }, error) => ({
-      results: [...new NameSet([...deletions, ...upsertions].map(({ name }) => name))].map(
-        (user) => ({
-          ...error,
-          user,
-        }),
-      ),
+      results: [...new Set([...deletions, ...upsertions].map(({ name }) => name))].map((user) => ({
+        ...error,
+        user,
+      })),
     }),
   },
   DescribeQuorum: { ...onCluster("Describe"), isRepeatable: true },

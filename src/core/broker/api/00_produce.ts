@@ -16,7 +16,7 @@ import {
   partitionEndMax,
   requestElementBytes,
   waiterBytes,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { noHint } from "./leader_hints.ts";
 import {

@@ -8,8 +8,7 @@
 import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { topicNameMax } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { topicNameMax } from "../../../limits/limits.ts";
 import { partKey } from "../../../base/part_key.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { FetchPartition } from "../fetch/fetch_partition.ts";
@@ -56,10 +55,10 @@ function handle(broker: Broker, call: FetchCall): void {
 function partsOf(call: FetchCall): FetchPartition[] {
   const byId = call.version >= topicIdsSince;
   const parts: FetchPartition[] = [];
-  const topics = new NameMap<string, Map<number, FetchPartition>>();
+  const topics = new Map<string, Map<number, FetchPartition>>();
   for (const topic of call.request.topics) {
     const key = byId ? topic.topicId : topic.topic;
-    const byIndex = topics.get(key) ?? new Map<number, FetchPartition>(); // plain: the listener has checked the numbers
+    const byIndex = topics.get(key) ?? new Map<number, FetchPartition>();
     topics.set(key, byIndex);
     for (const source of topic.partitions) {
       let part = byIndex.get(source.partition);

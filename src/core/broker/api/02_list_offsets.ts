@@ -23,7 +23,7 @@ import {
   type PartitionIndex,
   type Slot,
 } from "../../../base/ids.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   batchAttributes,

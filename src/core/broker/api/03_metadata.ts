@@ -12,7 +12,6 @@ import type { MetadataRequest, MetadataResponse } from "../../../../proto/kafka/
 import type { Outcome, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, none, noTopicId, type Slot, type TopicId } from "../../../base/ids.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   isInternalTopic,
@@ -35,7 +34,7 @@ const listenerNotFoundSince = 6;
 const topicsByIdSince = 12;
 
 function handle(broker: Broker, call: MetadataCall): void {
-  const denied = new NameMap<string, number>();
+  const denied = new Map<string, number>();
   const missing: string[] = [];
   for (const name of topicsToCreate(broker, call)) {
     const action = ["Create", "Topic", name] as const;
@@ -54,7 +53,7 @@ function handle(broker: Broker, call: MetadataCall): void {
           : outcome.topics;
       for (const each of results)
         auditAutoCreation(broker.effects, call, { api: "Metadata", createdTopic: each.name }, each);
-      confirmLeaders(broker, call, new NameMap([...denied, ...failedCreations(missing, outcome)]));
+      confirmLeaders(broker, call, new Map([...denied, ...failedCreations(missing, outcome)]));
     },
   );
 }
@@ -74,7 +73,7 @@ function isForAllTopics(call: MetadataCall): boolean {
 function topicsToCreate(broker: Broker, call: MetadataCall): string[] {
   if (!call.request.allowAutoTopicCreation || isForAllTopics(call)) return [];
   if (!broker.image.configs.brokerBoolean("auto.create.topics.enable")) return [];
-  const names = new NameSet<string>();
+  const names = new Set<string>();
   for (const { name, topicId } of call.request.topics ?? []) {
     if (name === null || topicId !== noTopicId || broker.image.topicByName(name) !== undefined)
       continue;
@@ -101,7 +100,7 @@ function failedCreations(
   missing: readonly string[],
   outcome: Extract<Outcome, { kind: "create-topics" | "rejected" }>,
 ): ReadonlyMap<string, number> {
-  const codes = new NameMap<string, number>();
+  const codes = new Map<string, number>();
   if (outcome.kind === "rejected") {
     for (const name of missing) codes.set(name, ErrorCode.LEADER_NOT_AVAILABLE);
     return codes;
@@ -136,7 +135,7 @@ function confirmLeaders(
 function partitionCountOf(broker: Broker, call: MetadataCall): number {
   if (isForAllTopics(call)) return broker.image.topicCount + broker.image.partitionCount;
   let count = call.request.topics?.length ?? 0;
-  for (const { slots } of new NameSet(requestedTopics(broker, call))) count += slots.length;
+  for (const { slots } of new Set(requestedTopics(broker, call))) count += slots.length;
   return count;
 }
 
@@ -185,7 +184,7 @@ function hideLeadersWithoutListener(
   call: MetadataCall,
   topics: readonly TopicResponse[],
 ): readonly TopicResponse[] {
-  const hidden = new NameSet<number>();
+  const hidden = new Set<number>();
   for (const node of broker.image.nodes())
     if (addressOf(broker, call, node) === null) hidden.add(node.node);
   if (hidden.size === 0) return topics;

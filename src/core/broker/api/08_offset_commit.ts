@@ -13,7 +13,7 @@ import type {
 } from "../../../../proto/kafka/08_offset_commit.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type PartitionIndex } from "../../../base/ids.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommitTopic } from "../../coordinator/coordinator.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";

@@ -14,7 +14,6 @@ import type {
 } from "../../../../proto/kafka/09_offset_fetch.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommittedOffset, Shard } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -68,7 +67,7 @@ function handle(broker: Broker, call: FetchCall): void {
     );
   }
   const byId = version >= topicIdsSince;
-  const byGroup = new NameMap(request.groups.map((group) => [group.groupId, group]));
+  const byGroup = new Map(request.groups.map((group) => [group.groupId, group]));
   const groups = new Array<GroupResponse>(byGroup.size);
   const finishOne = countdown(groups.length, () => broker.reply(call, batchedResponse(groups)));
   for (const [at, { groupId, memberId, memberEpoch, topics }] of [...byGroup.values()].entries()) {

@@ -12,8 +12,7 @@ import { type CopysetTable, samePlacement } from "../../../contracts/log/copyset
 import type { EpochRecord, PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
-import { responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
+import { responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -34,7 +33,7 @@ function handle(
   };
   const topics: Topic[] = [];
   let rows = 0;
-  for (const name of new NameSet(call.request.topics)) {
+  for (const name of new Set(call.request.topics)) {
     const denial = broker.access.check(call, "Topic", name);
     if (denial !== null) {
       topics.push({ name, errorCode: denial.code, partitions: [] });

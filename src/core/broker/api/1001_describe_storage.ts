@@ -9,8 +9,7 @@ import type {
 } from "../../../../proto/kafka/1001_describe_storage.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
-import { responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
+import { responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { chunkCount } from "../../../contracts/log/remote_log.ts";
@@ -62,7 +61,7 @@ export function describeProblems(
   faults = health.faults(),
 ) {
   const statuses = availability.statuses();
-  return [...NameMap.groupBy(slots, (slot) => statuses.of(slot, faults).problem)].flatMap(
+  return [...Map.groupBy(slots, (slot) => statuses.of(slot, faults).problem)].flatMap(
     ([problem, affected]) =>
       problem === null
         ? []

@@ -8,7 +8,6 @@ import type {
   DescribeBacklogResponse,
 } from "../../../../proto/kafka/1021_describe_backlog.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import { clusterResource } from "../../../contracts/access/acls.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
@@ -24,9 +23,7 @@ type Backlog = DescribeBacklogResponse["topics"][number]["partitions"][number];
 const skippedBatchesMax = 16;
 
 function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBacklogResponse>): void {
-  const requested = new NameMap(
-    call.request.topics.map(({ name, partitions }) => [name, partitions]),
-  );
+  const requested = new Map(call.request.topics.map(({ name, partitions }) => [name, partitions]));
   const targets: { slot: Slot; from: number; results: Backlog[] }[] = [];
   const faults = broker.health.faults();
   const topics = [...requested].flatMap(([name, partitions]) => {

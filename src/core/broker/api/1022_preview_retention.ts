@@ -10,8 +10,7 @@ import type {
 } from "../../../../proto/kafka/1022_preview_retention.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import { gatewayElementBytes } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { gatewayElementBytes } from "../../../limits/limits.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource, type Topic } from "../../metadata/metadata.ts";
@@ -101,7 +100,7 @@ function changedTopics({ image }: Broker, request: PreviewRetentionRequest) {
   }
   const topic = image.topicByName(resourceName);
   if (resourceType !== ConfigResource.topic || topic === undefined) return [];
-  const overrides = new NameMap(overridesOf(topic));
+  const overrides = new Map(overridesOf(topic));
   for (const { name, value } of changes) {
     if (value === null) overrides.delete(name);
     else overrides.set(name, value);

@@ -10,7 +10,6 @@ import type {
 } from "../../../../proto/kafka/10_find_coordinator.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, nodeId, type NodeId, type None, type Slot } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { addressOf } from "./admin.ts";
@@ -28,7 +27,7 @@ function handle(broker: Broker, call: FindCall): void {
   // Drop duplicates, because a response entry is much larger than its key.
   const keys =
     call.version >= batchedKeysSince
-      ? [...new NameSet(call.request.coordinatorKeys)]
+      ? [...new Set(call.request.coordinatorKeys)]
       : [call.request.key];
   const reply = (entries: readonly Coordinator[]): void =>
     broker.reply(call, response(call.version, entries));

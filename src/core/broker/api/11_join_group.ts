@@ -9,7 +9,6 @@
 
 import type { JoinGroupRequest, JoinGroupResponse } from "../../../../proto/kafka/11_join_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   type JoinResult,
@@ -65,7 +64,7 @@ function waiterOf(broker: Broker, call: JoinCall): Waiter<JoinResult> {
 /** Copies the metadata, which outlives the request buffer. */
 function joinRequest(call: JoinCall): JoinRequest {
   const { request, version } = call;
-  const protocols = new NameMap<string, Protocol>();
+  const protocols = new Map<string, Protocol>();
   for (const { name, metadata } of request.protocols) {
     if (!protocols.has(name)) protocols.set(name, { name, metadata: metadata.slice() });
   }

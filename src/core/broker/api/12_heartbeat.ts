@@ -5,7 +5,7 @@
 
 import type { HeartbeatRequest, HeartbeatResponse } from "../../../../proto/kafka/12_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

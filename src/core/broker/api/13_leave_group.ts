@@ -10,7 +10,7 @@ import type {
   LeaveGroupResponse,
 } from "../../../../proto/kafka/13_leave_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { LeavingMember } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";

@@ -9,7 +9,6 @@ import type {
   DescribeGroupsResponse,
 } from "../../../../proto/kafka/15_describe_groups.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { DescribedGroup } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -22,7 +21,7 @@ type DescribeCall = Call<DescribeGroupsRequest, DescribeGroupsResponse>;
 type GroupResponse = DescribeGroupsResponse["groups"][number];
 
 function handle(broker: Broker, call: DescribeCall): void {
-  const ids = [...new NameSet(call.request.groups)];
+  const ids = [...new Set(call.request.groups)];
   const groups = new Array<GroupResponse>(ids.length);
   const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, groups }));
   for (const [at, groupId] of ids.entries()) {

@@ -4,7 +4,6 @@
 // Errors: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. The groups of the available
 // shards are still listed, as in Kafka.
 
-import { NameSet } from "../../../base/name_map.ts";
 import type {
   ListGroupsRequest,
   ListGroupsResponse,
@@ -13,8 +12,8 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>): void {
-  const states = new NameSet(call.request.statesFilter.map((state) => state.toLowerCase()));
-  const types = new NameSet(call.request.typesFilter.map((type) => type.toLowerCase()));
+  const states = new Set(call.request.statesFilter.map((state) => state.toLowerCase()));
+  const types = new Set(call.request.typesFilter.map((type) => type.toLowerCase()));
   broker.groups.executeOnAll(
     call,
     (shard) => {

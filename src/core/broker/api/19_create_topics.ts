@@ -17,8 +17,7 @@ import type {
 } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { warnedResourcesMax } from "../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
+import { warnedResourcesMax } from "../../../limits/limits.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, warnAboutConfig } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -33,7 +32,7 @@ const metadataTopic = "__cluster_metadata";
 function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResponse>): void {
   const { topics, validateOnly } = call.request;
   const duplicates = duplicatesOf(topics.map((topic) => topic.name));
-  const errors = new NameMap<string, TopicResponse>();
+  const errors = new Map<string, TopicResponse>();
   const requested: RequestTopic[] = [];
   const tooLarge = broker.access.checkAuditSize(call);
   for (const topic of topics) {
@@ -60,10 +59,10 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
           for (const [name, value] of overridesOf(requested[i]))
             warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
       const options: EntryOptions = {
-        keys: new NameSet(),
+        keys: new Set(),
         synonyms: false,
         documentation: false,
-        defaults: new NameMap(),
+        defaults: new Map(),
       };
       // The result of a write reaches a client whose login has ended, but the configs must not.
       const canDescribe = (name: string): boolean =>
@@ -117,7 +116,7 @@ function errorResponse(name: string, error: CommandResult): TopicResponse {
 }
 
 function overridesOf(topic: RequestTopic | undefined): Map<string, string> {
-  return new NameMap(topic?.configs.map(({ name, value }) => [name, value ?? ""]));
+  return new Map(topic?.configs.map(({ name, value }) => [name, value ?? ""]));
 }
 
 function topicResponse(

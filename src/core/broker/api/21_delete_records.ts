@@ -16,8 +16,7 @@ import type {
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset, type Offset, type Slot } from "../../../base/ids.ts";
-import { partitionsPerCommandMax } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { partitionsPerCommandMax } from "../../../limits/limits.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
@@ -48,7 +47,7 @@ interface Job {
 
 function handle(broker: Broker, call: DeleteCall): void {
   // Each job may read a batch, so a repeated partition counts once. The last entry wins, as in Kafka.
-  const jobsBySlot = new NameMap<number, Job>();
+  const jobsBySlot = new Map<number, Job>();
   for (const [topic, { name, partitions }] of call.request.topics.entries()) {
     const denial = broker.access.check(call, "Topic", name);
     const topicMetadata = denial === null ? broker.image.topicByName(name) : undefined;

@@ -11,7 +11,7 @@ import type {
 } from "../../../../proto/kafka/22_init_producer_id.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type None, type ProducerId } from "../../../base/ids.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { downgradeFenced } from "./producer_fenced.ts";

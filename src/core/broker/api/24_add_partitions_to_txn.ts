@@ -11,10 +11,9 @@ import type {
   AddPartitionsToTxnResponse,
 } from "../../../../proto/kafka/24_add_partitions_to_txn.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { elementAt } from "../../../base/arrays.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { isInternalTopic } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -50,7 +49,7 @@ function handle(
     );
   }
   // Each entry rewrites its whole transaction, so repeating an id would take quadratic time.
-  const ids = new NameSet(request.transactions.map(({ transactionalId }) => transactionalId));
+  const ids = new Set(request.transactions.map(({ transactionalId }) => transactionalId));
   if (ids.size < request.transactions.length)
     return broker.reply(call, { ...empty, errorCode: ErrorCode.INVALID_REQUEST });
   const results: Result[] = [];

@@ -6,7 +6,7 @@ import type {
   AddOffsetsToTxnRequest,
   AddOffsetsToTxnResponse,
 } from "../../../../proto/kafka/25_add_offsets_to_txn.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { downgradeFenced } from "./producer_fenced.ts";

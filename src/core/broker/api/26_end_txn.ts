@@ -5,7 +5,7 @@
 // INVALID_TXN_STATE (there is no transaction, or it had the opposite outcome).
 
 import type { EndTxnRequest, EndTxnResponse } from "../../../../proto/kafka/26_end_txn.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { none } from "../../../base/ids.ts";
 import { type Broker, defineHandler } from "../broker.ts";

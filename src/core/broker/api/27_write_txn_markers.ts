@@ -12,7 +12,6 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { keyedProducerIdMin, type PartitionIndex } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 /** Kafka's default for request.timeout.ms. */
@@ -49,7 +48,7 @@ function handle(broker: Broker, call: Call<WriteTxnMarkersRequest, WriteTxnMarke
     producerId: entry.producerId,
     topics: entry.topics.map(({ name, partitionIndexes }) => ({
       name,
-      partitions: [...new NameSet(partitionIndexes)].map((partitionIndex) => {
+      partitions: [...new Set(partitionIndexes)].map((partitionIndex) => {
         const result: { partitionIndex: PartitionIndex; errorCode: number } = {
           partitionIndex,
           errorCode: ErrorCode.REQUEST_TIMED_OUT,

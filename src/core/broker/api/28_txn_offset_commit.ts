@@ -9,7 +9,7 @@ import type {
   TxnOffsetCommitResponse,
 } from "../../../../proto/kafka/28_txn_offset_commit.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { keyedProducerIdMin } from "../../../base/ids.ts";
 import { type Broker, defineHandler } from "../broker.ts";

@@ -9,7 +9,6 @@ import type {
 import { elementAt } from "../../../base/arrays.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { decodeFilter, encodeAcl } from "../../../wire/acls.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -27,7 +26,7 @@ function handle(broker: Broker, call: Call<DescribeAclsRequest, DescribeAclsResp
   if (!authorizer.isEnabled) return reject(securityDisabled);
   const filter = decodeFilter(call.request);
   if (filter === null) return reject(invalidCode);
-  const byPattern = NameMap.groupBy(
+  const byPattern = Map.groupBy(
     authorizer.acls.find(filter).map(encodeAcl),
     (acl) => `${acl.resourceType} ${acl.resourcePatternType} ${acl.resourceName}`,
   );

@@ -12,9 +12,8 @@ import type {
 } from "../../../../proto/kafka/32_describe_configs.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import { requestElementBytes } from "../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
-import { responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
+import { requestElementBytes } from "../../../limits/limits.ts";
+import { responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource, validateTopicName } from "../../metadata/metadata.ts";
 import { ResourceType, checkConfigAccess } from "./admin.ts";
@@ -42,7 +41,7 @@ const documentationSince = 3;
 function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfigsResponse>): void {
   const { resources, includeSynonyms, includeDocumentation } = call.request;
   const results: Result[] = [];
-  const defaults: EntryOptions["defaults"] = new NameMap();
+  const defaults: EntryOptions["defaults"] = new Map();
   let rows = 0;
   for (const resource of distinct(resources)) {
     const denial = checkConfigAccess(broker.access, call, resource);
@@ -50,7 +49,7 @@ function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfi
       denial !== null
         ? reject(denial.code, denial.message)
         : describe(broker, resource, {
-            keys: new NameSet(resource.configurationKeys),
+            keys: new Set(resource.configurationKeys),
             defaults,
             synonyms: includeSynonyms,
             documentation: includeDocumentation && call.version >= documentationSince,

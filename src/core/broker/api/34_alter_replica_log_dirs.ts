@@ -9,7 +9,6 @@ import type {
 } from "../../../../proto/kafka/34_alter_replica_log_dirs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -29,7 +28,7 @@ export function resultsOf(
   dirs: Request["dirs"],
   codeOf: (path: string, topic: string, partition: PartitionIndex) => number,
 ): Response["results"] {
-  const byTopic = new NameMap<string, Map<PartitionIndex, number>>();
+  const byTopic = new Map<string, Map<PartitionIndex, number>>();
   for (const { path, topics } of dirs)
     for (const { name, partitions } of topics)
       for (const partition of partitions) {

@@ -11,7 +11,6 @@ import type {
 } from "../../../../proto/kafka/37_create_partitions.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -28,9 +27,7 @@ function handle(
   const { validateOnly } = call.request;
   const duplicates = duplicatesOf(call.request.topics.map((topic) => topic.name));
   // One result for each name, as in Kafka.
-  const requested = [
-    ...new NameMap(call.request.topics.map((topic) => [topic.name, topic])).values(),
-  ];
+  const requested = [...new Map(call.request.topics.map((topic) => [topic.name, topic])).values()];
   const errors = requested.map((topic) =>
     duplicates.has(topic.name) ? duplicateError : broker.access.check(call, "Topic", topic.name),
   );

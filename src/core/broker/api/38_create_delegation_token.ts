@@ -6,7 +6,8 @@
 
 import type { RequestOf } from "../../../../proto/schema.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { anonymous, type Call } from "../../../contracts/host/node_contract.ts";
+import { anonymous } from "../../../base/principals.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { apis } from "../../../wire/apis.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

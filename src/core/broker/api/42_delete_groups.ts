@@ -8,7 +8,6 @@ import type {
   DeleteGroupsResponse,
 } from "../../../../proto/kafka/42_delete_groups.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { changeGroups, type GroupChange } from "../group_steps.ts";
@@ -18,9 +17,9 @@ type Result = DeleteGroupsResponse["results"][number];
 
 function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResponse>): void {
   // A repeated group is deleted once.
-  const ids = [...new NameSet(call.request.groupsNames)];
+  const ids = [...new Set(call.request.groupsNames)];
   const results = new Array<Result>(ids.length);
-  const inDoubt = new NameSet<string>();
+  const inDoubt = new Set<string>();
   const finishOne = countdown(ids.length, () => {
     const response = { throttleTimeMs: 0, results };
     if (inDoubt.size === 0) return broker.reply(call, response);

@@ -10,7 +10,6 @@ import type {
   AlterPartitionReassignmentsResponse,
 } from "../../../../proto/kafka/45_alter_partition_reassignments.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
@@ -32,7 +31,7 @@ function handle(broker: Broker, call: AlterCall): void {
       }),
     ),
   );
-  const resized = new NameSet(
+  const resized = new Set(
     allowReplicationFactorChange
       ? []
       : requested.filter((target) => isReplicationFactorChanged(broker, target)),
@@ -47,7 +46,7 @@ function handle(broker: Broker, call: AlterCall): void {
       partitions: existing.map(({ name, nodes }) => ({ ...name, nodes })),
     }),
     (commandResults) => {
-      const resultByTarget = new NameMap(allowed.map((target, i) => [target, commandResults[i]]));
+      const resultByTarget = new Map(allowed.map((target, i) => [target, commandResults[i]]));
       const results = requested.map((target) => {
         const result = resized.has(target) ? replicationFactorError : resultByTarget.get(target);
         const errorCode = result?.code ?? ErrorCode.NONE;

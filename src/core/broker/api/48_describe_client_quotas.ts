@@ -7,7 +7,6 @@ import type {
   DescribeClientQuotasResponse as Response,
 } from "../../../../proto/kafka/48_describe_client_quotas.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type EntityComponents, entityFields } from "../../../contracts/access/quotas.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -31,7 +30,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
 
 function validate({ components }: Request): [code: number, message: string] | null {
   const invalid = ErrorCode.INVALID_REQUEST;
-  const types = new NameSet<string>();
+  const types = new Set<string>();
   for (const { entityType, matchType, match } of components) {
     if (entityType === "" || types.has(entityType))
       return [invalid, "empty or duplicate entity type"];

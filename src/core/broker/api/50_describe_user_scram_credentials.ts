@@ -8,7 +8,6 @@ import type {
   DescribeUserScramCredentialsResponse as Response,
 } from "../../../../proto/kafka/50_describe_user_scram_credentials.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { duplicatesOf } from "./admin.ts";
@@ -18,7 +17,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const requested = call.request.users ?? [];
   const names = (requested.length === 0 ? users.sorted() : requested).map(({ name }) => name);
   const duplicates = duplicatesOf(names);
-  const results = [...new NameSet(names)].map((user) => {
+  const results = [...new Set(names)].map((user) => {
     const result = { user, errorCode: ErrorCode.NONE, errorMessage: null, credentialInfos: [] };
     const found = users.get(user);
     if (duplicates.has(user))

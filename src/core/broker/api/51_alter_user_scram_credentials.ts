@@ -11,8 +11,7 @@ import type {
 import { elementAt } from "../../../base/arrays.ts";
 import type { CommandResult, UserChange } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { scramSaltBytesMax, userNameCharsMax, usersPerRequestMax } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { scramSaltBytesMax, userNameCharsMax, usersPerRequestMax } from "../../../limits/limits.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   findScramMechanism,
@@ -31,10 +30,7 @@ const tooManyUsers = {
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { deletions, upsertions } = call.request;
-  const byUser = NameMap.groupBy<string, Alteration>(
-    [...deletions, ...upsertions],
-    ({ name }) => name,
-  );
+  const byUser = Map.groupBy<string, Alteration>([...deletions, ...upsertions], ({ name }) => name);
   const names = [...byUser.keys()];
   const changes = [...byUser].map(([name, alterations]) =>
     byUser.size > usersPerRequestMax ? tooManyUsers : changeOf(broker, name, alterations),

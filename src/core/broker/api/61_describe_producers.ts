@@ -9,7 +9,7 @@ import type {
   DescribeProducersResponse,
 } from "../../../../proto/kafka/61_describe_producers.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf, responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf, responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";

@@ -10,7 +10,6 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { producerId } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import type { Transaction } from "../../coordinator/transactions.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -21,7 +20,7 @@ function handle(
   broker: Broker,
   call: Call<DescribeTransactionsRequest, DescribeTransactionsResponse>,
 ): void {
-  const ids = [...new NameSet(call.request.transactionalIds)];
+  const ids = [...new Set(call.request.transactionalIds)];
   const transactionStates = new Array<Description>(ids.length);
   const finishOne = countdown(ids.length, () =>
     broker.reply(call, { throttleTimeMs: 0, transactionStates }),

@@ -9,8 +9,7 @@ import type {
   ListTransactionsResponse,
 } from "../../../../proto/kafka/66_list_transactions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameSet } from "../../../base/name_map.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { filterByRegex } from "../../../text/regex.ts";
 import { type Job, transactionStates } from "../../coordinator/transactions.ts";
@@ -29,8 +28,8 @@ function handle(
   call: Call<ListTransactionsRequest, ListTransactionsResponse>,
 ): void {
   const { stateFilters, producerIdFilters, durationFilter, transactionalIdPattern } = call.request;
-  const states = new NameSet(stateFilters);
-  const producerIds = new NameSet(producerIdFilters);
+  const states = new Set(stateFilters);
+  const producerIds = new Set(producerIdFilters);
   const isVisible = (id: string): boolean => broker.access.isVisible(call, "TransactionalId", id);
   const aclVersion = broker.image.authorizer.version;
   const reply = (errorCode: number, listings: readonly Listing[]): void => {

@@ -10,7 +10,7 @@ import type {
   ConsumerGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { filterByRegex } from "../../../text/regex.ts";
 import { assignorNames, Epoch, heartbeatError } from "../../coordinator/coordinator.ts";

@@ -9,7 +9,6 @@ import type {
   ConsumerGroupDescribeResponse as Response,
 } from "../../../../proto/kafka/69_consumer_group_describe.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Shard } from "../../coordinator/coordinator.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
@@ -32,7 +31,7 @@ export function describeEach<M extends Member>(
   call: Call<Request, { readonly throttleTimeMs: number; readonly groups: readonly Group<M>[] }>,
   describe: (shard: Shard, groupId: string) => Pick<Group<M>, "members"> | null,
 ): void {
-  const ids = [...new NameSet(call.request.groupIds)];
+  const ids = [...new Set(call.request.groupIds)];
   const groups = ids.map((groupId): Group<M> => emptyGroup(groupId, ErrorCode.INVALID_GROUP_ID));
   const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, groups }));
   for (const [at, groupId] of ids.entries()) {

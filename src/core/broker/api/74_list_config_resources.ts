@@ -8,7 +8,6 @@ import type {
   ListConfigResourcesResponse,
 } from "../../../../proto/kafka/74_list_config_resources.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource } from "../../metadata/metadata.ts";
 import { ResourceType } from "./admin.ts";
@@ -28,7 +27,7 @@ function handle(
       configResources: [],
     });
   }
-  const configResources = [...new NameSet(types)].flatMap((resourceType) =>
+  const configResources = [...new Set(types)].flatMap((resourceType) =>
     namesOf(broker, resourceType).map((resourceName) => ({ resourceName, resourceType })),
   );
   broker.reply(call, { throttleTimeMs: 0, errorCode: ErrorCode.NONE, configResources });

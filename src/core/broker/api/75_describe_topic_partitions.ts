@@ -12,7 +12,6 @@ import type {
 import { countLeading, elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { isInternalTopic, validateTopicName } from "../../metadata/metadata.ts";
 import { describeTopic, operationsNotRequested } from "./admin.ts";
@@ -30,7 +29,7 @@ function handle(
   const reply = (topics: readonly TopicResponse[], nextCursor: Cursor): void => {
     broker.reply(call, { throttleTimeMs: 0, topics, nextCursor });
   };
-  const requested = new NameSet(request.topics.map((topic) => topic.name));
+  const requested = new Set(request.topics.map((topic) => topic.name));
   if (cursor !== null && !isValidCursor(cursor, requested)) {
     return reply(
       [...requested].map((name) =>

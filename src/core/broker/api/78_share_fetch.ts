@@ -15,7 +15,6 @@ import type {
 import { noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex, TopicId } from "../../../base/ids.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { ApiError } from "../access/access.ts";
@@ -116,8 +115,8 @@ function responseOf(
   acknowledged: ReadonlyMap<string, Acknowledged>,
   fetched: readonly FetchedPartition[],
 ): Response {
-  const byTopic = new NameMap<TopicId, Response["responses"][number]["partitions"][number][]>();
-  const listed = new NameSet<string>();
+  const byTopic = new Map<TopicId, Response["responses"][number]["partitions"][number][]>();
+  const listed = new Set<string>();
   const add = (
     at: { topicId: TopicId; partition: PartitionIndex },
     part?: FetchedPartition,

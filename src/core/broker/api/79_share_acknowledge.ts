@@ -11,7 +11,6 @@ import type {
   ShareAcknowledgeResponse as Response,
 } from "../../../../proto/kafka/79_share_acknowledge.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -41,7 +40,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const session = enterSession(broker, call, null);
   if ("errorCode" in session) return broker.reply(call, { ...blank, ...session });
   shares.acknowledge(call, session, (results) => {
-    const byTopic = NameMap.groupBy(results.values(), ({ topicId }) => topicId);
+    const byTopic = Map.groupBy(results.values(), ({ topicId }) => topicId);
     const responses = Array.from(byTopic, ([topicId, partitions]) => ({
       topicId,
       partitions: partitions.map((result) => ({

@@ -11,8 +11,7 @@ import type {
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -26,7 +25,7 @@ const surveyCost = { group: 1000, partition: 100 } as const;
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const requested = [
-    ...new NameMap(call.request.groups.map(({ groupId, topics }) => [groupId, topics])),
+    ...new Map(call.request.groups.map(({ groupId, topics }) => [groupId, topics])),
   ];
   const groups = new Array<Group>(requested.length);
   const finishOne = countdown(groups.length, () =>
@@ -68,7 +67,7 @@ function topicsOf(
   wanted: Request["groups"][number]["topics"],
   progress: readonly PartitionProgress[],
 ): Group["topics"] {
-  const byTopic = NameMap.groupBy(progress, ({ topic }) => topic);
+  const byTopic = Map.groupBy(progress, ({ topic }) => topic);
   const topics =
     wanted ??
     [...byTopic]
@@ -77,10 +76,10 @@ function topicsOf(
         topicName,
         partitions: all.map(({ partition }) => partition),
       }));
-  const indexed = new NameMap(
+  const indexed = new Map(
     Array.from(byTopic, ([name, all]) => [
       name,
-      new NameMap(all.map((each) => [each.partition, each])),
+      new Map(all.map((each) => [each.partition, each])),
     ]),
   );
   return topics.map(({ topicName, partitions }) => {

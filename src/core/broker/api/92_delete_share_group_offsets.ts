@@ -10,7 +10,6 @@ import type {
 } from "../../../../proto/kafka/92_delete_share_group_offsets.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
 import { changeGroups, type GroupChange } from "../group_steps.ts";
@@ -18,7 +17,7 @@ import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { groupId } = call.request;
-  const names = new NameSet(call.request.topics.map(({ topicName }) => topicName));
+  const names = new Set(call.request.topics.map(({ topicName }) => topicName));
   const topics = Array.from(names, (topicName) => {
     const denial = broker.access.check(call, "Topic", topicName);
     const topic = denial === null ? broker.image.topicByName(topicName) : undefined;

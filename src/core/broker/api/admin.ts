@@ -5,7 +5,6 @@ import type { Denial } from "../../../contracts/access/acls.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import { topicConfigWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { ClusterImage, Node, PartitionStatuses, Topic } from "../../metadata/metadata.ts";
@@ -26,7 +25,6 @@ export const ResourceType = {
 } as const;
 
 export const changeResources: ReadonlyMap<number, "topic" | "broker" | "client-metrics" | "group"> =
-  // plain: a constant.
   new Map([
     [ResourceType.topic, "topic"],
     [ResourceType.broker, "broker"],
@@ -125,8 +123,8 @@ const noNodes: readonly NodeId[] = [];
 
 /** Names that appear more than once. */
 export function duplicatesOf<T>(names: Iterable<T>): ReadonlySet<T> {
-  const seen = new NameSet<T>();
-  const duplicates = new NameSet<T>();
+  const seen = new Set<T>();
+  const duplicates = new Set<T>();
   for (const name of names) {
     if (seen.has(name)) duplicates.add(name);
     seen.add(name);

@@ -8,7 +8,7 @@
 
 import type { ConfigChange, CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import { topicNameMax, warnedResourcesMax } from "../../../base/limits.ts";
+import { topicNameMax, warnedResourcesMax } from "../../../limits/limits.ts";
 import { configWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import { loggerLevels, loggerNames } from "../../../contracts/operations/loggers.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";

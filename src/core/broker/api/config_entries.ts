@@ -1,7 +1,6 @@
 // Builds the config entries of DescribeConfigs and CreateTopics responses: the effective value, its
 // source and its synonyms.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { DescribeConfigsResponse } from "../../../../proto/kafka/32_describe_configs.ts";
 import { loggerNames } from "../../../contracts/operations/loggers.ts";
 import {
@@ -79,7 +78,7 @@ export function topicEntries(
 ): ConfigEntry[] {
   return entriesOver(topicConfigs, overrides, ConfigSource.topic, options, (spec) => {
     const values = brokerSynonyms(configs, spec.synonyms[0]?.name ?? "");
-    return entryOf(spec, configs.topicValue(new NameMap(), spec), false, values, options);
+    return entryOf(spec, configs.topicValue(new Map(), spec), false, values, options);
   });
 }
 
@@ -120,7 +119,7 @@ export function brokerEntries(
     if (!/throttled\.rate$|^replica\.alter/.test(spec.name)) entries.push(entry);
     else if (value !== null) entries.push({ ...entry, value });
   }
-  const dynamicNames = new NameSet([
+  const dynamicNames = new Set([
     ...configs.of(ConfigResource.broker, node).keys(),
     ...configs.of(ConfigResource.broker, "").keys(),
   ]);

@@ -4,7 +4,6 @@
 import type { Command, PartitionName, CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { mergeResults } from "./admin.ts";
 import type { Broker } from "../broker.ts";
@@ -58,7 +57,7 @@ export function proposeFor<T extends RequestedPartition>(
 export function byTopic<T extends RequestedPartition>(
   partitions: readonly T[],
 ): readonly (readonly [string, readonly T[]])[] {
-  const topics = new NameMap<string, T[]>();
+  const topics = new Map<string, T[]>();
   for (const each of partitions) {
     const group = topics.get(each.topic);
     if (group === undefined) topics.set(each.topic, [each]);

@@ -1,16 +1,14 @@
 // Sets of pairs, such as topic partitions. They avoid concatenated string keys, because a request may
 // list many partitions under one very long topic name.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
-
 export class PairSet<First, Second> {
-  readonly #byFirst = new NameMap<First, Set<Second>>();
+  readonly #byFirst = new Map<First, Set<Second>>();
 
   /** Returns false if the pair was already in the set. */
   add(first: First, second: Second): boolean {
     let seconds = this.#byFirst.get(first);
     if (seconds === undefined) {
-      seconds = new NameSet();
+      seconds = new Set();
       this.#byFirst.set(first, seconds);
     }
     const before = seconds.size;

@@ -1,6 +1,6 @@
 // What Fetch and ShareFetch check before they add a request's partitions to a session.
 
-import { unknownSessionPartitionsMax } from "../../../base/limits.ts";
+import { unknownSessionPartitionsMax } from "../../../limits/limits.ts";
 import type { Broker } from "../broker.ts";
 
 /** Indexing a partition takes far longer than decoding it, and needs no ACL. */

@@ -10,18 +10,17 @@
 // Invariant: evaluating an idle partition would find nothing to report. Every event that could
 // change this activates the partition first.
 
-import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
-import { Budget, type Claim } from "../../../base/budget.ts";
+import { Budget, type Claim } from "../../../limits/budget.ts";
 import type { Slot } from "../../../base/ids.ts";
 import {
   fetchSessionIdleMs,
   fetchSessionPartitionsMax,
   topicNameMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { partKey } from "../../../base/part_key.ts";
 import type { Random } from "../../../base/random.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import type { FetchPartition } from "./fetch_partition.ts";
 
@@ -45,7 +44,7 @@ export class FetchSession {
   lastUsed = 0;
   /** The fetch in flight. */
   poll: { onActivated(part: FetchPartition): void; onClosed(): void } | null = null;
-  readonly #parts = new NameMap<string, FetchPartition>();
+  readonly #parts = new Map<string, FetchPartition>();
   readonly #active = new Set<FetchPartition>();
   readonly #idle: IdleIndex;
   #conditions: readonly unknown[] = [];

@@ -25,8 +25,8 @@ import {
   fetchWaitMsMax,
   outputStallMs,
   retryIntervalMs,
-} from "../../../base/limits.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+} from "../../../limits/limits.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
@@ -105,7 +105,7 @@ export class Fetches {
     this.sessions = new FetchSessions(
       broker.random,
       Math.min(fetchSessionsMax, slots),
-      broker.budgets.fetchSessions,
+      broker.budgets.state,
     );
   }
 

@@ -2,7 +2,7 @@
 // tells clients about the other nodes (ADR 68 and 69).
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { formerLeaderAdvertiseMs } from "../../../base/limits.ts";
+import { formerLeaderAdvertiseMs } from "../../../limits/limits.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import type { ControllerState } from "../../../contracts/host/node_contract.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";

@@ -17,7 +17,7 @@ import {
   type PartitionProblem,
 } from "../../../contracts/operations/partition_problems.ts";
 import { type NodeId, none, type Slot } from "../../../base/ids.ts";
-import { metadataSnapshotBytesMax } from "../../../base/limits.ts";
+import { metadataSnapshotBytesMax } from "../../../limits/limits.ts";
 import type { QuorumState } from "../../../contracts/host/node_contract.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import type { Job } from "../../coordinator/coordinator.ts";

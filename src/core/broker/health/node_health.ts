@@ -32,14 +32,7 @@ const clockToleranceMs = 60_000;
 const lowDisk = { ratio: 0.05, bytes: 2 * 1024 ** 3 };
 
 /** These pools do not drain by themselves. One owner alone cannot fill them this far. */
-const longLivedPools = [
-  "connections",
-  "descriptors",
-  "producers",
-  "groups",
-  "transactions",
-  "schemas",
-] as const;
+const longLivedPools = ["connections", "descriptors", "state"] as const;
 const fullPoolRatio = 0.85;
 /** The log has the others. */
 const oversizedReasonsMax = 10;
@@ -265,7 +258,7 @@ export class NodeHealth {
       );
     for (const name of longLivedPools) {
       const budget = this.#host.budgets[name];
-      if (budget.used < fullPoolRatio * budget.capacity) continue;
+      if (budget.used < fullPoolRatio * budget.limit) continue;
       const limit = name === "descriptors" ? "the open file limit" : "server.memory_limit";
       yield reason(
         "pool-full",

@@ -6,7 +6,7 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import { type NodeId, slot as slotOf } from "../../../base/ids.ts";
-import { peerProbeIntervalMs, peerProbeMissesMax } from "../../../base/limits.ts";
+import { peerProbeIntervalMs, peerProbeMissesMax } from "../../../limits/limits.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import { isolationLevel } from "../../metadata/metadata.ts";
 import type {

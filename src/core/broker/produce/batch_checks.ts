@@ -9,7 +9,7 @@ import {
   BatchError,
 } from "../../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { batchRecordsMax } from "../../../base/limits.ts";
+import { batchRecordsMax } from "../../../limits/limits.ts";
 import { describeBatchLimit } from "../../../contracts/operations/batch_limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";

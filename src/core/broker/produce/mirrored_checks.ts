@@ -4,7 +4,7 @@
 
 import { f64At } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { batchRecordsMax, mirroredEndMax } from "../../../base/limits.ts";
+import { batchRecordsMax, mirroredEndMax } from "../../../limits/limits.ts";
 import { type Action, clusterResource } from "../../../contracts/access/acls.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {

@@ -7,12 +7,12 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type None, none, type Offset, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommitWaiter, SealWaiter } from "../../partition/partition.ts";
-import { isolatedProduceMsMax, creditRequiredMax } from "../../../base/limits.ts";
+import { isolatedProduceMsMax, creditRequiredMax } from "../../../limits/limits.ts";
 import type { Broker } from "../broker.ts";
 import { releaseRequest } from "../release_request.ts";
 import type { Expiring } from "../expiring_requests.ts";
 import { endpointsOf, hintOf } from "../api/leader_hints.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 
 export type PartitionResult = Mutable<ProduceResponse["topics"][number]["partitions"][number]>;
 type TopicResult = Omit<ProduceResponse["topics"][number], "partitions"> & {

@@ -7,7 +7,6 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Offset, Slot } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Steps } from "../../../base/steps.ts";
 import type { ClusterImage } from "../../metadata/metadata.ts";
 import type { CommitWaiter, Partitions } from "../../partition/partition.ts";
@@ -44,11 +43,11 @@ export const resumedPerTickMax = 5000;
 export class ResumedBatches {
   readonly #host: ResumeHost;
   /** By owner. */
-  readonly #turns = new NameMap<string, Turn>();
+  readonly #turns = new Map<string, Turn>();
   /** By slot and owner: the latest batches that wait until the partition is ready. */
-  readonly #admissions = new NameMap<string, Admission[]>();
+  readonly #admissions = new Map<string, Admission[]>();
   /** By slot, end offset and owner. */
-  readonly #retries = new NameMap<string, CommitWaiter[]>();
+  readonly #retries = new Map<string, CommitWaiter[]>();
 
   constructor(host: ResumeHost) {
     this.#host = host;
@@ -129,7 +128,7 @@ export class ResumedBatches {
     waiters: readonly T[],
     resume: (waiter: T) => void,
   ): void {
-    for (const [owner, own] of NameMap.groupBy(waiters, (waiter) => waiter.owner ?? ""))
+    for (const [owner, own] of Map.groupBy(waiters, (waiter) => waiter.owner ?? ""))
       this.#release(owner, own.length, () => resume(takeFirst(own)));
   }
 

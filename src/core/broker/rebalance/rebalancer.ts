@@ -14,7 +14,7 @@ import {
 import { memberAt } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { retryIntervalMs } from "../../../base/limits.ts";
+import { retryIntervalMs } from "../../../limits/limits.ts";
 import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import {
   type BalancePlan,

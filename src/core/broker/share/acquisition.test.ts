@@ -1,6 +1,6 @@
 import { expect, spyOn, test } from "bun:test";
 import { offset, slot } from "../../../base/ids.ts";
-import { shareLocksMax } from "../../../base/limits.ts";
+import { shareLocksMax } from "../../../limits/limits.ts";
 import { RecordState } from "../../../contracts/log/share.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import { Delivery, SharePartition } from "../../partition/partition.ts";

@@ -2,8 +2,7 @@
 // read began, so this runs in the step that delivers the bytes.
 
 import { noBytes, viewOf } from "../../../base/arrays.ts";
-import { shareLocksMax } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { shareLocksMax } from "../../../limits/limits.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import {
@@ -51,7 +50,7 @@ export function acquireRead(
   const ranges: AcquiredRange[] = [];
   let [start, end] = [Infinity, 0];
   // By producer, last first. Each batch takes those that have ended before it.
-  const pending = NameMap.groupBy(
+  const pending = Map.groupBy(
     aborted.toSorted((a, b) => b.lastOffset - a.lastOffset),
     ({ producerId }) => producerId,
   );

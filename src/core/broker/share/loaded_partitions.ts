@@ -1,12 +1,11 @@
 // The share group state that this node has loaded as a leader: its timers, memory and lifetime. The
 // state is a cache with locks, so it can be evicted. That costs redeliveries but loses no record.
 
-import { NameMap } from "../../../base/name_map.ts";
-import { Budget, type Claim } from "../../../base/budget.ts";
+import { Budget, type Claim } from "../../../limits/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 import { LoadedPartition, type Pacing } from "./loaded_partition.ts";
 import type { ShareHost } from "./share_host.ts";
 
@@ -46,7 +45,7 @@ export class LoadedPartitions implements Pacing {
   expiredCount = 0;
   readonly #host: ShareHost;
   readonly #bySlot = new Map<Slot, Map<string, LoadedPartition>>();
-  readonly #byGroup = new NameMap<string, Set<LoadedPartition>>();
+  readonly #byGroup = new Map<string, Set<LoadedPartition>>();
   readonly #claims = new Map<LoadedPartition, readonly Claim[]>();
   /** The part of `responses` that the state holds. */
   readonly #memory = new Budget(0);
@@ -136,7 +135,7 @@ export class LoadedPartitions implements Pacing {
     const partition = new LoadedPartition(this.#host, key, this.#onChange, this);
     this.#bySlot.set(
       slot,
-      (this.#bySlot.get(slot) ?? new NameMap<string, LoadedPartition>()).set(group, partition),
+      (this.#bySlot.get(slot) ?? new Map<string, LoadedPartition>()).set(group, partition),
     );
     this.#byGroup.set(
       group,

@@ -12,7 +12,7 @@
 // is reset only while it has no members, so no session acquires from a state that was reset.
 
 import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../limits/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
@@ -21,8 +21,8 @@ import {
   fetchBytesMax,
   fetchWaitMsMax,
   retryIntervalMs,
-} from "../../../base/limits.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+} from "../../../limits/limits.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode } from "../../../contracts/log/share.ts";
 import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.ts";

@@ -1,13 +1,12 @@
 // Share sessions (KIP-932): the partitions that a member fetches from this node. A session lasts as
 // long as the connection that used it last, and the member's records are released when it ends.
 
-import { NameMap } from "../../../base/name_map.ts";
-import { Budget, type Claim } from "../../../base/budget.ts";
+import { Budget, type Claim } from "../../../limits/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
-import { fetchSessionPartitionsMax, unknownSessionPartitionsMax } from "../../../base/limits.ts";
+import { fetchSessionPartitionsMax, unknownSessionPartitionsMax } from "../../../limits/limits.ts";
 import { partKey } from "../../../base/part_key.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
@@ -44,7 +43,7 @@ export class ShareSession {
   epoch = 1;
   connection: number;
   /** By `partitionKey`. */
-  readonly partitions = new NameMap<string, SessionPartition>();
+  readonly partitions = new Map<string, SessionPartition>();
   isClosed = false;
   /** The index of the partition that the next fetch starts at, modulo their number. */
   turn = 0;
@@ -92,7 +91,7 @@ export class ShareSessions {
   readonly #host: ShareHost;
   readonly #loaded: LoadedPartitions;
   readonly #onEnd: (sessions: readonly ShareSession[]) => void;
-  readonly #byKey = new NameMap<string, ShareSession>();
+  readonly #byKey = new Map<string, ShareSession>();
   readonly #byConnection = new Map<number, Set<ShareSession>>();
   readonly #claims = new Map<ShareSession, Claims>();
   /** The listeners also evict between steps, when no response can be sent. */

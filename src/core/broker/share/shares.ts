@@ -14,7 +14,6 @@ import type { ShareAcknowledgeRequest } from "../../../../proto/kafka/79_share_a
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcknowledgeType, putBackType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import { isRejected } from "../../../wire/rejection.ts";
@@ -96,7 +95,7 @@ export class Shares implements PartitionFeature {
     session: ShareSession,
     done: (results: ReadonlyMap<string, Acknowledged>) => void,
   ): void {
-    const results = new NameMap<string, Acknowledged>();
+    const results = new Map<string, Acknowledged>();
     for (const { topicId, partitions } of call.request.topics)
       for (const { partitionIndex: partition, acknowledgementBatches } of partitions) {
         const key = partitionKey(topicId, partition);
@@ -188,7 +187,7 @@ export class Shares implements PartitionFeature {
       for (const slot of acquiredIn) {
         const loaded = this.loaded.find(group, slot);
         if (loaded?.state?.inFlightCount)
-          holders.set(loaded, (holders.get(loaded) ?? new NameSet<string>()).add(member));
+          holders.set(loaded, (holders.get(loaded) ?? new Set<string>()).add(member));
       }
     let ranges = 0;
     for (const [loaded, members] of holders) {

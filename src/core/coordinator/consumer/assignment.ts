@@ -5,7 +5,6 @@
 
 import { countLeading, elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 
 /** The form that requests and records use. */
 export type TopicPartitions = readonly {
@@ -189,7 +188,7 @@ function normalize(listed: TopicPartitions, epoch: number): readonly AssignedTop
     topics.push(sortPartitions({ topicId, partitions, assignmentEpochs }));
   }
   if (isAscending(topics, (a, b) => a.topicId < b.topicId)) return topics;
-  const byId = NameMap.groupBy(topics, ({ topicId }) => topicId);
+  const byId = Map.groupBy(topics, ({ topicId }) => topicId);
   return [...byId.keys()].sort().map((topicId) => {
     const parts = byId.get(topicId) ?? [];
     if (parts.length === 1) return elementAt(parts, 0);
@@ -201,7 +200,7 @@ function normalize(listed: TopicPartitions, epoch: number): readonly AssignedTop
 
 function sortPartitions(topic: AssignedTopic): AssignedTopic {
   if (isAscending(topic.partitions, (a, b) => a < b)) return topic;
-  const indexes = new NameMap(topic.partitions.map((partition, at) => [partition, at]));
+  const indexes = new Map(topic.partitions.map((partition, at) => [partition, at]));
   const partitions = [...Int32Array.from(indexes.keys()).sort()];
   const assignmentEpochs = partitions.map((partition) =>
     elementAt(topic.assignmentEpochs, indexes.get(partition) ?? -1),

@@ -1,6 +1,5 @@
 // The server-side assignors. Each gives every partition to exactly one subscriber of its topic.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { countLeading, elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
@@ -34,7 +33,7 @@ export function* assignRanges(
   const keyOf = ({ id, instanceId }: Subscriber) =>
     instanceId === null ? `1${id}` : `0${instanceId}`;
   const sorted = members
-    .map((member) => ({ ...member, key: keyOf(member), ranges: new NameMap<TopicId, number[]>() }))
+    .map((member) => ({ ...member, key: keyOf(member), ranges: new Map<TopicId, number[]>() }))
     .sort((a, b) => (a.key < b.key ? -1 : 1));
   for (const [topicId, count] of partitionCounts) {
     const subscribers = sorted.filter(({ topics }) => topics.has(topicId));
@@ -53,7 +52,7 @@ export function* assignRanges(
 function* toAssignments(
   members: readonly (readonly [id: string, ReadonlyMap<TopicId, readonly number[]>])[],
 ): AssignorJob {
-  const assignments = new NameMap<string, Assignment>();
+  const assignments = new Map<string, Assignment>();
   for (const [id, byTopic] of members) {
     const topics = [];
     for (const topicId of [...byTopic.keys()].sort()) {
@@ -83,7 +82,7 @@ class Shares {
   constructor(members: readonly Subscriber[]) {
     this.ranked = members.map((member, rank) => ({
       member,
-      partitions: new NameMap(),
+      partitions: new Map(),
       size: 0,
       rank,
     }));
@@ -146,11 +145,11 @@ export function* assignUniformly(
   partitionCounts: PartitionCounts,
 ): AssignorJob {
   const shares = new Shares(members);
-  const kept = new NameMap<TopicId, Set<number>>();
+  const kept = new Map<TopicId, Set<number>>();
   for (const share of shares.ranked.slice())
     for (const { topicId, partitions } of share.member.previous.listWithEpochs()) {
       const count = share.member.topics.has(topicId) ? (partitionCounts.get(topicId) ?? 0) : 0;
-      const taken = kept.get(topicId) ?? new NameSet<number>();
+      const taken = kept.get(topicId) ?? new Set<number>();
       kept.set(topicId, taken);
       for (const partition of partitions) {
         yield placementCost;

@@ -6,8 +6,7 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { embeddedElementsMax, memberIdPrefixMax } from "../../../base/limits.ts";
-import { NameSet } from "../../../base/name_map.ts";
+import { embeddedElementsMax, memberIdPrefixMax } from "../../../limits/limits.ts";
 import { consumerProtocolType, type JoinResult, noBytes, type SyncResult } from "../group/group.ts";
 import { type JoinRequest, uuid } from "../group/join.ts";
 import type {
@@ -77,10 +76,10 @@ export function joinAsClassic(writer: GroupWriter, request: JoinRequest): JoinRe
 
 /** The classic members need an assignor in common, in case the group is downgraded. */
 function sharesProtocol(group: ConsumerGroup, { protocolType, protocols }: JoinRequest): boolean {
-  let shared: Set<string> = new NameSet(protocols.map(({ name }) => name));
+  let shared: Set<string> = new Set(protocols.map(({ name }) => name));
   for (const { metadata } of group.members.values())
     if (metadata.classic !== null)
-      shared = shared.intersection(new NameSet(metadata.classic.protocols.map(({ name }) => name)));
+      shared = shared.intersection(new Set(metadata.classic.protocols.map(({ name }) => name)));
   return protocolType === consumerProtocolType && shared.size > 0;
 }
 

@@ -10,7 +10,6 @@
 // Each record sets one key, and `apply` does not depend on the order of different keys, because
 // compaction may remove any record that was later overwritten.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { assert, assertNever } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
@@ -111,7 +110,7 @@ export interface AssignorRun {
 }
 
 /** A multiset. */
-class Counts<K> extends NameMap<K, number> {
+class Counts<K> extends Map<K, number> {
   add(key: K, delta: number): void {
     const count = (this.get(key) ?? 0) + delta;
     assert(count >= 0, "an index drops only what it has counted");
@@ -128,17 +127,17 @@ export class ConsumerGroup {
   targetEpoch = 1;
   /** Unix ms at which the target was computed. */
   targetTimestamp = 0;
-  readonly members = new NameMap<string, ConsumerMember>();
+  readonly members = new Map<string, ConsumerMember>();
   /** The topic names that each regex matches. A new regex is absent until it is resolved. */
-  readonly resolved = new NameMap<string, ReadonlySet<string>>();
+  readonly resolved = new Map<string, ReadonlySet<string>>();
 
   // Indexes over the members, kept by `apply`.
   /** The names in subscriptions and in `resolved`. */
   readonly topicNames = new Counts<string>();
   readonly regexes = new Counts<string>();
   readonly assignorVotes = new Counts<string>();
-  readonly staticMembers = new NameMap<string, ConsumerMember>();
-  readonly #owners = new NameMap<TopicId, Counts<number>>();
+  readonly staticMembers = new Map<string, ConsumerMember>();
+  readonly #owners = new Map<TopicId, Counts<number>>();
   /** Estimated memory of the members without their partitions, and of `resolved`. */
   subscriptionsBytes = 0;
   #partitionsBytes = 0;
@@ -200,7 +199,7 @@ export class ConsumerGroup {
       case "regex":
         this.#indexMatches(subject, -1);
         if (value === null) this.resolved.delete(subject);
-        else this.resolved.set(subject, new NameSet(value.topics));
+        else this.resolved.set(subject, new Set(value.topics));
         return this.#indexMatches(subject, 1);
       case "member":
         return this.#update(subject, (member) => {

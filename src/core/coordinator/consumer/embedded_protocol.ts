@@ -6,7 +6,6 @@ import {
   ConsumerProtocolSubscription,
 } from "../../../../proto/records/consumer_protocol.ts";
 import { partitionIndex } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import {
   decodeVersioned,
@@ -72,7 +71,7 @@ export function parseClassicMember(
     clientHost,
     rebalanceTimeoutMs,
     rackId: subscription.rackId || null,
-    subscribedTopicNames: [...new NameSet(visible)].sort(),
+    subscribedTopicNames: [...new Set(visible)].sort(),
     classic: { sessionTimeoutMs, protocols },
   };
   return { metadata, owned: resolve(cluster, ownedPartitions), hasHiddenTopics };

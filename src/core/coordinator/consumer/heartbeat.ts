@@ -5,8 +5,11 @@ import type {
   ConsumerGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
-import { consumerGroupBytesMax, groupJoinEpochMax, groupTopicsMax } from "../../../base/limits.ts";
-import { NameSet } from "../../../base/name_map.ts";
+import {
+  consumerGroupBytesMax,
+  groupJoinEpochMax,
+  groupTopicsMax,
+} from "../../../limits/limits.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { uuid } from "../group/join.ts";
 import { nameBytes } from "../group/memory.ts";
@@ -144,7 +147,7 @@ function mergeMetadata(previous: MemberMetadata, request: ConsumerHeartbeat): Me
     clientId: request.clientId,
     clientHost: request.clientHost,
     subscribedTopicNames:
-      names === null ? previous.subscribedTopicNames : [...new NameSet(names)].sort(),
+      names === null ? previous.subscribedTopicNames : [...new Set(names)].sort(),
     subscribedTopicRegex: request.subscribedTopicRegex ?? previous.subscribedTopicRegex,
     rebalanceTimeoutMs:
       rebalanceTimeoutMs === -1 ? previous.rebalanceTimeoutMs : rebalanceTimeoutMs,

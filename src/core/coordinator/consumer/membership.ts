@@ -1,6 +1,5 @@
 // Adding, updating and removing the members of a consumer group, whichever protocol they use.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Operation } from "../group/operation.ts";
@@ -97,7 +96,7 @@ export function removeMembers(writer: GroupWriter, members: Iterable<ConsumerMem
  * owner that has used its work for this tick wait.
  */
 export function expireMembers(state: ShardState, operation: Operation): void {
-  const due = new NameMap<string, MemberTimer[]>();
+  const due = new Map<string, MemberTimer[]>();
   state.memberTimers.advance(operation.now, (timer) => {
     const timers = due.get(timer.groupId);
     if (timers === undefined) due.set(timer.groupId, [timer]);
@@ -114,7 +113,7 @@ export function expireMembers(state: ShardState, operation: Operation): void {
     }
     for (const { member, kind } of timers)
       writer.log("member-expired", `${member.id} exceeded its ${kind} timeout`);
-    removeMembers(writer, new NameSet(timers.map(({ member }) => member)));
+    removeMembers(writer, new Set(timers.map(({ member }) => member)));
   }
 }
 

@@ -7,8 +7,7 @@
 
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { embeddedElementsMax, groupPartitionsMax, groupTopicsMax } from "../../../base/limits.ts";
-import { NameSet } from "../../../base/name_map.ts";
+import { embeddedElementsMax, groupPartitionsMax, groupTopicsMax } from "../../../limits/limits.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { consumerProtocolType, type Group, Member } from "../group/group.ts";
 import { memberBytes, metadataBytes, nameBytes } from "../group/memory.ts";
@@ -60,7 +59,7 @@ export function upgrade(
   }
   const members = [];
   const elements = { left: embeddedElementsMax };
-  const names = new NameSet<string>();
+  const names = new Set<string>();
   let partitions = 0;
   let growth = -entry.membersBytes - metadataBytes(entry.stored);
   for (const member of entry.members.values()) {

@@ -2,9 +2,8 @@
 // a large cluster nor an expensive pattern holds up the data thread.
 
 import { assert } from "../../../base/assert.ts";
-import { FairQueue } from "../../../base/fair_queue.ts";
-import { NameMap } from "../../../base/name_map.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { FairQueue } from "../../../limits/fair_queue.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import { filterByRegex } from "../../../text/regex.ts";
 import type { Job, ShardWork } from "../runtime/background_work.ts";
 import type { ClusterView } from "./cluster_view.ts";
@@ -40,7 +39,7 @@ type Store = (resolution: Resolution, owner: string) => void;
 export class RegexResolver {
   readonly #cluster: ClusterView;
   /** By the owner of the groups' `regexCaller`. Each queue has one job. */
-  readonly #queues = new NameMap<string, Queue>();
+  readonly #queues = new Map<string, Queue>();
   readonly #work: ShardWork;
   readonly #store: Store;
 
@@ -54,7 +53,7 @@ export class RegexResolver {
     assert(group.regexCaller !== null, "a regex is resolved for a caller");
     const owner = ownerOf(group.regexCaller);
     const queue: Queue = this.#queues.get(owner) ?? {
-      byRegex: new NameMap(),
+      byRegex: new Map(),
       order: new FairQueue(),
     };
     const waiting = queue.byRegex.get(regex) ?? { regex, groups: new Set<ConsumerGroup>() };

@@ -3,8 +3,11 @@
 import { assert } from "../../../base/assert.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { consumerGroupBytesMax, groupEpochMax, groupPartitionsMax } from "../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
+import {
+  consumerGroupBytesMax,
+  groupEpochMax,
+  groupPartitionsMax,
+} from "../../../limits/limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
@@ -43,7 +46,7 @@ export function subscriptionOf(
   { metadata }: Pick<ConsumerMember, "metadata">,
 ): Subscriber["topics"] {
   const matched = group.resolved.get(metadata.subscribedTopicRegex ?? "");
-  const named = new NameSet(
+  const named = new Set(
     metadata.subscribedTopicNames.flatMap((name) => cluster.topicByName(name)?.id ?? []),
   );
   if (matched === undefined) return named;
@@ -139,7 +142,7 @@ export function updateTarget(writer: GroupWriter): void {
   const intervalMs = cluster.configs.groupNumber(group.id, "consumer.assignment.interval.ms");
   // The timestamp may come from a previous coordinator whose clock was ahead.
   if (Math.abs(operation.wall - group.targetTimestamp) < intervalMs) return;
-  const counts = new NameMap(subscribedTopics(writer).map(({ id, slots }) => [id, slots.length]));
+  const counts = new Map(subscribedTopics(writer).map(({ id, slots }) => [id, slots.length]));
   const total = counts.values().reduce((sum, count) => sum + count, 0);
   // In the worst case one member's record lists every topic twice, and every partition and epoch.
   const fits =

@@ -6,7 +6,7 @@
 // deleted meanwhile in memory.
 
 import { noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 import type { Job } from "../runtime/background_work.ts";
 import type { ShareGroups } from "../share/share_groups.ts";
 import type { Operation } from "./operation.ts";

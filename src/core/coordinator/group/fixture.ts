@@ -17,7 +17,7 @@ import {
   Waiter,
 } from "../coordinator.ts";
 import type { Reply } from "../runtime/state_machine.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../limits/budget.ts";
 import { BackgroundWork } from "../runtime/background_work.ts";
 import { ShardMemory } from "../runtime/shard_memory.ts";
 

@@ -13,7 +13,6 @@
 // member; each instance id maps to one current member; no id is both pending and a member;
 // `#support` counts the members that support each protocol.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
@@ -194,14 +193,14 @@ export class Group {
   writer: string | null = null;
 
   /** In join order. */
-  readonly members = new NameMap<string, Member>();
+  readonly members = new Map<string, Member>();
   /** Instance id -> member id. */
-  readonly staticMembers = new NameMap<string, string>();
+  readonly staticMembers = new Map<string, string>();
   /** Member ids returned with MEMBER_ID_REQUIRED that have not joined yet. */
-  readonly pending = new NameMap<string, GroupTimer>();
+  readonly pending = new Map<string, GroupTimer>();
   /** Members of this generation that have not sent SyncGroup. */
-  readonly unsynced = new NameSet<string>();
-  readonly #support = new NameMap<string, number>();
+  readonly unsynced = new Set<string>();
+  readonly #support = new Map<string, number>();
   /** The members with a `joinWaiter`. Changed by `setJoinWaiter`, and 0 when a join phase ends. */
   awaitingJoinCount = 0;
 
@@ -219,7 +218,7 @@ export class Group {
   /** Durable, changed by `apply` only: the last metadata record. */
   stored: GroupMetadata | null = null;
   /** Durable, changed by `apply` only: topic -> partition -> offset. No topic is empty. */
-  readonly offsets = new NameMap<string, Map<PartitionIndex, CommittedOffset>>();
+  readonly offsets = new Map<string, Map<PartitionIndex, CommittedOffset>>();
 
   /** Durable. While the group uses the protocol of KIP-848, the classic state above stays empty. */
   consumer: ConsumerGroup | null = null;
@@ -424,10 +423,10 @@ export class Group {
    * Members vote for their preferred protocol among the common ones. The earliest vote wins a tie.
    */
   chooseProtocol(): string {
-    const candidates = new NameSet<string>();
+    const candidates = new Set<string>();
     for (const [name, count] of this.#support)
       if (count === this.members.size) candidates.add(name);
-    const votes = new NameMap<string, number>();
+    const votes = new Map<string, number>();
     for (const member of this.members.values()) {
       const vote = member.vote(candidates);
       votes.set(vote, (votes.get(vote) ?? 0) + 1);

@@ -8,7 +8,7 @@ import {
   memberIdPrefixMax,
   pendingMembersPerGroupMax,
   protocolNameMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import {

@@ -1,7 +1,6 @@
 // SyncGroup, Heartbeat and LeaveGroup.
 
 import { ErrorCode } from "../../../base/error_code.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import { type Group, noBytes, type SyncResult } from "./group.ts";
 import { removePendingMember, memberOf, memberError } from "./join.ts";
 import {
@@ -116,7 +115,7 @@ function syncResult(group: Group, assignment: Uint8Array): SyncResult {
 
 /** Stores the leader's assignment. Members that it omits get an empty one. */
 function assign(state: ShardState, operation: Operation, group: Group, request: SyncRequest): void {
-  const assignments = new NameMap<string, Uint8Array>();
+  const assignments = new Map<string, Uint8Array>();
   for (const each of request.assignments) assignments.set(each.memberId, each.assignment);
   const value = group.asMetadata(assignments);
   if (!fitsInRecord(state, operation, group, value)) {

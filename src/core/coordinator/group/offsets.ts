@@ -9,7 +9,7 @@ import {
   type PartitionIndex,
   type TopicId,
 } from "../../../base/ids.ts";
-import { groupBytesMax } from "../../../base/limits.ts";
+import { groupBytesMax } from "../../../limits/limits.ts";
 import type { Producer } from "../runtime/state_machine.ts";
 import type { Group } from "./group.ts";
 import { memberOf, memberError } from "./join.ts";

@@ -2,10 +2,9 @@
 // record for the same partition is already visible. The order of the records decides, not that of
 // the markers, because log compaction keeps the last record.
 
-import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { topicNameMax } from "../../../base/limits.ts";
+import { topicNameMax } from "../../../limits/limits.ts";
 import { entryBytes, groupBytes, offsetBytes } from "./memory.ts";
 import type { GroupRecord } from "./records.ts";
 import type { ShardMemory } from "../runtime/shard_memory.ts";
@@ -39,9 +38,9 @@ function bytesOf({ group, topic, value }: OffsetRecord): number {
 export class PendingOffsets {
   readonly #memory: ShardMemory;
   /** By group and partition. */
-  readonly #byGroup = new NameMap<string, Map<string, Pending>>();
+  readonly #byGroup = new Map<string, Map<string, Pending>>();
   #sequence = 0;
-  readonly #byProducer = new NameMap<number, Set<Entry>>();
+  readonly #byProducer = new Map<number, Set<Entry>>();
 
   constructor(memory: ShardMemory) {
     this.#memory = memory;
@@ -86,9 +85,9 @@ export class PendingOffsets {
     if (previous !== undefined) this.#remove(previous);
     this.#sequence += 1;
     const entry = { record, producerId, sequence: this.#sequence };
-    const pending = this.#pendingOf(record) ?? { byProducer: new NameMap(), supersededThrough: 0 };
+    const pending = this.#pendingOf(record) ?? { byProducer: new Map(), supersededThrough: 0 };
     pending.byProducer.set(producerId, entry);
-    const partitions = this.#byGroup.get(record.group) ?? new NameMap<string, Pending>();
+    const partitions = this.#byGroup.get(record.group) ?? new Map<string, Pending>();
     // The marker may create the group, and cannot be rejected.
     if (partitions.size === 0) this.#memory.resize(record.group, groupBytes(record.group));
     this.#byGroup.set(record.group, partitions.set(partitionKey(record), pending));

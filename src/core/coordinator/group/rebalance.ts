@@ -4,9 +4,8 @@
 
 import { assert, assertNever } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { embeddedElementsMax } from "../../../base/limits.ts";
+import { embeddedElementsMax } from "../../../limits/limits.ts";
 import type { ElementBudget } from "../../../wire/codec.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import {
   type GroupTimer,
   consumerProtocolType,
@@ -330,7 +329,7 @@ function subscribedTopicsOf(
   elements: ElementBudget,
 ): ReadonlySet<string> | null {
   if (group.protocolType !== consumerProtocolType) return null;
-  const topics = new NameSet<string>();
+  const topics = new Set<string>();
   for (const member of group.members.values()) {
     const subscription = state.subscribedTopics(member.metadata(group.protocol), elements);
     if (subscription === null) return null;

@@ -2,7 +2,7 @@
 // Kafka's format, where a tombstone deletes its key.
 
 import type { LeaderEpoch, None, Offset, PartitionIndex, TopicId } from "../../../base/ids.ts";
-import { groupRecordsPerStep } from "../../../base/limits.ts";
+import { groupRecordsPerStep } from "../../../limits/limits.ts";
 import type { ConsumerRecord } from "../consumer/records.ts";
 import type { ShareRecord } from "../share/records.ts";
 

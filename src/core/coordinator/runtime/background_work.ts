@@ -2,9 +2,8 @@
 // turns within one budget per tick, so that they can neither stall the data thread nor starve each
 // other. An owner's jobs run in order, so it has few of them in progress. Kafka uses a thread pool.
 
-import { Budget, type Claim } from "../../../base/budget.ts";
+import { Budget, type Claim } from "../../../limits/budget.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 
 /** Yields the cost of each step. One unit is about one regex instruction on one character. */
 export type Job<T = void> = Generator<number, T, void>;
@@ -68,13 +67,13 @@ export function runSlice<T>(job: Job<T>): IteratorResult<number, T> {
 
 export class BackgroundWork {
   /** By owner, in the order of their next turn. No queue is empty. */
-  readonly #queues = new NameMap<string, Set<Entry>>();
+  readonly #queues = new Map<string, Set<Entry>>();
   readonly #requesters = new Map<Entry, Requester & { readonly claim: Claim }>();
   readonly #requestWeights: Budget;
   /** By owner, since the last tick. */
-  readonly #reserved = new NameMap<string, number>();
+  readonly #reserved = new Map<string, number>();
   /** By owner. Each is positive. */
-  readonly #debts = new NameMap<string, number>();
+  readonly #debts = new Map<string, number>();
   /** The work that jobs may still do on arrival until the next tick. */
   #immediateBudget = workPerTick;
   /** Negative after a step that overran a tick. The following ticks make up for it. */

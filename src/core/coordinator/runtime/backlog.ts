@@ -1,8 +1,8 @@
 // Shares a coordinator's uncommitted batches among their owners. A request of 60 bytes can rewrite a
 // record of 4 MiB, so the requests pool does not limit them.
 
-import { Budget } from "../../../base/budget.ts";
-import { coordinatorBacklogBytesMax } from "../../../base/limits.ts";
+import { Budget } from "../../../limits/budget.ts";
+import { coordinatorBacklogBytesMax } from "../../../limits/limits.ts";
 
 /** The bookkeeping and the waiting responses of a batch. */
 const batchOverheadBytes = 512;

@@ -2,9 +2,9 @@
 // offsets or members of a group. Such results wait for a commit, and then are all encoded in one step,
 // so neither the requests pool nor the responses pool limits them.
 
-import { Budget } from "../../../base/budget.ts";
-import { coordinatorResultBytesMax } from "../../../base/limits.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { Budget } from "../../../limits/budget.ts";
+import { coordinatorResultBytesMax } from "../../../limits/limits.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { sizeOf } from "../consumer/records.ts";
 

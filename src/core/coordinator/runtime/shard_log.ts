@@ -20,9 +20,8 @@ import {
   coordinatorRequestsParkedMax,
   listingBytesMax,
   parkedBatchesMax,
-} from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
-import { nodeOwner, ownerOf } from "../../../contracts/host/memory_plan.ts";
+} from "../../../limits/limits.ts";
+import { nodeOwner, ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
@@ -142,14 +141,14 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   /** Requests that arrived during the load. Empty in the other states. */
   #parked: ParkedRequest<S, R, E>[] = [];
   /** The length of `#parked` by owner. */
-  readonly #parkedCounts = new NameMap<string | null, number>();
+  readonly #parkedCounts = new Map<string | null, number>();
   /** Every request that has no response yet. */
   readonly #waiting = new Set<Reply>();
   /** In log order. The first `#staged` have been appended to the partition. */
   #appends: Append[] = [];
   #staged = 0;
   /** The length of `#appends` by owner. */
-  readonly #appendCounts = new NameMap<string, number>();
+  readonly #appendCounts = new Map<string, number>();
   /** Since when the oldest unstaged batch has been waiting, in monotonic ms. */
   #blockedSince = 0;
   /** The first tick since the last commit that saw an uncommitted batch. Infinite if none has. */
@@ -580,7 +579,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
    * limited amount of work, and retries the rest.
    */
   #resume(shard: S, parked: readonly ParkedRequest<S, R, E>[]): void {
-    const visited = new NameMap<string | null, number>();
+    const visited = new Map<string | null, number>();
     let admitted: Call | undefined;
     for (const request of parked) {
       const { waiter, sender, key } = request;

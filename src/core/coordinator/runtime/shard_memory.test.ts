@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
-import { Budget } from "../../../base/budget.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { Budget } from "../../../limits/budget.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 import { ShardMemory } from "./shard_memory.ts";
 
 test("coordinator: an inherited key that shrinks and grows again stays charged to its writer", () => {

@@ -1,9 +1,8 @@
 // Charges the estimated memory of one shard to a pool (ADR 81). What a key (a group or transactional
 // id) has grown by since the load belongs to the clients that added it. The rest is inherited.
 
-import { NameMap } from "../../../base/name_map.ts";
-import type { Budget } from "../../../base/budget.ts";
-import { canAddState, nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import type { Budget } from "../../../limits/budget.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 
 /** An owner adds no keys once its room is below this part of what it holds, so its others can grow. */
 const growthReserve = 1 / 8;
@@ -21,9 +20,9 @@ export class ShardMemory {
    * others, a client could pass its memory on to those who share a group with it. Only the last can be
    * 0, and it stays so that a key that shrinks and grows again does not become inherited.
    */
-  readonly #charges = new NameMap<string, { readonly owner: string; bytes: number }[]>();
+  readonly #charges = new Map<string, { readonly owner: string; bytes: number }[]>();
   /** The inherited bytes of each key that has any. */
-  readonly #inherited = new NameMap<string, number>();
+  readonly #inherited = new Map<string, number>();
   /** Set by the last `admit`. The records of an operation are applied right after it. */
   #writer: { readonly key: string; readonly owner: string } | null = null;
 
@@ -64,7 +63,7 @@ export class ShardMemory {
   admit(caller: string | null, key: string, bytes: number, isNew: boolean): boolean {
     const owner = caller ?? this.payerOf(key);
     const reserve = isNew ? this.#budget.heldBy(owner) * growthReserve + this.surchargeOf(key) : 0;
-    if (bytes > 0 && !canAddState(this.#budget, owner, bytes + reserve)) {
+    if (bytes > 0 && !this.#budget.canCharge(owner, bytes + reserve)) {
       this.#budget.recordRejection(owner);
       return false;
     }
@@ -80,7 +79,7 @@ export class ShardMemory {
     if (caller === null) return;
     this.#writer = { key, owner: caller };
     if (!this.#charges.has(key) && this.#inherited.has(key))
-      this.#charges.set(this.#inherited.intern(key), [{ owner: caller, bytes: 0 }]);
+      this.#charges.set(key, [{ owner: caller, bytes: 0 }]);
   }
 
   /** Whether the client holds more than a small part of the pool. */

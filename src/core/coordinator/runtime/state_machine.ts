@@ -5,7 +5,7 @@ import type { Slot } from "../../../base/ids.ts";
 import type { Marker } from "../../../wire/markers.ts";
 import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
 import type { DecodeRejection } from "../../../wire/rejection.ts";
-import type { PoolName } from "../../../contracts/host/memory_plan.ts";
+import type { PoolName } from "../../../limits/memory_plan.ts";
 import type { ShardMemory } from "./shard_memory.ts";
 
 /** A response that is held back until the log is committed. */

@@ -4,7 +4,6 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import { lookupCost, placementCost } from "../consumer/assignors.ts";
 import type { Job } from "../runtime/background_work.ts";
 import type { ShareMember } from "./records.ts";
@@ -22,12 +21,12 @@ export function* assign(
   members: ReadonlyMap<string, Pick<ShareMember, "assignment">>,
   topics: readonly SubscribedTopic[],
 ): Job<ReadonlyMap<string, Assignment>> {
-  const current = new NameMap<TopicId, Map<string, readonly number[]>>();
-  const result = new NameMap<string, Assignment[number][]>();
+  const current = new Map<TopicId, Map<string, readonly number[]>>();
+  const result = new Map<string, Assignment[number][]>();
   for (const [id, { assignment }] of members) {
     result.set(id, []);
     for (const { topicId, partitions } of assignment) {
-      const holders = current.get(topicId) ?? new NameMap<string, readonly number[]>();
+      const holders = current.get(topicId) ?? new Map<string, readonly number[]>();
       current.set(topicId, holders.set(id, partitions));
       yield placementCost;
     }

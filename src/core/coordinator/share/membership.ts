@@ -6,8 +6,7 @@ import type {
   ShareGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/76_share_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { groupJoinEpochMax } from "../../../base/limits.ts";
-import { NameSet } from "../../../base/name_map.ts";
+import { groupJoinEpochMax } from "../../../limits/limits.ts";
 import { Epoch } from "../consumer/consumer_group.ts";
 import { heartbeatError, outOfEpochs } from "../consumer/heartbeat.ts";
 import { isSame, sizeOf } from "../consumer/records.ts";
@@ -48,9 +47,7 @@ export function planShareHeartbeat(
     rackId: request.rackId ?? before?.rackId ?? null,
     clientId: request.clientId,
     clientHost: request.clientHost,
-    subscribedTopicNames: names
-      ? [...new NameSet(names)].sort()
-      : (before?.subscribedTopicNames ?? []),
+    subscribedTopicNames: names ? [...new Set(names)].sort() : (before?.subscribedTopicNames ?? []),
     assignment: before?.assignment ?? [],
   };
   if (sizeOf(member.subscribedTopicNames) > groups.state.settings.recordBytesMax / 2) {

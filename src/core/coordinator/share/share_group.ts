@@ -1,7 +1,6 @@
 // One share group: its members, and the stored delivery state of its partitions.
 
 import type { PartitionIndex, TopicId } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import { sizeOf } from "../consumer/records.ts";
 import { groupBytes } from "../group/memory.ts";
 import type { ShareMember, ShareRecord, StoredPartition } from "./records.ts";
@@ -27,16 +26,16 @@ export class ShareGroup {
   readonly id: string;
   /** Raised when the members, their subscriptions or the subscribed topics change. */
   epoch = 0;
-  readonly members = new NameMap<string, ShareMember>();
+  readonly members = new Map<string, ShareMember>();
   /** No topic is empty. */
-  readonly partitions = new NameMap<TopicId, Map<PartitionIndex, StoredPartition>>();
+  readonly partitions = new Map<TopicId, Map<PartitionIndex, StoredPartition>>();
   /** The estimated memory of the above, the target and the assignor. */
   bytes: number;
   /** The last client that was admitted since the load. */
   writer: string | null = null;
-  readonly timers = new NameMap<string, SessionTimer>();
+  readonly timers = new Map<string, SessionTimer>();
   /** Members adopt it with their next heartbeat. It is computed again after a load. */
-  target: Target = { epoch: 0, index: -1, summary: "", assignments: new NameMap(), bytes: 0 };
+  target: Target = { epoch: 0, index: -1, summary: "", assignments: new Map(), bytes: 0 };
   /** The job that is computing the next target, and its estimated memory. */
   assignorRun: { readonly bytes: number; cancel(): void } | null = null;
 

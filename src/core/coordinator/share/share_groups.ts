@@ -7,11 +7,10 @@
 // An operation applies each record as it emits it, so it must validate its request before it writes.
 // A share group does not expire, as in Kafka.
 
-import { NameMap } from "../../../base/name_map.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { groupEpochMax, groupRecordsPerStep, groupsPerShardMax } from "../../../base/limits.ts";
+import { groupEpochMax, groupRecordsPerStep, groupsPerShardMax } from "../../../limits/limits.ts";
 import { isArchiving, runsOf } from "../../../contracts/log/share.ts";
 import { withTopicNames } from "../consumer/cluster_view.ts";
 import { Assignment } from "../consumer/assignment.ts";
@@ -23,7 +22,7 @@ import { type SessionTimer, ShareGroup } from "./share_group.ts";
 
 export class ShareGroups {
   readonly state: ShardState;
-  readonly byId = new NameMap<string, ShareGroup>();
+  readonly byId = new Map<string, ShareGroup>();
   readonly timers = new Deadlines<SessionTimer>();
   /** The partitions whose stored state has unwritten dead letters, in the order of their next turn. */
   readonly #archiving = new Map<StoredPartition, PartitionKey>();

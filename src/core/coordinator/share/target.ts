@@ -1,7 +1,6 @@
 // Keeps a share group's target assignment up to date. The members and their subscriptions decide how
 // long that takes, so a large group keeps its previous target while the assignor runs in the background.
 
-import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { lookupCost, placementCost } from "../consumer/assignors.ts";
 import type { ClusterView } from "../consumer/cluster_view.ts";
@@ -47,8 +46,8 @@ function* computeTarget(
 ): Job<Result> {
   const { epoch, target: before } = group;
   const { index } = cluster;
-  const members = new NameMap(group.members);
-  const byName = new NameMap<string, SubscribedTopic & { subscribers: string[] }>();
+  const members = new Map(group.members);
+  const byName = new Map<string, SubscribedTopic & { subscribers: string[] }>();
   for (const [id, { subscribedTopicNames }] of members)
     for (const name of subscribedTopicNames) {
       const topic = byName.has(name) ? undefined : cluster.topicByName(name);

@@ -7,7 +7,6 @@
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { isOnline, logPartition, type PeerRequest } from "../../partition/partition.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
@@ -57,7 +56,7 @@ type Prepared = [shard: Slot, transaction: Transaction, owner: string, done: () 
 
 export class MarkerSender {
   readonly #host: CoordinatorHost;
-  readonly #owners = new NameMap<string, Pace>();
+  readonly #owners = new Map<string, Pace>();
 
   constructor(host: CoordinatorHost) {
     this.#host = host;
@@ -76,7 +75,7 @@ export class MarkerSender {
       room: markersPerTickMax,
       partial: null,
       waiting: [],
-      deliveries: new NameSet(),
+      deliveries: new Set(),
     };
     this.#owners.set(owner, pace);
     if (pace.room <= 0) return void pace.waiting.push(prepared);
@@ -159,7 +158,7 @@ export class MarkerSender {
       shard,
       request,
       message,
-      remaining: new NameMap(),
+      remaining: new Map(),
       unstarted,
       done,
     };
@@ -211,7 +210,7 @@ export class MarkerSender {
         due.push(target);
       }
     }
-    for (const [leader, partitions] of NameMap.groupBy(due, ({ slot }) => image.leaderOf(slot)))
+    for (const [leader, partitions] of Map.groupBy(due, ({ slot }) => image.leaderOf(slot)))
       send(this.#host, leader, delivery.shard, { ...delivery.message, partitions });
     this.#finishIfDone(delivery);
   }

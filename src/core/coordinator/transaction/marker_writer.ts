@@ -3,13 +3,12 @@
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import { buildMarker, type Marker } from "../../../wire/markers.ts";
 import type { Groups } from "../groups.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import type { MessageOrder } from "./message_order.ts";
 import { send } from "./messages.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 
 type Request = TransactionMessage<"marker-request">;
 type VersionedMarker = Marker & { readonly transactionVersion: number };
@@ -28,7 +27,7 @@ export class MarkerWriter {
   readonly #groups: Groups;
   readonly #order: MessageOrder;
   /** Keeps retries from piling up markers in a partition that cannot commit. */
-  readonly #inFlight = new NameSet<string>();
+  readonly #inFlight = new Set<string>();
   /** Responses that have gained results in this step. */
   readonly #unsent = new Set<Response>();
 

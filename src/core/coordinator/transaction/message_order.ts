@@ -12,8 +12,6 @@
 // Each message carries an offset in the coordinator's log, and is stale if a message of the other
 // kind had a higher one. Memory suffices, because a message is valid in only one leader epoch.
 
-import { NameMap } from "../../../base/name_map.ts";
-
 /** How long offsets are kept at least. No connection holds a message back for that long. */
 const retentionMs = 15 * 60_000;
 
@@ -24,8 +22,8 @@ interface Offsets {
 
 export class MessageOrder {
   /** By producer id. An entry that is unused for a whole generation is dropped. */
-  #current = new NameMap<number, Offsets>();
-  #previous = new NameMap<number, Offsets>();
+  #current = new Map<number, Offsets>();
+  #previous = new Map<number, Offsets>();
   #rotateAt = 0;
 
   /** Records a message. Returns false if it is stale. */
@@ -41,6 +39,6 @@ export class MessageOrder {
     if (now < this.#rotateAt) return;
     this.#rotateAt = now + retentionMs;
     this.#previous = this.#current;
-    this.#current = new NameMap();
+    this.#current = new Map();
   }
 }

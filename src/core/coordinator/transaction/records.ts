@@ -6,7 +6,6 @@ import {
 } from "../../../../proto/records/transaction_state.ts";
 import { viewOf } from "../../../base/arrays.ts";
 import { type None, none, type PartitionIndex, type ProducerId } from "../../../base/ids.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { decodeVersioned, encodeVersioned } from "../../../wire/codec.ts";
 import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
 import { type DecodeRejection, isRejected, rejection } from "../../../wire/rejection.ts";
@@ -136,10 +135,10 @@ export function decodeTransactionRecord(record: StoredRecord): TransactionRecord
     previousProducerId: stored.previousProducerId,
     lastProducerEpoch: lastEpoch?.byteLength === 2 ? viewOf(lastEpoch).getInt16(0) : none,
     timeoutMs: stored.transactionTimeoutMs,
-    partitions: new NameMap(
+    partitions: new Map(
       stored.transactionPartitions?.map(({ topic, partitionIds }) => [
         topic,
-        new NameSet(partitionIds),
+        new Set(partitionIds),
       ]),
     ),
     startedAt: stored.transactionStartTimestampMs,

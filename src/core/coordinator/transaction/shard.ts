@@ -11,12 +11,11 @@
 // transaction; exactly the ongoing transactions have a timer; no producer is given `epochMax`, so
 // the coordinator can always fence it.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type ProducerId } from "../../../base/ids.ts";
-import { transactionBytesMax } from "../../../base/limits.ts";
+import { transactionBytesMax } from "../../../limits/limits.ts";
 import type { Producer, ShardOperation } from "../runtime/state_machine.ts";
 import {
   idBytes,
@@ -70,7 +69,7 @@ const sweepIdsPerTick = 1000;
 /** A client can make all its transactions time out at once. This is about 1,000 small ones. */
 const timeoutBytesPerTick = 256 * 1024;
 const rejectionLogIntervalMs = 1000;
-const noPartitions: Transaction["partitions"] = new NameMap();
+const noPartitions: Transaction["partitions"] = new Map();
 
 type State = Transaction["state"];
 
@@ -130,7 +129,7 @@ export class TransactionShard {
    * Changed only by `apply`, so an operation writes at most one record per id. Each request has its own
    * copy of an id, and only one is charged, so whatever outlasts a request gets the interned one.
    */
-  readonly #transactions = new NameMap<string, Transaction>();
+  readonly #transactions = new Map<string, Transaction>();
   readonly #timeouts = new Deadlines<string>();
   /** When the next scan for expired ids starts, in monotonic ms. */
   #nextSweep = 0;
@@ -149,7 +148,7 @@ export class TransactionShard {
 
   apply({ id, value }: TransactionRecord): void {
     const before = transactionBytes(id, this.#transactions.get(id));
-    this.#host.memory.resize(this.#transactions.intern(id), transactionBytes(id, value) - before);
+    this.#host.memory.resize(id, transactionBytes(id, value) - before);
     if (value === null) this.#transactions.delete(id);
     else this.#transactions.set(id, value);
   }
@@ -245,11 +244,11 @@ export class TransactionShard {
     if (typeof current === "number") return current;
     const isOngoing = current.state === "Ongoing";
     const missing = Array.from(
-      NameMap.groupBy(
+      Map.groupBy(
         added.filter((each) => !hasPartition(current, each)),
         (each) => each.topic,
       ),
-      ([topic, entries]) => ({ topic, ids: new NameSet(entries.map((each) => each.partition)) }),
+      ([topic, entries]) => ({ topic, ids: new Set(entries.map((each) => each.partition)) }),
     );
     if (isOngoing && missing.length === 0) return current;
     // Nothing paces rejections, so the transaction is copied only after the checks.
@@ -264,11 +263,10 @@ export class TransactionShard {
     if (!this.#host.memory.admit(operation.owner, id, growth, false))
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     operation.builtBytes = transactionBytes(id, current) - idBytes(id);
-    const partitions = new NameMap(current.partitions);
+    const partitions = new Map(current.partitions);
     for (const { topic, ids } of missing)
-      partitions.set(topic, new NameSet([...(partitions.get(topic) ?? []), ...ids]));
-    if (!isOngoing)
-      this.#timeouts.set(this.#transactions.intern(id), operation.now + current.timeoutMs);
+      partitions.set(topic, new Set([...(partitions.get(topic) ?? []), ...ids]));
+    if (!isOngoing) this.#timeouts.set(id, operation.now + current.timeoutMs);
     const startedAt = isOngoing ? current.startedAt : operation.wall;
     return this.#store(operation, id, { ...current, state: "Ongoing", partitions, startedAt });
   }
@@ -385,7 +383,7 @@ export class TransactionShard {
         ? { version: 2, producerEpoch: producerEpoch + 1, lastProducerEpoch: producerEpoch }
         : { version: 0 }),
     });
-    this.#writeMarkers(operation, this.#transactions.intern(id), next);
+    this.#writeMarkers(operation, id, next);
     return next;
   }
 

@@ -1,5 +1,4 @@
 import { expect, spyOn, test } from "bun:test";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import { AclSet } from "./acl_set.ts";
 
@@ -56,7 +55,7 @@ test("ACL set: the lookups for a name do not grow with the lengths of other pref
   const acls = new AclSet();
   for (let length = 10; length < 210; length += 1)
     acls.add(prefixed(`team-${length}`.padEnd(length, "x")));
-  const lookups = spyOn(NameMap.prototype, "get");
+  const lookups = spyOn(Map.prototype, "get");
   const patterns = acls.patternsOf("Group", "team-100".padEnd(255, "x"));
   const lookupCount = lookups.mock.calls.length;
   lookups.mockRestore();

@@ -2,10 +2,9 @@
 // does not depend on the ACLs of other resources, principals and hosts.
 
 import { countLeading, elementAt } from "../../../base/arrays.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Acl, AclFilter } from "../../../contracts/access/acls.ts";
 import { addressBits, rangeBits } from "../../../contracts/access/ip_bits.ts";
-import { topicNameMax } from "../../../base/limits.ts";
+import { topicNameMax } from "../../../limits/limits.ts";
 import { copyOf } from "../../../text/abbreviate.ts";
 import { entryWeight, textWeightOf } from "../metadata_weights.ts";
 
@@ -25,14 +24,14 @@ const matchesBytesMax = 4 * 1024 * 1024;
 const matchBytes = 300;
 
 class TypeIndex {
-  readonly Literal = new NameMap<string, PatternAcls>();
-  readonly Prefixed = new NameMap<string, PatternAcls>();
+  readonly Literal = new Map<string, PatternAcls>();
+  readonly Prefixed = new Map<string, PatternAcls>();
   /** The keys of `Prefixed`, sorted. */
   readonly prefixes: string[] = [];
   /** The Allow ACLs by principal. No set is empty. */
-  readonly allows = new NameMap<string, Set<Acl>>();
+  readonly allows = new Map<string, Set<Acl>>();
   /** Results of `patternsOf` since the last change. The keys are copies, because a name can be a slice. */
-  readonly matches = new NameMap<string, readonly PatternAcls[]>();
+  readonly matches = new Map<string, readonly PatternAcls[]>();
 }
 
 export class AclSet {
@@ -40,7 +39,7 @@ export class AclSet {
   nameChars = 0;
   /** The sum of `aclWeightOf`. */
   weight = 0;
-  readonly #byKey = new NameMap<string, Acl>();
+  readonly #byKey = new Map<string, Acl>();
   readonly #byType = new Map<Acl["resourceType"], TypeIndex>();
   /** What has been added to the `matches` of all types since they were last cleared together. */
   #matchesBytes = 0;
@@ -76,10 +75,9 @@ export class AclSet {
     this.nameChars += nameCharsOf(acl);
     this.weight += aclWeightOf(acl);
     const index = this.#byType.get(acl.resourceType) ?? new TypeIndex();
-    const pattern: PatternAcls = index[acl.patternType].get(acl.resourceName) ?? new NameMap();
+    const pattern: PatternAcls = index[acl.patternType].get(acl.resourceName) ?? new Map();
     if (acl.patternType === "Prefixed" && pattern.size === 0)
       index.prefixes.splice(countUpTo(index.prefixes, acl.resourceName), 0, acl.resourceName);
-    // plain: only a user who may create ACLs chooses the keys.
     const byRange = pattern.get(acl.principal) ?? new Map<string, Set<Acl>>();
     const range = rangeOf(acl);
     byRange.set(range, (byRange.get(range) ?? new Set<Acl>()).add(acl));

@@ -1,7 +1,7 @@
 import { expect, spyOn, test } from "bun:test";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { aclsMax, aclsPerCommandMax } from "../../../base/limits.ts";
+import { aclsMax, aclsPerCommandMax } from "../../../limits/limits.ts";
 import { quotaChangeOf } from "../../../contracts/access/quotas.ts";
 import { buildImage, fixtureSettings, MetadataFixture, snapshotOf } from "../fixture.ts";
 import { Authorizer } from "./authorizer.ts";

@@ -2,7 +2,6 @@
 // (KIP-801): a super user may do anything, a matching Deny beats any Allow, and the default is to
 // deny. Decisions are not cached, so a change applies to the next request.
 
-import { NameSet } from "../../../base/name_map.ts";
 import type { Acl, AclOperation, GuardedType } from "../../../contracts/access/acls.ts";
 import { type Caller, internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
@@ -109,7 +108,7 @@ export class Authorizer {
     // Stands for a name, or the rest of a name, that no ACL spells out.
     const unnamed = "\0";
     if (this.isAllowed(caller, operation, type, unnamed)) return true;
-    const checked = new NameSet<string>();
+    const checked = new Set<string>();
     for (const principal of [caller.principal, everyone])
       for (const acl of this.acls.allowsOf(type, principal)) {
         if (!coversOperation(acl, operation)) continue;

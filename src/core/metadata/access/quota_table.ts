@@ -1,6 +1,5 @@
 // The configured client quotas, and which of them applies to a client. The server enforces them.
 
-import { NameMap } from "../../../base/name_map.ts";
 import { addressBits } from "../../../contracts/access/ip_bits.ts";
 import {
   type EntityComponents,
@@ -28,7 +27,7 @@ export interface Quota {
 
 export class QuotaTable {
   /** By `entityKey`. */
-  readonly entries = new NameMap<string, QuotaEntry>();
+  readonly entries = new Map<string, QuotaEntry>();
   /** The total length of those keys. */
   keyChars = 0;
   /** The sum of `quotaWeightOf`. */

@@ -7,7 +7,7 @@ import {
   fetchSessionsMax,
   requestBytesMax,
   shareLocksMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import {
   any,
   atLeast,

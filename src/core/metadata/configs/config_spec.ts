@@ -3,8 +3,7 @@
 // and clamped to a safe integer, only where they are used.
 
 import { ignoredReason } from "../../../contracts/operations/ineffective_configs.ts";
-import { fitsInString, stringBytesMax } from "../../../base/limits.ts";
-import { NameSet } from "../../../base/name_map.ts";
+import { fitsInString, stringBytesMax } from "../../../limits/limits.ts";
 
 export type ConfigType =
   | "boolean"
@@ -123,7 +122,7 @@ const formattedListCharsMax = 256;
 /** Formats a validated value as Kafka does after parsing it: " +05" is "5", and ".5" is "0.5". */
 export function formatValue({ type }: ConfigSpec, text: string): string {
   if (type === "list" && text.length <= formattedListCharsMax)
-    return [...new NameSet(listOf(text))].join(",");
+    return [...new Set(listOf(text))].join(",");
   if (type === "boolean") return String(booleanOf(text));
   if (type in integerLimits) return text.trim().replace(/^\+?(-?)0*(?=\d)/, "$1");
   if (type !== "double") return text.trim();
@@ -181,7 +180,7 @@ function validateRule(spec: ConfigSpec, text: string): string | null {
     case "any":
       return null;
     case "distinct":
-      return new NameSet(listOf(text)).size < listOf(text).length ? "has duplicate elements" : null;
+      return new Set(listOf(text)).size < listOf(text).length ? "has duplicate elements" : null;
     case "range":
       return validateRange(numberOf(text), rule.min, rule.max);
     case "range-or":

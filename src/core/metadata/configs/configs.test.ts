@@ -1,5 +1,5 @@
 import { describe, expect, spyOn, test } from "bun:test";
-import { stringBytesMax } from "../../../base/limits.ts";
+import { stringBytesMax } from "../../../limits/limits.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import { documentationOf, formatValue, validateValue } from "./config_spec.ts";

@@ -7,15 +7,14 @@
 // static config from node.toml, built-in default. The defaults that delete records are the same on all
 // nodes (deleting_defaults.ts).
 
-import { NameMap } from "../../../base/name_map.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { FileDefaults } from "../../../contracts/host/commands.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
-import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../base/limits.ts";
+import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../limits/limits.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
-import { largestBatchOf } from "../../../contracts/host/memory_plan.ts";
+import { largestBatchOf } from "../../../limits/memory_plan.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { configWeightOf, resourceWeightOf } from "../metadata_weights.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
@@ -412,10 +411,10 @@ export class Configs {
   ): void {
     let byName = this.#dynamic.get(resource);
     if (byName === undefined) {
-      byName = new NameMap();
+      byName = new Map();
       this.#dynamic.set(resource, byName);
     }
-    const values = byName.get(name) ?? new NameMap<string, string>();
+    const values = byName.get(name) ?? new Map<string, string>();
     this.#parsedGroups.delete(values);
     this.#addToTotals(name, values, -1);
     for (const change of changes) {

@@ -1,6 +1,6 @@
 // The configs of a share group that partition leaders apply.
 
-import { topicNameMax } from "../../../base/limits.ts";
+import { topicNameMax } from "../../../limits/limits.ts";
 import { abbreviate, copyOf } from "../../../text/abbreviate.ts";
 import { shareOffsetReset } from "./group_configs.ts";
 

@@ -1,7 +1,6 @@
 // The contents of the metadata image, and the queries on them. Only `ClusterImage.apply` (image.ts)
 // changes them.
 
-import { NameMap } from "../../../base/name_map.ts";
 import type { NamedAddress } from "../../../base/address.ts";
 import { assert } from "../../../base/assert.ts";
 import {
@@ -128,12 +127,12 @@ export abstract class MetadataView {
     restoreState: neverRestored,
   };
   protected readonly nodesById = new Map<NodeId, Node>();
-  protected readonly topicsByName = new NameMap<string, Topic>();
+  protected readonly topicsByName = new Map<string, Topic>();
   protected readonly topicsById = new Map<TopicId, Topic>();
   /** Indexed by `Topic.number`. A deleted topic leaves a hole. */
   protected readonly topicsByNumber: (Topic | undefined)[] = [];
   /** Topic names that contain "." or "_", by collision key. */
-  protected readonly collisions = new NameMap<string, string>();
+  protected readonly collisions = new Map<string, string>();
   protected readonly sortedNames = new SortedNames(this.topicsByName);
   protected readonly partitionTable = new PartitionTable();
   protected readonly placementTable = new Placements();

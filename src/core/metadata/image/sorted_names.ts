@@ -1,6 +1,5 @@
 // The keys of a map in order. After a change, only the changed keys are sorted and merged in.
 
-import { NameMap } from "../../../base/name_map.ts";
 import { countLeading, elementAt } from "../../../base/arrays.ts";
 
 export class SortedNames {
@@ -27,7 +26,7 @@ export class SortedNames {
       this.#changed === null
         ? [...this.#map.keys()].sort()
         : this.#merge([...this.#changed.keys()].sort());
-    this.#changed = new NameMap();
+    this.#changed = new Map();
     return this.#sorted;
   }
 

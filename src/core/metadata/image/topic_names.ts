@@ -1,6 +1,6 @@
 // Kafka's rules for topic names.
 
-import { topicNameMax } from "../../../base/limits.ts";
+import { topicNameMax } from "../../../limits/limits.ts";
 
 const legal = /^[a-zA-Z0-9._-]+$/;
 

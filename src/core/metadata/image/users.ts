@@ -1,6 +1,5 @@
 // The SCRAM users in the metadata image. A user exists while it has at least one credential.
 
-import { NameMap } from "../../../base/name_map.ts";
 import type { ScramCredential, ScramUser } from "../../../contracts/access/sasl.ts";
 
 const anyMechanism = 0;
@@ -8,11 +7,11 @@ const anyMechanism = 0;
 export class Users {
   /** Increases when a user is deleted, or may have been. Local to this image. */
   deletionCount = 0;
-  readonly #byName = new NameMap<string, ScramUser>();
+  readonly #byName = new Map<string, ScramUser>();
   /** Users that the loading snapshot has not mentioned yet. They can log in until it ends. */
-  #unconfirmed = new NameMap<string, ScramUser>();
+  #unconfirmed = new Map<string, ScramUser>();
   /** By name, and then by `anyMechanism` or the code of a mechanism. */
-  readonly #incarnations = new NameMap<string, readonly symbol[]>();
+  readonly #incarnations = new Map<string, readonly symbol[]>();
 
   get size(): number {
     return this.#byName.size;
@@ -57,7 +56,7 @@ export class Users {
   }
 
   beginSnapshot(): void {
-    this.#unconfirmed = new NameMap(this.#byName);
+    this.#unconfirmed = new Map(this.#byName);
   }
 
   endSnapshot(): void {

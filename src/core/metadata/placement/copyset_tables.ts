@@ -9,7 +9,7 @@ import { elementAt, f64At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { CopysetStrategy, CopysetTable } from "../../../contracts/log/copyset.ts";
 import type { NodeId, None } from "../../../base/ids.ts";
-import { replicationFactorMax } from "../../../base/limits.ts";
+import { replicationFactorMax } from "../../../limits/limits.ts";
 import { GroupBuilder, type Location } from "./failure_domains.ts";
 
 export interface Candidate extends Location {

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { type CopysetTable, copysetIndex } from "../../../contracts/log/copyset.ts";
-import { blockShift } from "../../../base/limits.ts";
+import { blockShift } from "../../../limits/limits.ts";
 import { placementOf } from "./placement_table.ts";
 
 function tableOf(members: readonly number[]): CopysetTable {

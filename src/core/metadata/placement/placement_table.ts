@@ -12,7 +12,7 @@ import {
   type Spares,
 } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { blockShift, metadataEntryBytesMax, placementsKeptMin } from "../../../base/limits.ts";
+import { blockShift, metadataEntryBytesMax, placementsKeptMin } from "../../../limits/limits.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 
 /** The fields of a metadata record that list its placements. */

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { nodeId } from "../../../base/ids.ts";
-import { planMemory } from "../../../contracts/host/memory_plan.ts";
+import { planMemory } from "../../../limits/memory_plan.ts";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { MetadataFixture } from "../fixture.ts";
 import { isSpread, locationLookup } from "./failure_domains.ts";

@@ -16,7 +16,7 @@ import { assert } from "../../../base/assert.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import { nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { metadataEntryBytesMax, reassignmentsPerRecordMax } from "../../../base/limits.ts";
+import { metadataEntryBytesMax, reassignmentsPerRecordMax } from "../../../limits/limits.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";

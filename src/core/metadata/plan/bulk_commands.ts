@@ -8,7 +8,7 @@ import {
   partitionsPerCommandMax,
   planningWorkPerTick,
   topicNameMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsOf } from "./plan_configs.ts";

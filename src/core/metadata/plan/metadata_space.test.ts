@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
-import { planMemory } from "../../../contracts/host/memory_plan.ts";
+import { planMemory } from "../../../limits/memory_plan.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
 import { type ClusterImage, partitionLimitOf } from "../metadata.ts";
 import { metadataShareOf } from "../metadata_weights.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import { planMemory } from "../../../contracts/host/memory_plan.ts";
+import { planMemory } from "../../../limits/memory_plan.ts";
 import type { Command, ConfigChange, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
@@ -16,7 +16,7 @@ import {
   configuredResourcesMax,
   partitionsMax,
   partitionsPerCommandMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { ConfigResource } from "../metadata.ts";
 import { MetadataFixture } from "../fixture.ts";

@@ -8,7 +8,7 @@ import {
   aclNameCharsMax,
   aclsMax,
   aclsPerCommandMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { type AclSet, aclWeightOf, isExact, nameCharsOf } from "../access/acl_set.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { MetadataSpace } from "./metadata_space.ts";

@@ -14,8 +14,7 @@ import {
   configNameCharsMax,
   configsPerResourceMax,
   configuredResourcesMax,
-} from "../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
+} from "../../../limits/limits.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { copyOf } from "../../../text/abbreviate.ts";
 import { validateMirrorLevel } from "./plan_features.ts";
@@ -69,11 +68,11 @@ export function restartsReassignment(
   change: ConfigChange,
 ): boolean {
   if (image.reassignmentCount === 0) return false;
-  const after = new NameMap(change.replace ? [] : configsOf(image, change));
+  const after = new Map(change.replace ? [] : configsOf(image, change));
   for (const operation of change.operations)
     if (placementConfigs.includes(operation.name))
       applyOperation(ConfigResource.topic, after, operation);
-  const values = new NameMap([...after].filter(([name]) => placementConfigs.includes(name)));
+  const values = new Map([...after].filter(([name]) => placementConfigs.includes(name)));
   // The controller rejects an invalid value.
   if (image.configs.validateTopicConfigs(values) !== null) return false;
   const configs = image.configs.topicConfigs(values);
@@ -87,7 +86,7 @@ export function restartsReassignment(
   });
 }
 
-const noConfigs: ReadonlyMap<string, string> = new NameMap();
+const noConfigs: ReadonlyMap<string, string> = new Map();
 
 export function planConfigs(
   image: ClusterImage,
@@ -148,7 +147,7 @@ export class ConfigSpace {
   reserve(
     name: string,
     after: ReadonlyMap<string, string>,
-    before: ReadonlyMap<string, string> = new NameMap(),
+    before: ReadonlyMap<string, string> = new Map(),
   ): CommandResult | null {
     const growth = excessCharsOf(name, after) - excessCharsOf(name, before);
     if (growth > Math.max(0, this.#freeChars)) {
@@ -189,7 +188,7 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
   const unknownBroker =
     change.resource === "broker" ? validateResource(image, change, added) : null;
   if (unknownBroker !== null) return { kind: "rejected", result: unknownBroker };
-  const after = new NameMap(change.replace ? [] : before);
+  const after = new Map(change.replace ? [] : before);
   for (const operation of change.operations) {
     if (!applyOperation(resource, after, operation)) {
       const key = operation.name;
@@ -221,7 +220,7 @@ function validateOperations(
   );
   if (nulls.length > 0)
     return `Null value not supported for: ${nulls.map((each) => each.name).join(", ")}`;
-  const names = new NameSet(change.operations.map((each) => each.name));
+  const names = new Set(change.operations.map((each) => each.name));
   if (names.size < change.operations.length) return "Duplicate config keys in the request";
   return null;
 }
@@ -245,8 +244,8 @@ function applyOperation(resource: number, values: Map<string, string>, of: Opera
   const elements = (values.get(name) ?? spec.default ?? "")
     .split(",")
     .filter((each) => each !== "");
-  const operands = [...new NameSet(value.replace(/,$/, "").split(","))];
-  const excluded = new NameSet(operation === "append" ? elements : operands);
+  const operands = [...new Set(value.replace(/,$/, "").split(","))];
+  const excluded = new Set(operation === "append" ? elements : operands);
   const next =
     operation === "append"
       ? [...elements, ...operands.filter((each) => !excluded.has(each))]

@@ -3,7 +3,7 @@
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { nodeId, partitionIndex } from "../../../base/ids.ts";
-import { metadataEntryBytesMax } from "../../../base/limits.ts";
+import { metadataEntryBytesMax } from "../../../limits/limits.ts";
 import { Random } from "../../../base/random.ts";
 import type { ConfigChange, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { fixtureSettings, MetadataFixture } from "../fixture.ts";

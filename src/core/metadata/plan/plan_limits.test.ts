@@ -9,7 +9,7 @@ import {
   metadataEntryBytesMax,
   movableLeaderEpochMax,
   usersMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { Random } from "../../../base/random.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import type { ConfigChange } from "../../../contracts/host/commands.ts";

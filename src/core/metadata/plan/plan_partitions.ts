@@ -21,8 +21,7 @@ import {
   slot as slotOf,
   type TopicId,
 } from "../../../base/ids.ts";
-import { movableLeaderEpochMax, sealsPerCommandMax } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { movableLeaderEpochMax, sealsPerCommandMax } from "../../../limits/limits.ts";
 import { internalTopicLayout } from "../configs/configs.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
@@ -56,7 +55,7 @@ export function groupByTopic<T extends { readonly topic: TopicId }, P>(
   all: readonly T[],
   partitionOf: (of: T) => P,
 ): { topicId: TopicId; partitions: P[] }[] {
-  const byTopic = new NameMap<TopicId, P[]>();
+  const byTopic = new Map<TopicId, P[]>();
   for (const each of all) {
     const partitions = byTopic.get(each.topic);
     if (partitions === undefined) byTopic.set(each.topic, [partitionOf(each)]);
@@ -552,7 +551,7 @@ function changeStrategy(
   configs: TopicConfigs,
   changes: PartitionChanges,
 ): void {
-  const placers = new NameMap<number, Placer>();
+  const placers = new Map<number, Placer>();
   const nodes = [...image.nodes()];
   const storageCount = storageNodes(nodes).length;
   const successors = leaderPool(nodes, configs.copysetStrategy).filter(canLead);

@@ -2,8 +2,7 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { addressBits } from "../../../contracts/access/ip_bits.ts";
-import { accessNameCharsMax, aclNameCharsMax, quotaEntitiesMax } from "../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
+import { accessNameCharsMax, aclNameCharsMax, quotaEntitiesMax } from "../../../limits/limits.ts";
 import {
   type EntityComponents,
   entityFields,
@@ -23,7 +22,7 @@ export function planQuotas(
 ): Plan {
   const { entries, keyChars } = image.quotas;
   const space = new MetadataSpace(image, "quotas");
-  const accepted = new NameMap<string, QuotaChange>();
+  const accepted = new Map<string, QuotaChange>();
   let addedChars = 0;
   const changes = requested.map((change) => {
     const reason = validateEntity(change.entity) ?? validateOps(change);
@@ -59,7 +58,7 @@ export function planQuotas(
 
 function validateEntity(entity: EntityComponents): string | null {
   if (entity.length === 0) return "the entity is empty; name a user, a client id or an IP address";
-  if (new NameSet(entity.map(({ entityType }) => entityType)).size < entity.length)
+  if (new Set(entity.map(({ entityType }) => entityType)).size < entity.length)
     return "duplicate entity type";
   for (const { entityType: type, entityName: name } of entity) {
     if (!entityFields.has(type)) return `unknown entity type "${type}"; use user, client-id or ip`;
@@ -78,7 +77,7 @@ function validateOps({ entity, ops }: QuotaChange): string | null {
   const keys: readonly string[] = quotaKeys.filter(
     (key) => (key === "connection_creation_rate") === isIp,
   );
-  if (new NameSet(ops.map(({ key }) => key)).size < ops.length) return "duplicate quota key";
+  if (new Set(ops.map(({ key }) => key)).size < ops.length) return "duplicate quota key";
   for (const { key, value } of ops.filter(({ remove }) => !remove)) {
     if (!keys.includes(key))
       return `quota ${key} is not supported for this entity; use ${keys.join(", ")}`;

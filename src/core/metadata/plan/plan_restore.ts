@@ -10,7 +10,7 @@
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { leaderEpoch, type NodeId, offset, partitionIndex, type Slot } from "../../../base/ids.ts";
-import { metadataEntryBytesMax } from "../../../base/limits.ts";
+import { metadataEntryBytesMax } from "../../../limits/limits.ts";
 import { restoredPrefix } from "../../../contracts/log/prefix.ts";
 import type { Random } from "../../../base/random.ts";
 import { inheritRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";

@@ -11,8 +11,7 @@ import type {
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { nodeId, topicId, type TopicId } from "../../../base/ids.ts";
-import { partitionsMax, partitionsPerCommandMax } from "../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
+import { partitionsMax, partitionsPerCommandMax } from "../../../limits/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { metadataWeightMaxOf, partitionWeight, textWeightOf } from "../metadata_weights.ts";
@@ -50,8 +49,8 @@ const defaultCount = -1;
 
 /** The topics that the current command has created so far. */
 class PendingNames {
-  readonly #names = new NameSet<string>();
-  readonly #keys = new NameMap<string, string>();
+  readonly #names = new Set<string>();
+  readonly #keys = new Map<string, string>();
 
   has(name: string): boolean {
     return this.#names.has(name);
@@ -226,7 +225,7 @@ function validateName(
 }
 
 function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResult | null {
-  const values = new NameMap<string, string>();
+  const values = new Map<string, string>();
   const nulls: string[] = [];
   for (const { name, value } of topic.configs) {
     if (value === null) nulls.push(name);
@@ -252,7 +251,7 @@ function validateAssignments(image: ClusterImage, topic: TopicToCreate): Command
     return { code: invalid, message };
   }
   const expected = topic.assignments[0]?.nodes.length ?? 0;
-  const seen = new NameSet<number>();
+  const seen = new Set<number>();
   for (const { partition, nodes } of topic.assignments) {
     if (seen.has(partition)) return invalidAssignment(`partition ${partition} is assigned twice`);
     seen.add(partition);
@@ -320,7 +319,7 @@ function validateCounts(image: ClusterImage, topic: TopicToCreate): CommandResul
 }
 
 function valuesOf({ configs }: TopicToCreate): Map<string, string> {
-  return new NameMap(configs.map(({ name, value }) => [name, value ?? ""]));
+  return new Map(configs.map(({ name, value }) => [name, value ?? ""]));
 }
 
 function topicRecord(
@@ -375,7 +374,7 @@ export function planDeleteTopics(
 ): Plan<OutcomeOf<CommandOf<"delete-topics">>> {
   const records: MetadataRecord[] = [];
   const topics: CommandResult[] = [];
-  const deleted = new NameSet<TopicId>();
+  const deleted = new Set<TopicId>();
   for (const id of command.topics) {
     const topic = deleted.has(id) ? undefined : image.topicById(id);
     if (topic === undefined) {

@@ -10,7 +10,7 @@
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { assert } from "../../../base/assert.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { sealsPerCommandMax } from "../../../base/limits.ts";
+import { sealsPerCommandMax } from "../../../limits/limits.ts";
 import type { Command, Trim } from "../../../contracts/host/commands.ts";
 import { keepsMore } from "../configs/deleting_defaults.ts";
 import type { ClusterImage } from "../image/image.ts";

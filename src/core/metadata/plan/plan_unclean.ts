@@ -3,7 +3,6 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { Command, CommandResult } from "../../../contracts/host/commands.ts";
 import { replicaNodesOf } from "../../../contracts/log/copyset.ts";
 import { chunksOnly, type EpochRecord } from "../../../contracts/log/epochs.ts";
@@ -54,7 +53,7 @@ export function previewUncleanElection(
   const isOpen = image.epochStateOf(slot) === "open";
   const epoch = image.targetOf(slot) - Number(isOpen);
   const records = image.epochsOf(slot).epochs.filter((each) => each.epoch <= epoch);
-  const nodes = [...new NameSet(records.flatMap(({ placement }) => replicaNodesOf(placement)))];
+  const nodes = [...new Set(records.flatMap(({ placement }) => replicaNodesOf(placement)))];
   const abandoned = nodes.filter((node) => !replicas.isOnline(node)).sort((a, b) => a - b);
   const survivors = nodes
     .filter((node) => replicas.isOnline(node))

@@ -3,8 +3,7 @@
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { Command } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { usersMax } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { usersMax } from "../../../limits/limits.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { userWeight } from "../metadata_weights.ts";
 import { MetadataSpace } from "./metadata_space.ts";
@@ -18,9 +17,7 @@ export function planUsers(
   const space = new MetadataSpace(image, "users");
   let count = image.users.size;
   const changes = users.map(({ name, credentials, deletions }) => {
-    const next = new NameMap(
-      image.users.get(name)?.credentials.map((each) => [each.mechanism, each]),
-    );
+    const next = new Map(image.users.get(name)?.credentials.map((each) => [each.mechanism, each]));
     if (!deletions.every((mechanism) => next.delete(mechanism)))
       return errorResult(ErrorCode.RESOURCE_NOT_FOUND, "the credential does not exist");
     const isNew = image.users.get(name) === undefined;

@@ -1,7 +1,7 @@
 // Runs chunk tasks on this node's host, and chunk reads on any node.
 
 import { freeBuffer, noBytes } from "../../../base/arrays.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../limits/budget.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type {
   ChunkId,

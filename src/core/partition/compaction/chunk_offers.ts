@@ -2,7 +2,7 @@
 // collects the acknowledgments that the controller requires.
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { retryIntervalMs } from "../../../base/limits.ts";
+import { retryIntervalMs } from "../../../limits/limits.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
 import { type Chunk, compareIds, isReplicated, replicasOf } from "../../../contracts/log/prefix.ts";

@@ -9,7 +9,7 @@ import { assert } from "../../../base/assert.ts";
 import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
 import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { peerRequestMsMax } from "../../../base/limits.ts";
+import { peerRequestMsMax } from "../../../limits/limits.ts";
 import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../contracts/log/prefix.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { MessageOf } from "../peer_messages.ts";

@@ -22,7 +22,7 @@ import { viewOf } from "../../../base/arrays.ts";
 import type { ChunkId } from "../../../contracts/host/chunk_tasks.ts";
 import type { ChunkAck, RetentionLimits } from "../../../contracts/host/commands.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 import {
   compareIds,
   localEndOf,
@@ -36,8 +36,8 @@ import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
-import type { ProducerStates } from "../producer_state.ts";
-import type { Reads } from "../reads.ts";
+import type { ProducerStates } from "../producers/producer_state.ts";
+import type { Reads } from "../reads/reads.ts";
 import { sampleSize } from "../sample_size.ts";
 import { interrupted, type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import type { RemoteIo } from "../tiered_storage/remote_io.ts";
@@ -277,7 +277,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   offload(slot: Slot, { end, producers }: Offload): void {
     const led = this.#scheduler.led.get(slot);
     if (led === undefined) return;
-    const bytesMax = offloadPoolShare * this.env.budgets.cleaner.capacity;
+    const bytesMax = offloadPoolShare * this.env.budgets.background.capacity;
     const hasRoom = this.#offloadBytes + producers.length <= bytesMax;
     this.#setOffload(led, { end, producers: hasRoom ? new Uint8Array(producers) : null });
   }
@@ -285,7 +285,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   #setOffload(led: Led, offload: QueuedOffload | null): void {
     const growth = (offload?.producers?.length ?? 0) - (led.offload?.producers?.length ?? 0);
     this.#offloadBytes += growth;
-    this.env.budgets.cleaner.charge(nodeOwner, growth);
+    this.env.budgets.background.charge(nodeOwner, growth);
     led.offload = offload;
     if (offload === null) this.#offloads.delete(led);
     else this.#offloads.add(led);
@@ -462,7 +462,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   *#runPass(led: Led, plan: PassPlan): Steps<JobError> {
     const { image, budgets, wall } = this.env;
     const { slot, topic, tail } = led;
-    const poolBytes = budgets.cleaner.capacity * mapPoolShare;
+    const poolBytes = budgets.background.capacity * mapPoolShare;
     const abortedBytes = plan.aborted.length * bytesPerAborted;
     const mapBytesOf = (share: number): number =>
       Math.min(
@@ -489,7 +489,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     this.#scans.delete(led);
     const mapBytes = lane === this.#small ? smallBytes : largeBytes;
     const memory = new PassMemory(
-      budgets.cleaner,
+      budgets.background,
       topic.internal ? this.#internalTurn : this.#clientTurn,
     );
     memory.tryResize("keys", Math.ceil(Math.min(mapBytes, keyBytes)) + abortedBytes);
@@ -527,7 +527,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (this.isCleaning(slot)) return null;
     const nothing = { configs: null, dirtyBytes: 0, expired: [], aborted: [], erasesFirst: false };
     // Only one runs at a time, and it must not wait for a pass while the disks fill up.
-    const memory = new PassMemory(this.env.budgets.cleaner, { holder: null });
+    const memory = new PassMemory(this.env.budgets.background, { holder: null });
     return yield* this.#beginPass(led, { slot, topic, limit: end, ...nothing }, memory).offload({
       end,
       producers,

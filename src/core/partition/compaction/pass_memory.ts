@@ -3,9 +3,9 @@
 //
 // Invariant: the pass that has the turn waits for no other pass.
 
-import type { Budget } from "../../../base/budget.ts";
+import type { Budget } from "../../../limits/budget.ts";
 import type { Signal, Steps } from "../../../base/steps.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 
 /** Of the passes that share one, only the holder may grow beyond the pool. */
 export interface PassTurn {

@@ -14,7 +14,7 @@ import { type ChunkRead, failedRead } from "./chunk_io.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import type { ReadLease } from "./read_lease.ts";
 import type { Steps } from "../../../base/steps.ts";
-import { ProducerTable } from "../producers.ts";
+import { ProducerTable } from "../producers/producers.ts";
 import type { ReadOptions, RemoteIo } from "../tiered_storage/remote_io.ts";
 import type { RemoteQuery } from "../../../contracts/host/remote_tasks.ts";
 

@@ -1,7 +1,7 @@
 // A registration records the deleting defaults of the node's file. A node that registered before the
 // upgrade was finalized reports them afterward.
 
-import { retryIntervalMs } from "../../../base/limits.ts";
+import { retryIntervalMs } from "../../../limits/limits.ts";
 import { fileDefaultsOf, retentionLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";

@@ -15,7 +15,7 @@ import type { RetentionLimits } from "../../../contracts/host/commands.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
-import type { Reads } from "../reads.ts";
+import type { Reads } from "../reads/reads.ts";
 import type { ClusterClock } from "./cluster_clock.ts";
 import { SizeCount } from "./size_count.ts";
 import type { SpanReads } from "./span_reads.ts";

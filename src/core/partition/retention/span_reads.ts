@@ -24,7 +24,7 @@ import { type Environment, isOnline, isResponsive } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { MessageOf } from "../peer_messages.ts";
-import type { Reads } from "../reads.ts";
+import type { Reads } from "../reads/reads.ts";
 
 /** The next part of the log. No replica has a "lost" part, and an "unknown" one may be on any. */
 type LogPart =
@@ -115,7 +115,6 @@ class SpanCursor {
   /** The last page of each node. A node whose request failed gets no other. */
   readonly #listed = new Map<NodeId, { readonly spans: readonly Span[]; readonly next: number }>();
   /** The committed spans of those pages, by their start. */
-  // plain: the leader assigns offsets
   readonly #committed = new Map<number, Span>();
 
   constructor(env: Environment, pages: SpanReads, walk: Walk) {

@@ -4,7 +4,7 @@
 
 import type { RetentionLimits, Trim } from "../../../contracts/host/commands.ts";
 import type { Offset, Slot } from "../../../base/ids.ts";
-import { partitionsPerCommandMax } from "../../../base/limits.ts";
+import { partitionsPerCommandMax } from "../../../limits/limits.ts";
 import type { Environment } from "../environment.ts";
 
 export class TrimProposals {

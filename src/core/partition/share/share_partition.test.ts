@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { shareBackoffsMax, shareLocksMax } from "../../../base/limits.ts";
+import { shareBackoffsMax, shareLocksMax } from "../../../limits/limits.ts";
 import {
   AcknowledgeType,
   packRuns,

@@ -16,7 +16,7 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { shareBackoffsMax, shareLocksMax } from "../../../base/limits.ts";
+import { shareBackoffsMax, shareLocksMax } from "../../../limits/limits.ts";
 import {
   AcknowledgeType,
   type DeliveryState,

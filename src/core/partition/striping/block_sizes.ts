@@ -5,7 +5,7 @@
 // keep changing waits twice as long after each change.
 
 import type { Offset, Slot } from "../../../base/ids.ts";
-import { blockBytes, blockResizeMsMax, blockResizeMsMin } from "../../../base/limits.ts";
+import { blockBytes, blockResizeMsMax, blockResizeMsMin } from "../../../limits/limits.ts";
 import type { PartitionName } from "../../../contracts/host/commands.ts";
 import { copysetCount } from "../../../contracts/log/copyset.ts";
 import { stripingLevel } from "../../metadata/metadata.ts";

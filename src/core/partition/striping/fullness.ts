@@ -1,7 +1,7 @@
 // Reports how full this node's disk is, so that striped partitions give it fewer blocks (ADR 97). Each
 // change starts a new epoch in those partitions, so there are only three steps.
 
-import { retryIntervalMs } from "../../../base/limits.ts";
+import { retryIntervalMs } from "../../../limits/limits.ts";
 import { stripingLevel } from "../../metadata/metadata.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import type { Environment } from "../environment.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../limits/budget.ts";
 import { offset, slot } from "../../../base/ids.ts";
 import { waitFor } from "../../../base/steps.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";

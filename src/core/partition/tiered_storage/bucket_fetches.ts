@@ -16,10 +16,10 @@
 // holds back further large results until this thread has received the earlier ones.
 
 import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
-import { Budget } from "../../../base/budget.ts";
-import { FairQueue } from "../../../base/fair_queue.ts";
+import { Budget } from "../../../limits/budget.ts";
+import { FairQueue } from "../../../limits/fair_queue.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { peerRequestMsMax } from "../../../base/limits.ts";
+import { peerRequestMsMax } from "../../../limits/limits.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { cacheSizesOf } from "../../../contracts/host/remote_tasks.ts";

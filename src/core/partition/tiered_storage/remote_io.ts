@@ -3,7 +3,6 @@
 import { elementAt, noBytes } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { NameSet } from "../../../base/name_map.ts";
 import type { ChunkError } from "../../../contracts/host/chunk_tasks.ts";
 import {
   claimKey,
@@ -138,7 +137,7 @@ export class RemoteIo implements PartitionFeature {
   /** A running cluster ignores start markers, and its next claim makes them obsolete. */
   #findUnexplained(markers: readonly string[]): string | undefined {
     const { clusterId, bucketClaim: claim } = this.#env.image;
-    const own = new NameSet(claim.starts.map((bootId) => startKey(clusterId, claim, bootId)));
+    const own = new Set(claim.starts.map((bootId) => startKey(clusterId, claim, bootId)));
     own.add(claimKey(clusterId, claim));
     return markers.find(
       (key) =>

@@ -19,11 +19,11 @@ import {
 import { BatchFilter } from "../../../wire/markers.ts";
 import { boundedMetadataLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
-import { replayRuns } from "../producer_loader.ts";
-import type { ProducerStates } from "../producer_state.ts";
-import { ProducerTable } from "../producers.ts";
+import { replayRuns } from "../producers/producer_loader.ts";
+import type { ProducerStates } from "../producers/producer_state.ts";
+import { ProducerTable } from "../producers/producers.ts";
 import type { ClusterClock } from "../retention/cluster_clock.ts";
-import type { Reads } from "../reads.ts";
+import type { Reads } from "../reads/reads.ts";
 import type { StableRange } from "../transactions/transaction_index.ts";
 import type { ChunkReplicas } from "../compaction/chunk_replicas.ts";
 import { interrupted, type JobError } from "../scheduler.ts";

@@ -6,9 +6,9 @@
 //
 // Invariant: the upload that has the turn waits for no other upload.
 
-import type { Budget } from "../../../base/budget.ts";
+import type { Budget } from "../../../limits/budget.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 
 /** A read, the transfer to the worker and the object. */
 const copyCount = 3;

@@ -12,7 +12,7 @@ import {
   type RemoteLogChange,
 } from "../../../contracts/log/remote_log.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 import { boundedMetadataLevel } from "../../metadata/metadata.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { run, Signal, type Steps } from "../../../base/steps.ts";
@@ -140,7 +140,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (led === undefined) return;
     const missingBytes = (this.env.settings.remote?.chunkBytes ?? 0) - led.backlog.countedBytes;
     led.backlog.append(bytes, this.env.now);
-    if (bytes > ordinaryBytesMaxOf(this.env.budgets.uploads)) led.backlog.largeBelow = Infinity;
+    if (bytes > ordinaryBytesMaxOf(this.env.budgets.background)) led.backlog.largeBelow = Infinity;
     // By the next round, a busy partition would be several chunks behind.
     if (missingBytes > 0 && bytes >= missingBytes) this.#scheduler.queue.add(led);
   }
@@ -159,7 +159,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (scheduler.queue.size === 0) return;
     const jobsMax = image.configs.brokerNumber("remote.log.manager.copier.thread.pool.size");
     // An upload is built in memory.
-    const { uploads } = this.env.budgets;
+    const { background: uploads } = this.env.budgets;
     const hasMemory = () => uploads.used === 0 || uploads.canCharge(nodeOwner, settings.chunkBytes);
     while (scheduler.jobCount < jobsMax && hasMemory()) {
       const led = scheduler.next();
@@ -339,7 +339,7 @@ export class Uploader implements PartitionFeature, UploadHost {
   }
 
   #beginUpload(led: Led, chunkBytes: number, bytes: number): Upload {
-    const memory = new UploadMemory(this.env.budgets.uploads, this.#turn, bytes);
+    const memory = new UploadMemory(this.env.budgets.background, this.#turn, bytes);
     led.running = new Upload(this, led.slot, chunkBytes, memory);
     return led.running;
   }

@@ -7,8 +7,7 @@
 import { viewOf } from "../../../base/arrays.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
-import { abortedPerPartitionMax, abortScansMax } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { abortedPerPartitionMax, abortScansMax } from "../../../limits/limits.ts";
 import { run } from "../../../base/steps.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
@@ -20,7 +19,7 @@ import {
 } from "../../../wire/batch.ts";
 import { readMarker } from "../../../wire/markers.ts";
 import type { Environment } from "../environment.ts";
-import type { Reads } from "../reads.ts";
+import type { Reads } from "../reads/reads.ts";
 import { overlapping, type StableRange, TransactionIndex } from "./transaction_index.ts";
 
 export interface ScannedLogs {
@@ -91,7 +90,7 @@ export class AbortScans {
   }
 
   #create(slot: Slot, from: number, owner: string): Scan | null {
-    const affordable = Math.floor(this.#env.budgets.producers.capacity / poolBytesPerScan);
+    const affordable = Math.floor(this.#env.budgets.state.capacity / poolBytesPerScan);
     if (this.#scans.size >= Math.min(this.limits.scans, affordable)) {
       const victim = this.#victimFor({ slot, owner });
       if (victim === undefined) return null;
@@ -110,7 +109,7 @@ export class AbortScans {
     const topicOf = ({ slot }: Origin): unknown => this.#env.image.slotTopic(slot);
     let scans = [...this.#scans];
     for (const keyOf of [({ owner }: Origin): unknown => owner, topicOf]) {
-      const groups = NameMap.groupBy(scans, keyOf);
+      const groups = Map.groupBy(scans, keyOf);
       const own = groups.get(keyOf(wanted)) ?? [];
       const countMax = groups.values().reduce((max, { length }) => Math.max(max, length), 0);
       if (countMax > own.length) {

@@ -10,11 +10,10 @@
 // in any number of partitions. Those requests first wait for room in their owner's window.
 
 import { elementAt } from "../../../base/arrays.ts";
-import { FairQueue } from "../../../base/fair_queue.ts";
+import { FairQueue } from "../../../limits/fair_queue.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
-import { followerFetchIdleMs, peerRequestMsMax, retryIntervalMs } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
-import { ClientLookups, lookupWeightMax } from "../client_lookups.ts";
+import { followerFetchIdleMs, peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";
+import { ClientLookups, lookupWeightMax } from "../reads/client_lookups.ts";
 import { hashOwner, type MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
@@ -37,7 +36,7 @@ interface Lane {
   /** The requests that wait only for this lane, by owner. */
   readonly queued: FairQueue<string, Request>;
   /** The start offsets of each owner's requests that have not ended. No list is empty. */
-  readonly pending: NameMap<string, readonly number[]>;
+  readonly pending: Map<string, readonly number[]>;
 }
 
 interface Followed {
@@ -178,7 +177,7 @@ export class FollowerRanges {
     if (followed.ranges.push(range) > rangesPerPartitionMax) this.#evictOldest(followed);
     if (range.aborted.length === 0) return;
     this.#abortedCount += range.aborted.length;
-    const countMax = this.#env.budgets.producers.capacity / poolBytesPerAborted;
+    const countMax = this.#env.budgets.state.capacity / poolBytesPerAborted;
     for (const [oldest, holder] of this.#cached) {
       if (this.#abortedCount <= countMax) break;
       while (this.#cached.has(oldest)) this.#evictOldest(holder);
@@ -259,7 +258,7 @@ export class FollowerRanges {
 }
 
 function createLane(): Lane {
-  return { request: null, queued: new FairQueue(), pending: new NameMap() };
+  return { request: null, queued: new FairQueue(), pending: new Map() };
 }
 
 function endRequest(lane: Lane): void {

@@ -5,7 +5,6 @@
 
 import { elementAt, f64At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { AbortedRange } from "../../../contracts/host/chunk_tasks.ts";
 import type { Marker } from "../../../wire/markers.ts";
 
@@ -42,7 +41,7 @@ const oldestCachedMax = 256;
 
 export class TransactionIndex {
   /** By producer id, in offset order. `startedAt` is Unix ms. */
-  readonly open = new NameMap<number, OpenTransaction>();
+  readonly open = new Map<number, OpenTransaction>();
   /** The first entries of a large `open`, oldest last. Some may have ended. */
   #oldest: [number, OpenTransaction][] | null = null;
   /** Ordered by marker offset. Complete for retained markers at or above `abortedFrom`. */

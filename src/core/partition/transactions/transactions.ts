@@ -16,16 +16,16 @@ import { viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { keyedProducerIdMin, type NodeId, type Offset, type Slot } from "../../../base/ids.ts";
-import { openWaitMsMax, retryIntervalMs } from "../../../base/limits.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { openWaitMsMax, retryIntervalMs } from "../../../limits/limits.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 import { batchProducerId } from "../../../wire/batch.ts";
 import { type Marker, readMarker } from "../../../wire/markers.ts";
 import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
-import { markerOwner, markerRoomOf, replayHeader } from "../producer_loader.ts";
-import type { ProducerStates } from "../producer_state.ts";
+import { markerOwner, markerRoomOf, replayHeader } from "../producers/producer_loader.ts";
+import type { ProducerStates } from "../producers/producer_state.ts";
 import { AbortScans, type ScannedLogs } from "./abort_scans.ts";
 import { FollowerRanges } from "./follower_ranges.ts";
 import { overlapping, type StableRange, type TransactionIndex } from "./transaction_index.ts";
@@ -263,7 +263,7 @@ export class PartitionTransactions implements PartitionFeature {
     // producer counts as expired, and only its coordinator rejects a late batch.
     const table = producers.tableOf(slot);
     const producerId = batchProducerId(view, 0);
-    const hasRoom = markerRoomOf(budgets.producers) > 0;
+    const hasRoom = markerRoomOf(budgets.state) > 0;
     const isKnown = !isMarker || table.has(producerId);
     if (isKnown || (hasRoom && producers.admit(slot, producerId, markerOwner) === null))
       replayHeader(table, view, wall, base, owner);

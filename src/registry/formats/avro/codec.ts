@@ -2,7 +2,6 @@
 // varints and little-endian floats are the same as Protobuf's.
 
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { NameMap } from "../../../base/name_map.ts";
 import { registryLimits } from "../../contract.ts";
 import { checkDepth } from "../format.ts";
 import { isArray, isObject, StringBudget } from "../json.ts";
@@ -205,7 +204,7 @@ export class AvroEncoder {
     record: object,
     path: readonly string[],
   ): BinaryWriter {
-    const values = new NameMap<string, unknown>(Object.entries(record));
+    const values = new Map<string, unknown>(Object.entries(record));
     for (const field of fields) {
       const value = values.has(field.name) ? values.get(field.name) : field.default;
       this.#write(out, field.type, value, [...path, field.name]);

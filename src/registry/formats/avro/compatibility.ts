@@ -1,7 +1,6 @@
 // Whether one Avro schema can read data written with another.
 // Source: "Schema Resolution" in the Avro 1.12 specification.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Incompatibility } from "../../contract.ts";
 import { PairCache } from "../format.ts";
 import { type AvroRecord, type AvroSchema, type AvroType, type Named, nameOf } from "./schema.ts";
@@ -60,8 +59,8 @@ export function compareAvro(readerSchema: AvroSchema, writerSchema: AvroSchema):
   }
 
   function compareFields(reader: AvroRecord, writer: AvroRecord, parent: string): Result {
-    const written = new NameMap(writer.fields.map((field) => [field.name, field]));
-    const names = new NameSet(reader.fields.map(({ name }) => name));
+    const written = new Map(writer.fields.map((field) => [field.name, field]));
+    const names = new Set(reader.fields.map(({ name }) => name));
     return reader.fields.flatMap((field) => {
       const path = `${parent}.${field.name}`;
       // An alias that names another field would make a schema incompatible with itself.
@@ -81,7 +80,7 @@ export function compareAvro(readerSchema: AvroSchema, writerSchema: AvroSchema):
 
 function compareScalars(reader: AvroType, writer: AvroType, path: string): Result {
   if (reader.typeName === "enum" && writer.typeName === "enum") {
-    const missing = [...new NameSet(writer.symbols).difference(new NameSet(reader.symbols))];
+    const missing = [...new Set(writer.symbols).difference(new Set(reader.symbols))];
     if (missing.length === 0 || reader.default !== undefined)
       return compareNames(reader, writer, path);
     return [

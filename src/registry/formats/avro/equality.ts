@@ -1,7 +1,6 @@
 // Reduces Avro types to strings that are equal if Java's `Schema.equals` is true. The order of attributes,
 // the spelling of names, and the place where a named type is defined make no difference.
 
-import { NameSet } from "../../../base/name_map.ts";
 import { sortKeys } from "../json.ts";
 import type { AvroType, Named, NamedType } from "./schema.ts";
 
@@ -43,7 +42,7 @@ export function signatureOf(type: NamedType, used = new Set<NamedType>()): strin
 }
 
 function annotationsOf({ doc, aliases }: Named): unknown {
-  return [doc, [...new NameSet(aliases)].sort()];
+  return [doc, [...new Set(aliases)].sort()];
 }
 
 /** Compares a whole schema. Like Confluent, it adds what `signatureOf` ignores. */

@@ -2,7 +2,6 @@
 // if it cannot tell how records are encoded. Any other violation is a defect, because registries hold
 // schemas that older parsers accepted.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Source } from "../../contract.ts";
 import { checkFieldCount, checkFieldName, checkFullName } from "../format.ts";
 import { isArray, isObject, type JsonObject, parseJson, stripComments } from "../json.ts";
@@ -53,7 +52,7 @@ function namespaceOf(fullName: string): string {
 }
 
 function findDuplicate(names: readonly string[]): string | undefined {
-  const seen = new NameSet<string>();
+  const seen = new Set<string>();
   return names.find((name) => seen.size === seen.add(name).size);
 }
 
@@ -61,10 +60,10 @@ class Parser {
   /** These two describe the last text, so a defect in a reference does not reject the schema. */
   defect: string | null = null;
   fields: AvroField[] = [];
-  readonly #types = new NameMap<string, NamedType>();
+  readonly #types = new Map<string, NamedType>();
   /** Types that were used before their definition, which then fills in the same object. */
-  readonly #undefined = new NameMap<string, NamedType>();
-  readonly #roots = new NameMap<string, AvroType>();
+  readonly #undefined = new Map<string, NamedType>();
+  readonly #roots = new Map<string, AvroType>();
   #fieldCount = 0;
 
   parse(text: string): AvroType {

@@ -2,7 +2,6 @@
 // (allOf, and keywords side by side) and sums (anyOf, oneOf, a list of types). keywords.ts compares
 // the leaves.
 
-import { NameMap } from "../../../base/name_map.ts";
 import { boundPath, checkDepth, PairCache } from "../format.ts";
 import { isArray, isObject, type JsonObject } from "../json.ts";
 import type { Documents } from "./documents.ts";
@@ -173,7 +172,7 @@ export function checkReferenceCycles({ targets }: Documents): void {
 }
 
 export function compareJsonSchema(reader: Documents, writer: Documents): Result {
-  return new Comparison(new NameMap([...reader.targets, ...writer.targets])).compare(
+  return new Comparison(new Map([...reader.targets, ...writer.targets])).compare(
     reader.root,
     writer.root,
     "#",

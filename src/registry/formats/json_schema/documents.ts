@@ -1,6 +1,5 @@
 // Resolves every `$ref` of a JSON Schema within the schema and its registered references.
 
-import { NameMap } from "../../../base/name_map.ts";
 import type { Source } from "../../contract.ts";
 import { checkFieldCount, checkFieldName } from "../format.ts";
 import { isArray, isObject, type JsonObject, parseJson } from "../json.ts";
@@ -69,8 +68,8 @@ function followPointer(document: unknown, pointer: string): unknown {
 
 export function linkDocuments({ text, dependencies }: Source): Documents {
   /** By URI, and by `URI#anchor`. */
-  const resources = new NameMap<string, unknown>();
-  const bases = new NameMap<unknown, string>();
+  const resources = new Map<string, unknown>();
+  const bases = new Map<unknown, string>();
   let fieldCount = 0;
 
   function index(schema: unknown, parentBase: string): void {

@@ -5,7 +5,6 @@ import { Ajv, type CodeOptions, type Options, type ValidateFunction } from "ajv"
 import { Ajv2019 } from "ajv/dist/2019.js";
 import { Ajv2020 } from "ajv/dist/2020.js";
 import Ajv04 from "ajv-draft-04";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { checkRepeatedChars, type Format } from "../format.ts";
 import { isObject, parseJson, parseVerbatim, sortKeys } from "../json.ts";
 import { threadLimits } from "../thread_limits.ts";
@@ -40,7 +39,7 @@ const errorsMax = 3;
 /** What each level adds to a path in Ajv's code, besides the name. */
 const pathLevelChars = 64;
 
-const metaValidators = new NameMap<unknown, Ajv>();
+const metaValidators = new Map<unknown, Ajv>();
 const validators = new WeakMap<Documents, ValidateFunction>();
 
 function findMetaschemaError(schema: unknown): string | null {
@@ -56,8 +55,8 @@ function findMetaschemaError(schema: unknown): string | null {
 
 /** Gives Ajv one self-contained document, so that it resolves references exactly as we did. */
 function compile({ root, targets }: Documents): ValidateFunction {
-  const indexes = new NameMap(
-    [...new NameSet([root, ...targets.values()])].map((target, i) => [target, i]),
+  const indexes = new Map(
+    [...new Set([root, ...targets.values()])].map((target, i) => [target, i]),
   );
   let repeatedChars = 0;
   const relink = (schema: unknown, pathChars = 0): unknown => {

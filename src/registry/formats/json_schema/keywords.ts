@@ -2,7 +2,6 @@
 // writer schema to the reader schema. Source: "JSON Schema compatibility rules" in Confluent's
 // documentation.
 
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Incompatibility } from "../../contract.ts";
 import { isArray, isObject, type JsonObject, sortKeys } from "../json.ts";
 import { objectAt } from "./documents.ts";
@@ -75,7 +74,7 @@ function* compareEnums(pair: Pair): Rules {
   const [accepted, written] = [pair.reader, pair.writer].map((schema) => {
     const values = "const" in schema ? [schema["const"]] : schema["enum"];
     return isArray(values)
-      ? new NameSet(values.map((value) => JSON.stringify(sortKeys(value))))
+      ? new Set(values.map((value) => JSON.stringify(sortKeys(value))))
       : undefined;
   });
   if (accepted === undefined || written?.isSubsetOf(accepted)) return;
@@ -264,9 +263,9 @@ function* compareObjects(pair: Pair): Rules {
 function* comparePatternProperties(pair: Pair): Rules {
   const { reader, writer, compare } = pair;
   const patternsOf = (schema: JsonObject) =>
-    new NameMap(Object.entries(objectAt(schema, "patternProperties")));
+    new Map(Object.entries(objectAt(schema, "patternProperties")));
   const [accepted, written] = [patternsOf(reader), patternsOf(writer)];
-  for (const pattern of new NameSet([...accepted.keys(), ...written.keys()])) {
+  for (const pattern of new Set([...accepted.keys(), ...written.keys()])) {
     const path = `${pair.path}/patternProperties/${pattern}`;
     yield* compareMember(
       pair,
@@ -287,7 +286,7 @@ function* comparePatternProperties(pair: Pair): Rules {
 }
 
 function* compareRequired({ reader, writer, path }: Pair): Rules {
-  const required = (schema: JsonObject) => new NameSet(listOf(schema["required"]).map(String));
+  const required = (schema: JsonObject) => new Set(listOf(schema["required"]).map(String));
   for (const name of required(reader).difference(required(writer))) {
     const declared = propertiesOf(reader, name)[0]?.declared;
     if (isObject(declared) && "default" in declared) continue;

@@ -3,7 +3,6 @@
 
 import type { DescFile } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
-import { NameMap } from "../../../base/name_map.ts";
 import { compileProto } from "./compile.ts";
 
 /** Numbers the comma-separated declarations consecutively. */
@@ -96,7 +95,7 @@ const definitions = new Map(
   }),
 );
 
-const files = new NameMap<string, DescFile>();
+const files = new Map<string, DescFile>();
 for (const each of Object.values(pb))
   if ("kind" in each && each.kind === "file") files.set(each.proto.name, each);
 

@@ -4,7 +4,6 @@
 
 import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf";
 import { FeatureSet_FieldPresence } from "@bufbuild/protobuf/wkt";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Incompatibility } from "../../contract.ts";
 import { PairCache } from "../format.ts";
 import type { ProtoSchema } from "./compile.ts";
@@ -75,12 +74,12 @@ function findTypeRule(reader: DescField, writer: DescField): string | null {
 }
 
 function* compareOneofs(reader: DescMessage, writer: DescMessage): Rules {
-  const kept = new NameSet(reader.fields.map(({ number }) => number));
+  const kept = new Set(reader.fields.map(({ number }) => number));
   for (const oneof of reader.oneofs) {
-    const numbers = new NameSet(oneof.fields.map(({ number }) => number));
+    const numbers = new Set(oneof.fields.map(({ number }) => number));
     const existing = writer.fields.filter(({ number }) => numbers.has(number));
     // A record can set one field of each origin, and the reader would keep only the last.
-    const origins = new NameSet(existing.map((field) => field.oneof ?? field));
+    const origins = new Set(existing.map((field) => field.oneof ?? field));
     const movedCount = existing.filter((field) => field.oneof === undefined).length;
     if (origins.size > 1)
       yield at(
@@ -114,7 +113,7 @@ export function compareProtobuf(
     readers: readonly DescMessage[],
     writers: readonly DescMessage[],
   ): Rules {
-    const byName = new NameMap(readers.map((message) => [message.name, message]));
+    const byName = new Map(readers.map((message) => [message.name, message]));
     for (const writer of writers) {
       const reader = byName.get(writer.name);
       if (reader !== undefined) yield* compareMessage(reader, writer);
@@ -128,7 +127,7 @@ export function compareProtobuf(
   }
 
   function* compareFields(reader: DescMessage, writer: DescMessage): Rules {
-    const unmatched = new NameMap(writer.fields.map((field) => [field.number, field]));
+    const unmatched = new Map(writer.fields.map((field) => [field.number, field]));
     for (const field of reader.fields) {
       const written = unmatched.get(field.number);
       unmatched.delete(field.number);
@@ -151,7 +150,7 @@ export function compareProtobuf(
 
   const [readerPackage, writerPackage] = [readerFile.proto.package, writerFile.proto.package];
   if (readerPackage === writerPackage)
-    return [...new NameSet(compareMessages(readerFile.messages, writerFile.messages))];
+    return [...new Set(compareMessages(readerFile.messages, writerFile.messages))];
   return [
     {
       rule: "PACKAGE_CHANGED",

@@ -11,7 +11,6 @@ import {
   type Registry,
 } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { checkFullName } from "../format.ts";
 import { separateLocalNames } from "./local_names.ts";
 import { candidatesOf, type OptionTarget, type OptionValues, setOption } from "./options.ts";
@@ -67,11 +66,7 @@ function checkMembers(
   members: readonly { readonly name: string; readonly number: number }[],
   { endOffset, allowsAlias }: { readonly endOffset: number; readonly allowsAlias: boolean },
 ): void {
-  const [names, numbers, reserved] = [
-    new NameSet<string>(),
-    new NameSet<number>(),
-    new NameSet(reservedName),
-  ];
+  const [names, numbers, reserved] = [new Set<string>(), new Set<number>(), new Set(reservedName)];
   for (const { name, number } of members) {
     if (
       reserved.has(name) ||
@@ -91,14 +86,14 @@ class Compiler {
   readonly #imported: FileRegistry;
   /** The direct imports, and what they import publicly. */
   readonly #visible: Set<string>;
-  readonly #localTypes = new NameMap<string, "message" | "enum">();
+  readonly #localTypes = new Map<string, "message" | "enum">();
   readonly #options: (readonly [OptionTarget, OptionValues])[] = [];
 
   constructor(parsed: ParsedFile, imported: FileRegistry) {
     this.defect = parsed.defect;
     this.#parsed = parsed;
     this.#imported = imported;
-    this.#visible = new NameSet(parsed.proto.dependency);
+    this.#visible = new Set(parsed.proto.dependency);
     for (const path of this.#visible) {
       const { dependency = [], publicDependency = [] } = imported.getFile(path)?.proto ?? {};
       for (const index of publicDependency) this.#visible.add(dependency[index] ?? "");

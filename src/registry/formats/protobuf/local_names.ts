@@ -3,7 +3,6 @@
 
 import type { DescField, DescFile, DescOneof } from "@bufbuild/protobuf";
 import { nestedTypes } from "@bufbuild/protobuf/reflect";
-import { NameSet } from "../../../base/name_map.ts";
 
 // A schema can redefine a well-known type, and so make the library treat any value as a message.
 for (const { prototype } of [Object, Function, Array, String, Number, Boolean, BigInt, Uint8Array])
@@ -20,7 +19,7 @@ export function separateLocalNames(file: DescFile): void {
     if (type.kind === "extension" && type.typeName in Object.prototype)
       throw new Error(`an extension without a package must not be named ${type.typeName}`);
     if (type.kind !== "message") continue;
-    const taken = new NameSet<string>();
+    const taken = new Set<string>();
     const members: (DescField | DescOneof)[] = [...type.fields, ...type.oneofs];
     for (const [i, member] of members.entries()) {
       if (member.localName in Object.prototype || taken.has(member.localName))

@@ -3,7 +3,6 @@
 
 import { type DescMessage, type Message, type Registry, toBinary } from "@bufbuild/protobuf";
 import { mergeFromText, toText } from "@bufbuild/protobuf/txtpb";
-import { NameMap } from "../../../base/name_map.ts";
 import { attempt, checkDepth, checkRepeatedChars } from "../format.ts";
 import { decodeByteString, escapeString, parseInteger } from "./literals.ts";
 import type { Tokens } from "./tokens.ts";
@@ -38,7 +37,7 @@ export function readOption(tokens: Tokens, values: OptionValues, depth = 0): voi
   if (isExtension) tokens.expect(")");
   if (tokens.take(".")) {
     const last = values.get(key)?.at(-1);
-    const fields: OptionValues = last instanceof Map ? last : new NameMap();
+    const fields: OptionValues = last instanceof Map ? last : new Map();
     if (fields !== last) add(values, key, fields);
     readOption(tokens, fields, depth + 1);
   } else {
@@ -67,7 +66,7 @@ function readValue(tokens: Tokens, depth: number): OptionValue {
 }
 
 function readFields(tokens: Tokens, close: string, depth: number): OptionValues {
-  const fields: OptionValues = new NameMap();
+  const fields: OptionValues = new Map();
   while (!tokens.take(close)) {
     let key = tokens.take("[") ? `[${tokens.name()}` : tokens.word();
     if (key.startsWith("[")) {
@@ -182,6 +181,6 @@ export function formatOptions(
         .replace(/ = -0$/, "$&.0"),
     );
   const all = [...known, ...(undefinedOptions.get(options) ?? [])];
-  const byName = NameMap.groupBy(all, (option) => option.slice(0, option.indexOf(" ")));
+  const byName = Map.groupBy(all, (option) => option.slice(0, option.indexOf(" ")));
   return [...byName.keys()].sort().flatMap((name) => byName.get(name) ?? []);
 }

@@ -3,7 +3,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { checkFieldCount, checkFieldName } from "../format.ts";
 import { escapeString, formatFloat, parseInteger } from "./literals.ts";
 import { type OptionValues, readOption } from "./options.ts";
@@ -64,7 +63,7 @@ interface Scope extends Pick<Message, "nestedType" | "enumType" | "extension"> {
 
 /** Gives each proto3 `optional` field a oneof of its own, after the declared ones. */
 function addSyntheticOneofs({ field: fields, oneofDecl }: Message): void {
-  const names = new NameSet([...fields, ...oneofDecl].map(({ name }) => name));
+  const names = new Set([...fields, ...oneofDecl].map(({ name }) => name));
   for (const field of fields.filter(({ proto3Optional }) => proto3Optional)) {
     let name = field.name.replace(/^_?/, "_");
     while (names.has(name)) name = `X${name}`;
@@ -113,7 +112,7 @@ class Parser {
   }
 
   #option(owner: object): void {
-    const values: OptionValues = this.#options.get(owner) ?? new NameMap();
+    const values: OptionValues = this.#options.get(owner) ?? new Map();
     this.#options.set(owner, values);
     readOption(this.#tokens, values);
   }
@@ -209,7 +208,7 @@ class Parser {
 
   #extensionRanges(message: Message): void {
     const ranges = this.#tokens.list(() => this.#range(false));
-    const options: OptionValues = new NameMap();
+    const options: OptionValues = new Map();
     this.#bracketedOptions(() => readOption(this.#tokens, options));
     this.#tokens.expect(";");
     for (const each of ranges) {

@@ -3,7 +3,6 @@
 
 import { type DescMessage, isFieldSet, type Message } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { checkRepeatedChars } from "../format.ts";
 import type { ProtoSchema } from "./compile.ts";
 import { escapeString } from "./literals.ts";
@@ -54,7 +53,7 @@ function oneofIndexOf(field: Field): number {
 }
 
 function messagesOf(scope: string, messages: readonly pb.DescriptorProto[]): Messages {
-  return new NameMap(messages.map((message) => [`${scope}.${message.name}`, message]));
+  return new Map(messages.map((message) => [`${scope}.${message.name}`, message]));
 }
 
 class Printer {
@@ -116,7 +115,7 @@ class Printer {
   #takeMessages(
     messages: Messages,
     extensions: Field[],
-    declaredByFields: ReadonlySet<string> = new NameSet(),
+    declaredByFields: ReadonlySet<string> = new Set(),
   ): string[] {
     const lines: string[] = [];
     for (const [name, message] of messages) {
@@ -137,7 +136,7 @@ class Printer {
   #messageBody(fullName: string, message: pb.DescriptorProto): string[] {
     const nested = messagesOf(fullName, message.nestedType);
     const extensions = [...message.extension];
-    const inline = new NameSet(
+    const inline = new Set(
       message.field
         .filter(
           ({ type, typeName }) =>
@@ -148,10 +147,7 @@ class Printer {
     // Moving a map field past a nested message would change that message's index.
     const canSort = this.#normalize && (inline.size < 2 || inline.size === nested.size);
     const fields = canSort ? message.field.toSorted((a, b) => a.number - b.number) : message.field;
-    const groups = NameMap.groupBy(
-      fields,
-      (field) => message.oneofDecl[oneofIndexOf(field)] ?? field,
-    );
+    const groups = Map.groupBy(fields, (field) => message.oneofDecl[oneofIndexOf(field)] ?? field);
     const members = [...groups].flatMap(([owner, group]) => {
       const before = group.some(({ typeName }) => inline.has(typeName))
         ? this.#takeMessages(nested, extensions, inline)

@@ -11,7 +11,6 @@ import {
 } from "@bufbuild/protobuf";
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
-import { NameMap } from "../../../base/name_map.ts";
 import { checkDepth, type Format } from "../format.ts";
 import { parseWithLongs, stringifyBounded } from "../json.ts";
 import { builtinFile } from "./builtins.ts";
@@ -69,7 +68,7 @@ function findMessage({ file, registry }: ProtoSchema, name: string | null): Desc
 
 export const protobuf: Format<ProtoSchema> = {
   parse({ text, dependencies }) {
-    const files = new NameMap<string, DescFile>();
+    const files = new Map<string, DescFile>();
     const resolve = (path: string): DescFile => files.get(path) ?? builtinFile(path);
     for (const { name, text: source } of dependencies)
       files.set(name, load(name, source, resolve).file);

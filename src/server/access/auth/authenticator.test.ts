@@ -4,14 +4,14 @@ import { X509Certificate } from "node:crypto";
 import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { startIssuer } from "../../../../test/harness/servers/oidc_issuer.ts";
 import { createAuthority, issueCertificate } from "../../../../test/harness/servers/pki.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../limits/budget.ts";
 import {
   gatewayRequestBytes,
   loginFailureKeysMax,
   loginFailuresPerAddress,
   loginFailuresPerUser,
   loginsPendingMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { type SaslMechanism, scramMechanisms } from "../../../contracts/access/sasl.ts";
 import { Users } from "../../../core/metadata/metadata.ts";
 import { Authenticator, invalidCredentials } from "./authenticator.ts";

@@ -2,10 +2,10 @@
 // logged in. Every attempt ends in `conclude`, which applies the failure limits.
 
 import { createHmac, randomBytes } from "node:crypto";
-import { AddressBudget } from "../../../base/address_budget.ts";
+import { AddressBudget } from "../../../limits/address_budget.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { Budget, type Claim } from "../../../base/budget.ts";
+import { Budget, type Claim } from "../../../limits/budget.ts";
 import {
   gatewayRequestBytes,
   loginFailureDelayMs,
@@ -13,7 +13,7 @@ import {
   loginFailuresPerUser,
   loginsPendingMax,
   userNameCharsMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import type { SingleSignOn } from "../../../contracts/access/console_login.ts";
 import {
   type SaslMechanism,

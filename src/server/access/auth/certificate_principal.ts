@@ -1,7 +1,7 @@
 // Maps a verified client certificate to a principal.
 
 import type { X509Certificate } from "node:crypto";
-import { fitsInString } from "../../../base/limits.ts";
+import { fitsInString } from "../../../limits/limits.ts";
 import { expiringIdentity, type Identity } from "./identity.ts";
 
 export type PrincipalSource = "subject" | "common_name";

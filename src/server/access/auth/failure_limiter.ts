@@ -1,13 +1,13 @@
 // Limits the rate of failed logins per key, with a leaky bucket.
 
-import { loginFailureKeysMax } from "../../../base/limits.ts";
+import { loginFailureKeysMax } from "../../../limits/limits.ts";
 import { keyIdOf } from "../key_id.ts";
 
 export class FailureLimiter {
   readonly #burst: number;
   readonly #intervalMs: number;
   /** When each bucket will be empty, in monotonic ms. Ordered by last failure. */
-  readonly #emptyAt = new Map<number, number>(); // plain: by `keyIdOf`
+  readonly #emptyAt = new Map<number, number>();
   #allEmptyAt = -Infinity;
 
   constructor({ burst, perSecond }: { readonly burst: number; readonly perSecond: number }) {

@@ -1,11 +1,9 @@
 // Checks passwords and token signatures one at a time, so that a flood of logins occupies at most one
 // core. The addresses take turns, so that a flood delays another address by only one check.
 
-import { NameMap } from "../../../base/name_map.ts";
-
 export class HashQueue {
   /** By address, in the order of their turns. No set is empty. */
-  readonly #waiting = new NameMap<string, Set<() => Promise<void>>>();
+  readonly #waiting = new Map<string, Set<() => Promise<void>>>();
   #isRunning = false;
 
   /** If `signal` fires before the address has its turn, the promise never settles. */

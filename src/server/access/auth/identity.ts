@@ -1,6 +1,6 @@
 // The result of authenticating a client.
 
-import { anonymous } from "../../../contracts/host/node_contract.ts";
+import { anonymous } from "../../../base/principals.ts";
 import { isWrite } from "../../../core/node/node.ts";
 
 export interface Identity {

@@ -2,7 +2,7 @@
 // issuer; URLs and keys inside a token are ignored, and redirects are not followed.
 
 import { createRemoteJWKSet, customFetch, decodeProtectedHeader, errors, jwtVerify } from "jose";
-import { userNameCharsMax } from "../../../base/limits.ts";
+import { userNameCharsMax } from "../../../limits/limits.ts";
 import type { IssuerEndpoints } from "../../../contracts/access/console_login.ts";
 import { isInflatingJson } from "../../../text/json_scanner.ts";
 import { isTrustedUrl, type OidcConfig } from "../../config/security.ts";

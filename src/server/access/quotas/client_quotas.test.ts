@@ -7,8 +7,8 @@ import type { Settings } from "../../../contracts/host/settings.ts";
 import { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { apis } from "../../../wire/apis.ts";
 import { ConnectionThrottle } from "./connection_throttle.ts";
-import { trackedKeysMax } from "../../../base/limits.ts";
-import { planMemory } from "../../../contracts/host/memory_plan.ts";
+import { trackedKeysMax } from "../../../limits/limits.ts";
+import { planMemory } from "../../../limits/memory_plan.ts";
 import { ClientQuotas } from "./client_quotas.ts";
 import { RateLimiter } from "./rate_limiter.ts";
 

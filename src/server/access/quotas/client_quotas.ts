@@ -2,7 +2,7 @@
 // outside the core because the request quota needs a real clock.
 
 import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
-import { trackedKeysMaxOf } from "../../../contracts/host/memory_plan.ts";
+import { trackedKeysMaxOf } from "../../../limits/memory_plan.ts";
 import { type Call, internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { RecentThrottle } from "../../../contracts/operations/recent_activity.ts";
 import { type QuotaKey, quotaKeys } from "../../../contracts/access/quotas.ts";
@@ -36,7 +36,7 @@ export class ClientQuotas {
   readonly #limiters: Readonly<Record<Quota["scope"], RateLimiter>>;
   readonly #now: () => number;
   /** By `clientKey`, least recently throttled first. */
-  readonly #throttled = new Map<number, Throttled>(); // plain: by `keyIdOf`
+  readonly #throttled = new Map<number, Throttled>();
   readonly #throttledMax: number;
 
   constructor(image: ClusterImage, now = () => performance.now()) {

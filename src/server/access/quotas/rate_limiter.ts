@@ -1,7 +1,7 @@
 // Token buckets by key, which may go into debt. Each bucket is one number: the time at which its
 // usage so far is paid for (the generic cell rate algorithm).
 
-import { trackedKeysMax } from "../../../base/limits.ts";
+import { trackedKeysMax } from "../../../limits/limits.ts";
 import { keyIdOf } from "../key_id.ts";
 
 export class RateLimiter {
@@ -9,8 +9,8 @@ export class RateLimiter {
   readonly #now: () => number;
   readonly #bucketsMax: number;
   /** Two generations. A bucket that is not charged during a whole generation is dropped. */
-  #current = new Map<number, number>(); // plain: by `keyIdOf`
-  #previous = new Map<number, number>(); // plain: as above
+  #current = new Map<number, number>();
+  #previous = new Map<number, number>();
 
   /** An idle key saves up its rate for at most `burstMs`. `now` returns monotonic ms. */
   constructor(burstMs: number, now: () => number, bucketsMax = trackedKeysMax) {
@@ -30,7 +30,7 @@ export class RateLimiter {
     this.#current.set(id, start + (1000 * amount) / perSecond);
     if (this.#current.size < this.#bucketsMax / 2) return;
     this.#previous = this.#current;
-    this.#current = new Map(); // plain: by `keyIdOf`
+    this.#current = new Map();
   }
 
   #paidAt(id: number): number {

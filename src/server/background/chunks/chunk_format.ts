@@ -18,7 +18,7 @@ import {
 import { assert } from "../../../base/assert.ts";
 import type { ChunkError, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
 import { partitionIndex, topicId } from "../../../base/ids.ts";
-import { decompressedBatchBytesMax } from "../../../base/limits.ts";
+import { decompressedBatchBytesMax } from "../../../limits/limits.ts";
 import type { LookupBy } from "../../../contracts/host/node_contract.ts";
 import { nativeCrc32c } from "../../../storage/storage.ts";
 import {

@@ -9,7 +9,7 @@ import { elementAt, noBytes, u8At, viewOf } from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
 import type { ChunkQuery, ChunkResult, ChunkTask } from "../../../contracts/host/chunk_tasks.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
-import { batchBytesMax, newDecompressedBytesMax } from "../../../base/limits.ts";
+import { batchBytesMax, newDecompressedBytesMax } from "../../../limits/limits.ts";
 import { library, resolveLibrary } from "../../../storage/storage.ts";
 import {
   batchBaseOffset,

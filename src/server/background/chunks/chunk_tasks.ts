@@ -2,7 +2,7 @@
 // deterministic: the server runs it on workers, and the simulator on in-memory files.
 
 import { freeBuffer, noBytes, viewOf } from "../../../base/arrays.ts";
-import { decompressedBatchBytesMax } from "../../../base/limits.ts";
+import { decompressedBatchBytesMax } from "../../../limits/limits.ts";
 import type {
   ChunkName,
   ChunkQuery,

@@ -9,7 +9,7 @@
 import { statSync } from "node:fs";
 import { resolve } from "node:path";
 import type { ChunkResult, ChunkTask } from "../../../contracts/host/chunk_tasks.ts";
-import { type MemoryPlan, storedRecordsBytesMaxOf } from "../../../contracts/host/memory_plan.ts";
+import { type MemoryPlan, storedRecordsBytesMaxOf } from "../../../limits/memory_plan.ts";
 import { type WorkerError, WorkerPool } from "../../process/worker_pool.ts";
 
 export type ChunkWork =

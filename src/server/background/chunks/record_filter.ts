@@ -8,8 +8,7 @@
 import { elementAt, ensureCapacity, i32At, u8At, viewOf } from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
 import type { AbortedRange, CleanerTask } from "../../../contracts/host/chunk_tasks.ts";
-import { batchBytesMax, decompressedBatchBytesMax } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import { batchBytesMax, decompressedBatchBytesMax } from "../../../limits/limits.ts";
 import { nativeCrc32c } from "../../../storage/storage.ts";
 import {
   batchAttributes,
@@ -90,7 +89,7 @@ export class RecordFilter {
     this.#options = options;
     this.#expiredBelow = options.expiredBelow;
     const aborted = options.aborted.toSorted((a, b) => a.firstOffset - b.firstOffset);
-    this.#aborted = NameMap.groupBy(aborted, (range) => range.producerId);
+    this.#aborted = Map.groupBy(aborted, (range) => range.producerId);
   }
 
   /**

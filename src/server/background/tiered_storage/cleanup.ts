@@ -9,7 +9,6 @@
 // of a second node agree. The cluster's claim carries them (ADR 116).
 
 import { elementAt } from "../../../base/arrays.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { type CleanupTerms, needsSecondNode } from "../../../contracts/log/bucket_claim.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
@@ -111,7 +110,7 @@ function unlistedBy(bucket: Bucket, image: ClusterImage, failures: Set<ChunkFail
       .map((key) => parseChunkKey(image, key)?.slot)
       .find((each) => each !== undefined);
     if (slot === undefined) return keys;
-    const unlisted = new NameSet(keys);
+    const unlisted = new Set(keys);
     const outcome = yield* attempt(
       visitObjects(manifestsIn(bucket), image.remoteRangeOf(slot), (key) => unlisted.delete(key)),
     );
@@ -148,7 +147,7 @@ function* deleteGarbage(
     for (const { key } of page.objects) keys.push(key);
     cursor = page.cursor;
     if (cursor !== null && keys.length < windowKeys) continue;
-    const partitions = NameMap.groupBy(keys.splice(0), (key) => key.slice(0, key.lastIndexOf("/")));
+    const partitions = Map.groupBy(keys.splice(0), (key) => key.slice(0, key.lastIndexOf("/")));
     const garbage: (readonly string[])[] = [];
     for (const group of partitions.values()) {
       garbage.push(yield* findGarbage(group));

@@ -2,7 +2,7 @@ import { expect, spyOn, test } from "bun:test";
 import { zstdCompressSync } from "node:zlib";
 import { noBytes } from "../../../base/arrays.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
-import { lookupsPerOwnerMax } from "../../../base/limits.ts";
+import { lookupsPerOwnerMax } from "../../../limits/limits.ts";
 import { run } from "../../../base/steps.ts";
 import { cacheSizesOf, type RemoteQuery } from "../../../contracts/host/remote_tasks.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";

@@ -6,8 +6,8 @@
 // keeps its memory while it waits for the thread, so other owners must not have to wait for all of those.
 
 import { elementAt, ensureCapacity, freeBuffer, noBytes, viewOf } from "../../../base/arrays.ts";
-import { Budget } from "../../../base/budget.ts";
-import { decompressedBatchBytesMax } from "../../../base/limits.ts";
+import { Budget } from "../../../limits/budget.ts";
+import { decompressedBatchBytesMax } from "../../../limits/limits.ts";
 import type { Steps } from "../../../base/steps.ts";
 import {
   cacheSizesOf,

@@ -6,7 +6,7 @@ import type { RemoteLog } from "../../../contracts/log/remote_log.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { ClusterImage, featureLevelMax } from "../../../core/metadata/metadata.ts";
-import { metadataSliceBytes } from "../../../base/limits.ts";
+import { metadataSliceBytes } from "../../../limits/limits.ts";
 import { encodeImage } from "../../../core/node/node.ts";
 import type { ObjectEntry } from "../../../object_store/object_store.ts";
 import { readMetadata, slicesOf } from "../../../wire/metadata_records.ts";

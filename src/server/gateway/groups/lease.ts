@@ -4,8 +4,7 @@
 import { hasCollidingStrings } from "../../../collisions/collisions.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
-import { gatewayElementBytes, partitionsMax } from "../../../base/limits.ts";
-import { NameSet } from "../../../base/name_map.ts";
+import { gatewayElementBytes, partitionsMax } from "../../../limits/limits.ts";
 import { countJsonValues } from "../../../text/json_scanner.ts";
 import { isFenced } from "../../../membership/membership.ts";
 import { Problem } from "../problems.ts";
@@ -60,7 +59,7 @@ export async function acknowledge(session: Session, group: string, id: string): 
   const topic = session.topic(lease.topic);
   if (topic.id !== lease.topicId) throw expired("its topic was deleted");
   const committed = await fetchStableOffsets(session, group, topic, [
-    ...new NameSet(lease.ends.map(({ partition }) => partition)),
+    ...new Set(lease.ends.map(({ partition }) => partition)),
   ]);
   const ends = lease.ends.filter(
     ({ partition, offset }) => (committed.get(partition) ?? -1) < offset,

@@ -9,10 +9,9 @@
 //   3. B sees that the grant was replaced, discards its records and starts over.
 
 import { elementAt } from "../../../base/arrays.ts";
-import type { Claim } from "../../../base/budget.ts";
-import { httpLeaseMsMax, streamBytes } from "../../../base/limits.ts";
+import type { Claim } from "../../../limits/budget.ts";
+import { httpLeaseMsMax, streamBytes } from "../../../limits/limits.ts";
 import { partitionIndex } from "../../../base/ids.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { isFenced, Membership } from "../../../membership/membership.ts";
 import type { Isolation } from "../../../wire/markers.ts";
@@ -83,7 +82,7 @@ export class LeaseMember implements Stream {
   readonly #onEnd: () => void;
   readonly #sweepTimer: Timer;
   /** By partition: the assigned ones, and revoked ones that were still leased. */
-  readonly #grants = new NameMap<number, Grant>();
+  readonly #grants = new Map<number, Grant>();
   readonly #memory: Claim;
   #polls = 0;
   #usedAt = performance.now();
@@ -178,7 +177,7 @@ export class LeaseMember implements Stream {
     signal: AbortSignal,
   ): Promise<Delivery | "empty" | "retry"> {
     const topic = this.#currentTopic(session);
-    const seen = new NameMap(this.#grants);
+    const seen = new Map(this.#grants);
     const starts = await this.#findFree(session, topic, seen);
     const { page, positions, undecodable } = await this.#read(session, topic, starts, options);
     const moved = [...positions]
@@ -238,7 +237,7 @@ export class LeaseMember implements Stream {
     grants: ReadonlyMap<number, Grant>,
   ): Promise<Map<number, number>> {
     // A lease that ends during the request may have committed an offset that the response lacks.
-    const leased = new NameSet(grants.values().filter(isLeased));
+    const leased = new Set(grants.values().filter(isLeased));
     // The coordinator can learn of a new partition before this node does.
     const known = [...grants.keys()].filter((partition) => partition < topic.slots.length);
     const offsets = await fetchStableOffsets(session, this.#group, topic, known);
@@ -248,7 +247,7 @@ export class LeaseMember implements Stream {
       else offsets.delete(partition);
     }
     this.#reconcile();
-    return new NameMap(offsets.entries().filter(([partition]) => this.#grants.has(partition)));
+    return new Map(offsets.entries().filter(([partition]) => this.#grants.has(partition)));
   }
 
   /** Returns the next offsets. If one is new or was reset, no records come with them. */
@@ -273,9 +272,9 @@ export class LeaseMember implements Stream {
         unset,
       );
       const found = unset.map((partition) => [partition, elementAt(offsets, partition)] as const);
-      return { page: new Page(), positions: new NameMap(found) };
+      return { page: new Page(), positions: new Map(found) };
     }
-    const positions = new NameMap(
+    const positions = new Map(
       starts.entries().map(([partition, offset]) => [partitionIndex(partition), offset]),
     );
     const poll = new Poll(session, topic, positions, fetchBytes, true, options.isolation);
@@ -286,12 +285,12 @@ export class LeaseMember implements Stream {
     } catch (error) {
       if (!(error instanceof UndecodableRecord)) throw error;
       this.#firstPartition = error.partition + 1;
-      return { page, positions: new NameMap([[error.partition, error.next]]), undecodable: error };
+      return { page, positions: new Map([[error.partition, error.next]]), undecodable: error };
     } finally {
       poll.stop();
     }
     if (page.count > 0) this.#firstPartition = poll.firstPartition;
-    const rewound = new NameMap(
+    const rewound = new Map(
       positions.entries().filter(([partition, offset]) => offset < (starts.get(partition) ?? 0)),
     );
     return rewound.size > 0 ? { page: new Page(), positions: rewound } : { page, positions };
@@ -307,7 +306,7 @@ export class LeaseMember implements Stream {
 
   /** Adds newly assigned partitions, and releases revoked ones that are not leased. */
   #reconcile(): void {
-    const assigned = new NameSet(
+    const assigned = new Set(
       this.#membership.assigned
         .filter(({ topicId }) => topicId === this.#topic.id)
         .map(({ partition }) => partition),
@@ -327,7 +326,7 @@ export class LeaseMember implements Stream {
       const topic = this.#currentTopic(this.#session);
       if (this.#grants.values().some(isLeased)) {
         this.#usedAt = performance.now();
-        await this.#findFree(this.#session, topic, new NameMap(this.#grants));
+        await this.#findFree(this.#session, topic, new Map(this.#grants));
       } else if (this.#polls === 0 && performance.now() - this.#usedAt > idleMsMax) this.end();
       else this.#reconcile();
     } catch (error) {

@@ -3,7 +3,6 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, partitionIndex, type TopicId, topicId } from "../../../base/ids.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import { checkResult } from "../../../admin/admin.ts";
 import { Problem } from "../problems.ts";
@@ -72,12 +71,12 @@ export async function acknowledgeReceipts(
 ): Promise<number> {
   requireShareGroups(session);
   const offsetOf = (receipt: string): number => Number(receipt.slice(receipt.lastIndexOf(".") + 1));
-  const byPrefix = NameMap.groupBy(receipts, (each) => each.slice(0, each.lastIndexOf(".")));
+  const byPrefix = Map.groupBy(receipts, (each) => each.slice(0, each.lastIndexOf(".")));
   const outcomes = await Promise.all(
     Array.from(byPrefix, async ([prefix, own]) => {
       const [holder = "", id = "", partition] = prefix.split(".");
       const holding = { holder, topicId: topicId(id), partition: Number(partition) };
-      const offsets = [...new NameSet(own.map(offsetOf))].sort((a, b) => a - b);
+      const offsets = [...new Set(own.map(offsetOf))].sort((a, b) => a - b);
       const { result, lockMs } = await acknowledgeOffsets(
         session,
         group,

@@ -3,7 +3,7 @@
 import { expect, mock, spyOn, test } from "bun:test";
 import { until } from "../../../../test/harness/until.ts";
 import * as arrays from "../../../base/arrays.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../limits/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { AcknowledgeType, putBackType } from "../../../contracts/log/share.ts";

@@ -11,8 +11,7 @@ import { checkResult } from "../../../admin/admin.ts";
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type PartitionIndex, partitionIndex, slot } from "../../../base/ids.ts";
-import { decodedBytesMax, decodedHeadersMax } from "../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../base/name_map.ts";
+import { decodedBytesMax, decodedHeadersMax } from "../../../limits/limits.ts";
 import {
   AcknowledgeType,
   AcquireMode,
@@ -58,7 +57,7 @@ const surplusMax = 1024;
 const startWaitMs = 1000;
 const startIntervalMs = 5000;
 /** By group and topic: those that this node has started at every leader within the interval. */
-const started = new NameSet<number>();
+const started = new Set<number>();
 const startedMax = 1000;
 /** A partition with one of these errors does not keep the others from being read. */
 const transientCodes: ReadonlySet<number> = new Set([
@@ -185,7 +184,7 @@ export class Receive {
     const { gateway } = this.#session;
     const first = Math.floor(Math.random() * slots.length);
     const order = Array.from(slots, (_, i) => partitionIndex((first + i) % slots.length));
-    return NameMap.groupBy(order, (index) => gateway.leaderOf(slot(elementAt(slots, index))));
+    return Map.groupBy(order, (index) => gateway.leaderOf(slot(elementAt(slots, index))));
   }
 
   #request(
@@ -259,7 +258,6 @@ export class Receive {
     );
     session.throttle.charge("consumer_byte_rate", recordBytesOf(responses));
     const page = new Page(this.#topicName);
-    // plain: the keys are valid partitions, and the map is sent to a worker.
     const receipts: Receipts = new Map();
     for (const fetched of partitionsIn(responses)) await this.#fill(page, receipts, topic, fetched);
     this.#memory.holdPage(page);
@@ -296,7 +294,6 @@ export class Receive {
   /** Decodes the acquired records. Offsets without a record are finished, and those left over put back. */
   async #fill(page: Page, receipts: Receipts, topic: Topic, fetched: Fetched): Promise<void> {
     const { partitionIndex: partition, acquiredRecords } = fetched;
-    // plain: the keys are acquired offsets, and the map is sent to a worker.
     const counts = new Map<number, number>();
     const unused: [number, number][] = [];
     const batches = [...batchesOf(fetched.records)];
@@ -343,7 +340,7 @@ export class Receive {
     to: number,
   ) {
     const { gateway, owner } = this.#session;
-    const found = new NameSet<number>();
+    const found = new Set<number>();
     for (const batch of batches) {
       const first = Math.max(from, batchBaseOffset(viewOf(batch), 0));
       const end = Math.min(to, batchEndOffset(viewOf(batch), 0));

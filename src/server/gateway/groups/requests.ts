@@ -2,7 +2,6 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset } from "../../../base/ids.ts";
-import { NameMap } from "../../../base/name_map.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { partitionsIn } from "../routing.ts";
 import { partitionOf, type Session } from "../session.ts";
@@ -71,7 +70,7 @@ export async function fetchStableOffsets(
   const stable = partitionsIn(checkResult(session, groups[0], `group ${group}`).topics).filter(
     ({ errorCode }) => errorCode !== ErrorCode.UNSTABLE_OFFSET_COMMIT,
   );
-  return new NameMap(
+  return new Map(
     stable.map((each) => [
       each.partitionIndex,
       checkResult(session, each, `group ${group}`).committedOffset,

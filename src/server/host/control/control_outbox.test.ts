@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { concatBytes } from "../../../base/arrays.ts";
-import { metadataCopyBytes, metadataSliceBytes } from "../../../base/limits.ts";
+import { metadataCopyBytes, metadataSliceBytes } from "../../../limits/limits.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import type { FromControl } from "./control_messages.ts";
 import { ControlOutbox } from "./control_outbox.ts";

@@ -2,7 +2,7 @@
 // or a long log goes in slices, over as many turns of the event loop as that takes (ADR 85).
 
 import { concatBytes } from "../../../base/arrays.ts";
-import { metadataCopyBytes, metadataSliceBytes } from "../../../base/limits.ts";
+import { metadataCopyBytes, metadataSliceBytes } from "../../../limits/limits.ts";
 import { slicesOf } from "../../../wire/metadata_records.ts";
 import type { FromControl } from "./control_messages.ts";
 

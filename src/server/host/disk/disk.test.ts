@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { until } from "../../../../test/harness/until.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../limits/budget.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import {
   leaderEpoch,
@@ -19,7 +19,7 @@ import {
   concurrentLookupsMax,
   diskRequestsQueuedMax,
   queuedLookupsPerOwnerMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import type { Input, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { Directory, resolveLibrary } from "../../../storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../../wire/batch.ts";

@@ -4,8 +4,8 @@
 
 import { freeBuffer } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { Budget } from "../../../base/budget.ts";
-import { FairQueue } from "../../../base/fair_queue.ts";
+import { Budget } from "../../../limits/budget.ts";
+import { FairQueue } from "../../../limits/fair_queue.ts";
 import {
   offset,
   type Offset,
@@ -17,8 +17,8 @@ import {
   diskRequestsQueuedMax,
   concurrentLookupsMax,
   queuedLookupsPerOwnerMax,
-} from "../../../base/limits.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+} from "../../../limits/limits.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 import type {
   Input,
   LookupQuery,

@@ -15,7 +15,7 @@ import {
   type LogPosition,
   type TopicId,
 } from "../../../base/ids.ts";
-import { peerRequestMsMax } from "../../../base/limits.ts";
+import { peerRequestMsMax } from "../../../limits/limits.ts";
 import { Directory, resolveLibrary, Status } from "../../../storage/storage.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import type { BatchOutcome } from "../../../contracts/log/replica_batch.ts";

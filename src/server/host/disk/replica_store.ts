@@ -20,8 +20,8 @@ import {
   type Slot,
   type LogPosition,
 } from "../../../base/ids.ts";
-import { FairQueue } from "../../../base/fair_queue.ts";
-import { diskRequestsQueuedMax, peerRequestMsMax } from "../../../base/limits.ts";
+import { FairQueue } from "../../../limits/fair_queue.ts";
+import { diskRequestsQueuedMax, peerRequestMsMax } from "../../../limits/limits.ts";
 import { type Completion, Status, type Store } from "../../../storage/storage.ts";
 import { batchBaseOffset, batchCrc, batchHeaderBytes } from "../../../wire/batch.ts";
 import type { Input } from "../../../contracts/host/node_contract.ts";

@@ -3,13 +3,13 @@
 import type { SocketAddress } from "bun";
 import { Elysia } from "elysia";
 import { unmapAddress } from "../../../base/address.ts";
-import type { Budget } from "../../../base/budget.ts";
-import { gatewayRequestBytes } from "../../../base/limits.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import type { Budget } from "../../../limits/budget.ts";
+import { gatewayRequestBytes } from "../../../limits/limits.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import { holdUntil } from "../../access/auth/authenticator.ts";
 import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
-import type { ClientSocket } from "../../access/socket_table.ts";
+import type { ClientSocket } from "../../admission/socket_table.ts";
 import { authenticate, identifyNow } from "../../gateway/login.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";

@@ -1,7 +1,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { deflateSync, Inflate } from "node:zlib";
-import { receiveTimeoutMs, jsonDepthMax } from "../../../base/limits.ts";
-import { Budget } from "../../../base/budget.ts";
+import { receiveTimeoutMs, jsonDepthMax } from "../../../limits/limits.ts";
+import { Budget } from "../../../limits/budget.ts";
 import { type BodyOwner, expireBodies } from "../../gateway/bodies.ts";
 import { parseJson } from "./json.ts";
 import { BodyReader, withBody } from "./body.ts";

@@ -2,7 +2,7 @@
 // `Content-Encoding` (RFC 9110, 8.4). Size limits apply to the decoded bytes.
 
 import type { Transform } from "node:stream";
-import { bodyDrainRatio, smallRequestBytesMax } from "../../../base/limits.ts";
+import { bodyDrainRatio, smallRequestBytesMax } from "../../../limits/limits.ts";
 import { Turns } from "../../process/turns.ts";
 import { type BodyOwner, PendingBody } from "../../gateway/bodies.ts";
 import { Problem } from "../../gateway/problems.ts";

@@ -13,7 +13,7 @@ import {
   jsonBytesMax,
   jsonDepthMax,
   jsonValuesMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import type { Elysia } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { sessionOf } from "./authentication.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { collidingNamesMax } from "../../../base/limits.ts";
+import { collidingNamesMax } from "../../../limits/limits.ts";
 import { parseJson } from "./json.ts";
 import { hasCollidingStrings } from "../../../collisions/collisions.ts";
 

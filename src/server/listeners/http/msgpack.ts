@@ -3,7 +3,7 @@
 
 import { Type } from "@sinclair/typebox";
 import { Packr } from "msgpackr/index-no-eval";
-import { jsonDepthMax, jsonHeadersMax } from "../../../base/limits.ts";
+import { jsonDepthMax, jsonHeadersMax } from "../../../limits/limits.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { validator } from "./errors.ts";

@@ -5,7 +5,7 @@
 
 import { type Static, type TSchema, Type } from "@sinclair/typebox";
 import { JsonScanner } from "../../../text/json_scanner.ts";
-import { jsonHeadersMax, jsonRecordsMax } from "../../../base/limits.ts";
+import { jsonHeadersMax, jsonRecordsMax } from "../../../limits/limits.ts";
 import type { NewRecord, RecordHeader } from "../../../wire/records.ts";
 import type { RecordPart } from "../../../contracts/log/schema_frame.ts";
 import { timeOf } from "../../gateway/positions.ts";

@@ -3,11 +3,10 @@
 // response is sent as a stream, and so is a small one if its client has not read the earlier ones.
 
 import type { Elysia } from "elysia";
-import type { Claim } from "../../../base/budget.ts";
-import { gatewayRequestBytes } from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+import type { Claim } from "../../../limits/budget.ts";
+import { gatewayRequestBytes } from "../../../limits/limits.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
-import type { ClientSocket } from "../../access/socket_table.ts";
+import type { ClientSocket } from "../../admission/socket_table.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
@@ -96,7 +95,7 @@ function chargedStream(
   let sent = 0;
   let isEnded = false;
   let overheadBytes = 0;
-  const senders = (first && sendersByBody.get(first)) ?? new Set<() => void>(); // plain: functions
+  const senders = (first && sendersByBody.get(first)) ?? new Set<() => void>();
   if (first !== null && !isShared) sendersByBody.set(first, senders);
   const charge = (): void => {
     if (chunk === null) return;
@@ -183,7 +182,7 @@ export function trackRequests(
   // (see accept_limit.ts). Requests would then match no connection, and escape every share.
   app.onStart(() => Object.defineProperty(app.server, "port", { value: app.server?.port }));
   /** By owner, the characters of long URLs since this turn of the event loop became long. */
-  const urlChars = new NameMap<string, number>();
+  const urlChars = new Map<string, number>();
   const finish = (
     request: Request,
     socket: ClientSocket | null,

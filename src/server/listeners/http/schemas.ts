@@ -8,7 +8,7 @@ import {
   type TSchema,
   Type,
 } from "@sinclair/typebox";
-import { httpPageMax } from "../../../base/limits.ts";
+import { httpPageMax } from "../../../limits/limits.ts";
 import { MediaType } from "./media_types.ts";
 
 export { isoTime, timeMsMax } from "../../records/iso_time.ts";

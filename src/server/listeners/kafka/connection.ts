@@ -13,9 +13,9 @@
 
 import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
-import type { Claim } from "../../../base/budget.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
-import { bytesPerConnection } from "../../access/connection_slots.ts";
+import type { Claim } from "../../../limits/budget.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
+import { bytesPerConnection } from "../../admission/connection_slots.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   connectionBytesInFlightMax,
@@ -27,9 +27,10 @@ import {
   responseBytesMax,
   smallRequestBytesMax,
   unauthenticatedRequestBytesMax,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { anonymous, type Call } from "../../../contracts/host/node_contract.ts";
+import { anonymous } from "../../../base/principals.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type AnyApi, apiOf, isFetch } from "../../../wire/apis.ts";
 import { decodeRequest } from "../../../wire/codec.ts";
 import { decodeRequestHeader, encodeResponseFrame } from "../../../wire/frame.ts";
@@ -38,13 +39,13 @@ import { Writer } from "../../../wire/writer.ts";
 import type { ClientConnection, Host } from "../../host/host.ts";
 import { receiveFrom } from "../../../storage/storage.ts";
 import { ConnectionThrottle } from "../../access/quotas/connection_throttle.ts";
-import { closeLingering, closeSocket } from "../../sockets/close_socket.ts";
-import { descriptorOf } from "../../sockets/descriptor.ts";
+import { closeLingering, closeSocket } from "../../runtime/close_socket.ts";
+import { descriptorOf } from "../../runtime/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
 import { hasCollidingKeys } from "../../requests/colliding_keys.ts";
-import { bytesOfElements, elementsMaxOf } from "./request_elements.ts";
+import { bytesOfElements, elementsMaxOf } from "../../admission/request_elements.ts";
 import { type Identity, isResponseWithheld } from "../../access/auth/identity.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
 import type { SaslHandshakeRequest } from "../../../../proto/kafka/17_sasl_handshake.ts";

@@ -8,8 +8,7 @@ import {
   outputStallMs,
   readBytesMin,
   requestBytesMax,
-} from "../../../base/limits.ts";
-import { NameMap } from "../../../base/name_map.ts";
+} from "../../../limits/limits.ts";
 import {
   certificateIdentity,
   type PrincipalSource,
@@ -19,7 +18,7 @@ import type { ServerTls } from "../../config/certificates.ts";
 import type { Host } from "../../host/host.ts";
 import type { Fields } from "../../observability/log.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
-import { closeSocket } from "../../sockets/close_socket.ts";
+import { closeSocket } from "../../runtime/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
 import { LargeReads, listen } from "../../sockets/listen.ts";
 import { RequestBudget } from "./request_budget.ts";
@@ -72,7 +71,7 @@ export class KafkaListener {
   /** By endpoint: one socket per address family. */
   readonly #listeners: ListenSocket[][] = [];
   /** By `readerOf`, the TLS reads since this turn of the event loop became long. */
-  readonly #lateReads = new NameMap<string, number>();
+  readonly #lateReads = new Map<string, number>();
 
   constructor(host: Host, limits: KafkaLimits) {
     this.#host = host;

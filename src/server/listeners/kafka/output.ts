@@ -3,10 +3,10 @@
 
 import type { Socket } from "bun";
 import { freeBuffer } from "../../../base/arrays.ts";
-import { connectionOutputBytesMax } from "../../../base/limits.ts";
+import { connectionOutputBytesMax } from "../../../limits/limits.ts";
 import { sendTo } from "../../../storage/storage.ts";
 import { Writer } from "../../../wire/writer.ts";
-import { descriptorOf } from "../../sockets/descriptor.ts";
+import { descriptorOf } from "../../runtime/descriptor.ts";
 
 const writerBytesMin = 16 * 1024;
 /** Larger writers are not returned to the pool. */

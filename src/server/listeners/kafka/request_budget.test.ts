@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { smallRequestBytesMax } from "../../../base/limits.ts";
-import { Budget, type Claim } from "../../../base/budget.ts";
+import { smallRequestBytesMax } from "../../../limits/limits.ts";
+import { Budget, type Claim } from "../../../limits/budget.ts";
 import { RequestBudget } from "./request_budget.ts";
 
 const chunkBytes = 2 * smallRequestBytesMax;

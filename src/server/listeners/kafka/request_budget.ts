@@ -5,8 +5,8 @@
 // requests continue. Partial requests could fill the share and never complete, so one connection per
 // owner may overdraw it until its next response. If that overflows the pool, a connection is evicted.
 
-import type { Budget, Claim } from "../../../base/budget.ts";
-import { smallRequestBytesMax } from "../../../base/limits.ts";
+import type { Budget, Claim } from "../../../limits/budget.ts";
+import { smallRequestBytesMax } from "../../../limits/limits.ts";
 
 export interface BudgetedConnection {
   readonly owner: string;

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { Socket } from "node:net";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../limits/budget.ts";
 import { FrameRelay, framesPerReadMax, headerFramesPerReadMax } from "./frame_relay.ts";
 
 const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");

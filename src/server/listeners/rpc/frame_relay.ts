@@ -7,8 +7,8 @@
 
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
-import type { Claim } from "../../../base/budget.ts";
-import { grpcCallsMax, smallRequestBytesMax } from "../../../base/limits.ts";
+import type { Claim } from "../../../limits/budget.ts";
+import { grpcCallsMax, smallRequestBytesMax } from "../../../limits/limits.ts";
 
 /** Source: RFC 9113, sections 3.4, 4.1, 6.2 and 6.10. */
 const prefaceBytes = 24;

@@ -21,9 +21,9 @@ import {
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
 import { formatAddress, unmapAddress } from "../../../base/address.ts";
-import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../base/limits.ts";
+import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../limits/limits.ts";
 import { abbreviate, stackOf } from "../../../text/abbreviate.ts";
-import type { ClientSocket } from "../../access/socket_table.ts";
+import type { ClientSocket } from "../../admission/socket_table.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";

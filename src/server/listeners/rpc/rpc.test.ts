@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
-import { rpcElementsMax, rpcFieldsMax, rpcTopicsMax } from "../../../base/limits.ts";
+import { rpcElementsMax, rpcFieldsMax, rpcTopicsMax } from "../../../limits/limits.ts";
 import { GetMetadataRequestSchema, ProduceRequestSchema } from "./pyralog.gen.ts";
 import { decodeBody } from "./rpc.ts";
 

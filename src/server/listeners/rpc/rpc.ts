@@ -32,7 +32,7 @@ import {
   rpcFieldsMax,
   rpcTopicsMax,
   streamBytes,
-} from "../../../base/limits.ts";
+} from "../../../limits/limits.ts";
 import { PendingBody } from "../../gateway/bodies.ts";
 import type { Session } from "../../gateway/session.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";

@@ -18,7 +18,7 @@ import {
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../../base/limits.ts";
+import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../../limits/limits.ts";
 import type { NewRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";

@@ -10,7 +10,7 @@ import {
   type SpanExporter,
   TracerProvider,
 } from "@opentelemetry/sdk-trace";
-import { scaleToLimit } from "../../../contracts/host/memory_plan.ts";
+import { scaleToLimit } from "../../../limits/memory_plan.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import type { Log } from "../log.ts";
 

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { nodeId, offset, slot } from "../../../base/ids.ts";
-import { planMemory } from "../../../contracts/host/memory_plan.ts";
+import { planMemory } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { Tracer } from "./tracer.ts";
 

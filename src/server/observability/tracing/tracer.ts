@@ -21,7 +21,7 @@ import { parseTraceParent } from "@opentelemetry/core";
 import type { TracerProvider } from "@opentelemetry/sdk-trace";
 import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
 import type { LogPosition, NodeId, Offset, Slot } from "../../../base/ids.ts";
-import { scaleToLimit } from "../../../contracts/host/memory_plan.ts";
+import { scaleToLimit } from "../../../limits/memory_plan.ts";
 import type { BatchTracer, Call, Input } from "../../../contracts/host/node_contract.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";

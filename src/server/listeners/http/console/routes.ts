@@ -1,7 +1,7 @@
 // Serves the web console's static files. They contain no cluster data and need no credentials.
 
 import { Elysia } from "elysia";
-import type { Budget } from "../../../../base/budget.ts";
+import type { Budget } from "../../../../limits/budget.ts";
 import { type LoginMethods, loginMethodsPath } from "../../../../contracts/access/console_login.ts";
 import type { SaslOptions } from "../../../access/auth/sasl_session.ts";
 import { Problem } from "../../../gateway/problems.ts";

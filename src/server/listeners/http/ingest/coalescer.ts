@@ -1,7 +1,6 @@
 // Merges single-record produce requests. Those that arrive from one client in the same event loop turn
 // share one batch per partition, and so one append.
 
-import { NameMap } from "../../../../base/name_map.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import { type ProduceResults, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import type { Session } from "../../../gateway/session.ts";
@@ -15,7 +14,7 @@ interface Group {
 }
 
 export class Coalescer {
-  readonly #groups = new NameMap<string, Group>();
+  readonly #groups = new Map<string, Group>();
 
   /**
    * Adds a record with acks=all. Its result is at `index` in `results` once `done` resolves. The record

@@ -8,7 +8,7 @@ import {
   jsonBytesMax,
   streamBytesInFlightMax,
   streamLinesInFlightMax,
-} from "../../../../base/limits.ts";
+} from "../../../../limits/limits.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { loginEnded, Problem, requestShareUsed, shuttingDown } from "../../../gateway/problems.ts";
 import {
@@ -17,7 +17,7 @@ import {
   type RecordBatcher,
   sliceForResults,
 } from "../../../gateway/record_batcher.ts";
-import type { Claim } from "../../../../base/budget.ts";
+import type { Claim } from "../../../../limits/budget.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { BodyReader } from "../body.ts";
 import { toProblem } from "../errors.ts";

@@ -8,7 +8,7 @@ import {
   permissions,
   resourceTypes,
 } from "../../../../contracts/access/acls.ts";
-import { aclNameCharsMax, aclsPerCommandMax } from "../../../../base/limits.ts";
+import { aclNameCharsMax, aclsPerCommandMax } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { jsonParser } from "../json.ts";

@@ -6,8 +6,7 @@ import {
   delimiterCharsMax,
   httpRecordsMax,
   httpWaitMsMax,
-} from "../../../../base/limits.ts";
-import { NameMap } from "../../../../base/name_map.ts";
+} from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Poll, formatPositions } from "../../../gateway/poll.ts";
 import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../../gateway/positions.ts";
@@ -143,14 +142,7 @@ export async function fetchRecord(
 ): Promise<{ page: Page; value: Uint8Array | null }> {
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
-  const poll = new Poll(
-    session,
-    topic,
-    new NameMap([[partition, params.offset]]),
-    1,
-    true,
-    isolation,
-  );
+  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true, isolation);
   const page = await fetchPage(poll, request, 1, 0);
   // The batch may have waited for a worker, and a raw value does not pass the check in `renderPage`.
   session.checkAccess();

@@ -1,7 +1,7 @@
 // Streams records as server-sent events (WHATWG HTML, 9.2). An event's id holds the next offset of every
 // partition, so a client that reconnects with Last-Event-ID sees no gaps and no duplicates.
 
-import { eventPingMs } from "../../../../base/limits.ts";
+import { eventPingMs } from "../../../../limits/limits.ts";
 import { type Poll, formatPositions } from "../../../gateway/poll.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { toProblem } from "../errors.ts";
@@ -52,7 +52,6 @@ export function streamEvents(
       let events: Uint8Array;
       try {
         if (isWholeTopic) poll.addNewPartitions();
-        // plain: the keys are valid partitions, and the map is sent to a worker.
         const layout = { kind: "events", positions: new Map(poll.positions) } as const;
         const page = await poll.next(poll.streamRecordsMax, eventPingMs);
         events = await renderPage(session, page, layout, formats);

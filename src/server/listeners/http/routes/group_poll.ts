@@ -1,8 +1,7 @@
 // Routes for consuming in a group: poll leases records, and ack commits them.
 
 import { Type } from "@sinclair/typebox";
-import { httpLeaseMsMax, httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
-import { NameMap } from "../../../../base/name_map.ts";
+import { httpLeaseMsMax, httpRecordsMax, httpWaitMsMax } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { acknowledge, encodeLease } from "../../../gateway/groups/lease.ts";
 import {
@@ -74,7 +73,7 @@ const pollResponse = Type.Object({
 });
 
 export function groupPollRoutes(gateway: Gateway) {
-  const members = new NameMap<string, LeaseMember>();
+  const members = new Map<string, LeaseMember>();
   /** A closure inside `memberFor` would keep the session of the first poll alive. */
   const forgetterOf = (key: string) => () => void members.delete(key);
 

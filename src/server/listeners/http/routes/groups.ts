@@ -3,8 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { none } from "../../../../base/ids.ts";
-import { gatewayElementBytes, lagPartitionBytes } from "../../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../../base/name_map.ts";
+import { gatewayElementBytes, lagPartitionBytes } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../../gateway/problems.ts";
 import { awaitCoordinator, commitOffsets } from "../../../gateway/groups/requests.ts";
@@ -183,7 +182,7 @@ async function withExistingPartitions(
   session: Session,
   group: GroupDescription,
 ): Promise<GroupDescription> {
-  const counts = new NameMap<string, number>();
+  const counts = new Map<string, number>();
   for (const { assigned } of group.members)
     for (const { topic } of assigned) {
       if (counts.has(topic)) continue;
@@ -244,7 +243,7 @@ async function resetOffsets(
 ): Promise<void> {
   if ((await describeShareProgress(session, group)) !== null)
     return alterShareOffsets(session, group, offsets);
-  const byName = NameMap.groupBy(offsets, ({ topic }) => topic);
+  const byName = Map.groupBy(offsets, ({ topic }) => topic);
   const errorCode = await commitOffsets(
     session,
     group,
@@ -266,7 +265,7 @@ async function planReset(session: Session, group: string, request: Static<typeof
       `group "${group}" has no offsets. Name its topics in "topics".`,
     );
   const offsets: CommittedOffset[] = [];
-  for (const name of new NameSet(names)) {
+  for (const name of new Set(names)) {
     const topic = session.topic(name);
     session.reserve(topic.slots.length * gatewayElementBytes);
     const partitions = [...topic.slots.keys()];

@@ -2,8 +2,8 @@
 
 import { expect, test } from "bun:test";
 import { Elysia } from "elysia";
-import { Budget } from "../../../../base/budget.ts";
-import { gatewayRequestBytes } from "../../../../base/limits.ts";
+import { Budget } from "../../../../limits/budget.ts";
+import { gatewayRequestBytes } from "../../../../limits/limits.ts";
 import { loginMethodsPath } from "../../../../contracts/access/console_login.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { consoleRoutes } from "../console/routes.ts";

@@ -2,8 +2,8 @@
 // probes and scrapers often add.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { AddressBudget } from "../../../../base/address_budget.ts";
-import type { Budget } from "../../../../base/budget.ts";
+import { AddressBudget } from "../../../../limits/address_budget.ts";
+import type { Budget } from "../../../../limits/budget.ts";
 import { holdUntil } from "../../../access/auth/authenticator.ts";
 import { clientAddressOf, findSession, waitCharged } from "../authentication.ts";
 import { respond } from "../responses.ts";

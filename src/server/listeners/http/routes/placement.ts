@@ -2,7 +2,6 @@
 // the batch's base offset selects a copyset from it, so the batch has to be fetched first.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { NameMap } from "../../../../base/name_map.ts";
 import { memberAt, copysetIndex, copysetCount } from "../../../../contracts/log/copyset.ts";
 import {
   batchBaseOffset,
@@ -62,7 +61,7 @@ async function locateRecord(
 ): Promise<RecordPlacement> {
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
-  const poll = new Poll(session, topic, new NameMap([[partition, params.offset]]), 1, true);
+  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true);
   const header = await poll.batchHeader().finally(() => poll.stop());
   if (header.byteLength < batchHeaderBytes) throw recordNotFound(params);
   const view = new DataView(header.buffer);

@@ -6,7 +6,7 @@ import { type Static, Type } from "@sinclair/typebox";
 import { viewOf } from "../../../../base/arrays.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../../base/ids.ts";
-import { jsonBytesMax } from "../../../../base/limits.ts";
+import { jsonBytesMax } from "../../../../limits/limits.ts";
 import { describeBatchLimit, isNodeLimit } from "../../../../contracts/operations/batch_limits.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import {

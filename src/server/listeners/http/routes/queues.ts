@@ -1,7 +1,7 @@
 // Routes for using a share group as a work queue: receive records, then acknowledge their receipts.
 
 import { Type } from "@sinclair/typebox";
-import { httpReceiptsMax, httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
+import { httpReceiptsMax, httpRecordsMax, httpWaitMsMax } from "../../../../limits/limits.ts";
 import { AcknowledgeType } from "../../../../contracts/log/share.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { acknowledgeReceipts, receiptPattern } from "../../../gateway/groups/receipt.ts";

@@ -3,7 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import type { CommandResult } from "../../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
-import { httpPageMax, replicationFactorMax } from "../../../../base/limits.ts";
+import { httpPageMax, replicationFactorMax } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";

@@ -6,8 +6,7 @@
 
 import { Type } from "@sinclair/typebox";
 import { JsonScanner } from "../../../../text/json_scanner.ts";
-import { httpRecordsMax, jsonBytesMax, jsonRecordsMax } from "../../../../base/limits.ts";
-import { NameMap } from "../../../../base/name_map.ts";
+import { httpRecordsMax, jsonBytesMax, jsonRecordsMax } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { offsetRanges } from "../../../gateway/positions.ts";
@@ -169,7 +168,7 @@ export function restProxyRoutes(gateway: Gateway) {
           throw new ProxyError(codes.partitionNotFound, "unknown_topic_or_partition");
         const { topic, partition } = resolvePartition(session, params);
         if (waitMs > 0) disableTimeout();
-        const poll = new Poll(session, topic, new NameMap([[partition, start]]), bytesMax, false);
+        const poll = new Poll(session, topic, new Map([[partition, start]]), bytesMax, false);
         const page = await fetchPage(poll, request, httpRecordsMax, waitMs);
         const layout = {
           kind: "rest-proxy",

@@ -1,7 +1,7 @@
 // Routes for restoring a cluster from its bucket.
 
 import { Type } from "@sinclair/typebox";
-import { replicationFactorMax } from "../../../../base/limits.ts";
+import { replicationFactorMax } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { jsonParser } from "../json.ts";

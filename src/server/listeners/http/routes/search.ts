@@ -2,8 +2,7 @@
 // logs of proxies, and the ranges of a large topic do not fit in a URL.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
-import { NameMap } from "../../../../base/name_map.ts";
+import { httpRecordsMax, httpWaitMsMax } from "../../../../limits/limits.ts";
 import {
   formatRanges,
   type OffsetRange,
@@ -215,7 +214,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   });
   await result.run(timeoutMs, signal);
   session.checkAccess();
-  const ends = new NameMap(ranges.map(({ partition, end }) => [partition, end]));
+  const ends = new Map(ranges.map(({ partition, end }) => [partition, end]));
   const summary: Omit<SearchResponse, "records"> = {
     next: formatRanges(result.ranges) || null,
     scanned: result.scanned,

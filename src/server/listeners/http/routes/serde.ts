@@ -2,7 +2,7 @@
 // JSON travels as text, so that no parser in between rounds a 64-bit integer.
 
 import { Type } from "@sinclair/typebox";
-import { jsonRecordsMax, stringBytesMax } from "../../../../base/limits.ts";
+import { jsonRecordsMax, stringBytesMax } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { decodeFramed, encodeFramed } from "../../../registry/serde.ts";
 import { jsonParser } from "../json.ts";

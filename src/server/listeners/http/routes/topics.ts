@@ -8,8 +8,7 @@ import {
   httpTopicPageMax,
   stringBytesMax,
   partitionsPerCommandMax,
-} from "../../../../base/limits.ts";
-import { NameMap, NameSet } from "../../../../base/name_map.ts";
+} from "../../../../limits/limits.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { latest, offsetRanges, offsetsAt } from "../../../gateway/positions.ts";
@@ -185,7 +184,7 @@ export async function listEndOffsets(
   partitions: readonly admin.PartitionId[],
 ): Promise<admin.PartitionMap<number | null>> {
   const result = new admin.PartitionMap<number | null>();
-  for (const name of new NameSet(partitions.map(({ topic }) => topic))) {
+  for (const name of new Set(partitions.map(({ topic }) => topic))) {
     const topic = session.findVisibleTopic(name);
     if (topic === undefined) continue;
     session.reserve(topic.slots.length * gatewayElementBytes);
@@ -266,7 +265,7 @@ async function describePartitions(session: Session, name: string) {
   const metadata = await fetchMetadata(session, name);
   const online = metadata.partitions.filter(({ leaderId }) => leaderId !== none);
   // One leader that fails must not hide the offsets of the others.
-  const byLeader = NameMap.groupBy(online, ({ leaderId }) => leaderId).values();
+  const byLeader = Map.groupBy(online, ({ leaderId }) => leaderId).values();
   const results = await Promise.allSettled(
     byLeader.map((led) =>
       offsetRanges(

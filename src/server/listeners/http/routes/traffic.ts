@@ -3,7 +3,6 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { isOffline } from "../../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
-import { NameMap } from "../../../../base/name_map.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { problemOf } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
@@ -39,7 +38,7 @@ async function describeTraffic(session: Session, includeHistory: boolean) {
       })),
   );
   const items: Static<typeof nodeTraffic>[] = [];
-  const byTime = new NameMap<number, typeof items>();
+  const byTime = new Map<number, typeof items>();
   for (const result of results) {
     if (result.status === "rejected") continue;
     const { errorCode, history, node, ...current } = result.value;

@@ -2,7 +2,7 @@
 
 import { Type } from "@sinclair/typebox";
 import { elementAt } from "../../../../base/arrays.ts";
-import { passwordCharsMin } from "../../../../base/limits.ts";
+import { passwordCharsMin } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import type { SaslOptions } from "../../../access/auth/sasl_session.ts";
 import { Problem } from "../../../gateway/problems.ts";

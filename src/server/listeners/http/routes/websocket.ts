@@ -20,9 +20,8 @@ import {
   smallRequestBytesMax,
   socketProducesMax,
   socketSubscriptionsMax,
-} from "../../../../base/limits.ts";
-import type { Claim } from "../../../../base/budget.ts";
-import { NameMap, NameSet } from "../../../../base/name_map.ts";
+} from "../../../../limits/limits.ts";
+import type { Claim } from "../../../../limits/budget.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { positionsFrom } from "../../../gateway/positions.ts";
@@ -107,7 +106,7 @@ export class Connection implements Stream {
   /** No idle timeout: Bun pings the client and closes the socket if it does not respond. */
   readonly lastActive = null;
   readonly #session: Session;
-  readonly #subscriptions = new NameMap<number, Subscription>();
+  readonly #subscriptions = new Map<number, Subscription>();
   #socket: Socket | null = null;
   #producesInFlight = 0;
   /** Set once the socket is ending. */
@@ -408,10 +407,9 @@ export class Connection implements Stream {
     request: Omit<Static<typeof consumeSchema>, "id" | "from">,
     isActive: () => boolean,
   ): Promise<void> {
-    // plain: the keys are valid partitions, and the map is sent to a worker.
     const layout = { kind: "messages", id, positions: new Map(poll.positions) } as const;
     const page = await poll.next(poll.streamRecordsMax, httpWaitMsMax);
-    const subjects = new NameSet<string>();
+    const subjects = new Set<string>();
     const lines = await renderPage(this.#session, page, layout, request, subjects);
     // The bytes and their text. Each message repeats the positions of all partitions.
     poll.holdRendered(3 * lines.length);

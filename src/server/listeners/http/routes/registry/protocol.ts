@@ -13,7 +13,7 @@ import {
   schemaTypes,
   type SchemaVersion,
 } from "../../../../../registry/contract.ts";
-import { gatewayRequestBytes } from "../../../../../base/limits.ts";
+import { gatewayRequestBytes } from "../../../../../limits/limits.ts";
 import type { RegistryState, SchemaRequest } from "../../../../../registry/registry.ts";
 import { JsonText } from "../../../../../text/json_text.ts";
 import { errorResponse } from "../../../../gateway/problems.ts";

@@ -2,7 +2,6 @@
 
 import { Type } from "@sinclair/typebox";
 import { Elysia } from "elysia";
-import { NameSet } from "../../../../../base/name_map.ts";
 import { type SchemaId } from "../../../../../contracts/log/schema_frame.ts";
 import {
   guidOf,
@@ -168,7 +167,7 @@ export function schemaRoutes(gateway: Gateway) {
       "/schemas/ids/:id/subjects",
       async ({ session, params, query }) => {
         const uses = await listUses(session, params.id, query);
-        return page([...new NameSet(uses.map(({ subject }) => subject))], query);
+        return page([...new Set(uses.map(({ subject }) => subject))], query);
       },
       {
         ...documented("List the subjects that have a schema", Type.Array(Type.String())),

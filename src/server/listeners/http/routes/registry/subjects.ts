@@ -1,7 +1,6 @@
 // Subjects, their versions, and compatibility checks.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { NameSet } from "../../../../../base/name_map.ts";
 import { importedGuidLevel } from "../../../../../core/metadata/metadata.ts";
 import {
   deriveGuid,
@@ -222,7 +221,7 @@ export function subjectRoutes(gateway: Gateway) {
           state.requireVersion(params.subject, parseVersion(params.version), true),
         );
         return page(
-          [...new NameSet(referrers.map(({ id }) => id))].sort((a, b) => a - b),
+          [...new Set(referrers.map(({ id }) => id))].sort((a, b) => a - b),
           query,
         );
       },

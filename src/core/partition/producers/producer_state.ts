@@ -1,0 +1,529 @@
+// Producer state of the partitions that this node leads. It is loaded for the first idempotent batch,
+// so startup reads no log, and saved in periodic snapshots, so a load reads little (ADR 14).
+//
+// A producer is charged to the client that wrote its first batch. Neither one client nor one topic
+// can use up the pool (ADR 81). State that is not loaded is not charged, so once clients hold much, the
+// leader loads its other partitions in the background. Otherwise each restart would renew their shares.
+//
+// No batch overtakes another. During a load, idempotent batches wait, and so does every batch that
+// arrives after one. All are released in arrival order within one step.
+//
+// Owners take turns to start loads, and share the running ones like a pool. A load that no known client
+// waits for has its topic as owner.
+
+import { ensureCapacity, u8At } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
+import { Budget } from "../../../limits/budget.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { FairQueue } from "../../../limits/fair_queue.ts";
+import {
+  keyedProducerIdMin,
+  type LeaderEpoch,
+  type Offset,
+  type Slot,
+  slot as slotOf,
+  type TopicId,
+} from "../../../base/ids.ts";
+import {
+  abortedPerPartitionMax,
+  producerLoadRetryMs,
+  producerLoadsMax,
+  producersPerPartitionMax,
+  producerSnapshotIntervalBytes,
+  producerSnapshotIntervalRatio,
+} from "../../../limits/limits.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
+import type { Environment } from "../environment.ts";
+import type { PartitionFeature } from "../features.ts";
+import { markerOwner, type ProducerLoader } from "./producer_loader.ts";
+import { cellBytes, rowBytes } from "./producer_rows.ts";
+import { ProducerTable } from "./producers.ts";
+import { clientBackoffMsMax, RejectedBatches } from "./rejected_batches.ts";
+
+interface PartitionLogs {
+  readonly transactions: { onChange(slot: Slot): void };
+  hasStoredProducers(slot: Slot): boolean;
+  isLeader(slot: Slot): boolean;
+  isOpen(slot: Slot): boolean;
+  epochOf(slot: Slot): LeaderEpoch;
+  endOf(slot: Slot): Offset;
+  highWatermarkOf(slot: Slot): Offset;
+  whenOpen(slot: Slot, then: (code: number) => void): void;
+  whenCommitted(slot: Slot, end: Offset, waiter: { committed(): void; failed(): void }): void;
+}
+
+interface Waiter {
+  readonly isIdempotent: boolean;
+  readonly then: (code: number) => void;
+}
+
+/** A load's place in the queue of one owner. */
+interface Turn {
+  readonly slot: Slot;
+  readonly load: Load;
+}
+
+interface Load {
+  readonly waiters: Waiter[];
+  /** Until the load starts, by owner. The first turn to come up starts it. */
+  readonly turns: Map<string, Turn>;
+  /** The owner that the running load counts against, or null while it is queued. */
+  startedBy: string | null;
+  /** True until something needs the state. Such a load may end without it, which affects no client. */
+  isBackground: boolean;
+}
+
+/** A load with this many turns gets more only for waiting batches, which are charged. */
+const preloadTurnsMax = 4;
+/** Kafka's default for producer.id.expiration.check.interval.ms. */
+const expiryIntervalMsMax = 600_000;
+/** Producers that the expiry visits per tick. A table counts as 100 more. */
+const expiriesPerTick = 50_000;
+/**
+ * A load counts the producers of batches after the snapshot as active, so every batch gets a snapshot
+ * within this part of producer.id.expiration.ms. Otherwise a restart would revive expired producers.
+ */
+const snapshotDelayRatio = 1 / 24;
+/** A topic takes no new producers once a client's room is below this part of the topic's state. */
+const topicReserve = 1 / 16;
+/** Aborted transactions are an uncharged cache, which takes about a quarter of the pool's size. */
+const poolBytesPerAborted = 256;
+/** A smaller table is not worth pruning. */
+const replayedProducersMin = 1000;
+/** Once the number of tables has grown by this factor, all are cut to their new `abortedMax`. */
+const tableGrowthMax = 1.25;
+const backgroundOwner = "background loads";
+/** The other concurrent loads remain for clients and failovers. */
+const backgroundLoadsMax = producerLoadsMax / 4;
+/** Background loads delay new producers for at most this long, well within delivery.timeout.ms. */
+const backgroundWaitMsMax = 30_000;
+
+export class ProducerStates implements PartitionFeature {
+  /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
+  snapshotInterval = { bytes: producerSnapshotIntervalBytes, times: producerSnapshotIntervalRatio };
+  /** Unexpired producers. Tests lower it. */
+  limits = { partition: producersPerPartitionMax };
+  /** The memory of the tables. */
+  readonly #topicBytes = new Map<TopicId, number>();
+  readonly #rejected: RejectedBatches;
+  readonly #env: Environment;
+  readonly #logs: PartitionLogs;
+  readonly #loader: ProducerLoader;
+  /** Set by a load or for an empty log, and cleared when the leadership ends. */
+  #isLoaded = new Uint8Array(0);
+  /** Only loaded partitions have a table. */
+  readonly #tables = new Map<Slot, ProducerTable>();
+  /** No table has more aborted transactions than its share among this many tables. */
+  #prunedTableCount = 0;
+  /** Running and queued loads. */
+  readonly #loads = new Map<Slot, Load>();
+  readonly #queue = new FairQueue<string, Turn>();
+  /** Counts the loads that the loader works on. */
+  readonly #running = new Budget(producerLoadsMax);
+  /** When a failed load may be retried. */
+  readonly #retryAt = new Map<Slot, number>();
+  /** Led partitions for which no load has ended yet, so they may have uncharged producers. */
+  readonly #uncounted = new Set<Slot>();
+  /** Set while those load in the background, with what large owners have added meanwhile. */
+  #background: { readonly startedAt: number; addedBytes: number } | null = null;
+  #expireAt = 0;
+  /** The tables that the running expiry has not visited yet. */
+  #expiring: Iterator<[Slot, ProducerTable]> | null = null;
+
+  constructor(env: Environment, logs: PartitionLogs, loader: ProducerLoader) {
+    this.#env = env;
+    this.#logs = logs;
+    this.#loader = loader;
+    this.#rejected = new RejectedBatches(() => env.budgets.state.capacity);
+  }
+
+  onSlotsAdded(count: number): void {
+    this.#isLoaded = ensureCapacity(this.#isLoaded, count);
+    this.#rejected.onSlotsAdded(count);
+  }
+
+  /** Clients can write to some partitions before the others have opened. */
+  onNodeRegistered(): void {
+    for (let index = 0; index < this.#env.image.slotCount; index += 1) {
+      const slot = slotOf(index);
+      if (this.#logs.isLeader(slot) && !this.isLoaded(slot)) this.#uncounted.add(slot);
+    }
+  }
+
+  isLoaded(slot: Slot): boolean {
+    return u8At(this.#isLoaded, slot) === 1;
+  }
+
+  /** Whether a batch may be appended to the open partition without waiting. */
+  isReady(slot: Slot, isIdempotent: boolean): boolean {
+    const waiters = this.#loads.size > 0 ? this.#loads.get(slot)?.waiters : undefined;
+    if (waiters !== undefined && waiters.length > 0) return false;
+    return !isIdempotent || this.isLoaded(slot);
+  }
+
+  /**
+   * Calls `then` with NONE once the partition is open and it is this batch's turn. Fails like
+   * `Partitions.whenOpen`, or with KAFKA_STORAGE_ERROR if producer state cannot be loaded.
+   */
+  whenReady(slot: Slot, isIdempotent: boolean, owner: string, then: Waiter["then"]): void {
+    this.#logs.whenOpen(slot, (code) => {
+      if (code !== ErrorCode.NONE || this.isReady(slot, isIdempotent)) return then(code);
+      const { now } = this.#env;
+      if (now < (this.#retryAt.get(slot) ?? now)) return then(ErrorCode.KAFKA_STORAGE_ERROR);
+      this.#load(slot, owner).waiters.push({ isIdempotent, then });
+    });
+  }
+
+  /** Loads an open partition's state without delaying batches. Returns false after a recent failure. */
+  preload(slot: Slot, owner?: string): boolean {
+    const turnCount = this.#loads.get(slot)?.turns.size ?? 0;
+    if (this.isLoaded(slot) || turnCount >= preloadTurnsMax) return true;
+    if (!this.#loads.has(slot) && this.#env.now < (this.#retryAt.get(slot) ?? 0)) return false;
+    this.#load(slot, owner);
+    return true;
+  }
+
+  /** The partitions whose state is being loaded, or has just failed to load. */
+  *blockedSlots(): Iterable<Slot> {
+    for (const [slot, { isBackground }] of this.#loads) if (!isBackground) yield slot;
+    // A failed load blocks until its clients have had time to retry.
+    for (const [slot, retryAt] of this.#retryAt)
+      if (this.#env.now < retryAt + clientBackoffMsMax) yield slot;
+  }
+
+  /** The aborted transactions that each partition may index. `AbortScans` finds the others. */
+  get abortedMax(): number {
+    const share = this.#env.budgets.state.capacity / poolBytesPerAborted / this.#tables.size;
+    return Math.min(abortedPerPartitionMax, Math.max(1, Math.floor(share)));
+  }
+
+  /** The partitions that have a table. */
+  slots(): Iterable<Slot> {
+    return this.#tables.keys();
+  }
+
+  /** The table that validates the partition's sequence numbers. Requires `isLoaded`. */
+  tableOf(slot: Slot): ProducerTable {
+    assert(this.isLoaded(slot), "sequences are validated against loaded state");
+    return this.#tableOf(slot);
+  }
+
+  /**
+   * Bounds a table that a pass or an upload builds from the log, which can name any number of
+   * producers that have expired since. It stays within twice the leader's own, which is charged.
+   */
+  pruneReplayed(slot: Slot, table: ProducerTable): void {
+    if (table.count <= replayedProducersMin) return;
+    if (!this.isLoaded(slot))
+      return this.#logs.whenOpen(slot, (code) => code === ErrorCode.NONE && this.preload(slot));
+    const own = this.#tableOf(slot);
+    if (table.count <= 2 * own.count + replayedProducersMin) return;
+    table.limitActivity(own);
+    table.expire(this.#env.wall - this.#expirationMs);
+  }
+
+  #tableOf(slot: Slot): ProducerTable {
+    return this.#tables.get(slot) ?? this.#addTable(slot, new ProducerTable());
+  }
+
+  #addTable(slot: Slot, table: ProducerTable): ProducerTable {
+    const topic = this.#env.image.slotTopic(slot)?.id;
+    if (topic === undefined) return table;
+    table.chargeTo((owner, bytes) => {
+      this.#env.budgets.state.charge(owner, bytes);
+      const total = (this.#topicBytes.get(topic) ?? 0) + bytes;
+      if (total === 0) this.#topicBytes.delete(topic);
+      else this.#topicBytes.set(topic, total);
+    });
+    this.#tables.set(slot, table);
+    if (this.#tables.size > tableGrowthMax * this.#prunedTableCount) {
+      this.#prunedTableCount = this.#tables.size;
+      const { abortedMax } = this;
+      for (const each of this.#tables.values()) each.pruneAborted(0, abortedMax);
+    }
+    return table;
+  }
+
+  #removeTable(slot: Slot): void {
+    this.#tables.get(slot)?.chargeTo(null);
+    this.#tables.delete(slot);
+    this.#prunedTableCount = Math.min(this.#prunedTableCount, this.#tables.size);
+  }
+
+  /**
+   * Returns null if `owner` may append a batch of this producer, or else an error message. Evicting
+   * another producer instead would let its retries be stored twice.
+   */
+  admit(slot: Slot, producerId: number, owner: string): string | null {
+    const table = this.tableOf(slot);
+    if (table.has(producerId)) return null;
+    const { image, budgets, wall } = this.#env;
+    const topic = image.slotTopic(slot);
+    // Every user commits offsets to the same topic, so only a client's own producers count there.
+    const isShared = topic?.internal === true;
+    const topicBytes = topic === undefined || isShared ? 0 : (this.#topicBytes.get(topic.id) ?? 0);
+    const reserve = topicReserve * topicBytes;
+    // The last eighth of a partition is for the clients that have not filled it.
+    const free = this.limits.partition - table.count;
+    const isFull =
+      (free <= 0 && !isShared) || (free <= this.limits.partition / 8 && table.isDominatedBy(owner));
+    if (!isFull && budgets.state.canCharge(owner, rowBytes + cellBytes + reserve)) {
+      this.#onAdmitted(table, owner);
+      return null;
+    }
+    if (producerId >= keyedProducerIdMin && table.evictKey(wall)) {
+      // A load would restore every key since the last snapshot, including the evicted ones.
+      table.snapshotDueAt = Math.min(table.snapshotDueAt, this.#env.now);
+      return null;
+    }
+    // A marker is appended anyway.
+    if (!isFull && owner !== markerOwner) budgets.state.recordRejection(owner);
+    const remedy = "reuse producers or lower producer.id.expiration.ms";
+    return isFull
+      ? `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`
+      : `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.producer_state_size`;
+  }
+
+  /** Clients may add as much as a full pool would allow them before inherited state matters. */
+  #onAdmitted(table: ProducerTable, owner: string): void {
+    const pool = this.#env.budgets.state;
+    const isLarge = this.#isLarge(owner);
+    if (!isLarge && pool.used - pool.heldBy(nodeOwner) <= pool.capacity / 4) return;
+    // The next leader's background load needs a snapshot, so one must follow this append.
+    if (!table.hasSnapshotProducers) table.bytesSinceSnapshot = Infinity;
+    this.startBackgroundLoads();
+    if (isLarge && this.#background !== null) this.#background.addedBytes += rowBytes + cellBytes;
+  }
+
+  /** Has the next ticks load the partitions that may have uncharged producers. Simulations call it. */
+  startBackgroundLoads(): void {
+    if (this.#uncounted.size > 0) this.#background ??= { startedAt: this.#env.now, addedBytes: 0 };
+  }
+
+  #isLarge(owner: string): boolean {
+    const pool = this.#env.budgets.state;
+    return (
+      owner !== nodeOwner && owner !== markerOwner && pool.heldBy(owner) > pool.smallHoldingMax
+    );
+  }
+
+  /** Whether the owner must retry a new producer, because it could outrun the background loads. */
+  isThrottled(owner: string): boolean {
+    return (
+      this.#background !== null &&
+      this.#background.addedBytes > this.#env.budgets.state.smallHoldingMax &&
+      this.#env.now < this.#background.startedAt + backgroundWaitMsMax &&
+      this.#isLarge(owner)
+    );
+  }
+
+  #loadInBackground(startedAt: number): void {
+    const isOverdue = this.#env.now >= startedAt + backgroundWaitMsMax;
+    let room = backgroundLoadsMax;
+    for (const slot of this.#uncounted) {
+      if (room === 0) return;
+      if (this.#logs.isOpen(slot)) {
+        const load = this.#loads.get(slot) ?? this.#load(slot, backgroundOwner);
+        if (load.isBackground) room -= 1;
+      } else if (isOverdue || !this.#logs.isLeader(slot)) {
+        // These loads must end, or later ones would throttle no client. Opening adds the slot again.
+        this.#uncounted.delete(slot);
+      }
+    }
+    if (this.#uncounted.size === 0) this.#background = null;
+  }
+
+  /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
+  onRejected(slot: Slot, producerId: number, epoch: number, sequence: number, owner: string): void {
+    // The partitions of a deleted topic reject their pending batches.
+    if (this.#env.image.slotTopic(slot) === undefined) return;
+    this.#rejected.record(slot, producerId, epoch, sequence, this.#env.wall, owner);
+  }
+
+  /**
+   * Returns false if a batch with a valid sequence must be rejected, because it may overtake the retry
+   * of an earlier one. Requires `isLoaded`.
+   */
+  admitSequence(
+    slot: Slot,
+    producerId: number,
+    epoch: number,
+    sequence: number,
+    owner: string,
+  ): boolean {
+    if (!this.#rejected.mayOvertake(slot, producerId, epoch, sequence)) return true;
+    if (this.tableOf(slot).hasBatches(producerId)) return true;
+    this.#rejected.recordOvertaking(slot, producerId, epoch, sequence, this.#env.wall, owner);
+    return false;
+  }
+
+  /** Call after appending a client's idempotent batch. */
+  onAccepted(slot: Slot, producerId: number): void {
+    this.#rejected.delete(slot, producerId);
+  }
+
+  /** Call after each append, once the table reflects it. Writes a snapshot when one is due. */
+  onAppended(slot: Slot, bytes: number): void {
+    const table = this.#tables.get(slot);
+    if (table === undefined || !this.isLoaded(slot)) return;
+    table.bytesSinceSnapshot += bytes;
+    const { bytes: bytesMin, times } = this.snapshotInterval;
+    if (table.bytesSinceSnapshot >= Math.max(bytesMin, times * table.snapshotBytesMax))
+      this.#writeSnapshot(slot, table);
+  }
+
+  #writeSnapshot(slot: Slot, table: ProducerTable): void {
+    table.bytesSinceSnapshot = 0;
+    table.snapshotDueAt = Infinity;
+    table.hasSnapshotProducers = table.count > 0;
+    const [at, state] = [this.#logs.endOf(slot), table.snapshot()];
+    const committed = (): void =>
+      this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state);
+    if (at === this.#logs.highWatermarkOf(slot)) committed();
+    else this.#logs.whenCommitted(slot, at, { committed, failed: () => {} });
+  }
+
+  /**
+   * If producer state is likely to be needed, the load runs while clients are still failing over.
+   * Preloads may wait for offline replicas, so they use at most half of the concurrent loads.
+   */
+  onLeadershipGained(slot: Slot): void {
+    const preload = this.#logs.hasStoredProducers(slot) || this.#env.image.isTransactional(slot);
+    if (this.#logs.endOf(slot) === 0) this.#isLoaded[slot] = 1;
+    else if (preload && this.#running.used < producerLoadsMax / 2) this.#load(slot);
+    if (this.isLoaded(slot)) this.#uncounted.delete(slot);
+    else this.#uncounted.add(slot);
+  }
+
+  onLeadershipLost(slot: Slot, code: number): void {
+    this.#isLoaded[slot] = 0;
+    this.#uncounted.delete(slot);
+    this.#retryAt.delete(slot);
+    this.#removeTable(slot);
+    this.#loader.cancel(slot);
+    this.#release(slot, code, code);
+  }
+
+  onRemoved(slot: Slot, code: number): void {
+    if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.#rejected.clear(slot);
+  }
+
+  get #expirationMs(): number {
+    return this.#env.image.configs.brokerNumber("producer.id.expiration.ms");
+  }
+
+  tick(): void {
+    const { now } = this.#env;
+    if (this.#background !== null) this.#loadInBackground(this.#background.startedAt);
+    if (this.#expiring === null) {
+      if (now < this.#expireAt) return;
+      const intervalMs = Math.max(1000, this.#expirationMs * snapshotDelayRatio);
+      this.#expireAt = now + Math.min(intervalMs, expiryIntervalMsMax);
+      this.#expiring = this.#tables.entries();
+      this.#rejected.expire(this.#env.wall - this.#expirationMs);
+    }
+    for (let visited = 0; visited < expiriesPerTick; ) {
+      const next = this.#expiring.next();
+      if (next.done === true) {
+        this.#expiring = null;
+        return;
+      }
+      const [slot, table] = next.value;
+      visited += table.count + 100;
+      this.#expire(slot, table);
+      this.#snapshotIfDue(slot, table);
+      if (table.isEmpty) this.#removeTable(slot);
+    }
+  }
+
+  #snapshotIfDue(slot: Slot, table: ProducerTable): void {
+    if (table.bytesSinceSnapshot === 0 || !this.isLoaded(slot)) return;
+    const { now } = this.#env;
+    table.snapshotDueAt = Math.min(
+      table.snapshotDueAt,
+      now + this.#expirationMs * snapshotDelayRatio,
+    );
+    if (now >= table.snapshotDueAt || table.isEmpty) this.#writeSnapshot(slot, table);
+  }
+
+  #expire(slot: Slot, table: ProducerTable): void {
+    table.pruneAborted(this.#env.image.tailStartOf(slot), this.abortedMax);
+    table.expire(this.#env.wall - this.#expirationMs);
+  }
+
+  #load(slot: Slot, owner: string = this.#env.image.slotTopic(slot)?.id ?? nodeOwner): Load {
+    const load: Load = this.#loads.get(slot) ?? {
+      waiters: [],
+      turns: new Map(),
+      startedBy: null,
+      isBackground: true,
+    };
+    load.isBackground &&= owner === backgroundOwner;
+    this.#loads.set(slot, load);
+    if (load.startedBy !== null || load.turns.has(owner)) return load;
+    const turn = { slot, load };
+    load.turns.set(owner, turn);
+    this.#queue.add(owner, turn);
+    this.#retryAt.delete(slot);
+    this.#startLoads();
+    return load;
+  }
+
+  #dequeue({ turns }: Load): void {
+    for (const turn of turns.values()) this.#queue.cancel(turn);
+    turns.clear();
+  }
+
+  #startLoads(): void {
+    for (const [owner, turn] of this.#queue.heads()) {
+      if (!this.#running.canCharge(owner, 1)) {
+        // No owner has more room than one without a running load.
+        if (this.#running.heldBy(owner) === 0) return;
+        continue;
+      }
+      const { slot, load } = turn;
+      this.#queue.take(turn);
+      this.#dequeue(load);
+      // The partitions of a deleted topic are closed one by one.
+      if (this.#env.image.slotTopic(slot) === undefined) continue;
+      load.startedBy = owner;
+      this.#running.charge(owner, 1);
+      const done = (table: ProducerTable | null): void => {
+        this.#onLoaded(slot, table, load);
+        this.#logs.transactions.onChange(slot);
+      };
+      this.#loader.load(slot, this.#logs.endOf(slot), done, () => load.isBackground);
+    }
+  }
+
+  #onLoaded(slot: Slot, table: ProducerTable | null, { isBackground }: Load): void {
+    assert(typeof this.#loads.get(slot)?.startedBy === "string", "only a running load completes");
+    assert(!this.isLoaded(slot), "producer state is loaded once per leadership");
+    this.#uncounted.delete(slot);
+    if (table === null) {
+      if (!isBackground) this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
+      return this.#release(slot, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE);
+    }
+    this.#expire(slot, table);
+    // Frequent failovers must not postpone the snapshot forever.
+    if (table.bytesSinceSnapshot > 0) table.snapshotDueAt = this.#env.now;
+    this.#rejected.deleteIf(slot, (producerId) => table.hasBatches(producerId));
+    if (!table.isEmpty) this.#addTable(slot, table);
+    // Every producer has expired, so later background loads can skip this log.
+    else if (isBackground) this.#writeSnapshot(slot, table);
+    this.#isLoaded[slot] = 1;
+    this.#release(slot, ErrorCode.NONE, ErrorCode.NONE);
+  }
+
+  #release(slot: Slot, idempotentCode: number, plainCode: number): void {
+    const load = this.#loads.get(slot);
+    if (load === undefined) return;
+    for (const { isIdempotent, then } of load.waiters)
+      then(isIdempotent ? idempotentCode : plainCode);
+    this.#loads.delete(slot);
+    this.#dequeue(load);
+    if (load.startedBy === null) return;
+    this.#running.charge(load.startedBy, -1);
+    this.#startLoads();
+  }
+}

@@ -1,0 +1,99 @@
+import { expect, test } from "bun:test";
+import { Budget } from "./budget.ts";
+import { createBudgets, planMemory } from "./memory_plan.ts";
+
+function fill(budget: Budget, owner: string): number {
+  const room = budget.roomFor(owner);
+  budget.charge(owner, room);
+  return room;
+}
+
+test("budget: each owner leaves room for the next, and all leave some for privileged owners", () => {
+  const budget = new Budget(1600, (owner) => owner === "admin");
+  expect(["a", "b", "c"].map((owner) => fill(budget, owner))).toEqual([1200, 240, 48]);
+  for (let i = 0; i < 100; i += 1) fill(budget, `owner-${i}`);
+  expect(budget.roomFor("admin")).toBeGreaterThanOrEqual(100);
+});
+
+test("budget: owners that release and charge again converge on equal amounts", () => {
+  const budget = new Budget(16_000);
+  fill(budget, "a");
+  for (let i = 0; i < 200; i += 1)
+    for (const owner of ["a", "b"]) {
+      budget.charge(owner, -Math.floor(budget.heldBy(owner) / 10));
+      fill(budget, owner);
+    }
+  expect(Math.abs(budget.heldBy("a") - budget.heldBy("b"))).toBeLessThan(100);
+});
+
+test("budget: reservations wait in order for each owner, and do not delay other owners", () => {
+  const budget = new Budget(1600);
+  const granted: string[] = [];
+  let signals = 0;
+  budget.onRoom = () => (signals += 1);
+  const reserve = (name: string, amount: number) =>
+    budget.reserve(name.charAt(0), amount, () => granted.push(name));
+  const [a1, a2, a3, a4] = [
+    reserve("a1", 1000),
+    reserve("a2", 500),
+    reserve("a3", 1),
+    reserve("a4", 1),
+  ];
+  const b1 = reserve("b1", 200);
+  expect([a1, a2, a3, b1].map((each) => each.isGranted)).toEqual([true, false, false, true]);
+  a3.release();
+  a1.release();
+  expect([signals, granted]).toEqual([1, []]);
+  budget.grantWaiting();
+  expect(granted).toEqual(["a2", "a4"]);
+  for (const each of [a1, a2, a3, a4, b1]) each.release();
+  expect([budget.used, budget.waitingCount, budget.holders()]).toEqual([0, 0, []]);
+});
+
+test("budget: an owner whose waiting work fills the pool still gets one reservation at a time", () => {
+  const budget = new Budget(1600);
+  budget.charge("a", 5000);
+  const [first, second] = [budget.reserve("a", 800, () => {}), budget.reserve("a", 800, () => {})];
+  const [other, tooMuch] = [budget.reserve("b", 800, () => {}), budget.reserve("c", 1, () => {})];
+  expect([first, second, other, tooMuch].map((each) => each.isGranted)).toEqual([
+    true,
+    false,
+    true,
+    false,
+  ]);
+  first.release();
+  budget.grantWaiting();
+  expect(second.isGranted).toBe(true);
+});
+
+test("budget: an overflow evicts the oldest claim of the largest owner, for good", () => {
+  const budget = new Budget(1000);
+  const evicted: string[] = [];
+  const claims = ["a1", "b1", "b2", "a2"].map((name) =>
+    budget.claim(name.charAt(0), () => evicted.push(name)),
+  );
+  for (const [i, amount] of [200, 300, 400, 200].entries()) claims[i]?.resize(amount);
+  claims[1]?.resize(100);
+  expect([evicted, budget.used]).toEqual([["b1"], 800]);
+});
+
+test("budget: a smaller owner makes room, until the owners hold about the same", () => {
+  const budget = new Budget(160);
+  for (const owner of ["a", "b"])
+    while (budget.makeRoom(owner, 1)) budget.claim(owner, () => {}).resize(1);
+  expect(Math.abs(budget.heldBy("a") - budget.heldBy("b"))).toBeLessThanOrEqual(1);
+});
+
+test("pools: state lends half of what it does not use, and never takes another pool's size", () => {
+  const { state, requests, responses } = createBudgets({
+    memory: planMemory(2 ** 30),
+    authorization: { superUsers: ["admin"] },
+  });
+  const loan = Math.floor(state.capacity / 2);
+  expect(fill(requests, "admin")).toBe(requests.capacity + loan);
+  expect(responses.roomFor("admin")).toBe(responses.capacity);
+  expect(fill(state, "admin")).toBe(state.capacity - loan);
+  requests.charge("admin", -requests.used);
+  fill(state, "admin");
+  expect([state.used, requests.roomFor("admin")]).toEqual([state.capacity, requests.capacity]);
+});

@@ -1,0 +1,279 @@
+// Divides one resource, such as bytes or connections, among owners.
+//
+// An owner stops growing once it holds four times what is still free. So one owner can use three
+// quarters of an idle pool, and the next one still finds room. That amount is its allowance.
+// Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches".
+
+import { assert } from "../base/assert.ts";
+import { FairQueue } from "./fair_queue.ts";
+
+const freeMultiple = 4;
+/** The fraction of a pool that only privileged owners may use. */
+const privilegedFraction = 1 / 16;
+
+/** A charge whose size changes. */
+export interface Holding {
+  readonly amount: number;
+  /** Always succeeds. 0 releases it. */
+  resize(amount: number): void;
+}
+
+/** A holding that can be taken from its owner, such as a cache entry. It then stays at 0. */
+export type Claim = Holding;
+
+/** A place in the queue of a pool, and then the amount itself. */
+export interface Reservation {
+  readonly isGranted: boolean;
+  /** Leaves the queue, or returns the amount. Further calls do nothing. */
+  release(): void;
+}
+
+interface Account {
+  held: number;
+  /** The part of `held` that is in reservations. */
+  reserved: number;
+  /** Oldest first. */
+  claims: Set<OpenClaim> | null;
+}
+
+interface OpenClaim extends Claim {
+  amount: number;
+  evict(): void;
+}
+
+interface OpenReservation extends Reservation {
+  readonly amount: number;
+  grant(): void;
+  readonly onGranted: () => void;
+}
+
+export class Budget {
+  /** The pool's own size, without loans. */
+  capacity: number;
+  /** Claims evicted since the start. */
+  evictions = 0;
+  /** The owner that lost the last of them. */
+  lastEvicted = "";
+  /** Calls of `recordRejection` since the start. */
+  rejections = 0;
+  /** The owner of the last of them. */
+  lastRejected = "";
+  readonly isPrivileged: (owner: string) => boolean;
+  /** Called by a release while reservations wait. It must arrange a later `grantWaiting`. */
+  onRoom: () => void = () => {};
+  readonly #loan: () => number;
+  /** Only owners that hold something. */
+  readonly #accounts = new Map<string, Account>();
+  readonly #waiting = new FairQueue<string, OpenReservation>();
+  #used = 0;
+  #reserved = 0;
+
+  /** `loan` returns how much the pool may exceed its capacity now. It is negative for a lender. */
+  constructor(
+    capacity: number,
+    isPrivileged: (owner: string) => boolean = () => false,
+    loan: () => number = () => 0,
+  ) {
+    this.capacity = capacity;
+    this.isPrivileged = isPrivileged;
+    this.#loan = loan;
+  }
+
+  get used(): number {
+    return this.#used;
+  }
+
+  /** The capacity with loans. `used` exceeds it only through charges that were not checked. */
+  get limit(): number {
+    return this.capacity + this.#loan();
+  }
+
+  get borrowed(): number {
+    return Math.max(0, this.#used - this.capacity);
+  }
+
+  heldBy(owner: string): number {
+    return this.#accounts.get(owner)?.held ?? 0;
+  }
+
+  /** The owners with what they hold, largest first. */
+  holders(): { readonly owner: string; readonly held: number }[] {
+    const all = Array.from(this.#accounts, ([owner, { held }]) => ({ owner, held }));
+    return all.sort((a, b) => b.held - a.held);
+  }
+
+  /** The most that the owner may add now, or once it has released `released`. */
+  roomFor(owner: string, released = 0): number {
+    const free = this.limit - this.#used + released;
+    if (this.isPrivileged(owner)) return Math.max(0, free);
+    const common = free - this.capacity * privilegedFraction;
+    const room = (freeMultiple * common - this.heldBy(owner) + released) / (freeMultiple + 1);
+    return Math.max(0, Math.floor(room));
+  }
+
+  /** The most that the owner can hold without loans, while no other owner holds anything. */
+  allowanceMaxOf(owner: string): number {
+    if (this.isPrivileged(owner)) return this.capacity;
+    const common = this.capacity * (1 - privilegedFraction);
+    return Math.floor((freeMultiple * common) / (freeMultiple + 1));
+  }
+
+  /** If this is false, the caller makes the owner wait, gives it less or rejects its request. */
+  canCharge(owner: string, amount: number): boolean {
+    return amount <= this.roomFor(owner);
+  }
+
+  /** Counts something that the owner was denied for lack of room, so that the node can report it. */
+  recordRejection(owner: string): void {
+    this.rejections += 1;
+    this.lastRejected = owner;
+  }
+
+  /** Always succeeds, and a negative amount releases. */
+  charge(owner: string, amount: number): void {
+    if (amount === 0) return;
+    const account = this.#accounts.get(owner) ?? { held: 0, reserved: 0, claims: null };
+    if (account.held === 0) this.#accounts.set(owner, account);
+    account.held += amount;
+    this.#used += amount;
+    assert(account.held >= 0, "an owner releases no more than it holds");
+    if (account.held === 0) this.#accounts.delete(owner);
+    if (amount < 0 && this.#waiting.size > 0) this.onRoom();
+  }
+
+  /** Returns an empty holding. */
+  hold(owner: string): Holding {
+    const holding = {
+      amount: 0,
+      resize: (amount: number): void => {
+        this.charge(owner, amount - holding.amount);
+        holding.amount = amount;
+      },
+    };
+    return holding;
+  }
+
+  /**
+   * Charges a positive `amount` now if the owner has room. Otherwise the reservation waits, in order
+   * for each owner and in round robin among them, and `onGranted` runs in a later `grantWaiting`.
+   * Work that holds a reservation must not wait for a second one, or both could wait forever.
+   */
+  reserve(owner: string, amount: number, onGranted: () => void): Reservation {
+    let isGranted = false;
+    const reservation: OpenReservation = {
+      amount,
+      onGranted,
+      get isGranted() {
+        return isGranted;
+      },
+      grant: () => {
+        isGranted = true;
+        this.charge(owner, amount);
+        this.#addReserved(owner, amount);
+      },
+      release: () => {
+        this.#waiting.cancel(reservation);
+        if (!isGranted) return;
+        isGranted = false;
+        this.#addReserved(owner, -amount);
+        this.charge(owner, -amount);
+      },
+    };
+    if (this.#waiting.sizeOf(owner) === 0 && this.#canReserve(owner, amount)) reservation.grant();
+    else this.#waiting.add(owner, reservation);
+    return reservation;
+  }
+
+  /** Reservations that wait for room. */
+  get waitingCount(): number {
+    return this.#waiting.size;
+  }
+
+  /** Call after `onRoom`, and on every tick, because a loan can grow without a release here. */
+  grantWaiting(): void {
+    if (this.#waiting.size === 0) return;
+    for (const [owner, reservation] of this.#waiting.heads()) {
+      if (!this.#canReserve(owner, reservation.amount)) continue;
+      this.#waiting.take(reservation);
+      reservation.grant();
+      reservation.onGranted();
+    }
+  }
+
+  /**
+   * What waits for a reservation can itself hold memory, such as the first bytes of a request. An
+   * owner's first reservation therefore competes only with the other reservations.
+   */
+  #canReserve(owner: string, amount: number): boolean {
+    if (this.canCharge(owner, amount)) return true;
+    if ((this.#accounts.get(owner)?.reserved ?? 0) > 0) return false;
+    return this.#reserved === 0 || this.#reserved + amount <= this.limit;
+  }
+
+  #addReserved(owner: string, amount: number): void {
+    const account = this.#accounts.get(owner);
+    assert(account !== undefined, "a reservation is charged to its owner");
+    account.reserved += amount;
+    this.#reserved += amount;
+  }
+
+  /**
+   * Returns an empty claim, for caches and for clients without a login. While the pool is over its
+   * limit, a claim that grows evicts others or itself. `onEvict` must free the resource.
+   */
+  claim(owner: string, onEvict: () => void): Claim {
+    let isEvicted = false;
+    const claim: OpenClaim = {
+      amount: 0,
+      resize: (amount) => {
+        const growth = amount - claim.amount;
+        if (growth === 0 || isEvicted) return;
+        if (amount === 0) this.#accounts.get(owner)?.claims?.delete(claim);
+        this.charge(owner, growth);
+        const account = this.#accounts.get(owner);
+        if (account !== undefined && claim.amount === 0) (account.claims ??= new Set()).add(claim);
+        claim.amount = amount;
+        if (growth > 0) this.evictTo(this.limit);
+      },
+      evict: () => {
+        claim.resize(0);
+        isEvicted = true;
+        this.evictions += 1;
+        this.lastEvicted = owner;
+        onEvict();
+      },
+    };
+    return claim;
+  }
+
+  /** Like `canCharge`, after evicting claims of owners that hold `margin` more than this one would. */
+  makeRoom(owner: string, amount: number, margin = 0): boolean {
+    while (!this.canCharge(owner, amount))
+      if (!this.#evictAbove(this.heldBy(owner) + amount + margin)) return false;
+    return true;
+  }
+
+  /** Evicts claims until at most `amount` is used, or none is left. */
+  evictTo(amount: number): void {
+    while (this.#used > amount && this.#evictAbove(0));
+  }
+
+  /** Evicts the oldest claim of the largest owner with one, if that owner holds over `heldMin`. */
+  #evictAbove(heldMin: number): boolean {
+    let largest: Account | undefined;
+    for (const account of this.#accounts.values())
+      if (account.claims?.size && account.held > (largest?.held ?? heldMin)) largest = account;
+    largest?.claims?.values().next().value?.evict();
+    return largest !== undefined;
+  }
+
+  // LEGACY: deleted together with their last callers.
+  get smallHoldingMax(): number {
+    return this.capacity / 32;
+  }
+  claimedBy(owner: string): number {
+    let amount = 0;
+    for (const claim of this.#accounts.get(owner)?.claims ?? []) amount += claim.amount;
+    return amount;
+  }
+}

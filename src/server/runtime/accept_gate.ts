@@ -1,0 +1,70 @@
+// Pauses the HTTP and gRPC listeners, whose connections Bun accepts until no descriptor is left
+// (ADR 79). While they are paused, new connections wait in the kernel's backlog. Descriptors belong to
+// the process, so there is one gate. On platforms other than Linux it has no listeners.
+
+import type { PolledListener } from "../../storage/storage.ts";
+import { SharedListeners } from "./accept_limit.ts";
+import { hasFreeDescriptors } from "../process/fd_limit.ts";
+import { tickMs } from "../process/ticker.ts";
+
+/** Enough for a thread to create its event loop and load its code. */
+const threadDescriptors = 32;
+/** Longer than a scan takes. After that, the shortage is not caused by a burst. */
+const waitMsMax = 15_000;
+
+class AcceptGate {
+  readonly shared = new SharedListeners();
+  #listeners: readonly PolledListener[] = [];
+  #pauseCount = 0;
+
+  /** Call whenever one of their ports has been bound. */
+  watch(listeners: readonly PolledListener[]): void {
+    this.#listeners = listeners;
+    this.shared.set(listeners);
+    if (this.#pauseCount > 0) this.#setAccepting(false);
+  }
+
+  /** Returns the function that ends this pause. Only its first call has an effect. */
+  pause(): () => void {
+    this.#pauseCount += 1;
+    if (this.#pauseCount === 1) this.#setAccepting(false);
+    let isEnded = false;
+    return () => {
+      if (isEnded) return;
+      isEnded = true;
+      this.#pauseCount -= 1;
+      if (this.#pauseCount === 0) this.#setAccepting(true);
+    };
+  }
+
+  /**
+   * Pauses the listeners, and calls `start` once a new thread would find descriptors. Bun ends the
+   * process if it finds none. `start` must call `resume` when the thread has started or failed.
+   */
+  reserveForThread(start: (resume: () => void) => void): void {
+    const resume = this.pause();
+    if (this.#listeners.length === 0) return start(resume);
+    const check = (waitedMs: number): void => {
+      if (waitedMs >= waitMsMax || hasFreeDescriptors(threadDescriptors)) start(resume);
+      else setTimeout(check, tickMs, waitedMs + tickMs);
+    };
+    // The caller may be a request handler inside Bun's accept loop, which a pause does not end.
+    setImmediate(check, 0);
+  }
+
+  #setAccepting(isAccepting: boolean): void {
+    this.shared.withLock(() => {
+      for (const listener of this.#listeners) listener.setAccepting(isAccepting);
+    });
+  }
+}
+
+export const acceptGate = new AcceptGate();
+
+/**
+ * At the first `fetch`, Bun starts a thread and reads the trusted CAs, and it retries neither. Call
+ * this before the listeners start. The request fails without using the network.
+ */
+export async function startFetchThread(): Promise<void> {
+  await Promise.allSettled([fetch("https://localhost", { unix: "/dev/null" })]);
+}
