@@ -156,6 +156,7 @@ export class Budget {
   /**
    * Charges a positive `amount` now if the owner has room. Otherwise the reservation waits, in order
    * for each owner and in round robin among them, and `onGranted` runs in a later `grantWaiting`.
+   * That can be during a step of the core, so it should only schedule the work.
    * Work that holds a reservation must not wait for a second one, or both could wait forever.
    */
   reserve(owner: string, amount: number, onGranted: () => void): Reservation {

@@ -257,6 +257,7 @@ export class Broker implements Environment, PartitionListener {
     assert(now >= this.now, "monotonic time never decreases");
     this.now = now;
     this.wall = wall;
+    for (const pool of Object.values(this.budgets)) pool.grantWaiting();
     this.deferred.tick();
     this.partitions.tick(intervalMs);
     this.clientProposals.tick();

@@ -42,6 +42,7 @@ import type { InjectedFailure } from "../../contracts/operations/supervision.ts"
 import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
+import type { Budget } from "../../limits/budget.ts";
 import { type Budgets, nodeOwner } from "../../limits/memory_plan.ts";
 import { AbandonedRequests } from "../access/abandoned_requests.ts";
 import { ConnectionSlots } from "../admission/connection_slots.ts";
@@ -211,6 +212,7 @@ export class Host implements Effects {
   ) {
     this.node = new DataNode(settings);
     this.budgets = this.node.broker.budgets;
+    for (const name of ["requests", "responses"] as const) this.#grantOnRoom(this.budgets[name]);
     this.slots = new ConnectionSlots(this.budgets);
     this.abandoned = new AbandonedRequests(this.budgets.requests);
     this.validator = new ProduceValidator({
@@ -235,6 +237,21 @@ export class Host implements Effects {
     this.#control = control;
     this.#log = log;
     this.#onBug = onBug;
+  }
+
+  /** Ticks grant the reservations of every pool, but a client should not wait for the next one. */
+  #grantOnRoom(pool: Budget): void {
+    let isScheduled = false;
+    pool.onRoom = () => {
+      if (isScheduled) return;
+      isScheduled = true;
+      this.defer(() => {
+        isScheduled = false;
+        this.wake();
+        pool.grantWaiting();
+        this.flush();
+      }, 0);
+    };
   }
 
   /**
