@@ -123,7 +123,6 @@ export class InProcessNode {
     this.host.validator.tryInline = (task) => executeTask(task, decompressedBatchBytesMax);
     // With the real clock, the speed of the machine would decide which requests wait.
     this.host.slices = new TimeSlices(this.host, () => 0);
-    this.host.readSlices = new TimeSlices(this.host, () => 0);
     this.host.defer = (run, delayMs) => {
       this.#soon.push(run);
       this.delays.push(delayMs);

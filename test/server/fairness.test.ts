@@ -12,7 +12,6 @@ import {
 import { nodeOwner } from "../../src/limits/memory_plan.ts";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { AbandonedRequests } from "../../src/server/access/abandoned_requests.ts";
-import { TimeSlices } from "../../src/server/admission/time_slices.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
@@ -63,15 +62,6 @@ test("server: a flood of requests is served in order without starving other conn
     ...Array.from({ length: pipelinedRequestsPerSecondMax }, () => 0),
     ...Array.from({ length: requestCount - 1 - pipelinedRequestsPerSecondMax }, () => 1),
   ]);
-});
-
-test("server: an owner rests after a small request that took long", () => {
-  const node = new InProcessNode({});
-  let clock = 0;
-  node.host.slices = new TimeSlices(node.host, () => clock);
-  spyOn(node.host, "request").mockImplementation(() => void (clock += 300));
-  node.receive(node.connect(new MemorySocket()), metadataRequests(1));
-  expect(node.delays).toContain(300);
 });
 
 test("server: an owner cannot leave any number of small requests waiting by disconnecting", () => {
@@ -214,7 +204,7 @@ test("server: a connection that waits for the disk is resumed once, however ofte
 test("server: a deferred Produce takes a time slice, and wakes no connection of a full owner", async () => {
   const node = new InProcessNode({});
   node.createTopic("t", 1);
-  const { validator, deferredSlices: slices } = node.host;
+  const { validator, slices } = node.host;
   const batch = buildBatch([{ key: null, value: null, timestamp: 1 }]);
   const records = replaceRecords(batch, Bun.gzipSync(batch.slice(batchHeaderBytes)), Codec.gzip);
   const topics = [

@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { Elysia } from "elysia";
-import { nodeId, noTopicId } from "../../src/base/ids.ts";
+import { nodeId } from "../../src/base/ids.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { type SliceHost, TimeSlices } from "../../src/server/admission/time_slices.ts";
 import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
@@ -14,7 +14,7 @@ import { rejectionOf } from "../harness/rejection.ts";
 import { until } from "../harness/until.ts";
 import { caller, produce, startGateway } from "./in_process_gateway.ts";
 
-const { host, gateway, handle, post, writer } = await startGateway();
+const { host, gateway, handle, writer } = await startGateway();
 
 test("gateway: in a long turn, each owner skips a time slice at most 16 times", async () => {
   const skips = (owner: string) =>
@@ -33,10 +33,9 @@ test("gateway: in a long turn, each owner skips a time slice at most 16 times", 
 
 /** The node's own slices have a clock that stands still. */
 function useRealSlices(defer: SliceHost["defer"] = (run) => void setImmediate(run)): Disposable {
-  const { slices, largeSlices } = host;
+  const { slices } = host;
   host.slices = new TimeSlices({ now: () => host.now(), defer });
-  host.largeSlices = new TimeSlices({ now: () => host.now(), defer });
-  return { [Symbol.dispose]: () => void Object.assign(host, { slices, largeSlices }) };
+  return { [Symbol.dispose]: () => void Object.assign(host, { slices }) };
 }
 
 test("gateway: the only owner's loop of local requests lets the event loop run", async () => {
@@ -186,61 +185,6 @@ test("gateway: concurrent polls take time slices, and reserve their copies", asy
   });
   member.end();
   expect(unsliced).toBeLessThan(10);
-});
-
-const longWork = { user: 110_000, system: 0 };
-
-test("gateway: after long work, only the same owner's large work waits", async () => {
-  using _slices = useRealSlices(
-    (run, delayMs) => void (delayMs === 0 ? setImmediate(run) : setTimeout(run, delayMs)),
-  );
-  const order: string[] = [];
-  using usage = spyOn(process, "threadCpuUsage");
-  const work = async (name: string, owner: string, bytes: number): Promise<void> => {
-    await gateway.sliceFor(owner, bytes);
-    await Promise.resolve();
-    if (order.push(name) > 1) return;
-    usage.mockReturnValueOnce(longWork);
-    Bun.sleepSync(110);
-  };
-  const queued = [work("long", "a", 1e6), work("next", "a", 1e6)];
-  await queued[0];
-  await new Promise(setImmediate);
-  await Promise.all([work("small", "a", 1), work("other", "b", 1e6), ...queued]);
-  expect([order[0], order[3]]).toEqual(["long", "next"]);
-});
-
-const topics = Array.from({ length: 1000 }, (_, i) => ({ topicId: noTopicId, name: `${i}` }));
-
-test.each([
-  ["body", () => post("/v1/topics", { padding: "x".repeat(100_000) })],
-  [
-    "request",
-    () =>
-      writer.request("Metadata", {
-        topics,
-        allowAutoTopicCreation: false,
-        includeClusterAuthorizedOperations: false,
-        includeTopicAuthorizedOperations: false,
-      }),
-  ],
-  ["result", () => handle("/topics/wide/partitions")],
-])("gateway: a large %s waits while its owner rests", async (_, send) => {
-  const rests: (() => void)[] = [];
-  using _slices = useRealSlices(
-    (run, delayMs) => void (delayMs === 0 ? setImmediate(run) : rests.push(run)),
-  );
-  for (const owner of [writer.owner, ""]) {
-    await gateway.sliceFor(owner, 1e6);
-    using _usage = spyOn(process, "threadCpuUsage").mockReturnValue(longWork);
-    await new Promise((resolve) => process.nextTick(resolve));
-  }
-  const response: Promise<unknown> = send();
-  for (let turn = 0; turn < 20; turn += 1) await new Promise(setImmediate);
-  const status = Bun.peek.status(response);
-  for (const end of rests) end();
-  await response;
-  expect(status).toBe("pending");
 });
 
 const manyRecords = Array.from({ length: 100 }, () => ({ value: "AAAA" }));

@@ -50,7 +50,6 @@ const host: ValidatorHost = {
   broker: { image: metadata.image, wall: 1, budgets },
   submit: (call) => submitted.push(call),
   whenWritable: (_owner, _bytes, submit) => submit(),
-  measure: (_owner, run) => run(),
 };
 const validator = new ProduceValidator(host);
 
@@ -378,12 +377,4 @@ test("validator: requests that pass a waiting one leave no memory behind", async
   const growth = bufferBytes() - before;
   submitHeld();
   expect(growth).toBeLessThan(20e6);
-});
-
-test("validator: a request with very many batches is measured on arrival and after its wait", async () => {
-  using measure = spyOn(host, "measure");
-  send([0], large);
-  send(new Array(2000).fill(0), batchOf(1));
-  await drain();
-  expect(measure).toHaveBeenCalledTimes(2);
 });

@@ -27,7 +27,7 @@ function setUp({ ticks = true } = {}) {
     for (const run of due) run();
     return deferred.length > 0;
   };
-  return { request, turn, started, cancels };
+  return { slices, request, turn, started, cancels };
 }
 
 test("time slices: a single owner waits only if its requests keep the thread from ticking", () => {
@@ -39,27 +39,12 @@ test("time slices: a single owner waits only if its requests keep the thread fro
   expect(counts).toEqual([1000, 103]);
 });
 
-test("time slices: after a long request, its owner waits for as long again", () => {
-  let now = 0;
-  const deferred: [() => void, number][] = [];
-  const slices = new TimeSlices(
-    { now: () => now, defer: (...args) => deferred.push(args) },
-    () => now,
-  );
-  const runDue = (ms: number): void => {
-    for (let at; (at = deferred.findIndex(([, delay]) => delay <= ms)) >= 0; )
-      deferred.splice(at, 1)[0]?.[0]();
-  };
-  expect([slices.tryStart("b"), slices.tryStart("a")]).toEqual([true, true]);
-  slices.measure("a", () => (now += 300));
-  runDue(0);
-  const resumed: string[] = [];
-  expect([slices.tryStart("a"), slices.tryStart("b")]).toEqual([false, true]);
-  slices.wait("a", () => resumed.push("a"));
-  runDue(299);
-  expect(resumed).toEqual([]);
-  runDue(300);
-  expect(resumed).toEqual(["a"]);
+test("time slices: an owner's request does not wait behind its reads", () => {
+  const { slices, request, started } = setUp();
+  for (let i = 0; i < 100; i += 1) slices.wait("a", () => {}, "read");
+  for (const name of ["b0", "a0"]) request(name);
+  expect(started).toEqual(["b0", "a0"]);
+  expect(slices.tryStart("a", true, "read")).toBe(false);
 });
 
 test("time slices: a burst delays another owner by one slice, and completes in order", () => {
@@ -75,7 +60,7 @@ test("time slices: a burst delays another owner by one slice, and completes in o
   expect(started.filter((name) => name.startsWith("a"))).toEqual(burst);
 });
 
-test("time slices: waiting owners take turns", () => {
+test("time slices: waiting owners are served in round robin", () => {
   const { request, turn, started } = setUp();
   request("c0");
   for (const owner of "ab")

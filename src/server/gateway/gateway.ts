@@ -150,9 +150,9 @@ export class Gateway {
     return bytes > largeWorkBytes ? this.#takeLargeSlice(owner) : this.nextSlice(owner);
   }
 
-  async #takeLargeSlice(owner: string): Promise<void> {
-    await this.nextSlice(owner);
-    await this.#host.largeSlices.takeMeasured(owner);
+  /** It always waits, so that the work runs in a callback of its own. */
+  #takeLargeSlice(owner: string): Promise<void> {
+    return new Promise((resolve) => void this.#host.slices.wait(owner, resolve, "large"));
   }
 
   get isTurnLong(): boolean {
@@ -208,7 +208,6 @@ export class Gateway {
     const { slices } = this.#host;
     this.checkMemory();
     const { isTurnLong } = this;
-    // Called even if the request must wait, because it schedules the turn that resumes the request.
     const canStart = slices.tryStart(owner, mustWait || isTurnLong);
     if (canStart && !mustWait) return null;
     const { promise, resolve } = Promise.withResolvers<void>();

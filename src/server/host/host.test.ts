@@ -70,7 +70,7 @@ function readsPerTurn(body: string): unknown {
     ${preamble}
     let [clock, soon, turn] = [0, [], []];
     host.defer = (run) => soon.push(run);
-    host.readSlices = new host.readSlices.constructor(host, () => clock);
+    host.slices = new host.slices.constructor(host, () => clock);
     const connect = (owner) => host.addConnection({ owner });
     const connections = new Map();
     const read = (request, connection) => {

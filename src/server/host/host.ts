@@ -154,12 +154,6 @@ export class Host implements Effects {
   readonly abandoned: AbandonedRequests;
   readonly sockets = new SocketTable(this);
   slices = new TimeSlices(this);
-  /** Separate from `slices`, so that a client's requests do not wait behind its reads. */
-  readSlices = new TimeSlices(this);
-  /** Likewise, or a partition would get one deferred Produce per round of its owner's connections. */
-  readonly deferredSlices = new TimeSlices(this);
-  /** For large HTTP and RPC bodies and results, so that the rest after one does not delay small ones. */
-  largeSlices = new TimeSlices(this);
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
@@ -224,7 +218,6 @@ export class Host implements Effects {
         if (!this.#connections.has(connection)) this.input({ kind: "closed", connection });
       },
       whenWritable: (owner, bytes, submit) => this.#whenWritable(owner, bytes, submit),
-      measure: (owner, run) => this.slices.measure(owner, run),
     });
     const { memory } = this.node.broker.image.settings;
     this.audit = new AuditLog(log, undefined, this.budgets.requests.isPrivileged, memory);
@@ -336,12 +329,13 @@ export class Host implements Effects {
     const next = this.#reads.shift();
     if (next === undefined || !this.#canRead) return;
     const owner = next.reader?.owner ?? nodeOwner;
-    if (next.isSliced && !this.readSlices.tryStart(owner, true)) this.#waitForSlice(owner, next);
+    if (next.isSliced && !this.slices.tryStart(owner, true, "read"))
+      this.#waitForSlice(owner, next);
     else this.disk.read(next.request, next.parts, next.bytesMax, next.reader);
   }
 
   #waitForSlice(owner: string, read: QueuedRead): void {
-    this.readSlices.wait(owner, () => {
+    const resume = (): void => {
       if (!this.#canRead) return;
       if (read.reader?.isConnected() === false) {
         // An empty result, because the partition would retry a failure on its other replicas.
@@ -353,7 +347,8 @@ export class Host implements Effects {
       this.wake();
       this.#drain(null);
       this.flush();
-    });
+    };
+    this.slices.wait(owner, resume, "read");
   }
 
   /** Call before the store closes. Reads that have not started never complete. */
@@ -382,8 +377,8 @@ export class Host implements Effects {
       const isSmall = bytes <= smallRequestBytesMax;
       return this.waitForDisk({ resume: () => this.#whenWritable(owner, bytes, submit, isSmall) });
     }
-    if (needsSlice && !this.deferredSlices.tryStart(owner))
-      return void this.deferredSlices.wait(owner, () => this.#whenWritable(owner, bytes, submit));
+    if (needsSlice && !this.slices.tryStart(owner, false, "append"))
+      return void this.slices.wait(owner, () => this.#whenWritable(owner, bytes, submit), "append");
     this.wake();
     submit();
     // The owner's connections, of which there can be thousands, would only wait again.

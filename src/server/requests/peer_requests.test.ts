@@ -344,9 +344,8 @@ test("server: other requests take time slices, and their unsent responses are ch
   );
   await arrived(4);
   const reply = spyOn(server.data.ownerOf("request"), "reply").mockReturnValue(false);
-  const encodings = spyOn(server.slices, "measure");
   for (const each of server.received) each.complete({ kind: "response", body: listed });
-  await until("all responses wait", () => encodings.mock.calls.length >= 4);
+  await until("all responses wait", () => server.responses.used > 2_000_000);
   expect(server.slices.waits).toBeGreaterThan(0);
   expect(server.responses.used).toBeWithin(2_000_000, server.responses.capacity);
   reply.mockRestore();
@@ -369,24 +368,6 @@ test("server: a request that waits for a time slice is charged, and is dropped i
   abort.abort();
   await until("they are released", () => server.waiting.used === 0);
   expect([cancelWait.mock.calls.length, server.received]).toEqual([wait.mock.calls.length, []]);
-});
-
-test("server: large results of reads wait for measured time slices, and are charged meanwhile", async () => {
-  const body = { statesFilter: [], typesFilter: [] };
-  const listed = complete(apis.ListGroups.response.root.spec, apis.ListGroups.versions[1], {
-    groups: new Array(30).fill({ groupId: "g".repeat(20_000) }),
-  });
-  const measure = spyOn(server.slices, "measure");
-  const results = [0, 1, 2].map(() =>
-    client.requests.send(target, { api: "ListGroups", caller, body }),
-  );
-  await arrived(3);
-  for (const each of server.received) each.complete({ kind: "response", body: listed });
-  await Promise.resolve();
-  expect(server.responses.used).toBeGreaterThan(1_200_000);
-  expect((await Promise.all(results)).every(({ kind }) => kind === "response")).toBe(true);
-  // Each handler and each encoding.
-  expect([measure.mock.calls.length, server.responses.used]).toEqual([6, 0]);
 });
 
 test("server: a full request channel neither blocks nor delays replication", async () => {

@@ -281,9 +281,6 @@ export class PeerRequests implements PeerSink {
       isDataPath ||
       this.#slices.tryStart(owner, true) ||
       (await this.#waitToStart(request, controller.signal));
-    // It takes arguments, because a closure would keep the result in memory while its frame waits.
-    const measure = <A extends unknown[], T>(run: (...args: A) => T, ...args: A): T =>
-      isDataPath ? run(...args) : this.#slices.measure(owner, () => run(...args));
     const isRead = readApis.test(api.name);
     const submit = () =>
       handler.submit<RequestName>({
@@ -303,7 +300,7 @@ export class PeerRequests implements PeerSink {
         },
       });
     const isAdmitted = canStart && (!isRead || this.#responses.makeRoom(owner, 1));
-    let result: RequestResult = isAdmitted ? await measure(submit) : { kind: "busy" };
+    let result: RequestResult = isAdmitted ? await submit() : { kind: "busy" };
     // One read from the socket can carry enough requests to fill the whole response pool.
     const resultBytes = isRead ? estimateSize(result, true) : recordBytes;
     if (resultBytes >= slicedBytesMin && !this.#slices.tryStart(owner, true)) {
@@ -319,7 +316,7 @@ export class PeerRequests implements PeerSink {
     }
     let frame = acquired?.declinedBytes
       ? failureFrameOf(id, "busy", acquired.declinedBytes)
-      : measure(responseFrameOf, api, version, id, result, recordBytes);
+      : responseFrameOf(api, version, id, result, recordBytes);
     // Another user's responses may have filled the buffer. A restarted peer reuses IDs, so a result
     // for a closed connection must not be sent.
     const reply = (): boolean => this.#transport.reply(from, frame);

@@ -57,8 +57,6 @@ export interface ValidatorHost {
   submit(call: Call): void;
   /** Runs `submit` in the owner's time slice once the store can take `bytes`, then resumes listeners. */
   whenWritable(owner: string, bytes: number, submit: () => void): void;
-  /** See `TimeSlices.measure`. */
-  measure(owner: string, run: () => void): void;
 }
 
 /** One batch of a request for an existing partition. */
@@ -95,7 +93,7 @@ interface Backlog {
 
 type ValidationResults = Map<number, BatchRejection | null>;
 
-/** A request with more batches gets its own array, and its time is measured. */
+/** A request with more batches gets its own array. */
 const reusedSummariesMax = 1024;
 /** Stands in for a batch that is already rejected. The broker only checks that it is not empty. */
 const rejectedBatch = new Uint8Array(1);
@@ -202,11 +200,6 @@ export class ProduceValidator {
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
   validate(call: Omit<ProduceCall, "summaries">): void {
     const count = batchCount(call.request);
-    if (count <= reusedSummariesMax) this.#validate(call, count);
-    else this.#host.measure(ownerOf(call), () => this.#validate(call, count));
-  }
-
-  #validate(call: Omit<ProduceCall, "summaries">, count: number): void {
     const validationResults: ValidationResults = new Map();
     const length = count * summaryStride;
     const summaries = length > this.#summaries.length ? new Float64Array(length) : this.#summaries;
@@ -463,8 +456,7 @@ export class ProduceValidator {
       }
       if (isRevoked || call.identity?.isValid() === false)
         for (const { at } of entries) validationResults.set(at, rejections.revoked);
-      if (entries.length <= reusedSummariesMax) this.#submit(call, entries);
-      else this.#host.measure(owner, () => this.#submit(call, entries));
+      this.#submit(call, entries);
       submitted.resolve();
       turns.take(turn);
       turns.first?.resolve();

@@ -348,8 +348,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   deferReading(queue: string): void {
     if (this.#isClosed || this.#isPaused || this.isHandshaking) return;
     const { slices } = this.#host;
-    // This schedules the turn that ends the wait.
-    slices.tryStart(queue, true);
     this.#cancelReadWait = slices.wait(queue, () => {
       this.#cancelReadWait = null;
       this.updateReading();
@@ -444,12 +442,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   }
 
   onFrame(bytes: Uint8Array, start: number, end: number): void {
-    if (isProduceFrame(bytes, start)) return this.#onRequest(bytes, start, end);
-    // A small request can take long too, because it may visit a large group or session.
-    this.#host.slices.measure(this.owner, () => this.#onRequest(bytes, start, end));
-  }
-
-  #onRequest(bytes: Uint8Array, start: number, end: number): void {
     if (this.#isClosed) return;
     const receivedMs = this.#diskWaitStart === 0 ? performance.now() : this.#diskWaitStart;
     this.#diskWaitStart = 0;
