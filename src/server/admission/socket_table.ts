@@ -12,7 +12,7 @@ import type { Claim } from "../../limits/budget.ts";
 import { receiveTimeoutMs } from "../../limits/limits.ts";
 import { TcpSockets } from "../../storage/storage.ts";
 import { acceptGate } from "../runtime/accept_gate.ts";
-import { hasFreeDescriptors } from "../process/fd_limit.ts";
+import { hasFreeDescriptors } from "../runtime/fd_limit.ts";
 import { chargeHandshake, releaseHandshake } from "../sockets/handshake_memory.ts";
 import type { Identity } from "../access/auth/identity.ts";
 import type { ConnectionSlots } from "./connection_slots.ts";

@@ -18,7 +18,7 @@ import type { MetricsListener } from "./http/metrics_listener.ts";
 import type { Monitoring } from "./http/routes/monitoring.ts";
 import { type BoundEndpoint, type KafkaLimits, KafkaListener } from "./kafka/listener.ts";
 import { acceptGate } from "../runtime/accept_gate.ts";
-import { connectionLimit, reserveForPeers } from "../process/fd_limit.ts";
+import { connectionLimit, reserveForPeers } from "../runtime/fd_limit.ts";
 import { bindFailure, portSetting } from "../process/ports.ts";
 import type { Log } from "../observability/log.ts";
 import { followStateRejections } from "../observability/state_rejections.ts";

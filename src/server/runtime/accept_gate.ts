@@ -4,13 +4,13 @@
 
 import type { PolledListener } from "../../storage/storage.ts";
 import { SharedListeners } from "./accept_limit.ts";
-import { hasFreeDescriptors } from "../process/fd_limit.ts";
-import { tickMs } from "../process/ticker.ts";
+import { hasFreeDescriptors } from "./fd_limit.ts";
 
 /** Enough for a thread to create its event loop and load its code. */
 const threadDescriptors = 32;
 /** Longer than a scan takes. After that, the shortage is not caused by a burst. */
 const waitMsMax = 15_000;
+const checkIntervalMs = 10;
 
 class AcceptGate {
   readonly shared = new SharedListeners();
@@ -46,7 +46,7 @@ class AcceptGate {
     if (this.#listeners.length === 0) return start(resume);
     const check = (waitedMs: number): void => {
       if (waitedMs >= waitMsMax || hasFreeDescriptors(threadDescriptors)) start(resume);
-      else setTimeout(check, tickMs, waitedMs + tickMs);
+      else setTimeout(check, checkIntervalMs, waitedMs + checkIntervalMs);
     };
     // The caller may be a request handler inside Bun's accept loop, which a pause does not end.
     setImmediate(check, 0);
