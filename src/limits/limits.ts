@@ -566,8 +566,6 @@ export const peerIdleMsMax = 10_000;
  * counting four for the address of each peer.
  */
 export const peerUnauthenticatedMax = 64;
-/** Memory for the certificates of those connections, for each port. */
-export const peerHandshakeBytesMax = 4 * 1024 * 1024;
 /** Connections that a thread accepts in one turn of its event loop, besides one per listener. */
 export const acceptsPerTurnMax = 64;
 /** One frame between two nodes: the largest batch, or many smaller messages. */

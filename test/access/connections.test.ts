@@ -1,9 +1,8 @@
 // What a connection may do as time passes, on a node in this process whose clocks the tests set.
 
-import { afterEach, expect, jest, setSystemTime, spyOn, test } from "bun:test";
+import { afterEach, expect, jest, setSystemTime, test } from "bun:test";
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
-import { parseAddress } from "../../src/base/address.ts";
 import { requestBytesMax } from "../../src/limits/limits.ts";
 import { Connection } from "../../src/client/connection.ts";
 import { quotaChangeOf } from "../../src/contracts/access/quotas.ts";
@@ -19,7 +18,6 @@ import { Writer } from "../../src/wire/writer.ts";
 import { InProcessNode, MemorySocket } from "../fuzz/in_process_node.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { createAuthority, issueCertificate } from "../harness/servers/pki.ts";
-import { until } from "../harness/until.ts";
 
 const authority = await createAuthority();
 const pair = {
@@ -54,51 +52,15 @@ function listenWithMutualTls() {
     },
     serverTls,
   );
-  const open = (cert = pair.cert) =>
+  const open = () =>
     Connection.open(address, {
       clientId: "app",
       connectTimeoutMs: 30_000,
       requestTimeoutMs: 30_000,
-      tls: { ...pair, cert, serverName: "localhost" },
+      tls: { ...pair, serverName: "localhost" },
     });
-  return { host: node.host, listener, open, address };
+  return { listener, open };
 }
-
-test("tls: once a turn is long, an owner's Kafka connections are read in later turns", async () => {
-  const { host, listener, address } = listenWithMutualTls();
-  const { port } = parseAddress(address);
-  const tls = { ...pair, serverName: "localhost" };
-  const options = { hostname: "127.0.0.1", port, tls, socket: { data() {} } };
-  const clients = await Promise.all(Array.from({ length: 30 }, () => Bun.connect(options)));
-  try {
-    await until("all are established", () => host.budgets.descriptors.used === clients.length);
-    using _ = spyOn(host.slices, "isTickLate").mockReturnValue(true);
-    for (const client of clients) client.write(new Uint8Array(1));
-    for (let bytes = 0; bytes < clients.length; bytes = host.counters.bytesIn) {
-      await new Promise((resolve) => setImmediate(resolve));
-      expect(host.counters.bytesIn - bytes).toBeLessThanOrEqual(8);
-    }
-  } finally {
-    listener.stopAccepting();
-    listener.closeAll();
-  }
-});
-
-test("certificates: a node that is short of memory closes Kafka connections with padded chains", async () => {
-  const { host, listener, open } = listenWithMutualTls();
-  const names = Array.from({ length: 12 }, () => "x".repeat(1000));
-  const padding = await issueCertificate(await createAuthority(), "CN=padding", names);
-  try {
-    const [plain, padded] = [await open(), await open(pair.cert + padding.cert)];
-    host.budgets.connections.capacity = 150_000;
-    host.shedClients(1 / 2);
-    await rejectionOf(padded.call("DescribeHealth", { includeCluster: false }));
-    await plain.call("DescribeHealth", { includeCluster: false });
-  } finally {
-    listener.stopAccepting();
-    listener.closeAll();
-  }
-});
 
 test("certificates: a Kafka connection ends when its certificate expires", async () => {
   const { listener, open } = listenWithMutualTls();

@@ -9,14 +9,10 @@ import type { TCPSocketListener } from "bun";
 import { unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Budget, type Claim } from "../../limits/budget.ts";
-import {
-  peerFrameBytesMax,
-  peerHandshakeBytesMax,
-  peerUnauthenticatedMax,
-} from "../../limits/limits.ts";
+import { peerFrameBytesMax, peerUnauthenticatedMax } from "../../limits/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../sockets/frame_decoder.ts";
-import { listen } from "../sockets/listen.ts";
+import { listen } from "../runtime/listen.ts";
 import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 import { appendChecksum, checksumBytes, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
@@ -47,7 +43,6 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     this.#outbound.values().some(({ remoteAddress }) => remoteAddress === address);
   /** By remote address. Peers are privileged, because a flood can use a new address each time. */
   readonly #handshakes = new Budget(peerUnauthenticatedMax, this.#isPeerAddress);
-  readonly #handshakeMemory = new Budget(peerHandshakeBytesMax, this.#isPeerAddress);
   /** Further channels on the same listener. They follow this transport's peer list. */
   readonly #channels: PeerTransport[] = [];
   readonly #inbound = new Map<NodeId, InboundConnection>();
@@ -85,16 +80,12 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
       hostname: host,
       port,
       tls: tls && { ...tls, requestCert: true, rejectUnauthorized: true },
-      handshakes: {
-        memory: this.#handshakeMemory,
-        largeReads: null,
-        onExceeded: ({ remoteAddress: from }, reason) =>
-          this.logRejection({
-            from,
-            reason,
-            remedy: "allow only nodes to reach this port, or use a smaller certificate chain",
-          }),
-      },
+      onHandshakeTooLarge: ({ remoteAddress: from }) =>
+        this.logRejection({
+          from,
+          reason: "TLS handshake too large",
+          remedy: "allow only nodes to reach this port, or use a smaller certificate chain",
+        }),
       socket: {
         handshake: (socket, success, error) => socket.data?.onTlsHandshake(success, error),
         open: (socket) => this.#accept(socket),

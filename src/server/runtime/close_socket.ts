@@ -12,17 +12,9 @@ const lingering = new Map<Socket<unknown>, Timer>();
 
 /** A TLS socket can still deliver data afterward, which the caller must ignore. */
 export function closeSocket(socket: Socket<unknown>, isPlaintext: boolean): void {
-  if (isPlaintext) socket.end();
-  else closeLingering(socket, tlsLingerMs);
-}
-
-/**
- * Ends the output, and resets the connection unless the other side closes it within `lingerMs`. The
- * caller must ignore data that still arrives.
- */
-export function closeLingering(socket: Socket<unknown>, lingerMs: number): void {
+  if (isPlaintext) return void socket.end();
   if (lingering.has(socket)) return;
-  lingering.set(socket, setTimeout(terminate, lingerMs, socket).unref());
+  lingering.set(socket, setTimeout(terminate, tlsLingerMs, socket).unref());
   socket.shutdown();
   const [oldest] = lingering.keys();
   if (oldest !== undefined && lingering.size > lingeringSocketsMax) terminate(oldest);

@@ -8,8 +8,8 @@
 // rest. A client that keeps it up is throttled to one request per millisecond.
 //
 // Reading pauses while the next request has to wait, the connection is at its in-flight limit, the
-// client is not reading responses, the disk is behind, its owner has used its share of the request
-// memory, or its owner's reads have made the turn long.
+// client is not reading responses, the disk is behind, or its owner has used its share of the request
+// memory.
 
 import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
@@ -23,7 +23,6 @@ import {
   connectionRequestsMax,
   pipelinedRequestsPerSecondMax,
   frameOverheadBytes,
-  receiveTimeoutMs,
   responseBytesMax,
   smallRequestBytesMax,
   unauthenticatedRequestBytesMax,
@@ -39,7 +38,7 @@ import { Writer } from "../../../wire/writer.ts";
 import type { ClientConnection, Host } from "../../host/host.ts";
 import { receiveFrom } from "../../../storage/storage.ts";
 import { ConnectionThrottle } from "../../access/quotas/connection_throttle.ts";
-import { closeLingering, closeSocket } from "../../runtime/close_socket.ts";
+import { closeSocket } from "../../runtime/close_socket.ts";
 import { descriptorOf } from "../../runtime/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
@@ -64,8 +63,6 @@ const apiVersionsKey = 18;
 const expensiveRequestBytesMin = 64 * 1024;
 /** More output than this is written and charged at once, instead of at the end of the event. */
 const deferredOutputBytesMax = 64 * 1024;
-/** The most that a closed connection can leave in the kernel's send buffer, which no pool counts. */
-const orphanedBytesMax = 64 * 1024;
 const throttleWindowMs = 1000;
 /** The estimate of a connection's memory covers requests up to this size. */
 const unchargedBytesMax = 1024;
@@ -111,9 +108,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #releaseSlot: (() => void) | null = null;
   #requestMemory = noClaim;
   #responseMemory = noClaim;
-  #chainMemory = noClaim;
-  /** Received until the client's certificate was trusted. */
-  handshakeBytes = 0;
   /** The login with the client's certificate. */
   certificate: Identity | null = null;
   /** Sequence numbers of the next request and the next response. */
@@ -127,7 +121,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #hasStartedThisTurn = false;
   #isYielding = false;
   #cancelSliceWait: (() => void) | null = null;
-  #cancelReadWait: (() => void) | null = null;
   /** Yields in the current throttling window, and the window's start in monotonic ms. */
   #yieldCount = 0;
   #windowStart = 0;
@@ -144,8 +137,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #isPaused = false;
   #isClosed = false;
   #isFinishing = false;
-  /** Set in advance, because Bun closes the descriptor itself after a FIN or a TLS error. */
-  #isResetOnClose = false;
   /** When the last byte arrived or the last response was encoded, in monotonic ms. */
   lastActive: number;
   isHandshaking = false;
@@ -234,9 +225,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     const { slots, budgets } = this.#host;
     const close = (reason: string): void => this.close(reason);
-    this.#chainMemory.resize(0);
-    if (this.handshakeBytes > 0)
-      this.#chainMemory = slots.claimChain(owner, this.handshakeBytes, close);
     if (owner === this.owner && isEstablished === this.#isAdmitted) return;
     this.#releaseBudgets();
     this.owner = owner;
@@ -248,7 +236,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#releaseSlot?.();
       return close("too many connections");
     }
-    this.#host.sockets.limitUnsent(descriptorOf(this.#socket), isEstablished ? owner : null);
     const claim = (pool: "requests" | "responses", reason: string): Claim =>
       budgets[isEstablished ? pool : "logins"].claim(owner, () => close(reason));
     this.#requestMemory = claim("requests", "request memory exhausted");
@@ -281,7 +268,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** Stops starting requests, for shutdown. */
   finish(): void {
     this.#isFinishing = true;
-    this.#updateResetOnClose();
   }
 
   /** Whether a Produce is in flight or a response is unsent. */
@@ -344,26 +330,12 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     }, delayMs);
   }
 
-  /** Stops reading until `queue` has a time slice. Bun then skips the socket even in this turn. */
-  deferReading(queue: string): void {
-    if (this.#isClosed || this.#isPaused || this.isHandshaking) return;
-    const { slices } = this.#host;
-    this.#cancelReadWait = slices.wait(queue, () => {
-      this.#cancelReadWait = null;
-      this.updateReading();
-    });
-    this.#isPaused = true;
-    this.#socket.pause();
-  }
-
   onClose(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.throttle.cancel();
     this.#cancelSliceWait?.();
-    this.#cancelReadWait?.();
     this.#decoder.release();
-    this.#chainMemory.resize(0);
     this.#releaseBudgets();
     if (this.#mayOutlive && this.#bytesInFlight > 0)
       this.#host.abandoned.hold(this.id, this.owner, this.#bytesInFlight, this.#host.now());
@@ -378,18 +350,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     this.#host.countRejection(reason, this.peer);
     this.#output.flush();
-    this.#updateResetOnClose();
-    if (this.#isResetOnClose) closeLingering(this.#socket, receiveTimeoutMs);
-    else closeSocket(this.#socket, this.#isPlaintext);
+    closeSocket(this.#socket, this.#isPlaintext);
     this.onClose();
-  }
-
-  /** At shutdown, the kernel must deliver the last responses after the process has exited. */
-  #updateResetOnClose(): void {
-    const isOn = this.#output.sentBytes > orphanedBytesMax && !this.#isFinishing;
-    if (isOn === this.#isResetOnClose || this.#isClosed) return;
-    this.#isResetOnClose = isOn;
-    this.#host.sockets.setResetOnClose(descriptorOf(this.#socket), isOn);
   }
 
   admit(bytes: Uint8Array, start: number, end: number): boolean {
@@ -611,7 +573,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   #write(): void {
     this.#output.flush();
-    this.#updateResetOnClose();
     this.#responseMemory.resize(this.#output.heldBytes + this.#outOfOrderBytes);
   }
 
@@ -647,7 +608,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (!this.#isAdmitted) this.#requestMemory.resize(charged);
     else if (charged > 0 || this.#requestMemory.amount > 0)
       hasRoom = this.#budget.update(this, this.#requestMemory, charged, hasFinished);
-    const mustPause = this.#decoder.isPaused || !hasRoom || this.#cancelReadWait !== null;
+    const mustPause = this.#decoder.isPaused || !hasRoom;
     if (this.#isClosed || mustPause === this.#isPaused) return;
     this.#isPaused = mustPause;
     if (this.#isPaused) this.#socket.pause();

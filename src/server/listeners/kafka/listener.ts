@@ -20,7 +20,7 @@ import type { Fields } from "../../observability/log.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
 import { closeSocket } from "../../runtime/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
-import { LargeReads, listen } from "../../sockets/listen.ts";
+import { listen } from "../../runtime/listen.ts";
 import { RequestBudget } from "./request_budget.ts";
 
 /** Dynamic configs. A change to `bytesMax` affects only new connections. */
@@ -52,9 +52,6 @@ export interface BoundEndpoint {
 
 type ListenSocket = TCPSocketListener<unknown>;
 
-/** How many TLS reads of an owner may follow once a turn is long. */
-const lateReadsMax = 8;
-
 export class KafkaListener {
   readonly #host: Host;
   readonly #pool: AssemblyPool;
@@ -63,15 +60,12 @@ export class KafkaListener {
   /** Connections that were not established at the last sweep, with their opening times. */
   readonly #unauthenticated = new Map<KafkaConnection, number>();
   limits: KafkaLimits;
-  readonly #largeReads = new LargeReads();
   /** Connections rejected since the last sweep, which logs them in one line. */
   #rejectedCount = 0;
   /** The same for requests above the size limit. The line describes the last one. */
   #tooLarge: (Fields & { readonly count: number }) | null = null;
   /** By endpoint: one socket per address family. */
   readonly #listeners: ListenSocket[][] = [];
-  /** By `readerOf`, the TLS reads since this turn of the event loop became long. */
-  readonly #lateReads = new Map<string, number>();
 
   constructor(host: Host, limits: KafkaLimits) {
     this.#host = host;
@@ -111,14 +105,7 @@ export class KafkaListener {
       hostname: endpoint.host,
       port: endpoint.port,
       tls,
-      handshakes: {
-        memory: host.budgets.logins,
-        largeReads: this.#largeReads,
-        onExceeded: (socket, reason) => socket.data?.close(reason),
-        onTrusted: ({ data: connection }, bytes) => {
-          if (connection !== undefined) connection.handshakeBytes = bytes;
-        },
-      },
+      onHandshakeTooLarge: (socket) => socket.data?.close("TLS handshake too large"),
       socket: {
         open: (socket) => this.#accept(socket, endpoint, tls),
         // With this handler, Bun calls `open` before the handshake, so the limits apply to it too.
@@ -150,7 +137,6 @@ export class KafkaListener {
           const connection = socket.data;
           if (connection === undefined) return;
           connection.onData(chunk);
-          if (tls !== null && host.slices.isTickLate()) this.#countLateRead(connection);
           host.flush();
         },
         drain: (socket) => {
@@ -167,21 +153,6 @@ export class KafkaListener {
         },
       },
     });
-  }
-
-  /** Decrypting one read of tiny TLS records takes about 10 ms, before any time slice applies. */
-  #countLateRead(connection: KafkaConnection): void {
-    if (this.#lateReads.size === 0) this.#host.defer(() => this.#lateReads.clear(), 0);
-    const reader = readerOf(connection);
-    const count = (this.#lateReads.get(reader) ?? 0) + 1;
-    this.#lateReads.set(reader, count);
-    if (count !== lateReadsMax) return;
-    const { logins } = this.#host.budgets;
-    for (const each of this.#connections)
-      if (readerOf(each) === reader)
-        each.deferReading(
-          `reads of ${each.isEstablished ? each.owner : logins.ownerOf(each.peer)}`,
-        );
   }
 
   #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, tls: ServerTls | null): void {
@@ -320,9 +291,4 @@ export class KafkaListener {
     this.#connections.delete(connection);
     this.#host.flush();
   }
-}
-
-/** Connections without a login count together, because each may have another address. */
-function readerOf({ isEstablished, owner }: KafkaConnection): string {
-  return isEstablished ? owner : "";
 }
