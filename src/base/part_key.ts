@@ -1,5 +1,4 @@
-// The key of a partition in a fetch or share session. The Kafka listener checks keys of this form for
-// hash collisions.
+// The key of a partition in a fetch or share session.
 
 import { noTopicId } from "./ids.ts";
 

@@ -35,9 +35,6 @@ export const stringBytesMax = 32_767;
 export const requestElementsMax = 100_000;
 /** An element with a name counts as this many, because it is authorized, audited and reported. */
 export const namedElementWeight = 5;
-/** Distinct strings of a JSON text in one hash bucket, and partition numbers that no topic can have. */
-export const collidingNamesMax = 64;
-export const impossiblePartitionsMax = 1000;
 /** Memory for an element of a request, with its state in the handler and its result. */
 export const requestElementBytes = 256;
 /** Memory for a callback that can outlive its request, with the result that it sets. */

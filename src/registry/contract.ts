@@ -2,7 +2,6 @@
 // only part of the module that a node loads before the registry is used.
 
 import { abbreviate } from "../text/abbreviate.ts";
-import { type JsonText, stringifyJson } from "../text/json_text.ts";
 
 export const schemaTypes = ["AVRO", "JSON", "PROTOBUF"] as const;
 export type SchemaType = (typeof schemaTypes)[number];
@@ -56,8 +55,8 @@ export interface Schema {
   readonly schema: string;
   readonly references: readonly Reference[];
   /** Data contracts. They are stored for clients, and rules are not run. */
-  readonly metadata?: JsonText | undefined;
-  readonly ruleSet?: JsonText | undefined;
+  readonly metadata?: object | undefined;
+  readonly ruleSet?: object | undefined;
 }
 
 export interface SchemaVersion extends Schema {
@@ -147,7 +146,7 @@ export const latestVersion = -1;
 
 /** Everything but the text that distinguishes one schema from another. Changing it changes GUIDs. */
 export function attributesOf({ schemaType, references, metadata, ruleSet }: Schema): string {
-  return stringifyJson([schemaType, sortedTextsOf(references), metadata, ruleSet]);
+  return JSON.stringify([schemaType, sortedTextsOf(references), metadata, ruleSet]);
 }
 
 function sortedTextsOf(references: Schema["references"]): string[] {
@@ -156,26 +155,8 @@ function sortedTextsOf(references: Schema["references"]): string[] {
     .sort();
 }
 
-/** Whether `attributesOf` is equal. It serializes each object once, however many comparisons it is in. */
 export function hasSameAttributes(a: Schema, b: Schema): boolean {
-  return (
-    a.schemaType === b.schemaType &&
-    a.references.length === b.references.length &&
-    (a.references.length === 0 || digestOf(a.references) === digestOf(b.references)) &&
-    digestOf(a.metadata) === digestOf(b.metadata) &&
-    digestOf(a.ruleSet) === digestOf(b.ruleSet)
-  );
-}
-
-const digests = new WeakMap<object, string>();
-
-function digestOf(value: Schema["references"] | JsonText | undefined): string {
-  if (value === undefined) return "";
-  const digest =
-    digests.get(value) ??
-    Bun.SHA256.hash("text" in value ? value.text : JSON.stringify(sortedTextsOf(value)), "base64");
-  digests.set(value, digest);
-  return digest;
+  return attributesOf(a) === attributesOf(b);
 }
 
 const derivedGuids = new WeakMap<Schema, string>();

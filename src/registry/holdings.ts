@@ -3,10 +3,9 @@
 
 import { Budget } from "../limits/budget.ts";
 import { nodeOwner } from "../limits/memory_plan.ts";
-import { stringifyJson } from "../text/json_text.ts";
+import { countJsonValues } from "../text/json_scanner.ts";
 import { attributesOf, RegistryCode, RegistryError } from "./contract.ts";
 import type { Change } from "./records.ts";
-import { propertiesOf } from "./state.ts";
 
 /** Estimated memory of a setting, and of a version with its index entries. */
 const settingBytes = 256;
@@ -23,17 +22,13 @@ function entryOf(change: Change): { readonly key: string; readonly bytes: number
   if (change.value === null) return { key, bytes: 0 };
   const keyBytes = 3 * Buffer.byteLength(key);
   if (change.kind !== "schema")
-    return { key, bytes: settingBytes + keyBytes + 2 * stringifyJson(change.value).length };
-  const { schema, references, metadata } = change.value;
+    return { key, bytes: settingBytes + keyBytes + 2 * JSON.stringify(change.value).length };
+  const { schema } = change.value;
   const attributes = attributesOf(change.value);
-  const properties = propertiesOf(metadata);
-  const objectCount = references.length + properties.size;
+  const objectCount = countJsonValues(Buffer.from(attributes), Infinity);
   // The response to a lookup by ID is cached, and the properties repeat part of the metadata.
   const texts = [schema, JSON.stringify(schema), attributes, attributes];
-  const textBytes = [...texts, ...properties.keys(), ...properties.values()].reduce(
-    (sum, text) => sum + Buffer.byteLength(text),
-    0,
-  );
+  const textBytes = texts.reduce((sum, text) => sum + Buffer.byteLength(text), 0);
   return { key, bytes: versionBytes + keyBytes + textBytes + objectBytes * objectCount };
 }
 

@@ -3,8 +3,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { TypeCompiler } from "@sinclair/typebox/compiler";
-import { isJson, JsonScanner } from "../text/json_scanner.ts";
-import { normalizeJson, readScalar, stringifyJson } from "../text/json_text.ts";
+import { isJson } from "../text/json_scanner.ts";
 import {
   levels,
   type Mode,
@@ -57,7 +56,7 @@ const idMarkSubject = "__pyralog_ids";
 
 function toRecord(keytype: string, key: object, value: object | null): LogRecord {
   const magic = keytype === "SCHEMA" ? 1 : 0;
-  return { key: JSON.stringify({ keytype, ...key, magic }), value: value && stringifyJson(value) };
+  return { key: JSON.stringify({ keytype, ...key, magic }), value: value && JSON.stringify(value) };
 }
 
 export function encodeChange(change: Change): LogRecord {
@@ -130,60 +129,19 @@ const shapes = {
   ),
 };
 
-type Read = (json: Uint8Array) => unknown;
-
-/**
- * Returns a function that reads these fields of a valid JSON text, or returns undefined if it is not an
- * object. Null fields and all others are dropped. A record never goes through JSON.parse: its names are
- * chosen by clients and are kept (see json_text.ts).
- */
-function objectReader(scalars: readonly string[], others: Record<string, Read> = {}): Read {
-  const names = [...scalars, ...Object.keys(others)];
-  const scanner = new JsonScanner(names);
-  return (json) => {
-    const fields = scanner.reset(json).readFields();
-    if (fields === null) return undefined;
-    const object: Record<string, unknown> = {};
-    for (const [i, name] of names.entries()) {
-      const field = fields[i];
-      if (field !== undefined && field[0] !== nullStart)
-        object[name] = (others[name] ?? readScalar)(field);
-    }
-    return object;
-  };
-}
-
-const nullStart = "n".charCodeAt(0);
-const arrayStart = "[".charCodeAt(0);
-const readKey = objectReader(Object.keys(keySchema.properties));
-const readReference = objectReader(["name", "subject", "version"]);
-const readSchema = objectReader(["id", "guid", "schema", "schemaType", "deleted"], {
-  references: (json) =>
-    json[0] === arrayStart ? new JsonScanner().reset(json).readElements().map(readReference) : null,
-  metadata: normalizeJson,
-  ruleSet: normalizeJson,
-});
-/** Only a copied log has the settings after the first two. They are kept for clients. */
-const readConfig = objectReader([
-  ...["compatibilityLevel", "normalize"],
-  ...["alias", "compatibilityGroup", "compatibilityPolicy", "validateFields", "validateRules"],
-  ...["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"],
-]);
-const readOther = objectReader(["mode", "version", "idMax", "clusterId", "restoreCount"]);
-
-function parseObject(json: string, read: Read): unknown {
-  const bytes = Buffer.from(json);
-  return isJson(bytes) ? read(bytes) : undefined;
+/** Drops null fields. Returns undefined if the text is malformed, nested too deeply or no object. */
+function parseObject(json: string): object | undefined {
+  const value: unknown = isJson(Buffer.from(json)) ? JSON.parse(json) : undefined;
+  if (typeof value !== "object" || value === null || Array.isArray(value)) return undefined;
+  return Object.fromEntries(Object.entries(value).filter(([, field]) => field !== null));
 }
 
 /** Returns null for a record that is malformed or that needs an unsupported feature. */
 export function decodeChange(record: LogRecord): Change | null {
-  const key = parseObject(record.key, readKey);
+  const key = parseObject(record.key);
   // Each context has its own IDs, which would collide with ours.
   if (!shapes.key.Check(key) || key.subject?.startsWith(":.")) return null;
-  const { keytype } = key;
-  const read = keytype === "SCHEMA" ? readSchema : keytype === "CONFIG" ? readConfig : readOther;
-  return decodeValue(key, record.value === null ? null : parseObject(record.value, read));
+  return decodeValue(key, record.value === null ? null : parseObject(record.value));
 }
 
 function decodeValue(

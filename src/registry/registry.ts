@@ -4,7 +4,6 @@
 // Invariants: an ID never identifies two schemas, and a new version was checked against exactly the
 // versions that precede it in the log. Both follow from the conditional append in store.ts.
 
-import { stringifyJson } from "../text/json_text.ts";
 import {
   deriveGuid,
   guidOf,
@@ -85,7 +84,7 @@ async function unlessInvalid<T>(parse: () => Promise<T>): Promise<T | null> {
 
 function checkSize(schema: Schema): void {
   const { schemaBytesMax } = registryLimits;
-  if (Buffer.byteLength(stringifyJson(schema)) <= schemaBytesMax) return;
+  if (Buffer.byteLength(JSON.stringify(schema)) <= schemaBytesMax) return;
   throw new RegistryError(
     RegistryCode.schemaTooLarge,
     `The schema exceeds ${schemaBytesMax} bytes. Split it with references.`,

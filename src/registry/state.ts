@@ -1,7 +1,6 @@
 // The registry's contents: the result of applying the records of `_schemas` in order.
 
 import { type SchemaId } from "../contracts/log/schema_frame.ts";
-import { JsonText, readMembers, readScalar } from "../text/json_text.ts";
 import {
   deriveGuid,
   guidOf,
@@ -177,8 +176,13 @@ export class RegistryState {
     // As in Confluent, the last value of a key counts.
     const distinct = [...new Map(entries)];
     const found = this.requireSubject(subject, includeDeleted).findLast(({ metadata }) => {
-      const properties = propertiesOf(metadata);
-      return distinct.every(([key, value]) => value !== undefined && properties.get(key) === value);
+      const properties = fieldOf(metadata, "properties");
+      return distinct.every(([key, value]) => {
+        const stored = fieldOf(properties, key);
+        // Java reads a JSON number or boolean as its text.
+        const text = typeof stored === "string" ? stored : JSON.stringify(stored);
+        return stored !== undefined && value === text;
+      });
     });
     if (found !== undefined) return found;
     throw new RegistryError(
@@ -294,23 +298,9 @@ function keyOf({ subject, version }: Pick<Reference, "subject" | "version">): st
   return `${version}/${subject}`;
 }
 
-const noProperties: ReadonlyMap<string, string> = new Map();
-const propertiesByMetadata = new WeakMap<JsonText, ReadonlyMap<string, string>>();
-
-/** `metadata.properties`. It is kept with the metadata, so that a search scans no text. */
-export function propertiesOf(metadata: JsonText | undefined): ReadonlyMap<string, string> {
-  if (metadata === undefined) return noProperties;
-  const known = propertiesByMetadata.get(metadata);
-  if (known !== undefined) return known;
-  const json = readMembers(Buffer.from(metadata.text)).get("properties");
-  const properties = new Map<string, string>();
-  for (const [key, value] of json === undefined ? [] : readMembers(json)) {
-    const scalar = readScalar(value);
-    // Java reads a JSON number or boolean as its text.
-    properties.set(key, scalar instanceof JsonText ? scalar.text : String(scalar));
-  }
-  propertiesByMetadata.set(metadata, properties);
-  return properties;
+function fieldOf(json: unknown, key: string): unknown {
+  const isPresent = typeof json === "object" && json !== null && Object.hasOwn(json, key);
+  return isPresent ? Reflect.get(json, key) : undefined;
 }
 
 function setOrDelete<K, V>(map: Map<K, V>, key: K, value: V | null): void {

@@ -75,15 +75,6 @@ test("json scanner: values are counted without parsing", () => {
   expect(texts.map((text) => countJsonValues(Buffer.from(text), 6))).toEqual([1, 1, 3, 5, 7]);
 });
 
-test("json scanner: integer keys count by the slots that they take in their object", () => {
-  const count = (text: string) => countJsonValues(Buffer.from(text), Infinity);
-  for (const key of ["800", "\\u003800", "8\\u00300"]) expect(count(`{"${key}" :0}`)).toBe(102);
-  for (const key of ["0800", "800a", "8000", ""]) expect(count(`{"${key}":"800"}`)).toBe(2);
-  expect(count('{"800":{"800":0},"400":0}')).toBe(204);
-  expect(count('{"800":0,"1200":0,"1800":0}')).toBe(229);
-  expect(count('{"800":0,"1600":0,"3200":0}')).toBe(104);
-});
-
 test("json scanner: isJson accepts the same texts as JSON.parse", () => {
   const tokens = [
     ...'{}[]",:\\/ \t\n\r\f\0\x1f\x7f\ufeff-+.019eEuaFgbé'.split(""),

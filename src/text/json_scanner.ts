@@ -1,4 +1,4 @@
-// Examines a JSON text in linear time without building its values, which can take thousands of times
+// Examines a JSON text in linear time without building its values, which can take many times
 // their size in the text. `JsonScanner` finds the source bytes of values, so that they can be stored
 // exactly as written. It only matches brackets and quotes; `isJson` checks the syntax.
 
@@ -24,71 +24,25 @@ export function isJsonWhitespace(byte: number | undefined): boolean {
   return byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09;
 }
 
-/**
- * JavaScriptCore keeps an object's integer keys in a vector with a slot for every smaller integer. A
- * key up to about 1,000 always extends it, and one below 100,000 if it is at the end of the spare
- * capacity, so 13 keys can take 1 MB. The figures are rounded up. Source: WebKit's ArrayConventions.h.
- */
-const vector = { alwaysBelow: 1100, neverFrom: 100_000, capacityFactor: 1.6, slotsPerValue: 8 };
-
-/**
- * The number of values that parsing the text would create, at any depth, up to `countMax` + 1. The
- * slots for integer keys count as the values that would take the same memory.
- */
+/** The number of values that parsing the text would create, at any depth, up to `countMax` + 1. */
 export function countJsonValues(bytes: Uint8Array, countMax: number): number {
   let count = 1;
   let isFirst = false;
-  let stringStart = 0;
-  let slots = 0;
-  const outerSlots: number[] = [];
   for (let at = 0; at < bytes.length && count <= countMax; at += 1) {
     const byte = bytes[at];
     if (isJsonWhitespace(byte)) continue;
     if (byte === comma || (isFirst && byte !== closeBrace && byte !== closeBracket)) count += 1;
     isFirst = byte === openBrace || byte === openBracket;
-    if (byte === quote) {
-      stringStart = at + 1;
-      for (at += 1; at < bytes.length && bytes[at] !== quote; at += 1)
-        if (bytes[at] === backslash) at += 1;
-    } else if (byte === openBrace) {
-      outerSlots.push(slots);
-      slots = 0;
-    } else if (byte === closeBrace) {
-      slots = outerSlots.pop() ?? 0;
-    } else if (byte === colon) {
-      const key = vectorKeyAt(bytes, stringStart);
-      if (key <= slots || key > Math.max(vector.alwaysBelow, slots * vector.capacityFactor))
-        continue;
-      count += (key - slots) / vector.slotsPerValue;
-      slots = key;
-    }
+    if (byte !== quote) continue;
+    for (at += 1; at < bytes.length && bytes[at] !== quote; at += 1)
+      if (bytes[at] === backslash) at += 1;
   }
-  return Math.min(Math.ceil(count), countMax + 1);
-}
-
-/** The integer below `vector.neverFrom` that the string at `start` spells, or 0. */
-function vectorKeyAt(bytes: Uint8Array, start: number): number {
-  let key = 0;
-  for (let at = start; bytes[at] !== quote; at += 1) {
-    if (bytes[at] === backslash && spells(bytes, at, "\\u003")) at += 5;
-    if (!isDigit(bytes[at])) return 0;
-    key = 10 * key + (bytes[at] ?? 0) - zero;
-    if (key === 0 || key >= vector.neverFrom) return 0;
-  }
-  return key;
+  return count;
 }
 
 /** JSON.parse cannot be interrupted, so this is checked before it. */
 export function hasMoreJsonValues(bytes: Uint8Array, countMax: number): boolean {
   return countJsonValues(bytes, countMax) > countMax;
-}
-
-/**
- * Whether integer keys make the text larger, once parsed, than a text of its size without them can be,
- * by more than `allowance` values.
- */
-export function isInflatingJson(bytes: Uint8Array, allowance = 0): boolean {
-  return hasMoreJsonValues(bytes, Math.ceil(bytes.length / 2) + allowance);
 }
 
 /** For `isJson`: the byte that closes each open array or object. */
@@ -126,7 +80,7 @@ export function isJson(bytes: Uint8Array): boolean {
 
 // Each `after` function returns the position after the token at `start`, or -1 if it is malformed.
 
-export function afterWhitespace(bytes: Uint8Array, start: number): number {
+function afterWhitespace(bytes: Uint8Array, start: number): number {
   let at = start;
   while (at < bytes.length && isJsonWhitespace(bytes[at])) at += 1;
   return at;
@@ -139,7 +93,7 @@ function afterKey(bytes: Uint8Array, start: number): number {
   return bytes[at] === colon ? at + 1 : -1;
 }
 
-export function afterScalar(bytes: Uint8Array, start: number): number {
+function afterScalar(bytes: Uint8Array, start: number): number {
   const byte = bytes[start];
   if (byte === quote) return afterString(bytes, start);
   if (byte === minus || isDigit(byte)) return afterNumber(bytes, start);
@@ -226,18 +180,6 @@ export class JsonScanner {
       if (index >= 0) fields[index] = this.#bytes.subarray(start, this.#position);
     } while (this.#consume(comma));
     return this.#consume(closeBrace) ? fields : null;
-  }
-
-  /** Returns views of the quoted name and of the value of each field of an object. */
-  readEntries(): readonly (readonly [name: Uint8Array, value: Uint8Array])[] {
-    const entries: [Uint8Array, Uint8Array][] = [];
-    if (!this.#consume(openBrace) || this.#consume(closeBrace)) return entries;
-    do {
-      const name = this.#bytes.subarray(this.#skipValue(1), this.#position);
-      this.#consume(colon);
-      entries.push([name, this.#bytes.subarray(this.#skipValue(1), this.#position)]);
-    } while (this.#consume(comma));
-    return entries;
   }
 
   /** Returns a view of each element of an array, up to `countMax` + 1. */

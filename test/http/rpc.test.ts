@@ -153,27 +153,17 @@ test("[system] http: curl calls a method with JSON, and plain gRPC is pointed to
   expect((await call("Delete", "{}"))[1]).toBe("404");
 });
 
-test("grpc: an invalid authority, or an integer name in headers or trailers, closes the connection", async () => {
-  const call = {
+test("grpc: an invalid authority closes the connection", async () => {
+  const session = connect(`http://${grpcAddress(node)}`).on("error", () => {});
+  const stream = session.request({
     ":method": "POST",
     ":path": "/pyralog.v1.PyralogService/GetMetadata",
+    ":authority": "a:b",
     "content-type": "application/grpc",
-  };
-  for (const headers of [
-    { 999: "1" },
-    { 999: "1", expect: "other" },
-    {},
-    { ":authority": "a:b" },
-  ]) {
-    const session = connect(`http://${grpcAddress(node)}`).on("error", () => {});
-    const stream = session.request({ ...call, ...headers }, { waitForTrailers: true });
-    stream.on("wantTrailers", () =>
-      stream.sendTrailers(Object.keys(headers).length > 0 ? {} : { 999: "1" }),
-    );
-    stream.on("error", () => {}).resume();
-    stream.end(new Uint8Array(5));
-    await until("the connection is closed", () => session.destroyed);
-  }
+  });
+  stream.on("error", () => {}).resume();
+  stream.end(new Uint8Array(5));
+  await until("the connection is closed", () => session.destroyed);
 });
 
 test("grpc: the headers of a pending call are charged", async () => {

@@ -108,22 +108,6 @@ test.each([
   expect(() => decode(0)).toThrow("too large");
 });
 
-test("registry: JSON whose strings collide is not parsed", () => {
-  // The first and last characters make RapidHash multiply by zero.
-  const names = Array.from(
-    { length: 5000 },
-    (_, i) => `\x93K\xb8\x8b${`${i}`.padStart(8)}\xc9\xac.\x96`,
-  );
-  const json = JSON.stringify(names);
-  const decode = decoderOf(source("JSON", {}));
-  expect(() => decode(Buffer.from(json.replaceAll("K", "L")))).not.toThrow();
-  expect(() => decode(Buffer.from(json))).toThrow("same hash");
-  expect(() => tasks.describe(source("JSON", { enum: names }), false)).toThrow("same hash");
-  expect(
-    tasks.encode(source("AVRO", { type: "array", items: "string" }), [json], null),
-  ).toMatchObject([{ message: expect.stringContaining("same hash") }]);
-});
-
 test("registry: a small memory limit lowers the limits on values and on a validator's code", async () => {
   const worker = new SchemaWorker({
     memoryLimit: 2 ** 29,

@@ -4,10 +4,9 @@ import { expect, spyOn, test } from "bun:test";
 import { Budget } from "../../src/limits/budget.ts";
 import { nodeOwner } from "../../src/limits/memory_plan.ts";
 import { guidOf } from "../../src/registry/contract.ts";
-import { decodeChange, encodeChange, type LogRecord } from "../../src/registry/records.ts";
+import { encodeChange, type LogRecord } from "../../src/registry/records.ts";
 import type { RunTask } from "../../src/registry/formats/tasks.ts";
 import { RegistryStore, type SchemaLog, SchemaRegistry } from "../../src/registry/registry.ts";
-import { JsonText } from "../../src/text/json_text.ts";
 import { MemoryLog, requestOf, run } from "./memory.ts";
 import { checkRace, contender } from "./race.ts";
 import { record, source } from "./sources.ts";
@@ -42,30 +41,7 @@ test("registry: racing nodes keep the invariants, and break all of them without 
   expect((await race(false)).violations).toHaveLength(3);
 });
 
-const textOf = (value: object) => new JsonText(JSON.stringify(value));
 const keyOf = (keytype: string) => JSON.stringify({ keytype, subject: "s", version: 1 });
-
-test("registry: no name in a record reaches JSON.parse, which would intern it", () => {
-  const names = { properties: { chosen: "chosen", 999: 0 } };
-  const reference = { name: "chosen", subject: "s", version: 1 };
-  const schema = { id: 1, schema: "chosen", metadata: names, ruleSet: names };
-  const references = [{ ...reference, names }];
-  using parse = spyOn(JSON, "parse");
-  const [version, config] = [
-    { key: keyOf("SCHEMA"), value: JSON.stringify({ ...schema, references, names }) },
-    { key: keyOf("CONFIG"), value: JSON.stringify({ defaultMetadata: names, names }) },
-  ].map(decodeChange);
-  expect(parse.mock.calls.join()).not.toContain("chosen");
-  const text = textOf(names);
-  expect(version).toMatchObject({
-    value: { metadata: text, ruleSet: text, references: [reference] },
-  });
-  expect(config).toEqual({
-    kind: "config",
-    subject: "s",
-    value: { defaultMetadata: text },
-  } as never);
-});
 
 test("registry: metadata in a copied log equals the same value in a request", async () => {
   const log = new MemoryLog();
@@ -75,9 +51,9 @@ test("registry: metadata in a copied log equals the same value in a request", as
     value: `{"id":7,"schema":"\\"int\\"","metadata":${json}}`,
   });
   const registry = new SchemaRegistry(log, run);
-  const metadata = textOf(JSON.parse(json));
+  const metadata = JSON.parse(json);
   const found = await registry.register(requestOf("s", source("AVRO", '"int"'), { metadata }));
-  const hash = Bun.SHA256.hash(`["AVRO",[],${metadata.text},null]"int"`, "hex");
+  const hash = Bun.SHA256.hash(`["AVRO",[],${JSON.stringify(metadata)},null]"int"`, "hex");
   expect([found.id, guidOf(found).replaceAll("-", "")]).toEqual([7, hash.slice(0, 32)]);
   const entries = Object.entries({ b: "é", 10: "1", 9: "true" });
   expect(registry.store.state.requireLatestWith("s", entries, false)).toBe(found);
@@ -464,28 +440,6 @@ test("registry: deleting a large version delays the next write of its owner only
   ]);
   pause.resolve();
   await next;
-});
-
-test("registry: a lookup serializes its metadata and resolves a reference once, not per version", async () => {
-  const registry = new SchemaRegistry(new MemoryLog(), run);
-  const schema = { schemaType: "AVRO", text: '"int"', dependencies: [] } as const;
-  for (let i = 0; i < 30; i += 1)
-    await registry.register(requestOf("s", schema, { metadata: textOf({ i }) }));
-  let count = 0;
-  const metadata = Object.defineProperty(textOf({}), "text", {
-    get() {
-      count += 1;
-      return '{"i":0}';
-    },
-  });
-  expect(await registry.lookUp(requestOf("s", schema, { metadata }), false)).toMatchObject({
-    version: 1,
-  });
-  expect(count).toBeLessThan(4);
-  const scan = spyOn(registry.store.state, "versionsOf");
-  const references = Array(100).fill({ name: "r", subject: "s", version: -1 });
-  await Promise.allSettled([registry.lookUp(requestOf("s", schema, { references }), false)]);
-  expect(scan.mock.calls.length).toBeWithin(2, 10);
 });
 
 test("registry: a write that waits for a worker delays no other, and compares only once", async () => {

@@ -215,19 +215,6 @@ test("rpc: a call that is canceled before its response is read leaves no timer",
   expect(isCleared()).toBe(true);
 });
 
-test("http: an integer header or query name is rejected before routing", async () => {
-  const isRejected = async (path: string, headers = {}) => {
-    const response = await fetch(`http://127.0.0.1:${app.server?.port}${path}`, { headers });
-    return (await response.text()).includes("a number as its name");
-  };
-  for (const path of ["/v1/topics", "/v1/stream", "/registry/subjects", "/topics", "/missing"]) {
-    for (const query of ["999=1", "a=1&999", "999&a", "9%399=1"])
-      expect(await isRejected(`${path}?${query}`)).toBe(true);
-    expect(await isRejected(path, { 999: "1" })).toBe(true);
-  }
-  expect(await isRejected("/missing&1?a=999&a1=1&1a=1", { "x-999": "999" })).toBe(false);
-});
-
 test("http: the cookies of a WebSocket upgrade are not parsed", async () => {
   using parse = spyOn(JSON, "parse");
   const headers = { cookie: 'a={"999":0}' };

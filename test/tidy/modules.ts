@@ -25,14 +25,13 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   admin: [...shared, "wire"],
   client: [...shared, "wire", "admin", "membership"],
   mirror: [...shared, "wire", "admin", "client"],
-  collisions: ["base", "limits"],
-  registry: [...shared, "collisions"],
+  registry: shared,
   object_store: shared,
   // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [
     ...shared,
     ...["wire", "metadata", "broker", "node", "membership", "disaster_recovery"],
-    ...["admin", "storage", "collisions", "registry", "object_store"],
+    ...["admin", "storage", "registry", "object_store"],
   ],
   cli: [...shared, "client", "mirror"],
   console: shared,

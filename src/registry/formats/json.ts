@@ -1,6 +1,5 @@
 // JSON with a depth limit and without rounding of 64-bit integers.
 
-import { hasCollidingStrings } from "../../collisions/collisions.ts";
 import { hasMoreJsonValues, JsonScanner } from "../../text/json_scanner.ts";
 import { checkDepth } from "./format.ts";
 import { threadLimits } from "./thread_limits.ts";
@@ -31,7 +30,6 @@ export function parseJson(text: string, toNumber: (source: string) => unknown = 
   checkDepth(scanner.reset(bytes).measureDepth());
   if (hasMoreJsonValues(bytes, threadLimits.jsonValuesMax))
     throw new Error(`it has more than ${threadLimits.jsonValuesMax} values`);
-  if (hasCollidingStrings(bytes)) throw new Error("too many of its strings have the same hash");
   return JSON.parse(text, (_key, value: unknown, parsed?: { readonly source: string }) =>
     typeof value === "number" && parsed !== undefined ? toNumber(parsed.source) : value,
   );

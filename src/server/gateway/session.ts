@@ -2,7 +2,6 @@
 // client's principal and address, on this node or on the node that the request is forwarded to.
 // Failures are thrown as a `Problem`.
 
-import { hasCollidingKeys } from "../requests/colliding_keys.ts";
 import {
   type AclOperation,
   type Action,
@@ -316,14 +315,6 @@ export class Session implements Endpoint, Cluster {
     body: RequestBody<N>,
     versioned: { readonly version?: number } = {},
   ): Promise<ResponseBody<N>> {
-    // A bare number in an array has the smallest estimate, at 8 bytes.
-    if (isKafkaApi(api) && hasCollidingKeys(body, estimateSize(body) / 8))
-      return Promise.reject(
-        new Problem(
-          "validation",
-          "too many partition numbers are out of range. Split the request.",
-        ),
-      );
     // A repeated DeleteGroups would report that the group does not exist.
     const request = {
       api,

@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import { Registry } from "prom-client";
 import { groupGauge, type Sample } from "./metric_sources.ts";
 
-test("metrics: a group gauge adds up equal labels, and keeps them out of prom-client's table", async () => {
+test("metrics: a group gauge adds up equal labels", async () => {
   const samples: Sample[] = [
     ['a"', "t", "dead", 1],
     ["b", "t", "dead", 2],
@@ -16,5 +16,4 @@ test("metrics: a group gauge adds up equal labels, and keeps them out of prom-cl
     'pyralog_records{group="a\\"",topic="t",state="dead"} 5',
     'pyralog_records{group="b",topic="t",state="dead"} 2',
   ]);
-  expect(Reflect.get(metric, "hashMap")).toEqual({});
 });

@@ -76,10 +76,14 @@ export function collected(name: string, help: string, read: Read, labelNames: re
       this.reset();
       const samples = read();
       if (typeof samples === "number") return this.inc(samples);
-      for (const sample of samples)
-        this.labels(...sample.slice(0, -1).map(String)).inc(Number(sample.at(-1)));
+      addSamples(this, samples);
     },
   };
+}
+
+function addSamples(metric: Metric, samples: Iterable<Sample>): void {
+  for (const sample of samples)
+    metric.labels(...sample.slice(0, -1).map(String)).inc(Number(sample.at(-1)));
 }
 
 export function counter(name: string, help: string, read: Read, ...labelNames: string[]): Counter {
@@ -90,26 +94,22 @@ export function gauge(name: string, help: string, read: Read, ...labelNames: str
   return new Gauge(collected(`pyralog_${name}`, help, read, labelNames));
 }
 
-/**
- * A gauge by group, topic and `extraLabels`. Samples with equal labels are added up. It bypasses
- * prom-client's table of series, a plain object in which clients could make their group IDs collide.
- */
+/** A gauge by group, topic and `extraLabels`. Samples with equal labels are added up. */
 export function groupGauge(
   name: string,
   help: string,
   read: () => Iterable<Sample> | Promise<Iterable<Sample>>,
   ...extraLabels: string[]
 ): Gauge {
-  const labelNames = ["group", "topic", ...extraLabels];
-  const metric = new Gauge({ name: `pyralog_${name}`, help, labelNames, registers: [] });
-  const getEmpty = metric.get.bind(metric);
-  metric.get = async () => {
-    const series = Map.groupBy(await read(), (sample) => JSON.stringify(sample.slice(0, -1)));
-    const values = Array.from(series.values(), (samples) => ({
-      labels: Object.fromEntries(labelNames.map((label, at) => [label, samples[0]?.[at]])),
-      value: samples.reduce((sum, sample) => sum + Number(sample.at(-1)), 0),
-    }));
-    return { ...(await getEmpty()), values };
-  };
-  return metric;
+  return new Gauge({
+    name: `pyralog_${name}`,
+    help,
+    labelNames: ["group", "topic", ...extraLabels],
+    registers: [],
+    async collect() {
+      const samples = await read();
+      this.reset();
+      addSamples(this, samples);
+    },
+  });
 }

@@ -48,7 +48,7 @@ test.each([
   expect(() => compileExpression(text)).toThrow(/more than|not supported|short literal/);
 });
 
-test("search: a record's headers are a map, also beyond the names that are hashed", () => {
+test("search: a record's headers are a map", () => {
   const headers = Array.from({ length: 1000 }, (_, i) => ({
     key: `h${i}`,
     value: Buffer.from(`${i}`),

@@ -10,7 +10,6 @@ import { hasMoreJsonValues } from "../../text/json_scanner.ts";
 import { compileRegex, type Regex } from "../../text/regex.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import type { Decoded } from "../registry/serde.ts";
-import { hasCollidingStrings } from "../../collisions/collisions.ts";
 import { decodeUtf8 } from "./record_json.ts";
 
 /** Each of these can double the size of a string or list. */
@@ -40,8 +39,6 @@ const substringSearches = new Map([
   ["split", "list<string>"],
 ]);
 const comparisonsMax = 1_000_000_000;
-/** JSON of this size cannot reach `storedJsonValuesMax`, even with integer keys. */
-const uncheckedCharsMax = 1000;
 
 /** The patterns of the expression that is being evaluated. */
 let patterns = new Map<string, Regex>();
@@ -203,12 +200,9 @@ const ambiguousNumber =
 
 /** Integers become CEL's `int`, with all 64 bits. A reviver is slow, so it is the exception. */
 function parseJson(text: string): unknown {
-  if (text.length > uncheckedCharsMax) {
-    const bytes = Buffer.from(text);
-    if (hasMoreJsonValues(bytes, threadLimits.jsonValuesMax))
-      throw new Error(`it has more than ${threadLimits.jsonValuesMax} JSON values`);
-    if (hasCollidingStrings(bytes)) throw new Error("too many of its strings have the same hash");
-  }
+  const { jsonValuesMax } = threadLimits;
+  if (text.length > jsonValuesMax && hasMoreJsonValues(Buffer.from(text), jsonValuesMax))
+    throw new Error(`it has more than ${jsonValuesMax} JSON values`);
   return ambiguousNumber.test(text) ? JSON.parse(text, keepIntegers) : withInts(JSON.parse(text));
 }
 

@@ -1,6 +1,5 @@
 // The memory of a `ProducerTable`: one buffer of 32-byte cells. A producer is a cell, and so is each
-// of its batches. A sorted index finds a producer, because clients choose the ids and could make a
-// hash table collide.
+// of its batches. A sorted index finds a producer.
 //
 //   producer   0 id float64            8 last seen float64   16 newest batch int32
 //             20 coordinator epoch    24 epoch int32         28 owner and marker state, int32

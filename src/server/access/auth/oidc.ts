@@ -4,7 +4,6 @@
 import { createRemoteJWKSet, customFetch, decodeProtectedHeader, errors, jwtVerify } from "jose";
 import { userNameCharsMax } from "../../../limits/limits.ts";
 import type { IssuerEndpoints } from "../../../contracts/access/console_login.ts";
-import { isInflatingJson } from "../../../text/json_scanner.ts";
 import { isTrustedUrl, type OidcConfig } from "../../config/security.ts";
 import type { LoginFailure } from "./identity.ts";
 
@@ -17,7 +16,7 @@ const requestTimeoutMs = 5000;
 const cooldownMs = 5000;
 /** For `nbf`; Kafka's sasl.oauthbearer.clock.skew.seconds. */
 const clockToleranceSeconds = 30;
-/** Enough for a certificate chain, and too little for keys that collide to matter. */
+/** Enough for a certificate chain. */
 const headerBytesMax = 16 * 1024;
 /** Of `alg` and `kid`, which jose keeps until the issuer responds. */
 const keyNameCharsMax = 1024;
@@ -49,8 +48,7 @@ export class TokenVerifier {
   ): Promise<VerifiedToken> {
     // The header is parsed before the signature is checked.
     const header = Buffer.from(token.split(".", 1)[0] ?? "", "base64url");
-    if (header.length > headerBytesMax || isInflatingJson(header))
-      return invalid("it is not a JWT signed by the issuer");
+    if (header.length > headerBytesMax) return invalid("it is not a JWT signed by the issuer");
     try {
       const key = await new Promise<CryptoKey>((resolve, reject) => {
         signal.throwIfAborted();

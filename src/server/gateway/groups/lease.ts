@@ -1,7 +1,6 @@
 // A lease on the records of one poll. Its ID contains the offset commit that acknowledges them, so
 // any node can accept it. It needs no signature, because the commit runs as the caller.
 
-import { hasCollidingStrings } from "../../../collisions/collisions.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
 import { gatewayElementBytes, partitionsMax } from "../../../limits/limits.ts";
@@ -38,7 +37,6 @@ export function encodeLease(lease: Lease): string {
 function decodeLease(session: Session, id: string): Lease | null {
   const bytes = Buffer.from(id, "base64url");
   session.reserve(countJsonValues(bytes, Infinity) * gatewayElementBytes);
-  if (hasCollidingStrings(bytes)) return null;
   try {
     const lease: unknown = JSON.parse(bytes.toString());
     return Value.Check(leaseSchema, lease) ? lease : null;

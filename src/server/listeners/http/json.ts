@@ -1,13 +1,7 @@
 // Parses JSON from clients within limits on size and nesting.
 
 import { isUtf8 } from "node:buffer";
-import { hasCollidingStrings } from "../../../collisions/collisions.ts";
-import {
-  countJsonValues,
-  isInflatingJson,
-  isJson,
-  JsonScanner,
-} from "../../../text/json_scanner.ts";
+import { countJsonValues, isJson, JsonScanner } from "../../../text/json_scanner.ts";
 import {
   gatewayElementBytes,
   jsonBytesMax,
@@ -29,16 +23,11 @@ const space = 0x20;
 const zero = 0x30;
 
 /**
- * Throws a problem for invalid UTF-8, invalid JSON, deep nesting or colliding strings. A caller that
+ * Throws a problem for invalid UTF-8, invalid JSON or deep nesting. A caller that
  * has already scanned the text passes its `depth`.
  */
 export function parseJson(bytes: Uint8Array, depth = scanner.reset(bytes).measureDepth()): unknown {
   checkDepth(depth);
-  if (hasCollidingStrings(bytes))
-    throw new Problem(
-      "validation",
-      "too many strings in the JSON have the same hash. To store it without parsing, send it as application/octet-stream.",
-    );
   try {
     return JSON.parse(decoder.decode(bytes));
   } catch (error) {
@@ -69,12 +58,7 @@ export function parseEnvelope(
     if (envelope === bytes) envelope = new Uint8Array(bytes);
     envelope.fill(space, start, start + payload.length)[start] = zero;
   }
-  if (!isInflatingJson(envelope)) return parseJson(envelope, depth);
-  if (!isJson(envelope)) throw malformed("invalid syntax");
-  throw new Problem(
-    "validation",
-    "unknown field with a number as its name. Put your own fields inside a record's key or value.",
-  );
+  return parseJson(envelope, depth);
 }
 
 function checkDepth(depth: number): void {

@@ -4,7 +4,6 @@
 import { Type } from "@sinclair/typebox";
 import { Packr } from "msgpackr/index-no-eval";
 import { jsonDepthMax, jsonHeadersMax } from "../../../limits/limits.ts";
-import { abbreviate } from "../../../text/abbreviate.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { validator } from "./errors.ts";
 import {
@@ -36,14 +35,9 @@ const validateList = validator(listSchema);
 
 const packr = new Packr({ useRecords: false, int64AsType: "number" });
 
-const fieldNames = [listSchema, binaryRecordSchema].flatMap(({ properties }) =>
-  Object.keys(properties).map((name) => Buffer.from(name)),
-);
-/** Up to this many are left to validation, which explains them better. */
-const unknownFieldsMax = 16;
 /** Valid records are never denser: the shortest header, `{ key: "" }`, has two values in six bytes. */
 const bytesPerValueMin = 3;
-/** Like `unknownFieldsMax`, for values beyond that density. */
+/** Up to this many values beyond that density are left to validation, which explains them better. */
 const extraValuesMax = 1000;
 
 type Kind = "scalar" | "bin" | "str" | "array" | "map";
@@ -75,19 +69,11 @@ function malformed(): Problem {
   );
 }
 
-function isFieldName(body: Buffer, start: number, end: number): boolean {
-  return fieldNames.some(
-    (name) => name.length === end - start && name.every((byte, i) => body[start + i] === byte),
-  );
-}
-
 /**
- * Throws unless the body is exactly one value that is cheap to decode. An unknown map key is not: an
- * integer takes kilobytes, and names can be chosen to collide. Nor is a long run of empty arrays or
- * maps, each of which takes about 70 times its one byte.
+ * Throws unless the body is exactly one value that is cheap to decode. A long run of empty arrays or maps
+ * is not, because each takes about 70 times its one byte.
  */
 function checkTokens(body: Buffer): void {
-  let unknownCount = 0;
   let valuesLeft = body.length / bytesPerValueMin + extraValuesMax;
   let at = 0;
   const skip = (depth: number, isKey: boolean): void => {
@@ -103,10 +89,6 @@ function checkTokens(body: Buffer): void {
     at = kind === "str" || kind === "bin" ? start + length : start;
     if (isKey && kind !== "str")
       throw new Problem("validation", "a map key is not a string. Use field names as keys.");
-    if (isKey && !isFieldName(body, start, at) && (unknownCount += 1) > unknownFieldsMax) {
-      const name = abbreviate(body.toString("utf8", start, at));
-      throw new Problem("validation", `unknown field "${name}" in the body. See /docs.`);
-    }
     if (!isKey && (valuesLeft -= 1) < 0)
       throw new Problem("validation", "the body has values that are not records. See /docs.");
     if (kind === "array") for (let i = 0; i < length; i += 1) skip(depth + 1, false);

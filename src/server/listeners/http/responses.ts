@@ -8,9 +8,7 @@ import { gatewayRequestBytes } from "../../../limits/limits.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import type { ClientSocket } from "../../admission/socket_table.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
-import { hasIntegerName, hasIntegerParameter } from "../../requests/integer_names.ts";
 import {
   bufferedBytesOf,
   findSession,
@@ -159,12 +157,6 @@ function headerBytesMaxOf({ headers }: Response): number {
   return bytes;
 }
 
-function rejectIntegerNames({ headers, url }: Request): Response | null {
-  if (!hasIntegerName(headers.keys()) && !hasIntegerParameter(url)) return null;
-  const detail = "a header or query parameter has a number as its name. Remove it.";
-  return new Problem("validation", detail).response(URL.parse(url)?.pathname ?? "");
-}
-
 type Handler = (request: Request) => Response | undefined | Promise<Response | undefined>;
 
 /** Makes every request of `app` wait for its time slice, and release its memory at the end. */
@@ -256,7 +248,7 @@ export function trackRequests(
     request.headers.delete("cookie");
     completeUrl(request);
     try {
-      return finish(request, socket, rejectIntegerNames(request) ?? (await handle(request)));
+      return finish(request, socket, await handle(request));
     } finally {
       findSession(request)?.release();
     }

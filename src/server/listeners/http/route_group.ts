@@ -1,7 +1,6 @@
 // The base of every route plugin that talks to the broker.
 
 import { type Context, type DocumentDecoration, Elysia, ElysiaCustomStatusResponse } from "elysia";
-import { JsonText, stringifyJson } from "../../../text/json_text.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { checkRoute, readsOwnBody } from "./route_rules.ts";
@@ -56,10 +55,9 @@ function serialize(request: Request, result: unknown, set: Context["set"]): Resp
 /** Stops early, because repeated names and escapes can make the text far larger than the value. */
 function stringify(value: unknown, charsMax: number): string {
   let chars = 0;
-  return stringifyJson(value, (key, each) => {
+  return JSON.stringify(value, (key, each: unknown) => {
     chars += key.length + (typeof each === "string" ? JSON.stringify(each).length : 1);
-    if (each instanceof JsonText) chars += each.text.length;
-    if (chars <= charsMax) return;
+    if (chars <= charsMax) return each;
     throw new Problem(
       "body-too-large",
       `the response exceeds ${charsMax} bytes. Request less, or raise server.memory_limit.`,

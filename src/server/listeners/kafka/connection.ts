@@ -43,7 +43,6 @@ import { descriptorOf } from "../../runtime/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
-import { hasCollidingKeys } from "../../requests/colliding_keys.ts";
 import { bytesOfElements, elementsMaxOf } from "../../admission/request_elements.ts";
 import { type Identity, isResponseWithheld } from "../../access/auth/identity.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
@@ -439,8 +438,6 @@ export class KafkaConnection implements FrameSink, ClientConnection {
           ? `too many elements in a ${api.name} request`
           : `malformed ${api.name} request: ${request.reason}`,
       );
-    if (hasCollidingKeys(request, elementsMax - elements.left))
-      return this.close(`too many impossible partitions in a ${api.name} request`);
     // Strings are copied from the body, but batches are not.
     const decodedBytes =
       bytesOfElements(elementsMax - elements.left) + (api.key === produceKey ? 0 : to);

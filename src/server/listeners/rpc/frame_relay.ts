@@ -1,6 +1,6 @@
 // Passes a socket's bytes to node:http2, one request at a time. Given the socket itself, its parser
 // would decode all headers of a read in one native call, even for refused streams and after the session
-// has been destroyed. That can be thousands of header objects of 1 MB each (see integer_names.ts).
+// has been destroyed. That can be thousands of header objects.
 // A call takes 0.1 ms before any handler can limit it, so the pieces also wait for time slices.
 // node:http2 writes acknowledgments and small messages whether or not the client reads, so the relay
 // also charges the connection's unsent output, and a header block that the parser is still collecting.

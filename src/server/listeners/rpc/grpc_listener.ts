@@ -5,7 +5,6 @@ import {
   createServer as createHttp2Server,
   type Http2ServerRequest,
   type Http2ServerResponse,
-  type IncomingHttpHeaders,
   type ServerHttp2Session,
   type ServerHttp2Stream,
 } from "node:http2";
@@ -27,7 +26,6 @@ import type { ClientSocket } from "../../admission/socket_table.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
-import { hasIntegerName } from "../../requests/integer_names.ts";
 import { Rpc } from "./rpc.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { anonymousIdentity } from "../../access/auth/identity.ts";
@@ -87,7 +85,7 @@ export class GrpcListener {
     this.#rpc = new Rpc(true);
     const settings = { maxConcurrentStreams: grpcCallsMax };
     const handler = (request: Http2ServerRequest, response: Http2ServerResponse): void => {
-      if (!hasIntegerName(Object.keys(request.headers))) void this.#handle(request, response);
+      void this.#handle(request, response);
     };
     const http2 = createHttp2Server({ settings }, handler);
     const accept = (socket: Socket): void => {
@@ -115,17 +113,11 @@ export class GrpcListener {
       this.#sessions.add(session);
       session.setTimeout(idleMsMax, () => session.destroy());
       session.on("close", () => this.#sessions.delete(session));
-      const checkNames = (headers: IncomingHttpHeaders): void => {
-        if (!hasIntegerName(Object.keys(headers))) return;
-        gateway.countRejection("gRPC header with a number as its name", "");
-        session.destroy();
-      };
       // Follows `handler`, and includes the requests that node:http2 responds to itself.
-      session.on("stream", (stream, headers) => {
+      session.on("stream", (stream) => {
         // The default listener would keep a copy of the trailers, which no call reads.
-        stream.removeAllListeners("trailers").on("trailers", checkNames);
+        stream.removeAllListeners("trailers");
         limitDataFrames(stream, () => gateway.countRejection("gRPC message in tiny frames", ""));
-        checkNames(headers);
       });
     });
     http2.on("sessionError", (error: Error) =>

@@ -3,7 +3,6 @@
 // length that a client announces, repeat any text in an error, and keep copies that no pool counts.
 
 import { isUtf8 } from "node:buffer";
-import { hasCollidingStrings } from "../../../collisions/collisions.ts";
 import {
   type DescField,
   type DescMessage,
@@ -233,8 +232,6 @@ function checkLimits(message: Uint8Array, isJson: boolean, type: DescMessage): v
     throw new ConnectError("the JSON text is not valid UTF-8.", Code.InvalidArgument);
   if (isJson && new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
     throw new ConnectError("the JSON text is nested too deeply.", Code.InvalidArgument);
-  if (isJson && hasCollidingStrings(message))
-    throw new ConnectError("too many strings have the same hash.", Code.InvalidArgument);
   const fieldsMax = type === ProduceRequestSchema ? rpcFieldsMax : rpcTopicsMax;
   const { fields, elements } = isJson
     ? { fields: countJsonValues(message, fieldsMax), elements: bracesIn(message) }

@@ -15,7 +15,6 @@ import {
 } from "../../../../../registry/contract.ts";
 import { gatewayRequestBytes } from "../../../../../limits/limits.ts";
 import type { RegistryState, SchemaRequest } from "../../../../../registry/registry.ts";
-import { JsonText } from "../../../../../text/json_text.ts";
 import { errorResponse } from "../../../../gateway/problems.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import type { Log } from "../../../../observability/log.ts";
@@ -149,10 +148,6 @@ export const versionView = Type.Object({
 });
 export type VersionView = Static<typeof versionView>;
 
-function textOf(value: object | null | undefined): JsonText | undefined {
-  return value ? new JsonText(JSON.stringify(value)) : undefined;
-}
-
 export function toRequest(
   session: Session,
   subject: string,
@@ -176,8 +171,8 @@ export function toRequest(
       "schema type",
     ),
     references: body.references ?? [],
-    metadata: textOf(body.metadata),
-    ruleSet: textOf(body.ruleSet),
+    metadata: body.metadata ?? undefined,
+    ruleSet: body.ruleSet ?? undefined,
     id,
     guid: id === null ? null : (body.guid ?? null),
     version: ifPositive(body.version),

@@ -12,7 +12,6 @@ import {
   type SchemaVersion,
 } from "../../../../../registry/contract.ts";
 import type { RegistryState } from "../../../../../registry/registry.ts";
-import { stringifyJson } from "../../../../../text/json_text.ts";
 import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import { canRead, findReadable } from "../../../../registry/access.ts";
@@ -95,11 +94,11 @@ export function lookupRoute(gateway: Gateway) {
         version = await readSchema(session, Number(params.id), query);
         // Another format is built for each request.
         if (query.format !== undefined)
-          return respond(session, stringifyJson(bodyOf(version)), init);
+          return respond(session, JSON.stringify(bodyOf(version)), init);
       }
       let body = bodies.get(version);
       if (body === undefined) {
-        body = Buffer.from(stringifyJson(bodyOf(version)));
+        body = Buffer.from(JSON.stringify(bodyOf(version)));
         bodies.set(version, body);
       }
       if (body.length <= chunkBytes) return respondShared(body, init);
