@@ -70,5 +70,7 @@ function listenWithMutualTls<Data>(
   };
   const close = (raw: RawSocket<Data>): void => void (raw.data = null);
   const error = (raw: RawSocket<Data>): void => raw.terminate();
-  return Bun.listen({ hostname, port, reusePort: true, socket: { open, data, close, error } });
+  // Bun's types lack `reusePort`, so the options cannot be a literal in the call.
+  const plain = { hostname, port, reusePort: true, socket: { open, data, close, error } };
+  return Bun.listen(plain);
 }
