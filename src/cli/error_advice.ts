@@ -120,7 +120,7 @@ export function toCommandError(error: unknown): CommandError | null {
     return new CommandError(
       CommandExit.unreachable,
       error.message,
-      'close unused ones; the node logs the limit as "connections-rejected" · behind a proxy, check that the node is running',
+      'close unused ones; the node logs the limit as "connection-closed" · behind a proxy, check that the node is running',
     );
   if (error instanceof UnreachableError) {
     const suggestion = advice[error.lastError ?? ""];

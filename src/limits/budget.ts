@@ -52,8 +52,6 @@ export class Budget {
   capacity: number;
   /** Claims evicted since the start. */
   evictions = 0;
-  /** The owner that lost the last of them. */
-  lastEvicted = "";
   /** Calls of `recordRejection` since the start. */
   rejections = 0;
   /** The owner of the last of them. */
@@ -240,7 +238,6 @@ export class Budget {
         claim.resize(0);
         isEvicted = true;
         this.evictions += 1;
-        this.lastEvicted = owner;
         onEvict();
       },
     };

@@ -70,7 +70,7 @@ export const receiveTimeoutMs = 30_000;
 /** Largest request before and during a SASL exchange. It must hold an access token. */
 export const unauthenticatedRequestBytesMax = 32 * 1024;
 /** Connections of all listeners that have not logged in, unless descriptors or memory are short. */
-export const unauthenticatedConnectionsMax = 2048;
+export const unauthenticatedConnectionsMax = 4096;
 /** Password and token checks in progress, which the addresses share. */
 export const loginsPendingMax = 256;
 /** Entries of a table that has a number for each client or group, such as the buckets of quotas. */
@@ -563,8 +563,6 @@ export const peerIdleMsMax = 10_000;
  * counting four for the address of each peer.
  */
 export const peerUnauthenticatedMax = 64;
-/** Connections that a thread accepts in one turn of its event loop, besides one per listener. */
-export const acceptsPerTurnMax = 64;
 /** One frame between two nodes: the largest batch, or many smaller messages. */
 export const peerFrameBytesMax = batchBytesMax + 1024 * 1024;
 /** Acknowledgments, pings and cancellations of up to this size can use a send buffer's reserve. */

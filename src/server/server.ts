@@ -371,21 +371,10 @@ class Node {
       onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
     });
     limitWorkers(config.memory.limit);
-    this.#memoryWatch = new MemoryWatch(config.memory.limit, {
-      collect: (isFull) => {
-        if (isFull) host.sockets.scanNow(host.now());
-        else host.sockets.scanSoon();
-        host.activity[Activity.isCollecting] = 1;
-        this.#periodicGc.collectNow(isFull);
-        host.activity[Activity.isCollecting] = 0;
-      },
-      sleep: (ms) => {
-        host.activity[Activity.isCollecting] = 1;
-        Bun.sleepSync(ms);
-        host.activity[Activity.isCollecting] = 0;
-      },
-      // The caller may be in the middle of reading from a connection that is evicted.
-      shed: (keptFraction) => setImmediate(() => host.shedClients(keptFraction)),
+    this.#memoryWatch = new MemoryWatch(config.memory.limit, (isFull) => {
+      host.activity[Activity.isCollecting] = 1;
+      this.#periodicGc.collectNow(isFull);
+      host.activity[Activity.isCollecting] = 0;
     });
     this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),

@@ -4,18 +4,12 @@
 import { manifestLimits } from "../contracts/host/remote_tasks.ts";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
-import { acceptGate } from "./runtime/accept_gate.ts";
 import { newActivityCounters } from "./process/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../contracts/host/settings.ts";
 import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
-import {
-  type Config,
-  isFirstOnMachine,
-  kafkaAndPeerAddresses,
-  loadConfig,
-} from "./config/config.ts";
+import { type Config, isFirstOnMachine, loadConfig } from "./config/config.ts";
 import { positionVariable } from "./config/machine.ts";
 import type { PeerConfig } from "./host/control/control_messages.ts";
 import type { ControlThread } from "./host/control/control_thread.ts";
@@ -97,9 +91,6 @@ export function open(options: StartOptions, config: Config, control: ControlThre
     settings,
     loopStats: loopStats?.control ?? null,
     dataActivity: activity,
-    dataListeners: acceptGate.shared.memory,
-    otherListeners: kafkaAndPeerAddresses(config),
-    memoryLimit: config.memory.limit,
     peers: peersOf(config),
     electionTimeoutMs: config.raft.election_timeout_ms,
     heartbeatMs: config.raft.heartbeat_interval_ms,

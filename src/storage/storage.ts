@@ -16,7 +16,7 @@ export {
 } from "./codec.ts";
 export { library, libraryPath } from "./library.ts";
 export { resolveLibrary } from "./load.ts";
-export { type PolledListener, TcpSockets } from "./tcp_sockets.ts";
+export { libcNames } from "./load.ts";
 export { Status } from "./abi.gen.ts";
 export { receiveFrom, sendTo, setUserTimeout } from "./sockets.ts";
 export {

@@ -59,18 +59,19 @@ function listenWithMutualTls() {
       requestTimeoutMs: 30_000,
       tls: { ...pair, serverName: "localhost" },
     });
-  return { listener, open };
+  return { host: node.host, listener, open };
 }
 
 test("certificates: a Kafka connection ends when its certificate expires", async () => {
-  const { listener, open } = listenWithMutualTls();
+  const { host, listener, open } = listenWithMutualTls();
   try {
     const [active] = [await open(), await open()];
     const call = () => active.call("DescribeHealth", { includeCluster: false });
     await call();
     setSystemTime(afterExpiry);
     await rejectionOf(call());
-    for (const now of [0, 60_000]) listener.sweep(now);
+    for (const now of [0, 60_000]) host.connectionTable.sweep(now);
+    listener.sweep(0);
     expect(listener.connectionCount).toBe(0);
     // The TLS library has the real time, so it accepts the certificate as in a resumed session.
     await rejectionOf(open());

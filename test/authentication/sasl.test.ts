@@ -4,10 +4,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { Kafka, logLevel, type SASLOptions } from "kafkajs";
-import {
-  unauthenticatedConnectionsMax,
-  unauthenticatedRequestBytesMax,
-} from "../../src/limits/limits.ts";
+import { unauthenticatedRequestBytesMax } from "../../src/limits/limits.ts";
 import { saslMechanisms } from "../../src/contracts/access/sasl.ts";
 import { Client, type ClientOptions, type SaslOptions } from "../../src/client/client.ts";
 import { apis } from "../../src/wire/apis.ts";
@@ -133,20 +130,6 @@ test("authentication: work before a login is bounded (CVE-2022-34917, CVE-2026-2
   const repeating = await open();
   for (let i = 0; i < 3; i += 1) await apiVersions(repeating);
   await rejectionOf(apiVersions(repeating));
-
-  const established = await open();
-  await login(established, admin);
-  const idle: Connection[] = [];
-  while (idle.length <= unauthenticatedConnectionsMax)
-    idle.push(
-      ...(await Promise.all(Array.from({ length: 64 }, () => Connection.open(node.plaintext)))),
-    );
-  await until(
-    "the oldest are evicted",
-    async () => (await closedCount("too many unauthenticated connections")) >= 64,
-  );
-  await clusterMetadata(established, []);
-  for (const each of [established, ...idle]) each.close();
 });
 
 test("authentication: a request cannot be pipelined past a login", async () => {

@@ -34,7 +34,7 @@ test("listener: connections over max.connections are rejected until one closes",
   const extra = await open();
   await extra.whenClosed();
   for (const each of connections) expect((await apiVersions(each)).size).toBeGreaterThan(20);
-  await until("the rejection is logged", () => server.log().includes("connections-rejected"));
+  await until("the rejection is logged", () => server.log().includes("raise max.connections"));
   connections[0]?.close();
   await until("a new connection is accepted", async () => {
     const next = await open();

@@ -24,7 +24,7 @@ test("memory: the CLI, HTTP, health and the log name the limit that a stored bat
     expect((await run("consume", "t", "-p", "0", "--from", "0", "-n", "1")).err).toMatch(needed);
     expect(await run("health")).toMatchObject({ code: 1, err: expect.stringMatching(needed) });
     expect(after.log()).toMatch(/"topic":"t","partition":0,"offset":0,"bytes":300000.*576MiB/);
-    expect(after.log()).not.toContain("memory-evicted");
+    expect(after.log()).not.toContain("memory exhausted");
     const [, base] = /HTTP\s+(http:\S+)/.exec(after.log()) ?? [];
     expect(await (await fetch(`${base}/v1/topics/t/records?from=0:0`)).json()).toMatchObject({
       type: expect.stringContaining("too-expensive"),

@@ -121,7 +121,7 @@ test.each([
   ["render", () => handle("/v1/topics/narrow/records?valueFormat=schema")],
   ["scan", () => post("/v1/topics/narrow/search", {})],
 ])("workers: a queued task does not run once its connection has closed (%s)", async (_, send) => {
-  const socket = { isClosed: false, owner: null, address: "", admitResponse() {}, addOutput() {} };
+  const socket = { isClosed: false, owner: null, address: "" };
   using _identify = spyOn(gateway.sockets, "identify").mockReturnValue(socket as never);
   const run = Reflect.get(WorkerPool.prototype, "run");
   const results: Promise<unknown>[] = [];

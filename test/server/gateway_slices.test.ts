@@ -115,11 +115,7 @@ test("gateway: in a long turn, a request passes those that another owner has que
 
 test("http: a proxy's request does not wait in the queue of the connection's last user", async () => {
   const socket = { owner: "User:a", address: "10.0.0.1", isClosed: false };
-  using _identify = spyOn(gateway.sockets, "identify").mockReturnValue({
-    ...socket,
-    admitResponse: () => true,
-    addOutput() {},
-  } as never);
+  using _identify = spyOn(gateway.sockets, "identify").mockReturnValue(socket as never);
   const queueOf = async (authorization: string) => {
     using nextSlice = spyOn(gateway, "nextSlice");
     await handle("/v1/topics/narrow", { headers: { authorization } });

@@ -25,7 +25,7 @@ test("rpc: a new connection logs in during a busy turn, and its frames leave the
     sasl: { authenticator: { checkPassword } as never, mechanisms: ["PLAIN"], sessionMsMax: 0 },
   });
   const { port } = parseAddress(grpc.address);
-  const rules = { requiresLogin: true, requiresCertificate: false, hasHttp2: false };
+  const rules = { requiresLogin: true, requiresCertificate: false };
   gateway.sockets.watch(port, { ...rules, connectionBytes: 0 });
   // The turn never ends, and has no slices left.
   Object.defineProperty(gateway, "endOfTurn", { value: new Promise(() => {}) });

@@ -19,7 +19,6 @@ import { toProblem } from "../../src/server/listeners/http/errors.ts";
 import { userRoutes } from "../../src/server/listeners/http/routes/users.ts";
 import { Rpc } from "../../src/server/listeners/rpc/rpc.ts";
 import { recordStats } from "../../src/server/observability/record_stats.ts";
-import { TcpSockets } from "../../src/storage/storage.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { BodyWriter } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
@@ -346,17 +345,6 @@ test("http: a very long field name is rejected without building its path", async
   expect(await (await post("/v1/schemas/encode", body)).text()).toContain(
     "name in the body is too",
   );
-});
-
-test("http: a server keeps its port while it is suspended", () => {
-  const { server } = app;
-  const port = server?.port ?? 0;
-  const sockets = TcpSockets.open();
-  const [listener] = sockets?.listenersOn([port]) ?? [];
-  const resume = sockets?.suspendListener(listener?.descriptor ?? -1);
-  const during = [server?.url.port, server?.port];
-  resume?.();
-  expect(during).toEqual(["0", port]);
 });
 
 test.each(["GET", "HEAD"])("http: a %s checks access again before it responds", async (method) => {

@@ -1,7 +1,7 @@
 // How WebSockets use the socket table, on a node in this process.
 
 import { expect, mock, test } from "bun:test";
-import type { ClientSocket } from "../../src/server/admission/socket_table.ts";
+import type { ClientSocket } from "../../src/server/runtime/socket_table.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { Connection } from "../../src/server/listeners/http/routes/websocket.ts";
 import { caller, startGateway } from "./in_process_gateway.ts";

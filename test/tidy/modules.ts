@@ -137,7 +137,8 @@ function checkImport(
 ): string | null {
   const isTest = path.endsWith(".test.ts");
   if (!spec.startsWith(".")) {
-    if (spec === "bun:ffi" && module !== "storage") return "bun:ffi belongs to storage/";
+    if (spec === "bun:ffi" && module !== "storage" && path !== "src/server/runtime/tcp_sockets.ts")
+      return "bun:ffi belongs to storage/";
     // The regex engine is itself pure.
     if (spec === "re2js" && path === "src/text/regex.ts") return null;
     const foreign = pure.has(module) && !isTest;

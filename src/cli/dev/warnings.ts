@@ -3,7 +3,7 @@
 
 import { closeSync, openSync, readSync, statSync } from "node:fs";
 
-const events = ["request-too-large", "connections-rejected", "memory-evicted", "state-rejected"];
+const events = ["request-too-large", "connection-closed", "state-rejected"];
 /** A killed node can leave part of a line, so lines are not parsed as JSON. */
 const warningPattern = /^\{"level":"warn","time":"[^"]*",(.*),"event":"([^"]*)"\}$/;
 /** If the log has grown by more since the last call, the older lines are skipped. */

@@ -5,7 +5,7 @@ import type { NodeId, Slot } from "../../base/ids.ts";
 import { gatewayRequestBytes, streamBytes } from "../../limits/limits.ts";
 import type { Claim } from "../../limits/budget.ts";
 import { type Budgets, ownerOf, storedRecordsBytesMaxOf } from "../../limits/memory_plan.ts";
-import type { SocketTable } from "../admission/socket_table.ts";
+import type { SocketTable } from "../runtime/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";

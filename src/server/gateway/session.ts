@@ -42,7 +42,7 @@ import { traceparentLength } from "../observability/tracing/trace_frame.ts";
 import type { Claim } from "../../limits/budget.ts";
 import { auditBacklogBytesMax, gatewayRequestBytes, readBytesMin } from "../../limits/limits.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
-import type { ClientSocket } from "../admission/socket_table.ts";
+import type { ClientSocket } from "../runtime/socket_table.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
 import {

@@ -45,10 +45,11 @@ import type { ReplicaStore } from "./disk/replica_store.ts";
 import type { Budget } from "../../limits/budget.ts";
 import { type Budgets, nodeOwner } from "../../limits/memory_plan.ts";
 import { AbandonedRequests } from "../access/abandoned_requests.ts";
-import { ConnectionSlots } from "../admission/connection_slots.ts";
-import { SocketTable } from "../admission/socket_table.ts";
+import { ConnectionTable } from "../admission/connection_table.ts";
+import { SocketTable } from "../runtime/socket_table.ts";
 import { TimeSlices } from "../admission/time_slices.ts";
 import { AuditLog } from "../access/audit_log.ts";
+import { type CloseDetails, ClosedConnections } from "../observability/closed_connections.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk, Reader } from "./disk/disk.ts";
 import { stackOf } from "../../text/abbreviate.ts";
@@ -150,7 +151,8 @@ export class Host implements Effects {
   readonly node: DataNode;
   readonly disk: HostDisk;
   readonly budgets: Budgets;
-  readonly slots: ConnectionSlots;
+  readonly connectionTable: ConnectionTable;
+  readonly closedConnections: ClosedConnections;
   readonly abandoned: AbandonedRequests;
   readonly sockets = new SocketTable(this);
   slices = new TimeSlices(this);
@@ -207,7 +209,8 @@ export class Host implements Effects {
     this.node = new DataNode(settings);
     this.budgets = this.node.broker.budgets;
     for (const name of ["requests", "responses"] as const) this.#grantOnRoom(this.budgets[name]);
-    this.slots = new ConnectionSlots(this.budgets);
+    this.connectionTable = new ConnectionTable(this.budgets, () => this.now());
+    this.closedConnections = new ClosedConnections(log);
     this.abandoned = new AbandonedRequests(this.budgets.requests);
     this.validator = new ProduceValidator({
       broker: this.node.broker,
@@ -431,19 +434,10 @@ export class Host implements Effects {
     this.flush();
   }
 
-  /** Closes connections of the largest owners until at most this much of each listener pool is used. */
-  shedClients(keptFraction: number): void {
-    const { connections, logins, requests, responses } = this.budgets;
-    for (const pool of [connections, logins, requests, responses])
-      pool.evictTo(pool.capacity * keptFraction);
-    this.slots.shedChains();
-    this.flush();
-  }
-
-  /** Counts a connection that a listener rejected or closed. */
-  countRejection(reason: string, peer: string): void {
+  /** Counts and logs a connection that a listener rejected or closed. `reason` is a metric label. */
+  countRejection(reason: string, peer: string, details?: CloseDetails): void {
     this.counters.rejections.set(reason, (this.counters.rejections.get(reason) ?? 0) + 1);
-    this.#log.debug("connection-closed", { reason, peer });
+    this.closedConnections.record(this.now(), reason, peer, details);
   }
 
   crc32c(bytes: Uint8Array): number {

@@ -2,7 +2,7 @@
 // certificates, and drains them at shutdown. Optional parts are imported lazily to keep startup fast.
 
 import { isLoopback, parseAddress } from "../../base/address.ts";
-import { bytesPerConnection } from "../admission/connection_slots.ts";
+import { bytesPerConnection } from "../admission/connection_table.ts";
 import { largestRequestOf, trackedKeysMaxOf } from "../../limits/memory_plan.ts";
 import { anonymous } from "../../base/principals.ts";
 import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.ts";
@@ -17,8 +17,7 @@ import type { HttpListener } from "./http/listener.ts";
 import type { MetricsListener } from "./http/metrics_listener.ts";
 import type { Monitoring } from "./http/routes/monitoring.ts";
 import { type BoundEndpoint, type KafkaLimits, KafkaListener } from "./kafka/listener.ts";
-import { acceptGate } from "../runtime/accept_gate.ts";
-import { connectionLimit, reserveForPeers } from "../runtime/fd_limit.ts";
+import { connectionLimit, reserveForPeers } from "../admission/fd_limit.ts";
 import { bindFailure, portSetting } from "../process/ports.ts";
 import type { Log } from "../observability/log.ts";
 import { followStateRejections } from "../observability/state_rejections.ts";
@@ -96,7 +95,6 @@ export class Listeners {
           ),
           requiresLogin: listener.mechanisms.length > 0,
           requiresCertificate: listener.tls === "mutual",
-          hasHttp2: protocol === "http" && this.#hasHttp2(listener),
           connectionBytes: bytesPerConnection(
             protocol === "grpc" ? "grpc" : "http",
             listener.tls !== "off",
@@ -201,13 +199,11 @@ export class Listeners {
   }
 
   renewCertificates({ certificates }: Config): void {
-    acceptGate.shared.withLock(() => {
-      for (const [listener, bound] of this.#bound) {
-        const tls = tlsOptions(certificates, listener.tls);
-        if (tls !== null) bound.renew(tls);
-      }
-      this.#host.sockets.findListeners();
-    });
+    for (const [listener, bound] of this.#bound) {
+      const tls = tlsOptions(certificates, listener.tls);
+      if (tls !== null) bound.renew(tls);
+    }
+    this.#host.sockets.findListeners();
   }
 
   setLimits(config: Config): void {
@@ -218,17 +214,17 @@ export class Listeners {
   /** Closes idle and slow connections, and logs rejections. Call about once a second. */
   sweep(now: number): void {
     this.#updateDescriptorLimit();
+    this.#host.connectionTable.sweep(now);
     for (const each of [this.kafka, ...this.#http, ...this.#grpc]) each.sweep(now);
-    const rejections = this.#host.slots.takeRejections();
-    if (rejections !== null) this.#host.log("warn", "connections-rejected", rejections);
-    for (const each of this.#host.slots.takeEvictions())
-      this.#host.log("warn", "memory-evicted", each);
+    this.#host.closedConnections.sweep(now);
     for (const each of this.#takeStateRejections()) this.#host.log("warn", "state-rejected", each);
   }
 
   #updateDescriptorLimit(): void {
     const { nodeCount } = this.#host.node.broker.image;
-    this.#host.slots.setDescriptorLimit(reserveForPeers(this.#descriptorLimit, nodeCount));
+    this.#host.connectionTable.setDescriptorLimit(
+      reserveForPeers(this.#descriptorLimit, nodeCount),
+    );
   }
 
   get #apiListeners() {
@@ -236,7 +232,6 @@ export class Listeners {
   }
 
   stopAccepting(): void {
-    acceptGate.shared.set([]);
     for (const each of this.#apiListeners) each.stopAccepting();
   }
 
@@ -246,7 +241,6 @@ export class Listeners {
   }
 
   closeAll(): void {
-    acceptGate.shared.set([]);
     for (const each of this.#apiListeners) each.closeAll();
     this.#metrics?.stop();
   }

@@ -14,7 +14,7 @@ import {
   peerReconnectMsMax,
   peerReconnectMsMin,
 } from "../../limits/limits.ts";
-import { hasFreeDescriptors } from "../runtime/fd_limit.ts";
+import { hasFreeDescriptors } from "../runtime/descriptor.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
 import {
   type TransportShared,

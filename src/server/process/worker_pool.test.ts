@@ -2,12 +2,10 @@ import { expect, spyOn, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import embedded from "#native" with { type: "file" };
 import { until } from "../../../test/harness/until.ts";
-import { elementAt } from "../../base/arrays.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
-import { acceptGate } from "../runtime/accept_gate.ts";
-import { MonitoredWorker } from "./monitored_worker.ts";
-import { limitWorkers, replacementDelayMs, WorkerPool } from "./worker_pool.ts";
+import { MonitoredWorker } from "../runtime/monitored_worker.ts";
+import { replacementDelayMs, WorkerPool } from "./worker_pool.ts";
 
 test("worker pool: a terminated worker counts against its owner until its thread ends", async () => {
   // As in a long native call, no task finishes and termination has no effect.
@@ -125,7 +123,7 @@ test("worker pool: a terminated worker leaves no descriptor open", async () => {
   await until("the descriptors are closed", () => readdirSync("/dev/fd").length <= before);
 }, 60_000);
 
-test("worker pool: consecutive tasks of an owner do not each wait for one that has used more time", async () => {
+test("worker pool: owners are served in round robin", async () => {
   library(embedded);
   const pool = new WorkerPool("batch", { setup: 1024 });
   const task = { kind: "page", from: 0, countMax: 1, bytesMax: 1 };
@@ -135,17 +133,9 @@ test("worker pool: consecutive tasks of an owner do not each wait for one that h
     await pool.run({ ...task, batch }, owner);
     order.push(owner);
   };
-  using clock = spyOn(performance, "now").mockReturnValue(0);
-  await run("heavy");
-  const slow = run("heavy");
-  clock.mockReturnValue(1000);
-  await slow;
-  order.length = 0;
-  const queued = [1, 2, 3].map(() => run("heavy"));
-  for (let i = 0; i < 3; i += 1) await run("light");
-  await Promise.all(queued);
+  await Promise.all(["a", "a", "a", "a", "b", "b"].map(run));
   pool.stop();
-  expect(order).toEqual(["heavy", "light", "light", "light", "heavy", "heavy"]);
+  expect(order.join("")).toBe("aababa");
 }, 60_000);
 
 test("worker pool: a worker that retains memory between tasks is replaced, and no task fails", async () => {
@@ -172,80 +162,3 @@ test("worker pool: a worker that retains memory between tasks is replaced, and n
   expect(terminate).toHaveBeenCalledTimes(1);
   pool.stop();
 }, 120_000);
-
-test("worker pool: near the memory limit, an owner runs one task at a time in all pools", async () => {
-  library(embedded);
-  const started: string[] = [];
-  const task = { kind: "lookup", by: "timestamp", value: 0, from: 0 };
-  const pools = [0, 1].map(() => new WorkerPool("batch", { setup: 1024, workersMax: 1 }));
-  const run = (pool: number, owner: string) => {
-    const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
-    const onStart = () => void started.push(`${owner}${pool}`);
-    return elementAt(pools, pool).run({ ...task, batch }, owner, undefined, onStart);
-  };
-  try {
-    await Promise.all([run(0, "a"), run(1, "a")]);
-    started.length = 0;
-    limitWorkers(process.memoryUsage.rss());
-    const results = [run(0, "a"), run(0, "a"), run(1, "a"), run(1, "b")];
-    expect(started).toEqual(["a0", "b1"]);
-    await Promise.all(results);
-    expect(started).toHaveLength(4);
-  } finally {
-    limitWorkers(Infinity);
-    for (const pool of pools) pool.stop();
-  }
-});
-
-test("worker pool: near the memory limit, a busy pool lets another start its first worker", async () => {
-  library(embedded);
-  const task = { kind: "lookup", by: "timestamp", value: 0, from: 0 };
-  const newPool = () => new WorkerPool("batch", { setup: 1024 });
-  const [busy, cold] = [newPool(), newPool()];
-  const run = (pool = busy, onStart?: () => void) => {
-    const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
-    return pool.run({ ...task, batch }, "a", undefined, onStart);
-  };
-  try {
-    await run();
-    // A node with listeners starts a thread only in a later turn.
-    using _reserve = spyOn(acceptGate, "reserveForThread").mockImplementation(
-      (start) => void setImmediate(start, () => {}),
-    );
-    limitWorkers(process.memoryUsage.rss());
-    let startedCount = 0;
-    const backlog = Array.from({ length: 500 }, () => run(busy, () => (startedCount += 1)));
-    await run(cold);
-    expect(startedCount).toBeLessThan(backlog.length);
-    await Promise.all(backlog);
-  } finally {
-    limitWorkers(Infinity);
-    for (const pool of [busy, cold]) pool.stop();
-  }
-});
-
-test("worker pool: near the memory limit, a task does not starve while both pools stay busy", async () => {
-  library(embedded);
-  const task = { kind: "lookup", by: "timestamp", value: 0, from: 0 };
-  const newPool = () => new WorkerPool("batch", { setup: 1024 });
-  const [own, shared] = [newPool(), newPool()];
-  const run = (pool: typeof own, owner: string, onStart?: () => void) => {
-    const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
-    return pool.run({ ...task, batch }, owner, undefined, onStart);
-  };
-  try {
-    await Promise.all([run(own, "a"), run(shared, "b")]);
-    limitWorkers(process.memoryUsage.rss());
-    const started = { a: 0, b: 0 };
-    const backlog = Array.from({ length: 500 }, () => [
-      run(own, "a", () => (started.a += 1)),
-      run(shared, "b", () => (started.b += 1)),
-    ]);
-    await run(shared, "a");
-    expect(Math.max(started.a, started.b)).toBeLessThan(backlog.length);
-    await Promise.all(backlog.flat());
-  } finally {
-    limitWorkers(Infinity);
-    for (const pool of [own, shared]) pool.stop();
-  }
-});

@@ -1,20 +1,17 @@
-// Runs tasks on Bun Workers. An owner's tasks start in order, and the owner that has recently used the
-// least worker time goes first. A worker starts on first use, and the next task replaces one that has
-// crashed. `serveTasks` is the worker's side.
+// Runs tasks on Bun Workers, in order for each owner and in round robin among owners. A worker starts on
+// first use, and the next task replaces one that has crashed. `serveTasks` is the worker's side.
 
 import { heapSize } from "bun:jsc";
 import { FairQueue } from "../../limits/fair_queue.ts";
 import { library, libraryPath } from "../../storage/storage.ts";
 import { acceptGate } from "../runtime/accept_gate.ts";
-import { LargeWork, largeWork } from "./large_work.ts";
-import { closeStatusFile, isMemoryShort } from "../runtime/memory_watch.ts";
 import {
   checkIntervalMs,
   MonitoredWorker,
   type MonitorLink,
   taskReporter,
-} from "./monitored_worker.ts";
-import { type WorkerName, workerUrl } from "./worker_url.ts";
+} from "../runtime/monitored_worker.ts";
+import { type WorkerName, workerUrl } from "../runtime/worker_url.ts";
 
 export interface PoolOptions<Task> {
   /** Default: 1. */
@@ -64,9 +61,6 @@ interface Terminated {
 interface Job<Result> extends PromiseWithResolvers<Result> {
   readonly owner: string;
   readonly authorize: (() => void) | undefined;
-  startedAt: number;
-  /** The owner's tasks that other pools have started while this one was its first in the queue. */
-  missedTurns: number;
 }
 
 type Queued<Task, Result> = readonly [Task, Job<Result>];
@@ -82,12 +76,10 @@ interface Member<Result> {
 }
 
 type Message<Result> = [id: number, result: Result, isBloated: boolean];
-type SetupMessage<Setup> = [libraryPath: string | null, setup: Setup, turns: Int32Array];
+type SetupMessage<Setup> = [libraryPath: string | null, setup: Setup];
 
 /** The ID of the message that starts a worker, and of its response. */
 const setupId = 0;
-/** Worker time that an owner has used counts half after this long. */
-const halfLifeMs = 10_000;
 const startPauseMsMax = 5000;
 /** How long tasks wait for a terminated worker to end. */
 const terminationMsMax = 3000;
@@ -102,18 +94,8 @@ const retainedBytesMax = 40 * 1024 * 1024;
 const smallHeapsBelowBytes = 1024 * 1024 * 1024;
 let processLimit = Infinity;
 
-interface TurnTaker {
-  hasRunningTask(owner: string): boolean;
-  missTurn(owner: string): void;
-  dispatch(): void;
-}
-
-/** The pools that are not pipelined and have had a task, in the order of their turns. */
-const turnTakers = new Set<TurnTaker>();
-
 /** Call with server.memory_limit, in bytes, before the first task. */
 export function limitWorkers(memoryLimit: number): void {
-  largeWork.shared.setMemoryLimit(memoryLimit);
   processLimit = memoryLimit;
 }
 
@@ -125,18 +107,6 @@ export class WorkerPool<Task extends object, Result> {
   /** The owners that wait for `replacementDelayMs`. */
   readonly #delayed = new Set<string>();
   readonly #queue = new FairQueue<string, Queued<Task, Result>>();
-  readonly #usedMs = new Map<string, number>();
-  readonly #turnTaker: TurnTaker = {
-    hasRunningTask: (owner) => this.#workersOf(owner) > 0,
-    missTurn: (owner) => {
-      const job = this.#queue.firstOf(owner)?.[1];
-      if (job !== undefined) job.missedTurns += 1;
-    },
-    dispatch: () => {
-      if (this.#queue.size > 0) this.#dispatch();
-    },
-  };
-  #decayedAt = 0;
   #lastId = setupId;
   #isWaitingToStart = false;
 
@@ -153,16 +123,15 @@ export class WorkerPool<Task extends object, Result> {
 
   /**
    * Rejects with a `WorkerError`, a `WorkerBusyError` or the reason of `signal`. That removes the task from
-   * the queue, but does not stop a worker. `authorize` is called when the task's turn comes, which can
+   * the queue, but does not stop a worker. `authorize` is called when the task leaves the queue, which can
    * be hours later, and rejects the task by throwing.
    */
   run(task: Task, owner = "", signal?: AbortSignal, authorize?: () => void): Promise<Result> {
     if (signal?.aborted) return Promise.reject(signal.reason);
     const resolvers = Promise.withResolvers<Result>();
-    const job = { ...resolvers, owner, authorize, startedAt: 0, missedTurns: 0 };
+    const job = { ...resolvers, owner, authorize };
     const queued = [task, job] as const;
     this.#queue.add(owner, queued);
-    if (this.#options.isPipelined !== true) turnTakers.add(this.#turnTaker);
     this.#dispatch();
     return signal === undefined ? job.promise : this.#cancelOnAbort(queued, signal);
   }
@@ -180,7 +149,6 @@ export class WorkerPool<Task extends object, Result> {
   /** Terminates the workers. Their tasks and the queued ones never settle. */
   stop(): void {
     this.#queue.clear();
-    turnTakers.delete(this.#turnTaker);
     for (const member of this.#members) this.#remove(member);
   }
 
@@ -201,9 +169,6 @@ export class WorkerPool<Task extends object, Result> {
         job.reject(error);
         continue;
       }
-      job.startedAt = performance.now();
-      if (!isPipelined)
-        for (const pool of turnTakers) if (pool !== this.#turnTaker) pool.missTurn(job.owner);
       const task = prepare?.(queued) ?? queued;
       member.running.set(++this.#lastId, job);
       member.worker.postMessage([this.#lastId, task, job.owner], transferList(task));
@@ -231,9 +196,7 @@ export class WorkerPool<Task extends object, Result> {
     acceptGate.reserveForThread((resumeListeners) => {
       this.#isWaitingToStart = false;
       // Another worker may have taken the task, or the pool may have been stopped.
-      // The first worker starts even if another pool has taken the owner's turn, as it would every time.
-      const isFirst = this.#members.size === 0 && this.#queue.size > 0;
-      if (!isFirst && this.#next() === undefined) return resumeListeners();
+      if (this.#next() === undefined) return resumeListeners();
       this.#start(resumeListeners);
       this.#dispatch();
     });
@@ -241,59 +204,19 @@ export class WorkerPool<Task extends object, Result> {
 
   #next(): Queued<Task, Result> | undefined {
     const { workersPerOwnerMax } = this.#options;
-    let next: Queued<Task, Result> | undefined;
-    let overdue: Queued<Task, Result> | undefined;
-    let [leastMs, overdueMs] = [Infinity, Infinity];
     for (const [owner, queued] of this.#queue.heads()) {
-      const usedMs = this.#usedMsOf(owner);
-      if (usedMs >= leastMs || this.#delayed.has(owner)) continue;
+      if (this.#delayed.has(owner)) continue;
       if (this.#terminated.values().some((each) => each.owner === owner)) continue;
-      if (workersPerOwnerMax !== undefined && this.#workersOf(owner) >= workersPerOwnerMax)
-        continue;
-      if (!this.#mustWaitForOwnTask(owner)) [next, leastMs] = [queued, usedMs];
-      else if (usedMs < overdueMs && queued[1].missedTurns >= turnTakers.size)
-        [overdue, overdueMs] = [queued, usedMs];
+      if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
+        return queued;
     }
-    // If other owners keep this pool busy, it is never idle when an owner's task ends in another one.
-    // So a task that has missed a round of turns may start, but only in place of another owner's task.
-    return next !== undefined && overdueMs <= leastMs ? overdue : next;
-  }
-
-  /** Each task can take tens of megabytes outside the pools, so near the limit an owner runs one at a time. */
-  #mustWaitForOwnTask(owner: string): boolean {
-    if (!turnTakers.has(this.#turnTaker)) return false;
-    const isRunning = turnTakers.values().some((pool) => pool.hasRunningTask(owner));
-    return isRunning && isMemoryShort(processLimit);
-  }
-
-  /** Call when a task has ended. The other pools go first, or this one could keep them waiting. */
-  #dispatchOthers(): void {
-    if (!turnTakers.delete(this.#turnTaker)) return;
-    const others = [...turnTakers];
-    turnTakers.add(this.#turnTaker);
-    for (const pool of others) pool.dispatch();
-  }
-
-  #usedMsOf(owner: string): number {
-    return this.#usedMs.get(owner) ?? 0;
+    return undefined;
   }
 
   #workersOf(owner: string): number {
     const isUsing = ({ running }: Member<Result>) =>
       running.values().some((job) => job.owner === owner);
     return [...this.#members].filter(isUsing).length;
-  }
-
-  #chargeTime({ owner, startedAt }: Job<Result>): void {
-    const now = performance.now();
-    if (now - this.#decayedAt > halfLifeMs) {
-      const factor = 2 ** ((this.#decayedAt - now) / halfLifeMs);
-      this.#decayedAt = now;
-      for (const [each, ms] of this.#usedMs)
-        if (ms * factor < 1) this.#usedMs.delete(each);
-        else this.#usedMs.set(each, ms * factor);
-    }
-    this.#usedMs.set(owner, this.#usedMsOf(owner) + now - startedAt);
   }
 
   #start(resumeListeners: () => void): void {
@@ -318,19 +241,11 @@ export class WorkerPool<Task extends object, Result> {
       if (!this.#members.has(member)) return;
       member.hasStarted = true;
       resumeListeners();
-      const job = member.running.get(id);
-      if (job !== undefined) this.#chargeTime(job);
-      job?.resolve(result);
+      member.running.get(id)?.resolve(result);
       member.running.delete(id);
       if (isBloated) this.#remove(member);
       else this.#enforceLimits(member);
-      this.#dispatchOthers();
-      // A request submits its next task only after this result. If the worker were taken by then, each
-      // of its tasks would wait for one of an owner that has used more time.
-      const waiting = this.#next()?.[1];
-      if (job && waiting && this.#usedMsOf(waiting.owner) > this.#usedMsOf(job.owner))
-        setImmediate(() => this.#dispatch());
-      else this.#dispatch();
+      this.#dispatch();
     };
     worker.onerror = ({ message }: { readonly message: string }) => this.#fail(member, message);
     if (worker instanceof MonitoredWorker)
@@ -341,11 +256,7 @@ export class WorkerPool<Task extends object, Result> {
         this.#abort(member, message);
       };
     // Untrusted input never reaches native code.
-    worker.postMessage([
-      limits === undefined ? libraryPath() : null,
-      setup,
-      largeWork.shared.memory,
-    ]);
+    worker.postMessage([limits === undefined ? libraryPath() : null, setup]);
   }
 
   /** Loading the worker's code does not count against its first task. */
@@ -390,11 +301,9 @@ export class WorkerPool<Task extends object, Result> {
     const error = new WorkerError(message, member.hasStarted);
     this.#options.onFailure?.(error);
     for (const job of member.running.values()) {
-      this.#chargeTime(job);
       if (this.#options.limits !== undefined) this.#delay(job.owner);
       job.reject(error);
     }
-    this.#dispatchOthers();
     this.#dispatch();
   }
 
@@ -428,10 +337,9 @@ export function serveTasks<Setup, Task, Result>(
 ): void {
   const serve = (
     port: Worker | MessagePort,
-    [path, setup, turns]: SetupMessage<Setup>,
+    [path, setup]: SetupMessage<Setup>,
     link?: MonitorLink,
   ): void => {
-    if (path !== null) largeWork.own = new LargeWork(turns);
     if (path !== null) library(path);
     const handle = start(setup);
     const checkHeap = link && watchHeap();
@@ -447,7 +355,6 @@ export function serveTasks<Setup, Task, Result>(
   };
   self.onmessage = ({ data: first }: MessageEvent<SetupMessage<Setup> | MonitorLink>) => {
     if (Array.isArray(first)) return serve(self, first);
-    closeStatusFile();
     first.port.onmessage = ({ data }: MessageEvent<SetupMessage<Setup>>) =>
       serve(first.port, data, first);
   };

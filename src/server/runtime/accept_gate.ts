@@ -1,10 +1,9 @@
-// Pauses the HTTP and gRPC listeners, whose connections Bun accepts until no descriptor is left
-// (ADR 79). While they are paused, new connections wait in the kernel's backlog. Descriptors belong to
-// the process, so there is one gate. On platforms other than Linux it has no listeners.
+// Bun's HTTP and gRPC servers accept connections until no descriptor is left (ADR 79). This pauses
+// their listeners, so that new connections wait in the kernel's backlog. Descriptors belong to the
+// process, so there is one gate. On platforms other than Linux it has no listeners.
 
-import type { PolledListener } from "../../storage/storage.ts";
-import { SharedListeners } from "./accept_limit.ts";
-import { hasFreeDescriptors } from "./fd_limit.ts";
+import { hasFreeDescriptors } from "./descriptor.ts";
+import type { PolledListener } from "./tcp_sockets.ts";
 
 /** Enough for a thread to create its event loop and load its code. */
 const threadDescriptors = 32;
@@ -13,14 +12,12 @@ const waitMsMax = 15_000;
 const checkIntervalMs = 10;
 
 class AcceptGate {
-  readonly shared = new SharedListeners();
   #listeners: readonly PolledListener[] = [];
   #pauseCount = 0;
 
   /** Call whenever one of their ports has been bound. */
   watch(listeners: readonly PolledListener[]): void {
     this.#listeners = listeners;
-    this.shared.set(listeners);
     if (this.#pauseCount > 0) this.#setAccepting(false);
   }
 
@@ -53,9 +50,7 @@ class AcceptGate {
   }
 
   #setAccepting(isAccepting: boolean): void {
-    this.shared.withLock(() => {
-      for (const listener of this.#listeners) listener.setAccepting(isAccepting);
-    });
+    for (const listener of this.#listeners) listener.setAccepting(isAccepting);
   }
 }
 

@@ -1,4 +1,5 @@
-// The CPU quota of this process's cgroup, which a Kubernetes limit or systemd's CPUQuota sets.
+// Bun's compiler and timers use the same CPU time under any quota, so the node adjusts them itself.
+// This reads the quota of its cgroup, which a Kubernetes limit or systemd's CPUQuota sets.
 // Source: cgroups(7), and "CFS Bandwidth Control" in the kernel's documentation.
 
 import { readFileSync } from "node:fs";

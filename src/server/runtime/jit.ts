@@ -1,4 +1,5 @@
-// Startup code runs once, so compiling it would only take CPU from the threads that run it.
+// JavaScriptCore compiles startup code although it runs once, which only takes CPU from the threads
+// that run it.
 
 import { isCpuScarce } from "./cpu_quota.ts";
 

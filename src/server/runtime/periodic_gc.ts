@@ -1,5 +1,5 @@
-// Forces a periodic full garbage collection. Otherwise JavaScriptCore collects mostly young
-// objects, and resident memory grows by a few percent per hour under steady load.
+// JavaScriptCore collects mostly young objects, so resident memory grows by a few percent per hour
+// under steady load. This forces a periodic full collection.
 
 import { edenGC, heapSize } from "bun:jsc";
 

@@ -14,7 +14,6 @@ import { Codec } from "../../contracts/log/batch_summary.ts";
 import { inlineBatchBytesMax } from "../../limits/limits.ts";
 import { nativeCompress, nativeDecompress } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes } from "../../wire/batch.ts";
-import { largeWork, largeWorkBytesMin } from "../process/large_work.ts";
 
 export type DecompressError = "malformed" | "too-large";
 
@@ -114,13 +113,12 @@ export function decompressRecords(
   batch: Uint8Array,
   bytesMax: number,
 ): Uint8Array | DecompressError {
-  if (batchCodec(batch) === Codec.none) return decompress(batch, bytesMax);
-  if (garbageBytes === null) return decompressInTurn(batch, bytesMax);
+  if (batchCodec(batch) === Codec.none || garbageBytes === null) return decompress(batch, bytesMax);
   if (garbageBytes >= bytesMax / 2) {
     garbageBytes = 0;
     Bun.gc(true);
   }
-  const records = decompressInTurn(batch, bytesMax);
+  const records = decompress(batch, bytesMax);
   if (typeof records === "string") garbageBytes += bytesMax;
   else if (records.buffer !== scratch?.buffer) garbageBytes += records.length;
   return records;
@@ -132,18 +130,6 @@ export function decompressRecords(
  */
 export function freeOutput(output: Uint8Array, input: Uint8Array): void {
   if (output.length > inlineBatchBytesMax && output.buffer !== input.buffer) freeBuffer(output);
-}
-
-/** Only decompressing shows the size of the records, so a large batch may start twice. */
-function decompressInTurn(batch: Uint8Array, bytesMax: number): Uint8Array | DecompressError {
-  const turns = largeWork.own;
-  if (turns?.needsTurn(bytesMax)) {
-    const isSmall = batch.length < largeWorkBytesMin;
-    const records = isSmall ? decompress(batch, largeWorkBytesMin) : "too-large";
-    if (records !== "too-large") return records;
-    turns.takeTurn(bytesMax);
-  }
-  return decompress(batch, bytesMax);
 }
 
 function decompress(batch: Uint8Array, bytesMax: number): Uint8Array | DecompressError {
@@ -182,6 +168,8 @@ export function inputWorkBytes(batch: Uint8Array): number {
   return Math.max(batch.length, (blockCount ?? 0) * blockWorkBytes);
 }
 
+/** Records above this size get a buffer of their own, which is freed after use. */
+export const largeRecordsBytesMin = 4 * 1024 * 1024;
 /** First guess of the output size, as a multiple of the input size. */
 const expectedRatio = 8;
 let scratch: Uint8Array | undefined;
@@ -217,7 +205,7 @@ function inflate(
   // The chunks of a large output would stay as garbage beside their copy, so it starts again with one
   // chunk. Unused pages take no memory.
   const expectedBytes = Math.min(bytesMax, source.length * expectedRatio);
-  const firstBytesMax = Math.min(bytesMax, Math.max(expectedBytes, largeWorkBytesMin));
+  const firstBytesMax = Math.min(bytesMax, Math.max(expectedBytes, largeRecordsBytesMin));
   const output = attempt(expectedBytes, firstBytesMax);
   return output === "too-large" && firstBytesMax < bytesMax ? attempt(bytesMax, bytesMax) : output;
 }

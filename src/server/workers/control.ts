@@ -46,10 +46,7 @@ import { isMemoryShort } from "../runtime/memory_watch.ts";
 import { PeriodicGc } from "../runtime/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Activity, StallDetector } from "../process/stall_detector.ts";
-import { openMainThreadClock } from "../process/thread_cpu.ts";
 import { Ticker } from "../process/ticker.ts";
-import { InputWatchdog } from "../process/input_watchdog.ts";
-import { AcceptWatchdog } from "../runtime/accept_limit.ts";
 import {
   type DisconnectReason,
   type PeerAddress,
@@ -142,27 +139,9 @@ class ControlServer implements ControlEffects, PeerSink {
       limits: controlLimitsOf(settings.memory),
     });
     this.#loopMonitor = new EventLoopMonitor(start.loopStats);
-    const watchdog = new AcceptWatchdog(start.dataListeners);
-    const input = new InputWatchdog({
-      listeners: start.dataListeners,
-      otherListeners: start.otherListeners,
-      limit: start.memoryLimit,
-      cpuMs: openMainThreadClock(),
-      stalledMs: (now) => stalls.stalledMs(now),
-      onReset: (count, address) => {
-        const reason = `${address} had the most HTTP or gRPC connections with unread input when memory was short or reading took too long; send less at once, or raise server.memory_limit`;
-        this.log("warn", "memory-evicted", { count, reason });
-      },
-    });
-    let isWatching = false;
     this.#ticker = new Ticker(
-      (now, intervalMs) => {
-        this.#tick(now, intervalMs);
-        const dataTicks = f64At(start.dataActivity, Activity.ticks);
-        const isMemoryShort = input.check(now, dataTicks);
-        isWatching = watchdog.check(dataTicks) || isMemoryShort;
-      },
-      () => isWatching || this.#node.hasPeers || !this.#node.isIdle,
+      (now, intervalMs) => this.#tick(now, intervalMs),
+      () => this.#node.hasPeers || !this.#node.isIdle,
     );
   }
 

@@ -10,9 +10,9 @@ import {
   type MonitorRequest,
   type TaskStart,
   tryEndTask,
-} from "../process/monitored_worker.ts";
-import { threadGrowth } from "../process/thread_growth.ts";
-import { workerUrl } from "../process/worker_url.ts";
+} from "../runtime/monitored_worker.ts";
+import { threadGrowth } from "../runtime/thread_growth.ts";
+import { workerUrl } from "../runtime/worker_url.ts";
 
 interface Child {
   readonly id: number;

@@ -22,7 +22,6 @@ import {
   RecordCursor,
   replaceRecords,
 } from "../../../wire/batch.ts";
-import { largeWorkBytesMin } from "../../process/large_work.ts";
 import {
   compressRecords,
   type DecompressError,
@@ -30,6 +29,7 @@ import {
   decompressRecords,
   fastLevelOf,
   freeOutput,
+  largeRecordsBytesMin,
 } from "../../validation/compression.ts";
 import { ChunkFailure } from "./chunk_format.ts";
 import { KeyMap, keyMapCapacity } from "./key_map.ts";
@@ -192,7 +192,7 @@ export class RecordFilter {
   /** Survivors move to the front of a copy of the records, which needs no view per record. */
   #filterCopy(batch: Uint8Array, records: Uint8Array): RetainedBatch | null | "malformed" {
     // A client can keep `survivorBytes` allocated with other passes, so large records do not use it.
-    if (records.length <= largeWorkBytesMin) {
+    if (records.length <= largeRecordsBytesMin) {
       survivorBytes = ensureCapacity(survivorBytes, records.length);
       survivorBytes.set(records);
       const copy = survivorBytes.subarray(0, records.length);

@@ -1,7 +1,6 @@
 // Messages between the data thread and the control thread. They are small and bounded; committed
 // metadata is passed in a transferred buffer.
 
-import type { Address } from "../../../base/address.ts";
 import type { Command, Outcome } from "../../../contracts/host/commands.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { ControllerState, QuorumState } from "../../../contracts/host/node_contract.ts";
@@ -32,12 +31,6 @@ export interface ControlStart {
   readonly loopStats: Float64Array | null;
   /** The data thread's activity counters, which let the control thread detect a stall. */
   readonly dataActivity: Float64Array;
-  /** The memory of the data thread's `SharedListeners`. */
-  readonly dataListeners: Int32Array;
-  /** Where the Kafka and peer listeners bind. */
-  readonly otherListeners: readonly Address[];
-  /** server.memory_limit, in bytes. */
-  readonly memoryLimit: number;
   /** Null if the node has no peer listener. */
   readonly peers: PeerConfig | null;
   readonly electionTimeoutMs: number;

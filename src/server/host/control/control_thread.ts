@@ -7,7 +7,7 @@ import { ExitCode } from "../../process/exit.ts";
 import type { ControlPort, Host } from "../host.ts";
 import type { Log } from "../../observability/log.ts";
 import type { PeerCredentials } from "../../config/security.ts";
-import { workerUrl } from "../../process/worker_url.ts";
+import { workerUrl } from "../../runtime/worker_url.ts";
 
 export class ControlThread implements ControlPort {
   readonly #worker = new Worker(workerUrl("control"), {

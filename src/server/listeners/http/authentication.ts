@@ -9,7 +9,7 @@ import { ownerOf } from "../../../limits/memory_plan.ts";
 import { holdUntil } from "../../access/auth/authenticator.ts";
 import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
-import type { ClientSocket } from "../../admission/socket_table.ts";
+import type { ClientSocket } from "../../runtime/socket_table.ts";
 import { authenticate, identifyNow } from "../../gateway/login.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";

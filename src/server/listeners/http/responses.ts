@@ -1,12 +1,12 @@
 // Charges HTTP responses to their owners until the clients have read them. Bun buffers an unread
 // response without telling us, but it pulls a stream only as fast as the client reads. So a large
-// response is sent as a stream, and so is a small one if its client has not read the earlier ones.
+// response is sent as a stream.
 
 import type { Elysia } from "elysia";
 import type { Claim } from "../../../limits/budget.ts";
 import { gatewayRequestBytes } from "../../../limits/limits.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
-import type { ClientSocket } from "../../admission/socket_table.ts";
+import type { ClientSocket } from "../../runtime/socket_table.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import type { Session } from "../../gateway/session.ts";
 import {
@@ -25,8 +25,6 @@ export const chunkBytes = 32 * 1024;
  * sent in the next turn, when Bun knows whether the client reads.
  */
 const coalescedBytesMax = 256;
-const shortUrlCharsMax = 512;
-const lateUrlCharsMax = 1024 * 1024;
 const encoder = new TextEncoder();
 
 type Source = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
@@ -36,8 +34,6 @@ const bodySizes = new WeakMap<Session, number>();
 const sharedBodies = new WeakMap<Response, Uint8Array<ArrayBuffer>>();
 /** For each response that is sending a body, oldest first: the function that updates its charge. */
 const sendersByBody = new WeakMap<Uint8Array, Set<() => void>>();
-/** A response's headers take at least this much. */
-const headerBytes = 100;
 
 /**
  * Use this for a response whose size depends on the client or the data. If several responses send the
@@ -150,31 +146,18 @@ function chargedStream(
   return new ReadableStream({ pull, cancel: end }, { highWaterMark: 0 });
 }
 
-/** Includes the status and the headers that Bun adds. */
-function headerBytesMaxOf({ headers }: Response): number {
-  let bytes = 2 * headerBytes;
-  for (const [name, value] of headers) bytes += name.length + value.length + 4;
-  return bytes;
-}
-
 type Handler = (request: Request) => Response | undefined | Promise<Response | undefined>;
 
 /** Makes every request of `app` wait for its time slice, and release its memory at the end. */
 export function trackRequests(
   app: {
     readonly server: Elysia["server"];
-    onStart(handler: () => void): unknown;
     wrap(wrapper: never): unknown;
   },
   gateway: Gateway,
   sasl: SaslOptions | null,
 ): void {
   const { budgets, sockets } = gateway;
-  // Bun reads `port` from the descriptor every time, and so reports 0 while the listener is suspended
-  // (see accept_limit.ts). Requests would then match no connection, and escape every share.
-  app.onStart(() => Object.defineProperty(app.server, "port", { value: app.server?.port }));
-  /** By owner, the characters of long URLs since this turn of the event loop became long. */
-  const urlChars = new Map<string, number>();
   const finish = (
     request: Request,
     socket: ClientSocket | null,
@@ -192,10 +175,8 @@ export function trackRequests(
       shared?.length ??
       (errorLength === null ? undefined : Number(errorLength)) ??
       (session && bodySizes.get(session)) ??
-      2 * headerBytes;
-    const isAdmitted = size <= chunkBytes && socket?.admitResponse(headerBytes + size) !== false;
-    socket?.addOutput(headerBytesMaxOf(response) + (isAdmitted ? size : 0));
-    if (isAdmitted || size === Infinity) return response;
+      0;
+    if (size <= chunkBytes || size === Infinity) return response;
     const hold = (onEvict: () => void): Claim =>
       session?.hold("responses", onEvict) ??
       budgets.logins.claim(socket?.address ?? "", () => {
@@ -219,19 +200,9 @@ export function trackRequests(
       });
     return gateway.nextSlice(sliceOwner, hold, bodyBytes);
   };
-  /** HTTP/2 repeats a URL in one byte, and Bun takes up to 0.2 ms to escape it before any code runs. */
-  const limitUrls = (socket: ClientSocket, request: Request): void => {
-    if (!gateway.isTurnLong) return;
-    if (urlChars.size === 0) void gateway.endOfTurn.then(() => urlChars.clear());
-    const owner = socket.owner ?? socket.address;
-    const chars = (urlChars.get(owner) ?? 0) + Math.max(0, request.url.length - shortUrlCharsMax);
-    urlChars.set(owner, chars);
-    if (chars > lateUrlCharsMax) sockets.closeAllLike(socket, "too many long URLs at once");
-  };
   const wrapper = (handle: Handler) => async (request: Request) => {
     const peer = peerOf(request, app.server);
     const socket = sockets.identify(app.server?.port ?? 0, peer ?? null, null);
-    if (socket?.isClosed === false) limitUrls(socket, request);
     if (socket?.isClosed === false && sasl !== null)
       identifyEarly(gateway, sasl, socket, request, app.server);
     if (socket?.isClosed === false) {

@@ -15,7 +15,7 @@ import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
 import type { Claim } from "../../../limits/budget.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
-import { bytesPerConnection } from "../../admission/connection_slots.ts";
+import { bytesPerConnection, type TableConnection } from "../../admission/connection_table.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   connectionBytesInFlightMax,
@@ -84,7 +84,7 @@ export interface ConnectionOptions {
   readonly sasl: SaslSession | null;
 }
 
-export class KafkaConnection implements FrameSink, ClientConnection {
+export class KafkaConnection implements FrameSink, ClientConnection, TableConnection {
   readonly id: number;
   readonly throttle: ConnectionThrottle;
   readonly #host: Host;
@@ -102,9 +102,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** What the connection holds is charged to its principal, or to its address. */
   owner = "";
   #isAdmitted = false;
-  #revokedAt = Infinity;
-  readonly #connectionBytes: number;
-  #releaseSlot: (() => void) | null = null;
+  readonly connectionBytes: number;
   #requestMemory = noClaim;
   #responseMemory = noClaim;
   /** The login with the client's certificate. */
@@ -171,7 +169,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       sasl === null ? bytesMax : unauthenticatedRequestBytesMax,
     );
     this.#output = new Output(socket, this.#isPlaintext, host.budgets.responses.capacity);
-    this.#connectionBytes = bytesPerConnection("kafka", !isPlaintext);
+    this.connectionBytes = bytesPerConnection("kafka", !isPlaintext);
     this.#advertised = advertised ?? {
       host: unmapAddress(socket.localAddress),
       port: socket.localPort,
@@ -209,11 +207,12 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     return (this.#sasl?.identity ?? this.certificate)?.principal ?? anonymous;
   }
 
-  /** How long ago the user was deleted or the login expired, or 0. Must be called periodically. */
-  revokedMs(now: number): number {
-    const isRevoked = this.#identity?.isValid() === false;
-    this.#revokedAt = isRevoked ? Math.min(this.#revokedAt, now) : Infinity;
-    return Math.max(0, now - this.#revokedAt);
+  get isRevoked(): boolean {
+    return this.#identity?.isValid() === false;
+  }
+
+  get loginTimeoutReason(): string {
+    return `${this.isHandshaking ? "TLS" : "SASL"} handshake timed out`;
   }
 
   /** Charges the connection to its current login. Closes it if that owner has too many. */
@@ -222,19 +221,14 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const principal = this.#principal;
     const owner = isEstablished ? ownerOf({ principal, clientAddress: peer }) : peer;
     if (this.#isClosed) return;
-    const { slots, budgets } = this.#host;
+    const { connectionTable, budgets } = this.#host;
     const close = (reason: string): void => this.close(reason);
     if (owner === this.owner && isEstablished === this.#isAdmitted) return;
     this.#releaseBudgets();
     this.owner = owner;
     this.#isAdmitted = isEstablished;
-    this.#releaseSlot = isEstablished
-      ? slots.admit(owner, this.#connectionBytes, close)
-      : slots.admitBeforeLogin(peer, this.#connectionBytes, close);
-    if (this.#releaseSlot === null || this.#isClosed) {
-      this.#releaseSlot?.();
-      return close("too many connections");
-    }
+    connectionTable.admit(this, isEstablished ? owner : null);
+    if (this.closed) return;
     const claim = (pool: "requests" | "responses", reason: string): Claim =>
       budgets[isEstablished ? pool : "logins"].claim(owner, () => close(reason));
     this.#requestMemory = claim("requests", "request memory exhausted");
@@ -242,7 +236,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   }
 
   #releaseBudgets(): void {
-    this.#releaseSlot?.();
+    this.#host.connectionTable.remove(this);
     this.#budget.update(this, this.#requestMemory, 0);
     this.#responseMemory.resize(0);
   }
@@ -345,9 +339,9 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   }
 
   /** Closes the connection. `reason` is logged and used as a metric label. */
-  close(reason: string): void {
+  close(reason: string, remedy?: string): void {
     if (this.#isClosed) return;
-    this.#host.countRejection(reason, this.peer);
+    this.#host.countRejection(reason, this.peer, { owner: this.owner, remedy });
     this.#output.flush();
     closeSocket(this.#socket, this.#isPlaintext);
     this.onClose();

@@ -57,12 +57,8 @@ export class KafkaListener {
   readonly #pool: AssemblyPool;
   readonly #budget: RequestBudget;
   readonly #connections = new Set<KafkaConnection>();
-  /** Connections that were not established at the last sweep, with their opening times. */
-  readonly #unauthenticated = new Map<KafkaConnection, number>();
   limits: KafkaLimits;
-  /** Connections rejected since the last sweep, which logs them in one line. */
-  #rejectedCount = 0;
-  /** The same for requests above the size limit. The line describes the last one. */
+  /** Requests above the size limit since the last sweep. The line describes the last one. */
   #tooLarge: (Fields & { readonly count: number }) | null = null;
   /** By endpoint: one socket per address family. */
   readonly #listeners: ListenSocket[][] = [];
@@ -160,7 +156,6 @@ export class KafkaListener {
     const isPlaintext = tls === null;
     const address = unmapAddress(socket.remoteAddress);
     if (!this.#canAccept(address)) {
-      this.#rejectedCount += 1;
       host.countRejection("too many connections", address);
       socket.end();
       return;
@@ -186,7 +181,6 @@ export class KafkaListener {
     socket.data = connection;
     this.#connections.add(connection);
     connection.isHandshaking = !isPlaintext;
-    if (!connection.isEstablished) this.#unauthenticated.set(connection, host.now());
     connection.updateOwner();
   }
 
@@ -224,21 +218,8 @@ export class KafkaListener {
 
   /** Called about once a second. */
   sweep(now: number): void {
-    if (this.#rejectedCount > 0) {
-      this.#host.log("warn", "connections-rejected", {
-        count: this.#rejectedCount,
-        max: this.#connectionsMax,
-        reason: "close unused connections, or raise max.connections or max.connections.per.ip",
-      });
-      this.#rejectedCount = 0;
-    }
     if (this.#tooLarge !== null) this.#host.log("warn", "request-too-large", this.#tooLarge);
     this.#tooLarge = null;
-    for (const [connection, openedAt] of this.#unauthenticated) {
-      if (connection.isEstablished || connection.closed) this.#unauthenticated.delete(connection);
-      else if (now - openedAt > receiveTimeoutMs)
-        connection.close(`${connection.isHandshaking ? "TLS" : "SASL"} handshake timed out`);
-    }
     const { requests, responses } = this.#host.budgets;
     for (const connection of this.#connections) {
       const { holdingSince, lastActive, owner } = connection;
@@ -250,8 +231,6 @@ export class KafkaListener {
       )
         connection.close("request memory exhausted");
       else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
-      // The delay lets accepted writes complete, and a client re-authenticate (KIP-368).
-      else if (connection.revokedMs(now) > receiveTimeoutMs) connection.close("session expired");
       // Slow consumers are tolerated as long as there is memory for their responses.
       else if (
         connection.stalledMs(now) > outputStallMs &&
@@ -287,7 +266,6 @@ export class KafkaListener {
   #onClose(connection: KafkaConnection | undefined): void {
     if (connection === undefined) return;
     connection.onClose();
-    this.#unauthenticated.delete(connection);
     this.#connections.delete(connection);
     this.#host.flush();
   }

@@ -22,7 +22,6 @@ import {
 import { formatAddress, unmapAddress } from "../../../base/address.ts";
 import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../limits/limits.ts";
 import { abbreviate, stackOf } from "../../../text/abbreviate.ts";
-import type { ClientSocket } from "../../admission/socket_table.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
@@ -60,7 +59,6 @@ const openingPiecesMax = 4;
 /** A call may send this many DATA frames, and one more for each `bytesPerDataFrame` of its message. */
 const freeDataFrames = 128;
 const bytesPerDataFrame = 256;
-const frameBytesMin = 10;
 const contentTypeCharsMax = 64;
 const messageCharsMax = 4096;
 
@@ -130,7 +128,6 @@ export class GrpcListener {
     const { logins } = gateway.budgets;
     const { localPort = 0, remoteAddress = "", remotePort: port = 0 } = socket;
     const address = unmapAddress(remoteAddress);
-    // This also ends the charge for a mutual TLS handshake.
     const entry = gateway.sockets.identify(localPort, { address, port }, null);
     let openingPieces = openingPiecesMax;
     return {
@@ -230,7 +227,7 @@ export class GrpcListener {
         this.#sasl === null
           ? anonymousIdentity
           : await authenticate(this.#sasl, call.header, address, callBytes);
-      if (identity instanceof Problem) return rejectCall(request, response, socket, identity);
+      if (identity instanceof Problem) return rejectCall(request, response, identity);
       const session = new Session(
         this.#gateway,
         { principal: identity.principal, clientAddress: address },
@@ -243,7 +240,7 @@ export class GrpcListener {
       const { requests } = this.#gateway.budgets;
       const isRejected = session.socket?.isClosed || !requests.makeRoom(session.owner, callBytes);
       if (isRejected)
-        return rejectCall(request, response, socket, noRequestMemory(requests, session.owner));
+        return rejectCall(request, response, noRequestMemory(requests, session.owner));
       const overhead = session.hold("requests", () => response.stream.destroy());
       const unsent = session.hold("responses", () => response.stream.destroy());
       let messageBytes = 0;
@@ -331,12 +328,9 @@ function callOf(request: Http2ServerRequest, response: Http2ServerResponse) {
 function rejectCall(
   request: Http2ServerRequest,
   response: Http2ServerResponse,
-  socket: ClientSocket | null,
   problem: Problem,
 ): void {
   if (response.stream.destroyed) return;
-  // Headers have no flow control, so they would pile up for a client that reads nothing.
-  if (socket?.admitResponse(frameBytesMin) === false) socket.close("response memory exhausted");
   const type = (request.headers["content-type"] ?? "").slice(0, contentTypeCharsMax);
   const grpcHeaders = {
     "content-type": type,
@@ -344,7 +338,6 @@ function rejectCall(
     "grpc-message": encodeURIComponent(problem.message),
   };
   const headers = type.startsWith("application/grpc") ? grpcHeaders : { ":status": problem.status };
-  socket?.addOutput(JSON.stringify(headers).length + 10 * frameBytesMin);
   response.stream.respond(headers, { endStream: true });
   response.stream.close();
 }

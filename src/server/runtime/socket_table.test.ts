@@ -19,10 +19,15 @@ function run(body: string): string {
       data: (_, chunk) => void (readBytes += chunk.length),
     };
     for (const hostname of ["127.0.0.1", "127.0.0.2"]) Bun.listen({ hostname, port, socket });
-    const held = { now: 0, total: 0 };
-    const admit = () => ((held.now += 1), (held.total += 1), () => (held.now -= 1));
-    const slots = { admit, admitBeforeLogin: admit, isCrowded: () => false };
-    const table = new SocketTable({ slots, now: () => 0, countRejection() {} });
+    const slots = new Map();
+    const held = { get now() { return slots.size; }, total: 0 };
+    const connectionTable = {
+      admit: (entry, owner) => void (slots.set(entry, owner), (held.total += 1)),
+      remove: (entry) => void slots.delete(entry),
+      restartLoginDeadline() {},
+    };
+    const table = new SocketTable({ connectionTable, countRejection() {} });
+    const scan = () => { for (table.scanSoon(); table.tick(0); ); };
     table.watch(port, { requiresLogin: true, connectionBytes: 0 });
     const identify = (login) => table.identify(port, { address: "127.0.0.1", port: localPort }, login);
     async function open(host) {
@@ -47,9 +52,9 @@ function run(body: string): string {
 test("server: a connection inherits nothing from an earlier one with its port and descriptor", () => {
   const output = run(`
     let client = await open("127.0.0.1");
-    table.scanNow(0);
+    scan();
     client = await reopen(client);
-    table.scanNow(0);
+    scan();
     console.log(held.now, held.total);
     identify({ owner: "User:a", identity: null });
     await reopen(client);
@@ -61,7 +66,7 @@ test("server: connections from one port to several local addresses do not share 
   const output = run(`
     await open("127.0.0.1");
     await open("127.0.0.2");
-    table.scanNow(0);
+    scan();
     await until("both are closed", () => openCount === 0);`);
   expect(output).toBe("");
 });
@@ -70,45 +75,21 @@ test("server: a Kafka connection is not taken for one of an HTTP listener with t
   const output = run(`
     table.watch(port, { otherHosts: ["127.0.0.2"], requiresLogin: true, connectionBytes: 0 });
     await open("127.0.0.2");
-    table.scanNow(0);
+    scan();
     console.log(held.total);
     await open("127.0.0.1");
-    table.scanNow(0);
+    scan();
     console.log(held.total, openCount);`);
   expect(output).toBe("0\n1 2\n");
 });
 
-test("server: the start of a mutual TLS connection stays charged as a chain until it ends", () => {
-  const output = run(`
-    table.watch(port, { requiresLogin: true, requiresCertificate: true, connectionBytes: 24_576 });
-    slots.claimChain = (owner, bytes) => {
-      console.log(owner, bytes);
-      return { resize: () => console.log("released") };
-    };
-    const client = await open("127.0.0.1");
-    const send = async (total) => {
-      client.write(Buffer.alloc(total - readBytes));
-      await until("it is read", () => readBytes === total);
-    };
-    await send(50_000);
-    identify(null);
-    table.scanNow(0);
-    await send(60_000);
-    identify({ owner: "User:a", identity: null });
-    identify(null).close("");`);
-  expect(output).toBe("127.0.0.1 50000\nreleased\nUser:a 50000\nreleased\n");
-});
-
-test("server: without logins, a mutual TLS connection gets a share only once it is trusted", () => {
+test("server: without logins, a mutual TLS connection gets an owner only once it is trusted", () => {
   const output = run(`
     table.watch(port, { requiresLogin: false, requiresCertificate: true, connectionBytes: 0 });
-    slots.claimHandshake = slots.claimChain = () => ({ resize() {} });
-    slots.admitBeforeLogin = () => (console.log("untrusted"), () => console.log("released"));
-    slots.admit = (owner) => (console.log("admitted", owner), () => {});
     await open("127.0.0.1");
-    table.scanNow(0);
-    console.log(identify(null).owner);
-    table.scanNow(60_000);
-    console.log(identify(null).isClosed);`);
-  expect(output).toBe("untrusted\nreleased\nadmitted 127.0.0.1\n127.0.0.1\nfalse\n");
+    scan();
+    console.log(...slots.values());
+    identify(null);
+    console.log(...slots.values());`);
+  expect(output).toBe("null\n127.0.0.1\n");
 });

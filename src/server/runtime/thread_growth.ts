@@ -1,5 +1,6 @@
-// Attributes the growth of the process to one of its threads. Linux counts page faults by thread, and
-// a thread takes one for each page that it touches first. Source: proc_pid_stat(5).
+// Bun does not report the memory of a Worker, so this attributes the growth of the process to one of its
+// threads. Linux counts page faults by thread, and a thread takes one for each page that it touches
+// first. Source: proc_pid_stat(5).
 
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 

@@ -1,6 +1,6 @@
-// A Worker whose tasks have a memory limit. Only the thread that starts a Worker can terminate it, and a
-// task can allocate a gigabyte while one request holds the data thread. So the monitor thread starts these
-// Workers and checks their memory (ADR 113). Tasks and results bypass it through a MessagePort.
+// Bun cannot limit a Worker's heap, and only the thread that starts a Worker can terminate it. A task can
+// allocate a gigabyte while one request holds the data thread. So the monitor thread starts these Workers
+// and checks their memory (ADR 113). Tasks and results bypass it through a MessagePort.
 
 import { currentThreadPath } from "./thread_growth.ts";
 import { type WorkerName, workerUrl } from "./worker_url.ts";

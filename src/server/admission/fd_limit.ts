@@ -1,7 +1,7 @@
 // Derives a connection limit from the open file limit, so that clients cannot use up the
 // descriptors that the log needs.
 
-import { closeSync, openSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 
 /** Reserved for segments, indexes, peer handshakes, and HTTP connections that no scan has found yet. */
 const reservedDescriptors = 256;
@@ -25,18 +25,5 @@ export function connectionLimit(): number {
     return parseConnectionLimit(readFileSync("/proc/self/limits", "utf8"));
   } catch {
     return Number.POSITIVE_INFINITY;
-  }
-}
-
-/** Whether `count` more files can be opened now. */
-export function hasFreeDescriptors(count: number): boolean {
-  const opened: number[] = [];
-  try {
-    while (opened.length < count) opened.push(openSync("/dev/null", "r"));
-    return true;
-  } catch (error) {
-    return !(error instanceof Error && "code" in error && error.code === "EMFILE");
-  } finally {
-    for (const descriptor of opened) closeSync(descriptor);
   }
 }

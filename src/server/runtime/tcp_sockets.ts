@@ -1,9 +1,9 @@
-// Inspects and closes this process's TCP sockets by descriptor, for servers whose sockets Bun does not
-// expose. Linux only. The event loop still owns the sockets, and sees a reset as a disconnect.
+// Bun does not expose the sockets of its HTTP server, so this inspects and closes them by descriptor.
+// Linux only. The event loop still owns the sockets, and sees a reset as a disconnect.
 
 import { dlopen } from "bun:ffi";
-import { existsSync, fstatSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
-import { libcNames } from "./load.ts";
+import { existsSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { libcNames } from "../../storage/storage.ts";
 
 const signatures = {
   getsockname: { args: ["i32", "buffer", "buffer"], returns: "i32" },
@@ -12,11 +12,7 @@ const signatures = {
   setsockopt: { args: ["i32", "i32", "i32", "buffer", "u32"], returns: "i32" },
   fcntl: { args: ["i32", "i32", "i32"], returns: "i32" },
   ioctl: { args: ["i32", "u64", "buffer"], returns: "i32" },
-  poll: { args: ["buffer", "u64", "i32"], returns: "i32" },
-  socket: { args: ["i32", "i32", "i32"], returns: "i32" },
-  dup3: { args: ["i32", "i32", "i32"], returns: "i32" },
   listen: { args: ["i32", "i32"], returns: "i32" },
-  close: { args: ["i32"], returns: "i32" },
   shutdown: { args: ["i32", "i32"], returns: "i32" },
   connect: { args: ["i32", "buffer", "u32"], returns: "i32" },
   getdtablesize: { args: [], returns: "i32" },
@@ -28,18 +24,14 @@ type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
 /** Source: sys/socket.h, fcntl.h, sys/epoll.h and linux/tcp.h. */
 const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
-const [socketLevel, receiveBuffer, linger, acceptsConnections, cookie] = [1, 8, 13, 30, 57];
-const [unixFamily, datagram, closeOnExec, duplicateCloseOnExec] = [1, 2, 0x80000, 1030];
-const [deferAccept, unsentLowWatermark] = [9, 25];
+const [socketLevel, acceptsConnections, cookie, deferAccept] = [1, 30, 57, 9];
 /** Source: FIONREAD in tcp(7). */
 const unreadCount = 0x541b;
-const [epollModify, epollReadable, pollReadable] = [3, 1, 1];
+const [epollModify, epollReadable] = [3, 1];
 /** `epoll_event` is packed only on x64. */
 const epollDataAt = process.arch === "x64" ? 4 : 8;
-const countAt = { acknowledged: 120, received: 128 } as const;
-const [retransmitsAt, unsentAt] = [2, 144];
-/** For a listening socket, `tcpi_unacked` is the length of its backlog. */
-const [listenState, backlogAt] = [10, 24];
+/** Of `tcpi_bytes_received`. */
+const receivedAt = 128;
 const unspecifiedAddress = new Uint8Array(16);
 const fallbackTableSize = 65_536;
 
@@ -51,7 +43,6 @@ interface Endpoint {
 /** A listening socket in an event loop. */
 export interface PolledListener {
   readonly descriptor: number;
-  readonly port: number;
   /** Has no effect once the socket is closed. */
   setAccepting(isAccepting: boolean): void;
 }
@@ -108,31 +99,9 @@ export class TcpSockets {
           if (linkOf(descriptor) === link)
             this.#libc.epoll_ctl(epoll, epollModify, descriptor, event);
         };
-        return { descriptor, port: this.localPortOf(descriptor), setAccepting };
+        return { descriptor, setAccepting };
       });
     });
-  }
-
-  /**
-   * Makes `accept` fail, which is the only way to end Bun's accept loop early: the descriptor refers
-   * to another socket until the returned function is called. A duplicate keeps the listener, its
-   * backlog and its epoll entry alive, so a listener that is stopped meanwhile must be resumed before
-   * the event loop polls again. Has no effect unless two descriptors are free.
-   */
-  suspendListener(descriptor: number): () => void {
-    const libc = this.#libc;
-    const duplicate = libc.fcntl(descriptor, duplicateCloseOnExec, 0);
-    if (duplicate < 0) return () => {};
-    const substitute = libc.socket(unixFamily, datagram | closeOnExec, 0);
-    if (substitute < 0) return () => void libc.close(duplicate);
-    libc.dup3(substitute, descriptor, closeOnExec);
-    libc.close(substitute);
-    const inode = inodeOf(descriptor);
-    return () => {
-      // If the listener was stopped meanwhile, its descriptor may now belong to another file.
-      if (inodeOf(descriptor) === inode) libc.dup3(duplicate, descriptor, closeOnExec);
-      libc.close(duplicate);
-    };
   }
 
   /**
@@ -144,12 +113,6 @@ export class TcpSockets {
   setBacklog(descriptor: number, count: number): void {
     this.#libc.setsockopt(descriptor, tcpLevel, deferAccept, Int32Array.of(0), 4);
     this.#libc.listen(descriptor, count);
-  }
-
-  /** The connections in the backlog of a listening socket, or 0 for any other descriptor. */
-  countWaitingConnections(descriptor: number): number {
-    const info = this.#infoOf(descriptor);
-    return info?.readUInt8(0) === listenState ? info.readUInt32LE(backlogAt) : 0;
   }
 
   #isListening(descriptor: number, ports: readonly number[]): boolean {
@@ -207,64 +170,14 @@ export class TcpSockets {
     return status === 0 ? result.readUIntLE(0, 6) : 0;
   }
 
-  /** Bytes since the connection opened, or 0 if it has closed. */
-  byteCountOf(descriptor: number, kind: keyof typeof countAt): number {
-    return Number(this.#infoOf(descriptor)?.readBigUInt64LE(countAt[kind]) ?? 0);
-  }
-
   /** The received bytes that this process has read. Bytes that arrive during the call lower it. */
   readByteCountOf(descriptor: number): number {
-    const received = this.byteCountOf(descriptor, "received");
-    return Math.max(0, received - this.unreadByteCountOf(descriptor));
-  }
-
-  /** The received bytes that are still in the kernel. */
-  unreadByteCountOf(descriptor: number): number {
-    const status = this.#libc.ioctl(descriptor, unreadCount, this.#result);
-    return status === 0 ? this.#result.readInt32LE(0) : 0;
-  }
-
-  /** The descriptors that have input, which includes all files. Source: poll(2). */
-  readable(): number[] {
-    const count = Math.min(this.tableSize(), this.#libc.getdtablesize());
-    // Each entry has a descriptor, and then 16 bits each of requested and returned events.
-    const entries = new Int32Array(2 * count).fill(pollReadable);
-    for (let each = 0; each < count; each += 1) entries[2 * each] = each;
-    const found: number[] = [];
-    if (this.#libc.poll(entries, count, 0) <= 0) return found;
-    for (let each = 0; each < count; each += 1)
-      if (((entries[2 * each + 1] ?? 0) >> 16) & pollReadable) found.push(each);
-    return found;
-  }
-
-  /** Whether the kernel has data that the peer does not take. If not, no write is blocked. */
-  isBacklogged(descriptor: number): boolean {
-    const info = this.#infoOf(descriptor);
-    return info !== null && info.readUInt32LE(unsentAt) + info.readUInt8(retransmitsAt) > 0;
-  }
-
-  #infoOf(descriptor: number): Buffer | null {
-    this.#length[0] = this.#result.length;
-    const status = this.#libc.getsockopt(descriptor, tcpLevel, tcpInfo, this.#result, this.#length);
-    return status === 0 ? this.#result : null;
-  }
-
-  /** Stops the kernel from growing the buffer. It doubles `bytes` for its own overhead. */
-  setReceiveBuffer(descriptor: number, bytes: number): void {
-    this.#libc.setsockopt(descriptor, socketLevel, receiveBuffer, Int32Array.of(bytes), 4);
-  }
-
-  /**
-   * Writes block once this much is unsent. Bytes in flight do not count. New connections inherit the
-   * limit of their listening socket. Source: TCP_NOTSENT_LOWAT.
-   */
-  limitUnsent(descriptor: number, bytes: number): void {
-    this.#libc.setsockopt(descriptor, tcpLevel, unsentLowWatermark, Int32Array.of(bytes), 4);
-  }
-
-  /** Makes closing the descriptor discard the send buffer and reset the connection. Source: SO_LINGER. */
-  setResetOnClose(descriptor: number, isOn: boolean): void {
-    this.#libc.setsockopt(descriptor, socketLevel, linger, Int32Array.of(Number(isOn), 0), 8);
+    const result = this.#result;
+    this.#length[0] = result.length;
+    if (this.#libc.getsockopt(descriptor, tcpLevel, tcpInfo, result, this.#length) !== 0) return 0;
+    const received = Number(result.readBigUInt64LE(receivedAt));
+    const status = this.#libc.ioctl(descriptor, unreadCount, result);
+    return Math.max(0, received - (status === 0 ? result.readInt32LE(0) : 0));
   }
 
   /**
@@ -276,33 +189,11 @@ export class TcpSockets {
     // Without an end of input, the event loop can spin on the hangup.
     this.#libc.shutdown(descriptor, bothDirections);
   }
-
-  /**
-   * Resets the socket with this cookie, if it still has the descriptor. Its own thread may close and
-   * reuse that at any time, so this works on a duplicate. Has no effect unless a descriptor is free.
-   */
-  resetIf(descriptor: number, cookie: number): void {
-    const duplicate = this.#libc.fcntl(descriptor, duplicateCloseOnExec, 0);
-    if (duplicate < 0) return;
-    if (this.cookieOf(duplicate) === cookie) this.reset(duplicate);
-    this.#libc.close(duplicate);
-  }
 }
 
 function epollDescriptors(): number[] {
   const names = readProc(() => readdirSync("/proc/self/fd")) ?? [];
   return names.map(Number).filter((each) => linkOf(each) === "anon_inode:[eventpoll]");
-}
-
-/** Returns null if the descriptor is closed. Unlike `linkOf`, it works without /proc. */
-function inodeOf(descriptor: number): string | null {
-  try {
-    const { dev, ino } = fstatSync(descriptor, { bigint: true });
-    return `${dev}:${ino}`;
-  } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "EBADF") return null;
-    throw error;
-  }
 }
 
 /** For a socket, it includes the inode. Reading it takes no descriptor. */

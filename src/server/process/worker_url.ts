@@ -1,8 +1,0 @@
-// Locates the Workers' entry points. The executable keeps its code chunks in server/workers
-// (release/build/executable.ts), so the same relative URL works there and from source.
-
-export type WorkerName = "batch" | "chunk" | "control" | "monitor" | "record" | "remote" | "schema";
-
-export function workerUrl(name: WorkerName): string {
-  return new URL(`../workers/${name}.ts`, import.meta.url).href;
-}
