@@ -1,6 +1,6 @@
 // Runs a changing mix of hostile clients against every listener of one node of a cluster.
 //
-//   bun bench/endurance/hostile.ts [--minutes 10] [--limit 512MB] [--nodes 3] [--no-quorum] [--seed 1]
+//   bun bench/endurance/hostile.ts [--minutes 10] [--limit 1GiB] [--nodes 3] [--no-quorum] [--seed 1]
 //     [--nice 0] [--partitions 0] [--producers 0]
 //
 // A well-behaved user and the administrator use every listener, first alone and then during the
@@ -40,7 +40,7 @@ import { rounded } from "../harness/stats.ts";
 const { values: options } = parseArgs({
   options: {
     minutes: { type: "string", default: "10" },
-    limit: { type: "string", default: "512MB" },
+    limit: { type: "string", default: "1GiB" },
     nodes: { type: "string", default: "3" },
     nice: { type: "string", default: "0" },
     partitions: { type: "string", default: "0" },

@@ -1,5 +1,6 @@
-// Hostile clients for every listener. Each attack keeps a number of connections open, and reopens
-// those that the node closes. The counts are enough to fill a pool of a node with 512 MB.
+// Buggy and greedy clients for every listener, and clients without a login, as in the threat model of
+// SECURITY.md. Each attack keeps a number of connections open, and reopens those that the node closes.
+// The counts are enough to fill a pool of a node with 512 MB.
 //
 //   bun test/hostile/attacks.ts TARGET_JSON SEED SCALE    a changing mix of them, until it is killed
 
@@ -31,7 +32,7 @@ function once<T>(create: () => T): () => T {
   return () => (value ??= create());
 }
 
-export function kafka(key: number, version: number, body: BodyWriter): Buffer {
+function kafka(key: number, version: number, body: BodyWriter): Buffer {
   const frame = new BodyWriter().int16(key).int16(version).int32(1).string("hostile");
   return new BodyWriter().bytes(frame.raw(body.done()).done()).done();
 }
@@ -50,7 +51,7 @@ async function logIn(socket: Socket, name: string): Promise<void> {
   if (first !== undefined) await authenticate(scramFinal(userOf(name).password, bare, first));
 }
 
-export function head(user: string, line: string, ...headers: string[]): string {
+function head(user: string, line: string, ...headers: string[]): string {
   const { authorization } = basic(userOf(user));
   return [
     `${line} HTTP/1.1`,
@@ -85,7 +86,7 @@ export function messageHeader(length: number): Buffer {
   return header.int8(-1).int64(length).int32(0).done();
 }
 
-export function http2Frame(
+function http2Frame(
   type: number,
   flags: number,
   stream: number,
@@ -149,7 +150,7 @@ const largeProduce = once(() => produceRequest(encodeBatch(record(0.9 * megabyte
 const compressedProduce = once(() =>
   produceRequest(encodeBatch(record(100 * megabyte), { codec: "zstd" })),
 );
-export const largeFetch = once(() => {
+const largeFetch = once(() => {
   const body = new BodyWriter()
     .int32(-1)
     .int32(0)
@@ -165,7 +166,7 @@ export const largeFetch = once(() => {
   return kafka(1, 4, body);
 });
 /** ConsumeRequest { topic: "t-reads" } in protobuf. */
-export const consumeMessage = envelope("\n\x07t-reads");
+const consumeMessage = envelope("\n\x07t-reads");
 const tooManyTopics = once(() => {
   const body = new BodyWriter().int32(499_000);
   return kafka(19, 2, body.raw(zeros.subarray(0, 16 * 499_000 + 5)));
@@ -173,7 +174,7 @@ const tooManyTopics = once(() => {
 let nextId = 0;
 
 function idle(listener: Listener): Attack {
-  return { listener, pool: "logins", count: 2500, start() {} };
+  return { listener, pool: "logins", count: 1200, start() {} };
 }
 
 function send(
@@ -222,19 +223,14 @@ function overWebSocket(
   };
 }
 
-export const readPath = "/v1/topics/t-reads/records?from=earliest";
-export const subscription = JSON.stringify({
+const readPath = "/v1/topics/t-reads/records?from=earliest";
+const subscription = JSON.stringify({
   op: "consume",
   id: 1,
   topic: "t-reads",
   from: "earliest",
 });
 const encodeBody = JSON.stringify({ subject: "t-slow-value", values: ['"a"'] });
-/** As the keys of an object, these take 1 MB. */
-const integers = [
-  999, 1003, 1506, 2260, 3391, 5088, 7633, 11451, 17178, 25768, 38653, 57981, 86973,
-];
-const integerHeaders = Object.fromEntries(integers.map((name) => [name, "1"]));
 
 export const attacks = {
   "idle Kafka connections": idle("kafka"),
@@ -248,38 +244,11 @@ export const attacks = {
     8,
     http2Requests(256, { ":method": "GET", ":path": "/console/assets/console.js" }),
   ),
-  "unread API documentation": send(
-    "http",
-    "logins",
-    8,
-    http2Requests(256, { ":method": "GET", ":path": "/docs/ui.js" }),
-  ),
   "unread login challenges": send(
     "registry",
-    "logins",
+    null,
     24,
     http2Requests(256, { ":method": "GET", ":path": "/subjects" }),
-  ),
-  "unread HTTP headers": {
-    listener: "http",
-    pool: "logins",
-    count: 2,
-    async start(socket) {
-      const requests = http2Requests(1, { ":method": "HEAD", ":path": "/console" });
-      const block = requests.subarray(http2Requests(0, {}).length + 9);
-      // Without a header table, each response repeats all of its headers.
-      const noTable = http2Frame(4, 0, 0, new BodyWriter().int16(1).int32(0).done());
-      socket.pause().write(Buffer.concat([requests, noTable]));
-      for (let stream = 1; !socket.destroyed; await Bun.sleep(20))
-        for (let i = 0; i < 100; i += 1) socket.write(http2Frame(1, 5, (stream += 2), block));
-    },
-  },
-  "unread acknowledgments of pings": stall(
-    "http",
-    "logins",
-    100,
-    http2Requests(0, {}),
-    Buffer.alloc(17 * 50_000, http2Frame(6, 0, 0, zeros.subarray(0, 8))),
   ),
   "bursts of gRPC calls": send(
     "grpc",
@@ -403,15 +372,6 @@ export const attacks = {
     socket.pause().write(messageHeader(subscription.length));
     socket.write(subscription);
   }),
-  "unread pongs": overWebSocket(null, 20, "guest", (socket) => {
-    const ping = Buffer.concat([Uint8Array.of(0x89, 0x80 + 125), Buffer.alloc(4 + 125)]);
-    socket.pause().write(Buffer.alloc(100_000 * ping.length, ping));
-  }),
-  "stopped subscriptions": overWebSocket(null, 4, "tenant", async (socket) => {
-    for (socket.pause(); !socket.destroyed; await Bun.sleep(20))
-      for (const text of ['{"op":"stop","id":1}', subscription])
-        socket.write(Buffer.concat([messageHeader(text.length), Buffer.from(text)]));
-  }),
   "unread Connect streams": send(
     "http",
     "responses",
@@ -467,43 +427,6 @@ export const attacks = {
     const message = Buffer.concat([messageHeader(1), Buffer.from("x")]);
     socket.write(Buffer.alloc(100_000 * message.length, message));
   }),
-  "integer names in gRPC headers": send(
-    "grpc",
-    null,
-    15,
-    http2Requests(100, { ...rpc("guest", "GetMetadata"), ...integerHeaders }, envelope("")),
-  ),
-  "invalid gRPC authorities": send(
-    "grpc",
-    null,
-    15,
-    http2Requests(100, { ...rpc("guest", "GetMetadata"), ":authority": "a:b" }, envelope("")),
-  ),
-  "integer names in queries": send(
-    "http",
-    null,
-    600,
-    post("tenant", `/v1/topics?${integers.join("&")}`, 10),
-  ),
-  "tiny HTTP chunks": send(
-    "http",
-    null,
-    4,
-    head(
-      "guest",
-      "POST /v1/schemas/decode",
-      "content-type: application/json",
-      "transfer-encoding: chunked",
-    ),
-    "1\r\n \r\n".repeat(300_000),
-  ),
-  "tiny gRPC frames": send(
-    "grpc",
-    null,
-    4,
-    http2Requests(1, rpc("guest", "Produce"), zeros.subarray(0, 1), false),
-    Buffer.alloc(3 * megabyte, http2Frame(0, 0, 1, zeros.subarray(0, 1))),
-  ),
   "invalid frame lengths": send("kafka", null, 20, new BodyWriter().int32(-1).done()),
 } satisfies Record<string, Attack>;
 

@@ -91,7 +91,7 @@ test("isolation: a burst of HTTP connections fails no worker, segment or topic",
   }
 }, 60_000);
 
-test("isolation: the client and the log explain a connection over its share", async () => {
+test("isolation: the client and the log explain a connection over its owner's allowance", async () => {
   const server = await Server.create({ node: saslSettings });
   const limit = `ulimit -n ${descriptorsMax}; exec "$@"`;
   server.executable = ["sh", "-c", limit, "sh", ...nodeCommand()];
@@ -110,10 +110,10 @@ test("isolation: the client and the log explain a connection over its share", as
     await server.start();
     expect(toCommandError(await rejectionOf(exhaust()))).toMatchObject({
       message: expect.stringContaining("may have too many"),
-      next: expect.stringContaining("connections-rejected"),
+      next: expect.stringContaining("connection-closed"),
     });
     await until("the rejection is logged", () =>
-      /User:admin has used its share.*open file limit.*connections-rejected/.test(server.log()),
+      /"warn".*of User:admin.*open file limit.*connection-closed/.test(server.log()),
     );
   } finally {
     for (const connection of connections) connection.close();

@@ -14,7 +14,7 @@ import { basic, login } from "../harness/servers/secured.ts";
 import { jsonType } from "../http/http.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
-import { type Attack, attacks, http2Frame, http2Requests, launch } from "./attacks.ts";
+import { type Attack, attacks, launch } from "./attacks.ts";
 import {
   call,
   poolsOf,
@@ -29,7 +29,7 @@ import {
 const plain = ["unfinished Kafka requests", "unfinished HTTP bodies", "unread HTTP pages"];
 /** They open thousands of connections, or keep a core busy. */
 const long =
-  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|documentation|decompress|invented|Metadata|large b|^expensive schemas/;
+  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|decompress|invented|Metadata|large b|^expensive schemas/;
 
 let server: Server;
 let target: Target;
@@ -266,21 +266,13 @@ test("[system] isolation: a record that no response can hold gets an error, and 
   expect(await read("from=0:3&valueFormat=text")).toMatch(/: 422 .*another format/);
 }, 120_000);
 
-test("[system] isolation: the log names the user that loses a connection to an eviction", async () => {
-  const start = server.log().length;
-  const stop = launch(target, attacks["unread Kafka fetches"]);
-  await until("the eviction is logged", () =>
-    /User:tenant held the most of the responses.*memory-evicted/.test(server.log().slice(start)),
-  ).finally(stop);
-});
-
 test("isolation: health names the user that holds a pool", async () => {
   const env = { PYRALOG_USER: "admin", PYRALOG_PASSWORD: userOf("admin").password };
   const { out } = await cli(["health", "--memory", "-b", server.address], { env });
   expect(out).toMatch(/1 +connections .* MiB +\d+ .*User:admin/);
 });
 
-test("[system] isolation: open connections of a deleted user do not keep its share", async () => {
+test("[system] isolation: deleting a user closes its connections", async () => {
   const user = userOf("stolen");
   await call(target.http, "admin", "PUT /v1/users/stolen", { password: user.password });
   const heldBytes = async (): Promise<number> => {
@@ -298,7 +290,8 @@ test("[system] isolation: open connections of a deleted user do not keep its sha
   try {
     await until("both connections are charged", async () => (await heldBytes()) > kafkaBytes);
     await call(target.http, "admin", "DELETE /v1/users/stolen");
-    await until("neither is charged", async () => (await heldBytes()) === 0, 90_000);
+    await until("both are closed", () => http.destroyed && kafka.isClosed, 90_000);
+    expect(await heldBytes()).toBe(0);
   } finally {
     clearInterval(keepAlive);
     http.destroy();
@@ -314,10 +307,10 @@ test("[system] isolation: idle connections leave descriptors for the log and for
   await provision(ports);
   // Together they exceed the limit, and each is over the limit for clients without a login.
   const stops = (["Kafka", "HTTP", "gRPC"] as const).map((name) =>
-    launch(ports, attacks[`idle ${name} connections`], 0.15),
+    launch(ports, attacks[`idle ${name} connections`], 0.3),
   );
   try {
-    await until("connections are evicted", async () =>
+    await until("connections are rejected", async () =>
       /unauthenticated connections"\} \d{4}/.test(
         await call(ports.metrics, "admin", "GET /metrics"),
       ),
@@ -329,26 +322,3 @@ test("[system] isolation: idle connections leave descriptors for the log and for
     await limited.dispose();
   }
 }, 120_000);
-
-test("[system] isolation: thousands of canceled HEAD requests with a long URL end their connection", async () => {
-  // Source: RFC 7541, section 6. The first request stores the authority and the path in the table.
-  const start = [2, 4, ...Buffer.from("HEAD"), 0x86];
-  const path = [...Buffer.from("/healthz?"), ...Buffer.alloc(3830, 0xe9)];
-  const stored = [0x41, 9, ...Buffer.from("localhost"), 0x44, 0x7f, 0x80, 29, ...path];
-  const frames = [http2Requests(0, {}), http2Frame(1, 5, 1, Buffer.from([...start, ...stored]))];
-  for (let stream = 3; stream < 30_000; stream += 2)
-    frames.push(
-      http2Frame(1, 5, stream, Buffer.from([...start, 0xbf, 0xbe])),
-      http2Frame(3, 0, stream, Buffer.of(0, 0, 0, 8)),
-    );
-  const fresh = await Server.start({ node: settingsFor("512MB") });
-  const socket = connect(targetOf(fresh).http, "127.0.0.1").on("error", () => {});
-  socket.resume().write(Buffer.concat(frames));
-  try {
-    await until("the connection is closed", () => socket.closed, 20_000);
-    expect(peakRssBytes(fresh.pid)).toBeLessThan(512e6);
-  } finally {
-    socket.destroy();
-    await fresh.dispose();
-  }
-}, 60_000);

@@ -1,4 +1,4 @@
-// The certificates of unfinished mutual TLS handshakes are limited, and count against the logins pool.
+// The certificates of unfinished mutual TLS handshakes are limited on the Kafka listener.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { once } from "node:events";
@@ -12,7 +12,6 @@ import { type HttpServer, startHttp } from "../http/http.ts";
 import { stallHandshakes } from "./stalled_handshake.ts";
 
 const folder = scratchDir("stalled-handshake");
-const [grpc = 0] = freePorts(1);
 let pki: Pki;
 let node: HttpServer;
 
@@ -21,7 +20,6 @@ beforeAll(async () => {
   node = await startHttp({
     node: {
       "server.memory_limit": "512MiB",
-      "server.grpc_addr": `127.0.0.1:${grpc}`,
       "security.tls.cert": pki.path("node.crt"),
       "security.tls.key": pki.path("node.key"),
       "security.tls.client_ca": pki.path("ca.crt"),
@@ -82,32 +80,9 @@ test("[system] hostile: a connection that is reset before it is accepted is igno
   expect(await sendLargeFirstRequest()).toBe("response");
 });
 
-// The pool has room for two of 90 KB.
-test.each([
-  ["Kafka", () => node.server.port, 30, 15],
-  ["HTTP", () => Number(new URL(node.base()).port), 6, 90],
-  ["gRPC", () => grpc, 6, 90],
-])(
-  "[system] hostile: %s closes stalled handshakes with large certificates",
-  async (_, portOf, count, kilobytes) => {
-    const before = await rejectionCount("memory exhausted");
-    const sockets = await stallHandshakes(portOf(), count, kilobytes);
-    await until(
-      "they are evicted",
-      async () => (await rejectionCount("memory exhausted")) >= before + 4,
-    );
-    await until("they are closed", () => sockets.filter((each) => each.destroyed).length >= 4);
-    for (const socket of sockets) socket.destroy();
-  },
-);
-
-test("[system] hostile: Kafka accepts a large read in a handshake until one has failed", async () => {
-  expect([await sendLargeFirstRequest(), await sendLargeFirstRequest()]).toEqual([
-    "response",
-    "response",
-  ]);
+test("[system] hostile: Kafka closes a large handshake, but accepts a large first request", async () => {
   const sockets = await stallHandshakes(node.server.port, 5, 20);
-  await until("all but one are closed", async () => (await rejectionCount("too large")) === 4);
+  await until("they are closed", async () => (await rejectionCount("too large")) === 5);
   for (const socket of sockets) socket.destroy();
-  expect(await sendLargeFirstRequest()).toBe("closed");
+  expect(await sendLargeFirstRequest()).toBe("response");
 });

@@ -40,7 +40,7 @@ async function certificateRecords(kilobytes: number): Promise<Buffer> {
   return Buffer.concat(parts);
 }
 
-/** 90 KB are charged over 3 MiB, and 15 KB about 300 KiB. The caller must destroy the sockets. */
+/** The caller must destroy the sockets. */
 export async function stallHandshakes(
   port: number,
   count: number,

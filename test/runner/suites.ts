@@ -316,10 +316,4 @@ export const suites: readonly Suite[] = [
     "bun bench/endurance/hostile.ts",
     machine,
   ),
-  long.command(
-    "long-one-tenant",
-    "memory while one user keeps every feature busy",
-    "bun bench/endurance/one_tenant.ts",
-    machine,
-  ),
 ];

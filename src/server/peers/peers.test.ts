@@ -519,21 +519,15 @@ test("server: a TLS peer does not log a probe as a failed handshake", async () =
   expect(peer.lines.join()).not.toContain("peer-rejected");
 });
 
-test.each([
-  [15, 16, "TLS handshake memory exhausted"],
-  [17, 2, "TLS handshake too large"],
-])(
-  "server: a TLS peer closes stalled handshakes with %d KB of certificates",
-  async (kilobytes, count, reason) => {
-    const authority = await createAuthority();
-    const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
-    const local = new TestNode({ node: one, tls: { ...certificate, ca: authority.cert } });
-    const sockets = await stallHandshakes(local.peers.port, count, kilobytes);
-    await until("two are closed", () => sockets.filter((each) => each.destroyed).length >= 2);
-    expect(local.lines.join()).toContain(reason);
-    for (const socket of sockets) socket.destroy();
-  },
-);
+test("server: a TLS peer closes stalled handshakes with large certificates", async () => {
+  const authority = await createAuthority();
+  const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
+  const local = new TestNode({ node: one, tls: { ...certificate, ca: authority.cert } });
+  const sockets = await stallHandshakes(local.peers.port, 2, 17);
+  await until("two are closed", () => sockets.filter((each) => each.destroyed).length >= 2);
+  expect(local.lines.join()).toContain("TLS handshake too large");
+  for (const socket of sockets) socket.destroy();
+});
 
 test.each(["control", "request"] as const)(
   "server: a corrupt %s frame is not delivered",
