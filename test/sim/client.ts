@@ -4,8 +4,11 @@
 import type { FieldSpec, RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
+import { anonymous } from "../../src/base/principals.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { ClusterImage } from "../../src/core/metadata/metadata.ts";
+import type { Reservation } from "../../src/limits/budget.ts";
+import { ownerOf } from "../../src/limits/memory_plan.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";
 import { type AnyMessage, defaultOf } from "../../src/wire/layout.ts";
@@ -59,9 +62,13 @@ export function isOk(
 export class Client {
   readonly #scenario: Scenario;
   readonly #connections = new Map<DataThread, Connection>();
+  readonly #principal: string;
 
   constructor(scenario: Scenario) {
     this.#scenario = scenario;
+    const { principals } = scenario.parameters;
+    this.#principal =
+      principals === 1 ? anonymous : `User:${scenario.count("clients") % principals}`;
   }
 
   /** Sends a request without waiting. Responses from one node arrive in request order. */
@@ -75,7 +82,7 @@ export class Client {
     const { cluster, trace } = this.#scenario;
     const server = node.process?.data;
     if (server?.isReady !== true) return cluster.clock.schedule(0, () => done(null));
-    const connection = this.#connections.get(server) ?? new Connection(server);
+    const connection = this.#connections.get(server) ?? new Connection(server, this.#principal);
     this.#connections.set(server, connection);
     const id = this.#scenario.count("requests");
     trace?.(`request ${id} to node ${node.id}: ${name} ${describe(request)}`);
@@ -140,18 +147,30 @@ interface Exchange {
   readonly api: AnyApi;
   readonly call: Call;
   readonly done: (response: unknown) => void;
+  /** The request's memory. */
+  reservation: Reservation | null;
   response: Uint8Array | null;
 }
 
+/**
+ * Both ends of a connection. Like the Kafka listener, the server's end reserves memory before it reads
+ * a request, and is charged for a response until the client has it.
+ */
 export class Connection implements ClientConnection {
+  readonly owner: string;
+  readonly #principal: string;
   readonly #server: DataThread;
   readonly #id: number;
   readonly #toServer: Pipe;
   readonly #toClient: Pipe;
   /** Requests whose responses the server has not sent yet, in order. */
   readonly #pending: Exchange[] = [];
+  /** Requests that have reached the server. The first one waits for memory. */
+  readonly #unread: { readonly exchange: Exchange; readonly bytes: Uint8Array }[] = [];
 
-  constructor(server: DataThread) {
+  constructor(server: DataThread, principal = anonymous) {
+    this.#principal = principal;
+    this.owner = ownerOf({ principal, clientAddress: "127.0.0.1" });
     const { cluster, id } = server.machine;
     this.#server = server;
     this.#id = server.connections.push(this);
@@ -163,21 +182,39 @@ export class Connection implements ClientConnection {
     const api: AnyApi = apis[name];
     const server = this.#server;
     const bytes = encode(api.request, version, withDefaults(api.request.root.spec, request));
-    const call = server.createCall(
-      name,
-      version,
-      decodeMessage(api.request, version, bytes),
-      this.#id,
-    );
-    this.#pending.push({ api, call, done, response: null });
+    const decoded = decodeMessage(api.request, version, bytes);
+    const call = {
+      ...server.createCall(name, version, decoded, this.#id),
+      principal: this.#principal,
+    };
+    const exchange = { api, call, done, reservation: null, response: null };
+    this.#pending.push(exchange);
     this.#toServer.send(() =>
       server.loop.run(() => {
-        server.machine.countReceived("client", bytes);
-        server.step({ kind: "request", call });
-        // Production reuses its receive buffer.
-        bytes.fill(0xdb);
+        this.#unread.push({ exchange, bytes });
+        if (this.#unread.length === 1) this.#read();
       }),
     );
+  }
+
+  #read(): void {
+    const server = this.#server;
+    for (let next = this.#unread[0]; next !== undefined; next = this.#unread[0]) {
+      const { exchange, bytes } = next;
+      exchange.reservation ??= server.node.broker.budgets.requests.reserve(
+        this.owner,
+        1 + bytes.byteLength,
+        () => server.loop.schedule(0, () => this.#read()),
+      );
+      if (!exchange.reservation.isGranted) return;
+      this.#unread.shift();
+      server.machine.countReceived("client", bytes);
+      server.step({ kind: "request", call: exchange.call });
+      // Other requests can wait for a later one of the same user, as JoinGroup does.
+      if (exchange.api !== apis.Produce) exchange.reservation.release();
+      // Production reuses its receive buffer.
+      bytes.fill(0xdb);
+    }
   }
 
   respond(call: Call, response: unknown): void {
@@ -185,6 +222,9 @@ export class Connection implements ClientConnection {
     if (exchange?.response !== null)
       fail(`a request with API key ${call.apiKey} got two responses`);
     exchange.response = encode(exchange.api.response, call.version, response);
+    exchange.reservation?.release();
+    const { responses } = this.#server.node.broker.budgets;
+    responses.charge(this.owner, exchange.response.byteLength);
     for (let next = this.#pending[0]; next?.response; next = this.#pending[0]) {
       const {
         api,
@@ -194,7 +234,10 @@ export class Connection implements ClientConnection {
       } = next;
       this.#pending.shift();
       this.#server.machine.countSent("client", bytes);
-      this.#toClient.send(() => done(decodeMessage(api.response, version, bytes)));
+      this.#toClient.send(() => {
+        responses.charge(this.owner, -bytes.byteLength);
+        done(decodeMessage(api.response, version, bytes));
+      });
     }
   }
 

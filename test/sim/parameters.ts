@@ -5,6 +5,7 @@ import { nodeId } from "../../src/base/ids.ts";
 import { controlLimits } from "../../src/core/node/node.ts";
 import type { ClusterOptions } from "./cluster.ts";
 import { DataThread } from "./node/data_thread.ts";
+import { drawPools } from "./pools.ts";
 import type { SimRandom } from "./random.ts";
 import type { Overrides } from "./simulators.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
@@ -16,7 +17,7 @@ export type RunParameters = ReturnType<typeof drawParameters>;
 
 export function drawParameters(
   random: SimRandom,
-  overrides: Overrides,
+  { pools, ...overrides }: Overrides,
   names: Readonly<Record<"faults" | "outageFaults" | "workloads", readonly string[]>>,
 ) {
   const { seed } = random;
@@ -133,6 +134,7 @@ export function drawParameters(
     drawn.strategy === "per_record_coordinator" && nodes >= 5 && drawn.blockShift === 5;
   const parameters = {
     ...drawn,
+    ...drawPools(seed, pools),
     /** 1: a node opens one new partition per tick, unless a request or a peer needs another. */
     slowOpens: everyFourth("slowOpens", 2),
     /** 1: leaders load all producer state in the background, as if the pool were filling up. */

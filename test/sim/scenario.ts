@@ -7,6 +7,7 @@ import { TopicModel } from "./checkers/topic_model.ts";
 import { Cluster } from "./cluster.ts";
 import type { SimNode } from "./node/node.ts";
 import { clusterOptions, type RunParameters } from "./parameters.ts";
+import { shrinkPools } from "./pools.ts";
 import type { SimRandom } from "./random.ts";
 import type { Trace } from "./simulators.ts";
 import { fail } from "./violation.ts";
@@ -51,7 +52,15 @@ export class Scenario {
   constructor(parameters: RunParameters, random: SimRandom, trace: Trace) {
     this.parameters = parameters;
     this.random = random;
-    this.cluster = new Cluster(parameters.nodes, random, clusterOptions(parameters, random));
+    const options = clusterOptions(parameters, random);
+    this.cluster = new Cluster(parameters.nodes, random, {
+      ...options,
+      createDataThread: (node, settings) => {
+        const thread = options.createDataThread(node, settings);
+        shrinkPools(this, thread);
+        return thread;
+      },
+    });
     this.trace = trace && ((line) => trace(`${this.cluster.clock.now.toFixed(2)} ${line}`));
     this.topic = new TopicModel(this, "events", parameters.partitions);
     this.topics.add(this.topic);

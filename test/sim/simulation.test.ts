@@ -16,6 +16,7 @@ function overridesToCover(missing: ReadonlySet<string>): Overrides {
   return {
     ...(strategy !== undefined && durability !== undefined && { strategy, durability }),
     ...(missingFaults.length > 0 && { faults: ["crash", ...missingFaults].join() }),
+    ...([...missing].some((name) => /short/i.test(name)) && { pools: "tiny" }),
     ...(missing.has("machineFaults") && { machines: 3 }),
   };
 }
@@ -44,6 +45,10 @@ test("[system] cluster: at least 10 seeds pass, and cover every strategy, durabi
       "snapshotsRestored",
       "toleratedOutages",
       "machineFaults",
+      "requestsShort",
+      "shortReads",
+      "stateShort",
+      "replicationShort",
     ],
   ]);
   for (let seed = 1; seed <= 10 || (missing.size > 0 && seed <= 300); seed += 1) {

@@ -5,6 +5,7 @@
 // 3. In some runs an outage follows, and the workloads must complete while it lasts (outage.ts).
 // 4. All faults end. The workloads must complete and the cluster must converge.
 // 5. The checkers verify the final state.
+// 6. All topics are deleted, and every memory pool must be empty (pools.ts).
 //
 // To cover a new feature, add to `workloads` or `checkers` below, or to `faults` in faults.ts.
 
@@ -20,6 +21,7 @@ import type { Observer } from "./cluster.ts";
 import { faults, injectFaults } from "./faults.ts";
 import { countLostDomains, outageFaults, runOutage } from "./outage.ts";
 import { drawParameters } from "./parameters.ts";
+import { checkIdlePools } from "./pools.ts";
 import { SimRandom } from "./random.ts";
 import { Scenario, type Task } from "./scenario.ts";
 import type { Overrides, Trace } from "./simulators.ts";
@@ -124,6 +126,8 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
   scenario.finishTasks();
 
   for (const checker of activeCheckers) checker.verify?.();
+  scenario.finishTasks();
+  scenario.spawn("idle pools", checkIdlePools(scenario));
   scenario.finishTasks();
   return {
     traceHash: clock.traceHash,

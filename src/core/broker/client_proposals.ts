@@ -314,10 +314,8 @@ export class ClientProposals {
     const slots = this.#slots;
     // The controller has one queue for all nodes. One part of it stays free for their own commands.
     slots.capacity = proposalsMax / ([...image.nodes()].length + 1);
-    // The request alone may fill its owner's share, and must still be able to complete.
-    const fits = slots.heldBy(owner) === 0 || budgets.requests.canCharge(owner, bytes);
     const backlog = this.#pending.heldBy(owner) + this.#env.effects.auditBacklogOf(caller);
-    if (!fits || backlog > auditBacklogBytesMax || !slots.canCharge(owner, 1))
+    if (backlog > auditBacklogBytesMax || !slots.canCharge(owner, 1))
       return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
     const excess = this.#excessWeights.get(owner) ?? 0;
     if (excess > excessWeightMax) return done(flooding as OutcomeOf<C>); // proof: as above

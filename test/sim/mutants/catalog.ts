@@ -10,6 +10,7 @@ import { mirrorBugs } from "./mirror.ts";
 import { operationsBugs } from "./operations.ts";
 import { outageBugs } from "./outages.ts";
 import type { PlantedBug } from "./plant.ts";
+import { poolBugs } from "./pools.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
 import { retentionBugs } from "./retention.ts";
@@ -33,7 +34,15 @@ function entries(
   seedsMax: number,
   bugs: readonly PlantedBug[],
 ): CatalogEntry[] {
-  return bugs.map((bug) => ({ ...bug, simulator, seedsMax, seed: seeds[bug.name] ?? 1 }));
+  // With full pools, a change to a limit does not alter the schedule of a recorded seed.
+  const defaults = simulator === "cluster" ? { pools: "full" } : {};
+  return bugs.map((bug) => ({
+    ...bug,
+    overrides: { ...defaults, ...bug.overrides },
+    simulator,
+    seedsMax,
+    seed: seeds[bug.name] ?? 1,
+  }));
 }
 
 export const plantedBugs: readonly CatalogEntry[] = [
@@ -48,6 +57,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, outageBugs),
   ...entries("cluster", 1000, stripingBugs),
   ...entries("cluster", 1000, retentionBugs),
+  ...entries("cluster", 1000, poolBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

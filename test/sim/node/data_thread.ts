@@ -52,6 +52,9 @@ const backgroundSyncMs = 500;
 const repairDigestsMax = 3;
 
 export interface ClientConnection {
+  /** Absent if the reads of this connection never shrink. */
+  readonly owner?: string;
+  readonly isWaiting?: boolean;
   /** `response` may contain views that are valid only during this call. */
   respond(call: Call, response: unknown): void;
   onServerExit(): void;
@@ -73,6 +76,8 @@ export class DataThread implements Effects {
   isReady = false;
   /** A test may replace it before the node starts, to limit the memory for a batch. */
   chunkTasks: ChunkTasks;
+  /** Called when a read may return less, because the `responses` pool is short. */
+  onShortRead = (): void => {};
   readonly #disk: Disk;
   #remoteTasks: RemoteTasks | null = null;
   #lastTickMs = 0;
@@ -253,11 +258,16 @@ export class DataThread implements Effects {
     this.post({ kind: "opened", slot, partition });
   }
 
-  read(request: number, parts: readonly ReadPart[], bytesMax: number): void {
+  /** `client` is a connection ID. A production host that uses this as its disk passes a reader. */
+  read(request: number, parts: readonly ReadPart[], bytesMax: number, client?: unknown): void {
+    const owner = typeof client === "number" ? this.connections[client - 1]?.owner : undefined;
+    const room = owner === undefined ? Infinity : this.node.broker.budgets.responses.roomFor(owner);
+    const limit = Math.min(bytesMax, Math.max(1, Math.floor(room / 2)));
+    if (limit < bytesMax) this.onShortRead();
     this.readLater(() => ({
       kind: "read-done",
       request,
-      parts: this.store.readParts(parts, bytesMax),
+      parts: this.store.readParts(parts, limit),
     }));
   }
 

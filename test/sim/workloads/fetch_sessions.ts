@@ -71,6 +71,12 @@ function* follow(scenario: Scenario, first: SimNode, tracksEpochs: boolean): Tas
       rackId: remoteRack,
     });
     if (response === null) continue;
+    // A session is a cache, which a full pool may evict.
+    const isEvicted = response.errorCode === ErrorCode.FETCH_SESSION_ID_NOT_FOUND;
+    if (isEvicted && scenario.parameters.tinyPools !== null) {
+      session = { sessionId: 0, sessionEpoch: 0 };
+      continue;
+    }
     if (!isOk(response) || (session.sessionEpoch > 0 && response.sessionId !== session.sessionId))
       fail(`node ${node.id} lost fetch session ${session.sessionId}`);
     session = { sessionId: response.sessionId, sessionEpoch: session.sessionEpoch + 1 };

@@ -5,6 +5,7 @@ import { buildBatch } from "../../../src/wire/records.ts";
 import type { PartitionModel } from "../checkers/topic_model.ts";
 import { Client, isOk } from "../client.ts";
 import { type SimNode, wallClockStartMs } from "../node/node.ts";
+import { fullStateErrorsOf } from "../pools.ts";
 import type { Scenario, Task } from "../scenario.ts";
 
 /** Kafka's max.in.flight.requests.per.connection. */
@@ -127,7 +128,11 @@ class Producer {
         this.#scenario.random.chance(30);
       this.#hasTimedOut ||= isLost;
       const result = isLost ? undefined : response?.topics[0]?.partitions[0];
-      if (result && isOk(result, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)) {
+      const expected = [
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        ...fullStateErrorsOf(this.#scenario),
+      ];
+      if (result && isOk(result, ...expected)) {
         partition.onAcknowledge(batch.values, result.baseOffset);
         // The window does not slide past an unacknowledged batch, which the leader would forget.
         if (!this.#isDraining) this.#unacknowledged.shift();

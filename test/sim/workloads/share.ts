@@ -87,6 +87,12 @@ class Queue {
   }
 }
 
+const sessionErrors = [
+  ErrorCode.SHARE_SESSION_NOT_FOUND,
+  ErrorCode.INVALID_SHARE_SESSION_EPOCH,
+  ErrorCode.SHARE_SESSION_LIMIT_REACHED,
+];
+
 export function share(scenario: Scenario): void {
   scenario.spawn("share group", run(new Queue(scenario)));
 }
@@ -162,8 +168,7 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
     return { groupId, memberId, shareSessionEpoch };
   };
   const isServed = (node: SimNode, response: { errorCode: number } | null): boolean => {
-    if (isOk(response, ErrorCode.SHARE_SESSION_NOT_FOUND, ErrorCode.INVALID_SHARE_SESSION_EPOCH))
-      return true;
+    if (isOk(response, ...sessionErrors)) return true;
     epochs.delete(node);
     return false;
   };

@@ -7,6 +7,7 @@ import { buildBatch } from "../../../src/wire/records.ts";
 import { type TransactionalLog, TransactionModel } from "../checkers/transactions.ts";
 import { Client, isOk } from "../client.ts";
 import { type SimNode, wallClockStartMs } from "../node/node.ts";
+import { fullStateErrorsOf } from "../pools.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import { fail } from "../violation.ts";
 
@@ -93,6 +94,7 @@ export class TransactionalProducer {
           ErrorCode.CONCURRENT_TRANSACTIONS,
           ErrorCode.UNSTABLE_OFFSET_COMMIT,
           ErrorCode.UNKNOWN_TOPIC_ID,
+          ...fullStateErrorsOf(this.#scenario),
         )
       )
         return true;

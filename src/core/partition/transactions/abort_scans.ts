@@ -90,7 +90,7 @@ export class AbortScans {
   }
 
   #create(slot: Slot, from: number, owner: string): Scan | null {
-    const affordable = Math.floor(this.#env.budgets.state.capacity / poolBytesPerScan);
+    const affordable = Math.ceil(this.#env.budgets.state.capacity / poolBytesPerScan);
     if (this.#scans.size >= Math.min(this.limits.scans, affordable)) {
       const victim = this.#victimFor({ slot, owner });
       if (victim === undefined) return null;
