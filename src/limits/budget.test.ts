@@ -42,6 +42,7 @@ test("budget: reservations wait in order for each owner, and do not delay other 
   const b1 = reserve("b1", 200);
   expect([a1, a2, a3, b1].map((each) => each.isGranted)).toEqual([true, false, false, true]);
   a3.release();
+  signals = 0;
   a1.release();
   expect([signals, granted]).toEqual([1, []]);
   budget.grantWaiting();

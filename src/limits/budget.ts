@@ -24,6 +24,8 @@ export type Claim = Holding;
 /** A place in the queue of a pool, and then the amount itself. */
 export interface Reservation {
   readonly isGranted: boolean;
+  /** Adds to a granted amount without waiting, for memory that could not be known in advance. */
+  grow(amount: number): void;
   /** Leaves the queue, or returns the amount. Further calls do nothing. */
   release(): void;
 }
@@ -42,8 +44,9 @@ interface OpenClaim extends Claim {
 }
 
 interface OpenReservation extends Reservation {
-  readonly amount: number;
-  grant(): void;
+  readonly owner: string;
+  amount: number;
+  isGranted: boolean;
   readonly onGranted: () => void;
 }
 
@@ -116,6 +119,11 @@ export class Budget {
     return Math.floor((freeMultiple * common) / (freeMultiple + 1));
   }
 
+  /** Whether the owner has used up its allowance. One that holds nothing never has. */
+  isExhausted(owner: string): boolean {
+    return this.#accounts.has(owner) && this.roomFor(owner) === 0;
+  }
+
   /** If this is false, the caller makes the owner wait, gives it less or rejects its request. */
   canCharge(owner: string, amount: number): boolean {
     return amount <= this.roomFor(owner);
@@ -158,29 +166,38 @@ export class Budget {
    * Work that holds a reservation must not wait for a second one, or both could wait forever.
    */
   reserve(owner: string, amount: number, onGranted: () => void): Reservation {
-    let isGranted = false;
     const reservation: OpenReservation = {
+      owner,
       amount,
       onGranted,
-      get isGranted() {
-        return isGranted;
-      },
-      grant: () => {
-        isGranted = true;
-        this.charge(owner, amount);
-        this.#addReserved(owner, amount);
+      isGranted: false,
+      grow: (growth) => {
+        if (!reservation.isGranted) return;
+        reservation.amount += growth;
+        this.#chargeReserved(owner, growth);
       },
       release: () => {
-        this.#waiting.cancel(reservation);
-        if (!isGranted) return;
-        isGranted = false;
-        this.#addReserved(owner, -amount);
-        this.charge(owner, -amount);
+        if (!reservation.isGranted) return this.#cancel(reservation);
+        reservation.isGranted = false;
+        this.#chargeReserved(owner, -reservation.amount);
       },
     };
-    if (this.#waiting.sizeOf(owner) === 0 && this.#canReserve(owner, amount)) reservation.grant();
+    if (this.#waiting.sizeOf(owner) === 0 && this.#canReserve(owner, amount))
+      this.#grant(reservation);
     else this.#waiting.add(owner, reservation);
     return reservation;
+  }
+
+  #grant(reservation: OpenReservation): void {
+    reservation.isGranted = true;
+    this.#chargeReserved(reservation.owner, reservation.amount);
+  }
+
+  /** A smaller reservation behind this one may fit. */
+  #cancel(reservation: OpenReservation): void {
+    if (this.#waiting.size === 0) return;
+    this.#waiting.cancel(reservation);
+    this.onRoom();
   }
 
   /** Reservations that wait for room. */
@@ -194,14 +211,14 @@ export class Budget {
     for (const [owner, reservation] of this.#waiting.heads()) {
       if (!this.#canReserve(owner, reservation.amount)) continue;
       this.#waiting.take(reservation);
-      reservation.grant();
+      this.#grant(reservation);
       reservation.onGranted();
     }
   }
 
   /**
-   * What waits for a reservation can itself hold memory, such as the first bytes of a request. An
-   * owner's first reservation therefore competes only with the other reservations.
+   * Work that waits can itself hold memory, such as the first bytes of a request. An owner's first
+   * reservation therefore competes only with the other reservations.
    */
   #canReserve(owner: string, amount: number): boolean {
     if (this.canCharge(owner, amount)) return true;
@@ -209,11 +226,11 @@ export class Budget {
     return this.#reserved === 0 || this.#reserved + amount <= this.limit;
   }
 
-  #addReserved(owner: string, amount: number): void {
-    const account = this.#accounts.get(owner);
-    assert(account !== undefined, "a reservation is charged to its owner");
-    account.reserved += amount;
+  #chargeReserved(owner: string, amount: number): void {
+    this.charge(owner, amount);
     this.#reserved += amount;
+    const account = this.#accounts.get(owner);
+    if (account !== undefined) account.reserved += amount;
   }
 
   /**

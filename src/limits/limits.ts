@@ -31,8 +31,8 @@ export const taggedFieldsMax = 64;
 export const nestingMax = 16;
 /** Bytes of a string in a message (Kafka: Short.MAX_VALUE). */
 export const stringBytesMax = 32_767;
-/** Array elements in one request, besides those for the cluster's topics and partitions. */
-export const requestElementsMax = 100_000;
+/** Array elements in one request, besides those for what exists. That is 50,000 names. */
+export const requestElementsMax = 250_000;
 /** An element with a name counts as this many, because it is authorized, audited and reported. */
 export const namedElementWeight = 5;
 /** Memory for an element of a request, with its state in the handler and its result. */
@@ -65,7 +65,7 @@ export const unknownSessionPartitionsMax = 1000;
 export const fetchSessionIdleMs = 120_000;
 /** Unsent response bytes on a connection, above which its next request waits. */
 export const connectionOutputBytesMax = 8 * 1024 * 1024;
-/** Timeout for a TLS handshake or an HTTP body, and for a Kafka request while memory is short. */
+/** Timeout for a TLS handshake or an HTTP body, and for a stalled Kafka client while memory is short. */
 export const receiveTimeoutMs = 30_000;
 /** Largest request before and during a SASL exchange. It must hold an access token. */
 export const unauthenticatedRequestBytesMax = 32 * 1024;
@@ -263,8 +263,6 @@ export const diskRequestsQueuedMax = 100_000;
 export const concurrentLookupsMax = 16;
 /** A read may return this much even without response memory. Its first batch may be larger. */
 export const readBytesMin = 64 * 1024;
-/** While its share of that memory is used up, a client that reads nothing for this long is disconnected. */
-export const outputStallMs = 10_000;
 
 /** Voters of the metadata log. */
 export const raftVotersMax = 7;
@@ -583,7 +581,7 @@ assert(repairOffsetsMax * 24 < peerFrameBytesMax, "a digest must fit in a peer f
 assert(listingBytesMax < peerFrameBytesMax, "a listing must fit in a peer frame");
 assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a peer queue");
 
-/** A Kafka connection that holds no more than this is never paused for request memory. */
+/** A deferred Produce request up to this size needs a time slice again after it waited for the disk. */
 export const smallRequestBytesMax = 16 * 1024;
 /** One encoded metadata command. */
 export const commandBytesMax = 8 * 1024 * 1024;

@@ -114,7 +114,8 @@ test("read_committed: without room for aborted transactions, a fetch returns onl
       );
   };
   expect(abortedCounts()).toEqual([20, 20]);
-  node.node.broker.budgets.responses.capacity = 0;
+  const { responses: pool } = node.node.broker.budgets;
+  pool.charge("User:other", pool.limit);
   expect(abortedCounts()).toEqual([20, 0]);
 });
 

@@ -31,7 +31,7 @@ function startFetch(node: ScriptedNode, offsets: readonly number[], maxWaitMs = 
     partitionMaxBytes: 1,
   }));
   const body = { ...request, topics: [{ ...topic, partitions }] };
-  const call = { ...node.createCall("Fetch", version, body, 1), isEvictable: true };
+  const call = { ...node.createCall("Fetch", version, body, 1), isKafkaConnection: true };
   node.step({ kind: "request", call });
   node.runUntilIdle();
   return () =>

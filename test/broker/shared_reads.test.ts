@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { Slot } from "../../src/base/ids.ts";
-import { lookupsPerOwnerMax, outputStallMs } from "../../src/limits/limits.ts";
+import { lookupsPerOwnerMax } from "../../src/limits/limits.ts";
 import { FetchSession } from "../../src/core/broker/fetch/fetch_sessions.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";
@@ -24,7 +24,7 @@ function sendAs(
   connection: number,
 ) {
   const version = api === "Fetch" ? 12 : 2;
-  const sender = { principal: `User:${user}`, isEvictable: true };
+  const sender = { principal: `User:${user}`, isKafkaConnection: true };
   const call = { ...node.createCall(api, version, request, connection), ...sender };
   node.step({ kind: "request", call });
   return call;
@@ -38,6 +38,8 @@ function range(length: number): number[] {
 function compacted(count = partitionCount, valueOf = (_index: number) => value): ScriptedNode {
   const cluster = new ScriptedCluster(1, { kafka: { "log.cleaner.backoff.ms": "100" } });
   const node = cluster.node(1);
+  // Otherwise `responses` would borrow from it.
+  node.node.broker.budgets.state.capacity = 0;
   const configs = [
     { name: "cleanup.policy", value: "compact,delete" },
     { name: "segment.ms", value: "1" },
@@ -89,7 +91,7 @@ function runAll(node: ScriptedNode, held: readonly (() => void)[], afterEach = (
 
 test.each([
   ["max_bytes", 1000, Infinity, 1],
-  ["the owner's share", 1e8, 200_000, 7],
+  ["the owner's allowance", 1e8, 200_000, 7],
 ])("reads: a fetch from many chunks holds no more than %s", (_, maxBytes, capacity, batchCount) => {
   const node = compacted();
   const { responses } = node.node.broker.budgets;
@@ -125,24 +127,19 @@ test.each([0, 1])("reads: a large batch of partition %d does not overflow the po
   expect(batchCountOf(node, call)).toBe(1);
 });
 
-test("reads: an owner's responses of over half of the pool take turns", () => {
-  const node = compacted(1);
+test("reads: an owner with too many unread responses gets no large batch, and others do", () => {
+  const node = compacted(1, () => new Uint8Array(100_000));
   const { responses } = node.node.broker.budgets;
-  responses.capacity = 3 * value.length;
   const fetchAs = (user: string) => {
     const call = sendAs(node, user, "Fetch", fetchRequest(0, { maxWaitMs: 0 }), 1);
     node.runUntilIdle();
     return batchCountOf(node, call);
   };
-  const unread = responses.claim("User:a", () => {});
-  expect(fetchAs("a")).toBe(1);
-  unread.resize(2.5 * value.length);
-  expect(fetchAs("a")).toBe(0);
+  const unread = responses.hold("User:a");
+  unread.resize(responses.roomFor("User:a"));
+  expect([fetchAs("a"), fetchAs("b")]).toEqual([0, 1]);
   unread.resize(0);
   expect(fetchAs("a")).toBe(1);
-  unread.resize(2.5 * value.length);
-  node.tick(outputStallMs);
-  expect([fetchAs("a"), fetchAs("a"), fetchAs("b")]).toEqual([1, 0, 1]);
 });
 
 test("reads: the batches of a chunk read are freed once the response has them", () => {

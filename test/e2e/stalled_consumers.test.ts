@@ -1,10 +1,10 @@
 // Clients that send large fetches and never read the responses exhaust the response memory budget.
-// That must not slow down other consumers.
+// Other consumers of the same user then get less per fetch, but continue.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
 import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
-import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
+import { createTopic, fetchPartition, fetchPartitions, produce } from "../harness/kafka/apis.ts";
 import { encodeBatch } from "../harness/kafka/batch.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
@@ -48,7 +48,7 @@ function addStalledConsumer(): Promise<void> {
   return promise;
 }
 
-test("listener: stalled consumers do not shrink the fetches of a consumer that keeps reading", async () => {
+test("listener: a consumer continues beside stalled ones, and catches up once they leave", async () => {
   const healthy = await Connection.open(server.address);
   await createTopic(healthy, topic);
   const batch = encodeBatch([{ key: null, value: Buffer.alloc(batchBytes, 7), timestamp: 1 }]);
@@ -59,7 +59,7 @@ test("listener: stalled consumers do not shrink the fetches of a consumer that k
   const sizeAt = async (connection: Connection, at: number): Promise<number> =>
     (await fetchPartition(connection, topic, 0, at, options)).bytes.byteLength;
   let newcomer: Connection | undefined;
-  // Each stalled consumer takes half of the remaining budget.
+  // Each stalled consumer takes a quarter of the remaining budget.
   await until("the response budget is exhausted", async () => {
     await addStalledConsumer();
     newcomer?.close();
@@ -67,10 +67,22 @@ test("listener: stalled consumers do not shrink the fetches of a consumer that k
     return (await sizeAt(newcomer, 0)) < fullSize;
   });
   if (newcomer === undefined) throw new Error("no new connection was opened");
-  const sizes: number[] = [];
-  for (let at = 1; at < 8; at += 1) sizes.push(await sizeAt(newcomer, at));
-  expect(sizes.at(-1)).toBe(fullSize);
-  expect(await sizeAt(healthy, 9)).toBe(fullSize);
+  for (let at = 1; at < 8; at += 1) expect(await sizeAt(healthy, at)).toBeGreaterThan(batchBytes);
+  for (const socket of stalledSockets) socket.destroy();
+  await until("fetches have their full size", async () => (await sizeAt(healthy, 0)) === fullSize);
   newcomer.close();
   healthy.close();
 }, 60_000);
+
+test("listener: a fetch of recent records returns as much as the client allows", async () => {
+  const connection = await Connection.open(server.address);
+  await createTopic(connection, "recent", { partitions: 12 });
+  const batch = encodeBatch([{ key: null, value: Buffer.alloc(400_000), timestamp: 1 }]);
+  const offsets = new Map(Array.from({ length: 12 }, (_, partition) => [partition, 0]));
+  for (const partition of [...offsets.keys(), ...offsets.keys()])
+    await produce(connection, "recent", partition, batch);
+  const parts = await fetchPartitions(connection, "recent", offsets);
+  const sizes = [...parts.values()].map(({ bytes }) => bytes.length);
+  expect(sizes).toEqual(new Array(12).fill(2 * batch.length));
+  connection.close();
+});

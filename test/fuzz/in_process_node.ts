@@ -10,7 +10,6 @@ import { executeTask } from "../../src/server/validation/batch_tasks.ts";
 import { Host, type HostDisk } from "../../src/server/host/host.ts";
 import { KafkaConnection, type KafkaSocket } from "../../src/server/listeners/kafka/connection.ts";
 import { AssemblyPool } from "../../src/server/sockets/frame_decoder.ts";
-import { RequestBudget } from "../../src/server/listeners/kafka/request_budget.ts";
 import { library } from "../../src/storage/library.ts";
 import { resolveLibrary } from "../../src/storage/storage.ts";
 import { ScriptedNode, startNode } from "../sim/scripted.ts";
@@ -143,20 +142,15 @@ export class InProcessNode {
 
   connect(peer: MemorySocket): KafkaConnection {
     // proof: a connection uses only these members of a socket
-    const connection = new KafkaConnection(
-      this.host,
-      peer as unknown as KafkaSocket,
-      this.pool,
-      new RequestBudget(this.host.budgets.requests),
-      {
-        listener: undefined,
-        advertised: null,
-        bytesMax: requestBytesMax,
-        onTooLarge() {},
-        isPlaintext: false,
-        sasl: null,
-      },
-    );
+    const connection = new KafkaConnection(this.host, peer as unknown as KafkaSocket, this.pool, {
+      listener: undefined,
+      advertised: null,
+      bytesMax: requestBytesMax,
+      onTooLarge() {},
+      onOwnerFull() {},
+      isPlaintext: false,
+      sasl: null,
+    });
     connection.updateOwner();
     return connection;
   }

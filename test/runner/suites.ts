@@ -295,6 +295,7 @@ export const suites: readonly Suite[] = [
     ),
   ),
   long.command("long-replay", "replay from MinIO", "bun test/load/remote_replay.ts", machine),
+  long.command("long-ordinary", "the largest ordinary loads", "bun test/load/ordinary.ts", machine),
   long.command("long-metadata", "metadata of 1 PB", "bun test/load/large_metadata.ts", machine),
   long.command(
     "long-combined-once",

@@ -2,16 +2,13 @@
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, spyOn, test } from "bun:test";
-import { Budget } from "../../src/limits/budget.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import {
   namedElementWeight,
   pipelinedRequestsPerSecondMax,
-  requestElementsMax,
+  requestElementBytes,
 } from "../../src/limits/limits.ts";
-import { nodeOwner } from "../../src/limits/memory_plan.ts";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
-import { AbandonedRequests } from "../../src/server/access/abandoned_requests.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
@@ -64,70 +61,97 @@ test("server: a flood of requests is served in order without starving other conn
   ]);
 });
 
-test("server: an owner cannot leave any number of small requests waiting by disconnecting", () => {
+function produceRequest(id: number, bytes: number): Uint8Array {
+  const records = buildBatch([{ key: null, value: new Uint8Array(bytes), timestamp: 1 }]);
+  const partitions = [{ index: partitionIndex(0), records }];
+  const topics = [{ name: "t", topicId: noTopicId, partitions }];
+  const writer = new Writer();
+  const request = { transactionalId: null, acks: -1, timeoutMs: 1000, topics };
+  encodeRequestFrame(apis.Produce, 9, id, "", writer, request);
+  return writer.written().slice();
+}
+
+/** `requests` has room for about seven requests of 100 kB, and can borrow nothing. */
+function nodeWithLittleMemory(): InProcessNode {
   const node = new InProcessNode({});
-  Object.assign(node.host, { abandoned: new AbandonedRequests(new Budget(400_000)) });
-  const started = spyOn(node.host, "request").mockImplementation(() => {});
-  for (let i = 0; i < 200; i += 1) {
+  node.createTopic("t", 1);
+  node.host.budgets.requests.capacity = 1_000_000;
+  node.host.budgets.state.capacity = 0;
+  return node;
+}
+
+test("server: producers wait for request memory, and each batch is stored once", () => {
+  const node = nodeWithLittleMemory();
+  const { requests } = node.host.budgets;
+  const sent = Buffer.concat([0, 1, 2].map((id) => produceRequest(id, 100_000)));
+  const producers = Array.from({ length: 60 }, () => new MemorySocket()).map((peer) => ({
+    peer,
+    connection: node.connect(peer),
+    at: 0,
+  }));
+  let peak = 0;
+  for (let turn = 0; turn < 1000; turn += 1) {
+    for (const each of producers) {
+      if (each.peer.paused || each.at >= sent.length) continue;
+      node.receive(each.connection, sent.subarray(each.at, (each.at += 16_000)));
+      peak = Math.max(peak, requests.used);
+    }
+    node.runUntilIdle();
+    // The listener does this for the connections of an owner that held too much.
+    for (const { connection } of producers) connection.resume();
+  }
+  for (const { peer } of producers) expect(responseIds(peer)).toEqual([0, 1, 2]);
+  const { image, partitions } = node.host.node.broker;
+  expect(partitions.endOf(image.topicByName("t")?.slots[0] as never)).toBe(180 as never);
+  expect([node.rejections.size, requests.used]).toEqual([0, 0]);
+  expect(peak).toBeLessThan(3 * requests.capacity);
+});
+
+test("server: unfinished requests delay neither small requests nor other owners", () => {
+  const node = nodeWithLittleMemory();
+  const request = produceRequest(7, 100_000);
+  const stalled = Array.from({ length: 20 }, () => new MemorySocket());
+  for (const peer of stalled) node.receive(node.connect(peer), request.subarray(0, 100));
+  expect(stalled.filter(({ paused }) => !paused)).toHaveLength(7);
+  const small = new MemorySocket();
+  const other = Object.assign(new MemorySocket(), { remoteAddress: "10.0.0.2" });
+  node.receive(node.connect(small), metadataRequests(1));
+  node.receive(node.connect(other), request);
+  node.runUntilIdle();
+  expect([responseIds(small), responseIds(other)]).toEqual([[0], [7]]);
+});
+
+test("server: only a client that stops sending counts as stalled, and never while its append waits", () => {
+  const node = nodeWithLittleMemory();
+  const request = produceRequest(7, 100_000);
+  const sendingMs = (bytes: Uint8Array): number => {
     const connection = node.connect(new MemorySocket());
-    node.receive(connection, metadataRequests(1));
-    node.disconnect(connection);
-  }
-  expect(started.mock.calls.length).toBeWithin(50, 100);
+    node.receive(connection, bytes);
+    return connection.stalledMs(node.host.now() + 60_000).sending;
+  };
+  const start = request.subarray(0, 100);
+  expect(sendingMs(Buffer.concat([request, start]))).toBe(0);
+  // The last one waits for memory.
+  const times = Array.from({ length: 6 }, () => sendingMs(start));
+  expect(times).toEqual([60_000, 60_000, 60_000, 60_000, 60_000, 0]);
 });
 
-test("server: the requests that outlive an owner's connections leave room for other owners", () => {
-  const node = new InProcessNode({});
+test("server: a request keeps its memory after a disconnect, until the node responds", () => {
+  const node = nodeWithLittleMemory();
   const { requests } = node.host.budgets;
-  requests.capacity = 1_000_000;
-  spyOn(node.host, "request").mockImplementation(() => {});
-  const writer = new Writer();
-  const groupsNames = ["g".repeat(30_000)];
-  encodeRequestFrame(apis.DeleteGroups, 2, 0, "", writer, { groupsNames });
-  const peers = Array.from({ length: 12 }, () => new MemorySocket());
-  for (const peer of peers) node.receive(node.connect(peer), writer.written().slice());
-  expect(peers[0]?.closed).toBe(true);
-  expect(requests.used).toBeGreaterThan(requests.capacity);
-  expect(requests.makeRoom("User:other", 100_000)).toBe(true);
-});
-
-test("server: the requests that outlive two owners' connections leave room for a third", () => {
-  const node = new InProcessNode({});
-  const { requests } = node.host.budgets;
-  requests.capacity = 1_000_000;
-  spyOn(node.host, "request").mockImplementation(() => {});
-  const writer = new Writer();
-  const groupsNames = ["g".repeat(30_000)];
-  encodeRequestFrame(apis.DeleteGroups, 2, 0, "", writer, { groupsNames });
-  for (const remoteAddress of ["10.0.0.1", "10.0.0.2"]) {
-    const peers = Array.from({ length: 12 }, () =>
-      Object.assign(new MemorySocket(), { remoteAddress }),
-    );
-    const connections = peers.map((peer) => node.connect(peer));
-    for (const connection of connections) node.receive(connection, writer.written().slice());
-    for (const connection of connections) connection.onClose();
-  }
-  expect(requests.holders()).toHaveLength(2);
-  const owners = ["10.0.0.1", "10.0.0.2", "User:other", nodeOwner];
-  expect(owners.map((owner) => requests.makeRoom(owner, 30_000))).toEqual([
-    false,
-    false,
-    true,
-    true,
-  ]);
-});
-
-test("server: an overdraft of request memory allows no further uncommitted batches", () => {
-  const { budgets, partitions } = new InProcessNode({}).host.node.broker;
-  const { requests, replication } = budgets;
-  requests.charge("User:flood", 2 * requests.capacity);
-  replication.charge("User:flood", requests.capacity + replication.capacity / 2);
-  expect(partitions.canRetain(null, 1, "User:flood")).toBe(false);
-  expect(partitions.canRetain(null, 1, "User:other")).toBe(true);
+  node.host.defer = () => {};
+  const connection = node.connect(new MemorySocket());
+  node.receive(connection, produceRequest(7, 100_000));
+  node.disconnect(connection);
+  expect(requests.used).toBeGreaterThan(100_000);
+  node.runUntilIdle();
+  expect(requests.used).toBe(0);
 });
 
 test("server: a request with too many names closes its connection", () => {
   const node = new InProcessNode({});
+  const namesMax = 1000;
+  node.host.budgets.requests.capacity = namesMax * namedElementWeight * requestElementBytes;
   const send = (count: number): MemorySocket => {
     const [peer, writer] = [new MemorySocket(), new Writer()];
     const names = Array.from({ length: count }, String);
@@ -139,7 +163,6 @@ test("server: a request with too many names closes its connection", () => {
     node.receive(node.connect(peer), writer.written());
     return peer;
   };
-  const namesMax = requestElementsMax / namedElementWeight;
   expect([send(namesMax).closed, send(namesMax + 1).closed]).toEqual([false, true]);
   expect([...node.rejections.keys()]).toEqual(["too many elements in a DeleteTopics request"]);
 });
@@ -161,31 +184,6 @@ test("server: a large unread response is charged before the event ends", () => {
   expect(node.host.budgets.responses.used).toBeGreaterThan(100_000);
 });
 
-test("server: record errors are charged while their request or an earlier one waits", () => {
-  const node = new InProcessNode({});
-  node.createTopic("t", 2);
-  const { responses } = node.host.budgets;
-  const recordAt = (timestamp: number) => ({ key: null, value: null, timestamp });
-  const valid = { index: partitionIndex(0), records: buildBatch([recordAt(1)]) };
-  const invalid = {
-    index: partitionIndex(1),
-    records: buildBatch(new Array(1000).fill(recordAt(1e14))),
-  };
-  for (const requests of [[[valid], [invalid]], [[valid, invalid]]]) {
-    const writer = new Writer();
-    for (const [id, partitions] of requests.entries()) {
-      const topics = [{ name: "t", topicId: noTopicId, partitions }];
-      const request = { transactionalId: null, acks: -1, timeoutMs: 1000, topics };
-      encodeRequestFrame(apis.Produce, 9, id, "app", writer, request);
-    }
-    const peer = new MemorySocket();
-    node.receive(node.connect(peer), writer.written());
-    expect(responses.used).toBeGreaterThan(60_000);
-    node.runUntilIdle();
-    expect([responseIds(peer), responses.used]).toEqual([[...requests.keys()], 0]);
-  }
-});
-
 test("server: a connection that waits for the disk is resumed once, however often it retried", () => {
   const node = new InProcessNode({});
   const connection = node.connect(new MemorySocket());
@@ -201,7 +199,7 @@ test("server: a connection that waits for the disk is resumed once, however ofte
   expect(resume).toHaveBeenCalledTimes(1);
 });
 
-test("server: a deferred Produce takes a time slice, and wakes no connection of a full owner", async () => {
+test("server: a deferred Produce takes a time slice", async () => {
   const node = new InProcessNode({});
   node.createTopic("t", 1);
   const { validator, slices } = node.host;
@@ -222,10 +220,7 @@ test("server: a deferred Produce takes a time slice, and wakes no connection of 
   spyOn(slices, "tryStart").mockReturnValueOnce(false);
   const wait = spyOn(slices, "wait").mockReturnValue(() => {});
   await until("it waits for a slice", () => wait.mock.calls.length > 0);
-  validator.isFull = () => true;
-  const wake = spyOn(node.host, "onDiskProgress");
   wait.mock.calls[0]?.[1]();
-  expect(wake).not.toHaveBeenCalled();
   node.runUntilIdle();
   expect(responseIds(peer)).toEqual([7]);
 });

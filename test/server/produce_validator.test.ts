@@ -44,6 +44,7 @@ const small = zstd(batchOf(10));
 const large = zstd(batchOf(2 * inlineBatchBytesMax));
 
 const budgets = createBudgets({ memory: planMemory(512e6) });
+budgets.workers.onRoom = () => queueMicrotask(() => budgets.workers.grantWaiting());
 let submitted: Call[] = [];
 let sentCount = 0;
 const host: ValidatorHost = {
@@ -158,14 +159,12 @@ test("validator: an owner's backlog does not delay the batch of another owner", 
 
 test("validator: deferred requests count against the memory limit until submitted", async () => {
   send([0], large);
-  expect(validator.isFull("User:a")).toBe(false);
   send(new Array(128).fill(0), batchOf(budgets.requests.capacity / 128));
-  expect(validator.isFull("User:a")).toBe(true);
-  expect(validator.isFull("User:b")).toBe(false);
+  expect(budgets.requests.heldBy("User:a")).toBeGreaterThan(budgets.requests.capacity);
   send([1], large);
   await drain();
   expect(order()).toEqual([0, 1, 2]);
-  expect(validator.isFull("User:a")).toBe(false);
+  expect(budgets.requests.used).toBe(0);
 });
 
 test("validator: the invalid records of a compressed batch are all listed", () => {
@@ -180,21 +179,7 @@ test("validator: the invalid records of a compressed batch are all listed", () =
   ]);
 });
 
-test("validator: a deferred request is charged for its client ID and transactional ID", async () => {
-  const id = "x".repeat(30_000);
-  const partitions = [{ index: 0, records: large.slice() }];
-  const request = {
-    transactionalId: id,
-    topics: [{ name: "plain", topicId: noTopicId, partitions }],
-  };
-  validator.validate({ principal: "User:a", clientId: id, request } as never);
-  sentCount += 1;
-  expect(budgets.requests.heldBy("User:a")).toBeGreaterThan(2 * id.length);
-  await drain();
-  expect(budgets.requests.used).toBe(0);
-});
-
-test("validator: a deferred request is charged for its entries, and keeps no received bytes", async () => {
+test("validator: a deferred request keeps no received bytes", async () => {
   const received = new Uint8Array(100);
   const unknown = Array.from({ length: 50_000 }, (_, index) => ({ index, records: received }));
   const topics = [
@@ -203,8 +188,6 @@ test("validator: a deferred request is charged for its entries, and keeps no rec
   ];
   validator.validate({ principal: "User:a", request: { topics } } as never);
   sentCount += 1;
-  expect(budgets.requests.heldBy("User:a")).toBeGreaterThan(50_000 * 200);
-  expect(validator.isFull("User:a")).toBe(true);
   expect(unknown.some(({ records }) => records === received)).toBe(false);
   await drain();
   expect(budgets.requests.used).toBe(0);
@@ -309,20 +292,6 @@ test("validator: schema IDs are collected over several turns, not kept, and chec
   expect([readCount, budgets.requests.used]).toEqual([1, 0]);
 });
 
-test("validator: a conversion fails retriably if its owner's other requests leave no room", async () => {
-  const { requests } = budgets;
-  const held = requests.roomFor("User:a");
-  requests.charge("User:a", held);
-  send([0, 1, 2, 3], zstd(batchOf(1_000_000)), "converted");
-  await drain();
-  requests.charge("User:a", -held);
-  expect(validationResults().map((each) => each?.code)).toEqual([
-    ...[undefined, undefined],
-    ...[ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_ENOUGH_REPLICAS],
-  ]);
-  expect(requests.used).toBe(0);
-});
-
 test("validator: a conversion that is too large names the limit that it exceeds", async () => {
   send([0], zstd(batchOf(2_000_000)), "converted");
   send([0], zstd(batchOf(4_000_000)), "unlimited");
@@ -334,28 +303,20 @@ test("validator: a conversion that is too large names the limit that it exceeds"
   expect(messages.at(-1)).toMatch(/request is larger than server.memory_limit allows/);
 });
 
-test("validator: the buffers that wait behind a conversion do not count against it", async () => {
-  const buffers = budgets.requests.claim("User:a", () => {});
-  buffers.resize(budgets.requests.roomFor("User:a"));
-  send([0, 1, 2, 3], zstd(batchOf(1_000_000)), "converted");
-  await drain();
-  buffers.resize(0);
-  expect(validationResults()).toEqual([null, null, null, null]);
-});
-
-test("validator: small requests that grow in conversion stay within the owner's share", async () => {
-  const charge = budgets.requests.charge.bind(budgets.requests);
+test("validator: small requests that grow in conversion wait for room", async () => {
+  const { workers } = budgets;
   let peak = 0;
-  using spy = spyOn(budgets.requests, "charge");
-  spy.mockImplementation((owner, bytes) => {
-    charge(owner, bytes);
-    peak = Math.max(peak, budgets.requests.used);
-  });
+  workers.onRoom = () =>
+    queueMicrotask(() => {
+      workers.grantWaiting();
+      peak = Math.max(peak, workers.used);
+    });
   const batch = zstd(batchOf(1_000_000));
   for (let index = 0; index < 60; index += 1) send([index, index], batch, "converted");
   await drain();
   expect(validationResults()).toEqual(new Array(120).fill(null));
-  expect(peak).toBeWithin(2_000_000, budgets.requests.capacity / 3);
+  expect(peak).toBeWithin(2_000_000, workers.capacity);
+  expect(workers.used).toBe(0);
 });
 
 test("validator: requests that pass a waiting one leave no memory behind", async () => {

@@ -99,8 +99,8 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   readonly reserveRecords?: ((bytes: number) => boolean) | undefined;
   /** Fetch and ShareFetch only: the most that the client's quota allows. With 0, the response is empty. */
   readonly quotaBytes?: number;
-  /** Set by a Kafka connection, which is closed if its response does not fit. The gateway waits for room itself. */
-  readonly isEvictable?: boolean;
+  /** False for the gateway, which waits for response memory and reports an oversized batch itself. */
+  readonly isKafkaConnection?: boolean;
   /** The client's login, if this node has checked it. It ends when its user is deleted or its token expires. */
   readonly identity?: { isValid(): boolean } | null | undefined;
   /** Never set; ties the call to the type of its response. */

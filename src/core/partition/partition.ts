@@ -353,11 +353,9 @@ export class Partitions {
   canRetain(slot: Slot | null, bytes: number, owner: string): boolean {
     const { replication, requests } = this.#env.budgets;
     if (replication.canCharge(owner, bytes)) return true;
-    if (replication.used > replication.capacity + requests.capacity) return false;
-    // An overdraft must not let one owner reach the bound above.
-    const pendingBytes = Math.min(requests.heldBy(owner), requests.capacity);
-    const isPending = replication.heldBy(owner) <= pendingBytes + unchargedRequestBytesMax;
-    return isPending || (slot !== null && this.endOf(slot) === this.highWatermarkOf(slot));
+    if (replication.heldBy(owner) <= requests.heldBy(owner) + unchargedRequestBytesMax) return true;
+    const hasBacklog = slot === null || this.endOf(slot) > this.highWatermarkOf(slot);
+    return !hasBacklog && replication.used <= replication.limit + requests.capacity;
   }
 
   /**

@@ -42,9 +42,8 @@ import type { InjectedFailure } from "../../contracts/operations/supervision.ts"
 import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
-import type { Budget } from "../../limits/budget.ts";
+import type { Budget, Reservation } from "../../limits/budget.ts";
 import { type Budgets, nodeOwner } from "../../limits/memory_plan.ts";
-import { AbandonedRequests } from "../access/abandoned_requests.ts";
 import { ConnectionTable } from "../admission/connection_table.ts";
 import { SocketTable } from "../runtime/socket_table.ts";
 import { TimeSlices } from "../admission/time_slices.ts";
@@ -76,6 +75,8 @@ const noSummaries = new Float64Array(0);
 export interface ReceivedCall extends Call {
   /** `performance.now()` when the complete request had arrived. */
   readonly receivedMs: number;
+  /** Released by the response, even if the client has disconnected. */
+  readonly reservation?: Reservation | null;
   readonly identity?: ProduceCall["identity"];
 }
 
@@ -86,9 +87,7 @@ export interface ClientConnection {
   close(reason: string): void;
   /** Called after `waitForDisk` when the disk has made progress. */
   resume(): void;
-  /** The response size in bytes that the client has shown it can consume. Default 0. */
-  readonly sendBudget?: number;
-  /** Whose share of the response memory limits its reads. */
+  /** Whose allowance in `responses` limits its reads. */
   readonly owner?: string;
 }
 
@@ -153,7 +152,6 @@ export class Host implements Effects {
   readonly budgets: Budgets;
   readonly connectionTable: ConnectionTable;
   readonly closedConnections: ClosedConnections;
-  readonly abandoned: AbandonedRequests;
   readonly sockets = new SocketTable(this);
   slices = new TimeSlices(this);
   readonly validator: ProduceValidator;
@@ -208,10 +206,10 @@ export class Host implements Effects {
   ) {
     this.node = new DataNode(settings);
     this.budgets = this.node.broker.budgets;
-    for (const name of ["requests", "responses"] as const) this.#grantOnRoom(this.budgets[name]);
+    for (const name of ["requests", "responses", "workers"] as const)
+      this.#grantOnRoom(this.budgets[name]);
     this.connectionTable = new ConnectionTable(this.budgets, () => this.now());
     this.closedConnections = new ClosedConnections(log);
-    this.abandoned = new AbandonedRequests(this.budgets.requests);
     this.validator = new ProduceValidator({
       broker: this.node.broker,
       submit: (call) => {
@@ -384,9 +382,7 @@ export class Host implements Effects {
       return void this.slices.wait(owner, () => this.#whenWritable(owner, bytes, submit), "append");
     this.wake();
     submit();
-    // The owner's connections, of which there can be thousands, would only wait again.
-    if (this.validator.isFull(owner)) this.flush();
-    else this.onDiskProgress();
+    this.flush();
   }
 
   /**
@@ -493,13 +489,10 @@ export class Host implements Effects {
     this.#reads.push({ request, parts, bytesMax: limit, reader, isSliced });
   }
 
-  /**
-   * Limits a read to half of the response memory that its owner has left, so that many responses fit
-   * at once. A client that keeps up retains its send budget.
-   */
+  /** A quarter of the room that the owner has for responses, so that many fit at once. */
   #readBytesMax(client: ClientConnection | undefined): number {
     const room = this.budgets.responses.roomFor(client?.owner ?? nodeOwner);
-    return Math.max(readBytesMin, client?.sendBudget ?? 0, Math.floor(room / 2));
+    return Math.max(readBytesMin, Math.floor(room / 4));
   }
 
   produceLatency(): LatencyHistogram {
@@ -551,9 +544,9 @@ export class Host implements Effects {
 
   reply(call: Call, response: unknown, waited = false, audited = response): void {
     this.tracer?.onResponse(call, response);
-    const client = this.#connections.get(call.connection);
-    if (client === undefined) this.abandoned.release(call.connection);
-    else client.respond(call, response);
+    const { receivedMs, reservation } = call as ReceivedCall; // proof: every Call enters through `request`
+    reservation?.release();
+    this.#connections.get(call.connection)?.respond(call, response);
     if (this.node.broker.image.configs.loggers.logsRequests) {
       const { apiKey, version, correlationId, principal, clientAddress } = call;
       const fields = {
@@ -573,7 +566,6 @@ export class Host implements Effects {
     if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
     this.counters.errors.add(call.apiKey, response);
     if (waited) return;
-    const { receivedMs } = call as ReceivedCall; // proof: every Call enters through `request`
     const api = apiOf(call.apiKey)?.name;
     if (api !== undefined)
       this.counters.requestDuration.observe(api, performance.now() - receivedMs);

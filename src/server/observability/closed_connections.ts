@@ -30,6 +30,7 @@ const remedies = new Map([
   ["request memory exhausted", addMemory],
   ["response memory exhausted", addMemory],
   ["response not read in time", "find out why the client has stopped reading"],
+  ["request not sent in time", "find out why the client has stopped in the middle of a request"],
   ["request larger than the limit", "send smaller requests, or see the event request-too-large"],
   ["response larger than the limit", "request less at once, or raise server.memory_limit"],
   ["session expired", "log in again, with a user, token or certificate that is still valid"],

@@ -71,8 +71,7 @@ export class InboundConnection implements FrameSink {
     // Convert the Buffer, whose `slice` does not copy.
     this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
     if (this.peer === null) return;
-    if (this.#transport.self.tls === null && this.#decoder.hasPartialFrame)
-      this.#decoder.pull(this.#read);
+    if (this.#transport.self.tls === null) this.#decoder.pull(this.#read);
     this.#transport.sink.onIdle?.();
   }
 

@@ -48,7 +48,7 @@ test("frame decoder: frames are complete and in order, for any chunking and back
         }
         for (let i = 0; i < bodies.length * 4 && decoder.isPaused; i += 1) decoder.resume();
         expect(sink.frames.map((frame) => [...frame])).toEqual(bodies.map((body) => [...body]));
-        expect(decoder.hasPartialFrame).toBe(false);
+        expect(decoder.assemblyBytes > 0).toBe(false);
       },
     ),
   );
@@ -143,13 +143,13 @@ test("frame decoder: the rest of a large frame, and later frames, are read direc
       decoder.pull(socket.read);
       expect(socket.left).toBe(0);
       expect(sink.frames.map((frame) => frame.byteLength)).toEqual(sizes.slice(0, -1));
-      expect(decoder.hasPartialFrame).toBe(true);
+      expect(decoder.assemblyBytes > 0).toBe(true);
       decoder.push(new Uint8Array(stream.subarray(-3)));
       expect(sink.frames.every((frame, i) => Buffer.compare(frame, bodies[i] ?? frame) === 0)).toBe(
         true,
       );
       expect(sink.frames.length).toBe(sizes.length);
-      expect(decoder.hasPartialFrame).toBe(false);
+      expect(decoder.assemblyBytes > 0).toBe(false);
     }
   }
 });
@@ -189,6 +189,6 @@ test("frame decoder: nothing is read or kept after a frame that closes the conne
     sink.onFrame = () => decoder.release();
     decoder.push(new Uint8Array(stream.subarray(0, pushedBytes)));
     decoder.pull(socketOf(stream.subarray(pushedBytes), 1_000_000).read);
-    expect(decoder.bufferedBytes).toBe(0);
+    expect(decoder.assemblyBytes + decoder.backlogBytes).toBe(0);
   }
 });

@@ -94,14 +94,20 @@ export class FrameDecoder {
   get isPaused(): boolean {
     return this.#isPaused;
   }
-  /** Whether a frame is being assembled. */
-  get hasPartialFrame(): boolean {
-    return this.#assembly !== null;
+
+  /** The announced size of the frame that is being assembled, or 0. */
+  get partialFrameBytes(): number {
+    return this.#frameBytes;
   }
 
-  /** Memory that received bytes occupy. It grows with them, not with the announced length. */
-  get bufferedBytes(): number {
-    let bytes = this.#assembly?.byteLength ?? 0;
+  /** Memory of that frame. It grows with the received bytes, not with the announced size. */
+  get assemblyBytes(): number {
+    return this.#assembly?.byteLength ?? 0;
+  }
+
+  /** Memory of the chunks that wait while the decoder is paused. */
+  get backlogBytes(): number {
+    let bytes = 0;
     for (const { buffer } of this.#backlog) bytes += buffer.byteLength;
     return bytes;
   }
@@ -127,10 +133,14 @@ export class FrameDecoder {
 
   /**
    * Once a large frame has started, reads directly from the socket into the assembly buffer. `read`
-   * returns the bytes read, or 0 if there are none or the event loop must handle the socket.
+   * returns the bytes read, or 0 if there are none or the event loop must handle the socket. It stops
+   * at a frame whose size `canReceive` rejects.
    */
-  pull(read: (target: Uint8Array, start: number, end: number) => number): void {
-    if (this.#frameBytes < pulledFrameBytesMin) return;
+  pull(
+    read: (target: Uint8Array, start: number, end: number) => number,
+    canReceive = (_frameBytes: number) => true,
+  ): void {
+    if (this.#frameBytes < pulledFrameBytesMin || !canReceive(this.#frameBytes)) return;
     let left = pulledBytesMax;
     while (!this.#isPaused && !this.#isReleased && left > 0) {
       const buffer = this.#assembly ?? this.#pool.acquire(pooledBytesMin);
@@ -153,6 +163,7 @@ export class FrameDecoder {
       const length = lengthAt(this.#assembly, 0);
       if (length <= 0 || length > this.bytesMax) return this.#reject(length);
       this.#frameBytes = 4 + length;
+      if (!canReceive(this.#frameBytes)) break;
     }
     this.#shrink();
   }

@@ -18,15 +18,14 @@ import {
   summaryStride,
 } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { FairQueue } from "../../limits/fair_queue.ts";
 import { noTopicId } from "../../base/ids.ts";
 import {
   decompressedBatchBytesMax,
   decompressedRequestBytesMax,
   newDecompressedBytesMax,
   requestBytesMax,
-  requestElementBytes,
 } from "../../limits/limits.ts";
+import type { Reservation } from "../../limits/budget.ts";
 import { clusterResource } from "../../contracts/access/acls.ts";
 import { type Budgets, limitsMirroredBatches, ownerOf } from "../../limits/memory_plan.ts";
 import type { Call, Caller } from "../../contracts/host/node_contract.ts";
@@ -55,7 +54,7 @@ export interface ValidatorHost {
   };
   /** Hands a validated request to the broker. */
   submit(call: Call): void;
-  /** Runs `submit` in the owner's time slice once the store can take `bytes`, then resumes listeners. */
+  /** Runs `submit` in the owner's time slice once the store can take `bytes`. */
   whenWritable(owner: string, bytes: number, submit: () => void): void;
 }
 
@@ -79,26 +78,12 @@ export interface ProduceCall extends Call<ProduceRequest> {
   readonly identity?: Identity | null | undefined;
 }
 
-/** The deferred requests of one owner. */
-interface Backlog {
-  /** They count as request memory, even after a disconnect. */
-  bytes: number;
-  /** The most that the conversions in progress can add to `bytes`. */
-  convertingBytes: number;
-  /** Per slot: resolves when its newest deferred request has been submitted. */
-  readonly tails: Map<number, Promise<void>>;
-  /** One for each request, which is resolved when that request is the oldest. */
-  readonly turns: FairQueue<string, PromiseWithResolvers<void>>;
-}
-
 type ValidationResults = Map<number, BatchRejection | null>;
 
 /** A request with more batches gets its own array. */
 const reusedSummariesMax = 1024;
 /** Stands in for a batch that is already rejected. The broker only checks that it is not empty. */
 const rejectedBatch = new Uint8Array(1);
-/** Estimated memory of a record error. */
-const recordErrorBytes = 128;
 const mebibyte = 1024 * 1024;
 /** zstd's limit, the highest of all codecs: four bytes encode a block of 128 KiB. */
 const compressionRatioMax = 32_768;
@@ -142,11 +127,6 @@ const rejections = {
     code: ErrorCode.MESSAGE_TOO_LARGE,
     message: `in the topic's compression.type, the request is larger than server.memory_limit allows, at most ${requestBytesMax / mebibyte} MiB; send smaller requests`,
   },
-  "no-room": {
-    code: ErrorCode.NOT_ENOUGH_REPLICAS,
-    message:
-      "the client's share of the request memory has no room for the batch in the topic's compression.type; retry, or send smaller requests",
-  },
   "over-budget": {
     code: ErrorCode.MESSAGE_TOO_LARGE,
     message: `the request decompresses to more than ${decompressedRequestBytesMax / mebibyte} MiB; send smaller requests`,
@@ -161,40 +141,14 @@ export class ProduceValidator {
   readonly #host: ValidatorHost;
   /** Reused by requests that are not deferred. */
   readonly #summaries = new Float64Array(reusedSummariesMax * summaryStride);
-  /** By owner, so that one client's slow requests do not delay others on the same partition. */
-  readonly #backlogs = new Map<string, Backlog>();
+  /**
+   * By owner and slot: resolves when the newest deferred request has been submitted. One client's slow
+   * requests thus do not delay others on the same partition.
+   */
+  readonly #tails = new Map<string, Map<number, Promise<void>>>();
 
   constructor(host: ValidatorHost) {
     this.#host = host;
-  }
-
-  /** While true, the owner's connections hold back new Produce requests. */
-  isFull(owner: string): boolean {
-    const bytes = this.#backlogs.get(owner)?.bytes;
-    const { requests } = this.#host.broker.budgets;
-    // Deferred requests cannot be evicted, and the next one may take over half of the pool.
-    return bytes !== undefined && (bytes > requests.capacity / 4 || !requests.canCharge(owner, 1));
-  }
-
-  #charge(owner: string, backlog: Backlog, bytes: number): void {
-    this.#host.broker.budgets.requests.charge(owner, bytes);
-    backlog.bytes += bytes;
-    if (backlog.bytes === 0) this.#backlogs.delete(owner);
-    else this.#backlogs.set(owner, backlog);
-  }
-
-  /**
-   * A small backlog may always grow, so that ordinary conversions succeed in a full pool. The owner's
-   * buffers do not count, because they may be waiting for this request, and others can evict them.
-   */
-  #canGrow(owner: string, backlog: Backlog, bytes: number): boolean {
-    const { requests } = this.#host.broker.budgets;
-    return (
-      bytes <= 0 ||
-      backlog.bytes + bytes <= requests.capacity / 16 ||
-      bytes <= requests.roomFor(owner, requests.claimedBy(owner)) ||
-      requests.makeRoom(owner, bytes)
-    );
   }
 
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
@@ -204,7 +158,7 @@ export class ProduceValidator {
     const length = count * summaryStride;
     const summaries = length > this.#summaries.length ? new Float64Array(length) : this.#summaries;
     const entries = this.#summarize(call, summaries, validationResults);
-    const tails = this.#backlogs.get(ownerOf(call))?.tails;
+    const tails = this.#tails.get(ownerOf(call));
     let isDeferred = false;
     for (const entry of entries) {
       const { task } = entry;
@@ -358,19 +312,11 @@ export class ProduceValidator {
   ): Promise<void> {
     const submitted = Promise.withResolvers<void>();
     const owner = ownerOf(call);
-    const backlog: Backlog = this.#backlogs.get(owner) ?? {
-      bytes: 0,
-      convertingBytes: 0,
-      tails: new Map<number, Promise<void>>(),
-      turns: new FairQueue(),
-    };
-    const { tails, turns } = backlog;
+    const tails = this.#tails.get(owner) ?? new Map<number, Promise<void>>();
+    this.#tails.set(owner, tails);
     const predecessors = new Set(entries.flatMap(({ slot }) => tails.get(slot) ?? []));
-    const turn = Promise.withResolvers<void>();
-    turns.add(owner, turn);
-    turns.first?.resolve();
     const { requests } = this.#host.broker.budgets;
-    const convertedBytesMax = Math.min(requestBytesMax, Math.floor(0.6 * requests.capacity));
+    const convertedBytesMax = Math.min(requestBytesMax, Math.floor(0.75 * requests.capacity));
     const listed = { recordErrorCount: 0 };
     const limitErrors = ({ at }: Entry): void => {
       const rejection = validationResults.get(at);
@@ -384,9 +330,12 @@ export class ProduceValidator {
       bytes += entry.batch.length;
       limitErrors(entry);
     }
-    const decodedBytes = detachRequest(call) + recordErrorBytes * listed.recordErrorCount;
-    this.#charge(owner, backlog, bytes + decodedBytes);
+    detachRequest(call);
+    // The copies stay until they are submitted, even if the client disconnects and sends them again.
+    const copies = requests.hold(owner);
+    copies.resize(bytes);
     await Promise.all(predecessors);
+    const conversions = await this.#reserveConversions(owner, entries, convertedBytesMax);
 
     // The schema may have just been registered through another node. A request reads the registry
     // once, and keeps the IDs of only one decompressed batch at a time.
@@ -419,14 +368,8 @@ export class ProduceValidator {
       const bytesMax = Math.min(entry.task.bytesMax, convertedBytesMax - bytes + batch.length);
       const task = { ...entry.task, batch, bytesMax };
       entry.task = task;
-      // Conversion can make a request grow, so only the oldest proceeds while memory is short.
-      const growthMax = task.codec === batchCodec(batch) ? 0 : bytesMax;
-      const mayExceed = backlog.bytes + backlog.convertingBytes + growthMax > requests.capacity / 4;
-      if (mayExceed || this.isFull(owner)) await turn.promise;
-      backlog.convertingBytes += growthMax;
       const result =
         this.tryInline(task) ?? (await runOnWorker(task, owner, checkLogin).catch(() => null));
-      backlog.convertingBytes -= growthMax;
       // A batch worker's failure ends the node, so only `checkLogin` rejects a task.
       isRevoked = result === null;
       if (result === null) break;
@@ -435,19 +378,14 @@ export class ProduceValidator {
       if (!task.isMirrored)
         budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
       this.#applyResult(entry, result, call.summaries, validationResults);
-      if (!this.#canGrow(owner, backlog, entry.batch.length - batch.length)) {
-        Object.assign(entry, { batch, schemaIds: null });
-        summarizeBatch(batch, call.summaries, entry.at);
-        validationResults.set(entry.at, rejections["no-room"]);
-      }
       limitErrors(entry);
       bytes += entry.batch.length - batch.length;
-      this.#charge(owner, backlog, entry.batch.length - batch.length);
       if (this.#hasUnknownSchemaId(entry)) await recheck(entry);
     }
 
     this.#host.whenWritable(owner, bytes, () => {
-      this.#charge(owner, backlog, -bytes - decodedBytes);
+      copies.resize(0);
+      conversions?.release();
       const { image } = this.#host.broker;
       for (const { slot, topic, at } of entries) {
         if (tails.get(slot) === submitted.promise) tails.delete(slot);
@@ -458,9 +396,25 @@ export class ProduceValidator {
         for (const { at } of entries) validationResults.set(at, rejections.revoked);
       this.#submit(call, entries);
       submitted.resolve();
-      turns.take(turn);
-      turns.first?.resolve();
+      if (tails.size === 0) this.#tails.delete(owner);
     });
+  }
+
+  /** A batch can grow a thousandfold in its topic's compression.type, so this waits for the worst case. */
+  async #reserveConversions(
+    owner: string,
+    entries: readonly Entry[],
+    bytesMax: number,
+  ): Promise<Reservation | null> {
+    let bytes = 0;
+    for (const { task, batch } of entries)
+      if (task !== null && task.codec !== batchCodec(batch)) bytes += task.bytesMax;
+    if (bytes === 0) return null;
+    const granted = Promise.withResolvers<void>();
+    const { workers } = this.#host.broker.budgets;
+    const reservation = workers.reserve(owner, Math.min(bytes, bytesMax), granted.resolve);
+    if (!reservation.isGranted) await granted.promise;
+    return reservation;
   }
 
   #submit(call: Call, entries: readonly Entry[]): void {
@@ -500,16 +454,11 @@ function batchCount({ topics }: ProduceRequest): number {
 }
 
 /**
- * Drops the request's views of the receive buffer, which would keep all of it alive. Returns the
- * size of the rest, with its summaries. `#submit` puts back the batches that are not rejected.
+ * Drops the request's views of the receive buffer, which would keep all of it alive. `#submit`
+ * puts back the batches that are not rejected.
  */
-function detachRequest({ clientId, request }: ProduceCall): number {
-  const { topics, transactionalId } = request;
-  let bytes = 2 * ((clientId?.length ?? 0) + (transactionalId?.length ?? 0));
-  for (const { name, partitions } of topics) {
-    bytes += 2 * name.length + (1 + partitions.length) * requestElementBytes;
+function detachRequest({ request }: ProduceCall): void {
+  for (const { partitions } of request.topics)
     for (const partition of partitions as readonly Entry["partition"][]) // proof: the validator owns the request
       if (partition.records !== null) partition.records = rejectedBatch;
-  }
-  return bytes;
 }

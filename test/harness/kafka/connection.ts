@@ -108,6 +108,12 @@ export class Connection {
     return result;
   }
 
+  /** Reads nothing for this long, like a consumer that is busy with its records. */
+  stall(ms: number): void {
+    this.#socket.pause();
+    setTimeout(() => this.#socket.resume(), ms);
+  }
+
   /** Sends raw bytes, for malformed requests. */
   raw(bytes: Uint8Array): void {
     this.#socket.write(bytes);

@@ -244,8 +244,6 @@ const loadingMessage =
   "the client adds too many producers while the leader is loading the existing ones; retry";
 const backlogMessage =
   'too many batches of this client are waiting for replicas; check "pyralog health"';
-/** Adding a producer can move the index entries of all others, which takes about 0.15 ns each. */
-const movedProducersPerRequestMax = 100_000_000;
 
 const retriableAdmissionErrors: readonly number[] = [
   ErrorCode.KAFKA_STORAGE_ERROR,
@@ -308,13 +306,6 @@ function appendBatch(
     if (producers.isThrottled(pending.owner) && !table.has(producerId)) {
       reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, loadingMessage);
       return reserveSequenceOf(broker, pending, slot, summaries, at);
-    }
-    if (table.count > 1000 && !table.has(producerId)) {
-      pending.movedProducers += table.count;
-      if (pending.movedProducers > movedProducersPerRequestMax) {
-        reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, "the request adds too many producers; retry");
-        return reserveSequenceOf(broker, pending, slot, summaries, at);
-      }
     }
     const outcome = table.validate(producerId, epoch, sequence, count, startsAtZero);
     switch (outcome.kind) {

@@ -1,8 +1,8 @@
 // Fetch sessions (KIP-227) cache a client's partitions so that its requests list only changes.
 //
 // As in Kafka, a session is independent of the connection that created it. The cache is bounded in
-// sessions and in bytes. When it is full, sessions unused for two minutes are evicted, and then those
-// of an owner that holds more. If there are none, the client fetches without a session.
+// sessions and by the `state` pool. When it is full, sessions unused for two minutes are evicted. If
+// there are none, the client fetches without a session.
 //
 // A session's partition is *idle* if its last evaluation found nothing to report, and *active*
 // otherwise. A fetch evaluates only active partitions (ADR 56).
@@ -10,8 +10,7 @@
 // Invariant: evaluating an idle partition would find nothing to report. Every event that could
 // change this activates the partition first.
 
-import { assert } from "../../../base/assert.ts";
-import { Budget, type Claim } from "../../../limits/budget.ts";
+import type { Budget, Holding } from "../../../limits/budget.ts";
 import type { Slot } from "../../../base/ids.ts";
 import {
   fetchSessionIdleMs,
@@ -38,7 +37,7 @@ export class FetchSession {
   readonly id: number;
   readonly principal: string;
   readonly owner: string;
-  readonly claim: Claim;
+  readonly memory: Holding;
   bytes = sessionBytes;
   epoch = 1;
   lastUsed = 0;
@@ -51,10 +50,10 @@ export class FetchSession {
   #nextRank = 0;
   #isClosed = false;
 
-  constructor(id: number, caller: Caller, claim: Claim, idle: IdleIndex) {
+  constructor(id: number, caller: Caller, memory: Holding, idle: IdleIndex) {
     this.principal = caller.principal;
     this.owner = ownerOf(caller);
-    this.claim = claim;
+    this.memory = memory;
     this.id = id;
     this.#idle = idle;
   }
@@ -123,7 +122,7 @@ export class FetchSession {
   /** Leaves the idle index for good. A fetch in flight finishes with all partitions active. */
   close(): void {
     this.#isClosed = true;
-    this.claim.resize(0);
+    this.memory.resize(0);
     this.#activateAll();
     this.poll?.onClosed();
   }
@@ -136,8 +135,7 @@ export class FetchSession {
 export class FetchSessions {
   readonly #random: Random;
   readonly #budget: Budget;
-  /** Sessions by owner. Unlike the bytes, one owner may use all of them while no other needs one. */
-  readonly #counts: Budget;
+  readonly #slots: number;
   /** Least recently used first. */
   readonly #sessions = new Map<number, FetchSession>();
   readonly #idle: IdleIndex = new Map();
@@ -145,7 +143,7 @@ export class FetchSessions {
   constructor(random: Random, slots: number, budget: Budget) {
     this.#random = random;
     this.#budget = budget;
-    this.#counts = new Budget(slots);
+    this.#slots = slots;
   }
 
   get(id: number): FetchSession | undefined {
@@ -172,16 +170,15 @@ export class FetchSessions {
     const owner = ownerOf(caller);
     const bytes = parts.reduce((sum, part) => sum + bytesOf(part), sessionBytes);
     if (parts.length > fetchSessionPartitionsMax) return null;
-    if (!this.#makeRoom(owner, bytes, now) || !this.#freeSlot(owner, now)) return null;
+    if (this.#sessions.size >= this.#slots && !this.#evictUnused(now)) return null;
+    if (!this.#makeRoom(owner, bytes, now)) return null;
     let id = 0;
     while (id === 0 || this.#sessions.has(id)) id = this.#random.below(0x7fffffff);
-    const claim = this.#budget.claim(owner, () => this.close(id));
-    const session = new FetchSession(id, caller, claim, this.#idle);
+    const session = new FetchSession(id, caller, this.#budget.hold(owner), this.#idle);
     for (const part of parts) session.add(part);
     session.lastUsed = now;
     this.#sessions.set(id, session);
-    this.#counts.charge(owner, 1);
-    claim.resize(session.bytes);
+    session.memory.resize(session.bytes);
     return session;
   }
 
@@ -190,7 +187,7 @@ export class FetchSessions {
    * and drops the session, if it no longer fits in the cache.
    */
   advance(session: FetchSession, now: number, change: (session: FetchSession) => boolean): boolean {
-    const { id, owner, claim } = session;
+    const { id, owner, memory } = session;
     session.epoch = session.epoch === 0x7fffffff ? 1 : session.epoch + 1;
     session.lastUsed = now;
     this.#sessions.delete(id);
@@ -198,8 +195,8 @@ export class FetchSessions {
     const fits =
       change(session) &&
       session.parts.size <= fetchSessionPartitionsMax &&
-      (session.bytes <= claim.amount || this.#makeRoom(owner, session.bytes - claim.amount, now));
-    if (fits) claim.resize(session.bytes);
+      (session.bytes <= memory.amount || this.#makeRoom(owner, session.bytes - memory.amount, now));
+    if (fits) memory.resize(session.bytes);
     else this.close(id);
     return fits;
   }
@@ -208,23 +205,11 @@ export class FetchSessions {
     const session = this.#sessions.get(id);
     if (session === undefined) return;
     this.#sessions.delete(id);
-    this.#counts.charge(session.owner, -1);
     session.close();
   }
 
   #makeRoom(owner: string, bytes: number, now: number): boolean {
-    while (!this.#budget.canCharge(owner, bytes))
-      if (!this.#evictUnused(now)) return this.#budget.makeRoom(owner, bytes);
-    return true;
-  }
-
-  #freeSlot(owner: string, now: number): boolean {
-    if (this.#sessions.size < this.#counts.capacity || this.#evictUnused(now)) return true;
-    const [largest] = this.#counts.holders();
-    if (largest === undefined || largest.held <= this.#counts.heldBy(owner) + 1) return false;
-    const oldest = this.#sessions.values().find((session) => session.owner === largest.owner);
-    assert(oldest !== undefined, "a counted owner has a session");
-    this.close(oldest.id);
+    while (!this.#budget.canCharge(owner, bytes)) if (!this.#evictUnused(now)) return false;
     return true;
   }
 

@@ -23,7 +23,7 @@ import {
   fetchBytesMax,
   fetchSessionsMax,
   fetchWaitMsMax,
-  outputStallMs,
+  readBytesMin,
   retryIntervalMs,
 } from "../../../limits/limits.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
@@ -94,8 +94,6 @@ export class Fetches {
   readonly #bytesMax: number;
   /** Increases when a node changes, which can change preferred read replicas. */
   #nodesVersion = 0;
-  /** The latest records that took over half of `responses`. */
-  #large = { owner: "", bytes: 0, at: -Infinity };
 
   constructor(broker: FetchHost) {
     this.#broker = broker;
@@ -311,7 +309,7 @@ export class Fetches {
       const slot = part.slot as Slot; // proof: a validated partition
       // The fetch still waits for its other partitions, or the client would repeat it at once.
       if (
-        job.call.isEvictable === true &&
+        job.call.isKafkaConnection === true &&
         broker.oversized.recall(slot, part.fetchOffset) !== null
       ) {
         part.code = oversizedErrorCode;
@@ -348,8 +346,10 @@ export class Fetches {
         for (const part of requested) part.records = null;
         return this.#read(job);
       }
+      this.#releaseAborted(job);
       job.availableBytes = availableBytes(job, requested, outcomes, reads);
-      if (!this.#takeTurn(job, limitRecords(requested, job.bytesMax))) {
+      // A first batch is returned whatever its size, so shrinking the reads does not bound the pool.
+      if (limitRecords(requested, job.bytesMax) > readBytesMin && this.#hasUnreadResponses(job)) {
         for (const part of requested) part.records = null;
         job.availableBytes = 0;
         job.deadline = Math.min(job.deadline, broker.now + retryIntervalMs);
@@ -359,19 +359,11 @@ export class Fetches {
     broker.partitions.reads.readRecords(reads, job.bytesMax, found, job.call, job.deliversMarkers);
   }
 
-  /**
-   * Two responses of over half of the pool would evict each other, so an owner has one at a time.
-   * Returns false if the fetch must read again later. A turn expires, because a client may never read.
-   */
-  #takeTurn({ call }: FetchJob, bytes: number): boolean {
-    const { budgets, now } = this.#broker;
-    if (2 * bytes <= budgets.responses.capacity || call.isEvictable !== true) return true;
-    const owner = ownerOf(call);
-    const last = this.#large;
-    const isUnread = last.owner === owner && budgets.responses.heldBy(owner) >= last.bytes;
-    if (isUnread && now - last.at < outputStallMs) return false;
-    this.#large = { owner, bytes, at: now };
-    return true;
+  /** The gateway waits for response memory by itself. */
+  #hasUnreadResponses({ call }: FetchJob): boolean {
+    return (
+      call.isKafkaConnection === true && this.#broker.budgets.responses.isExhausted(ownerOf(call))
+    );
   }
 
   /** The partitions that the fetch has to evaluate now. */
@@ -506,13 +498,13 @@ export class Fetches {
     }
   }
 
-  /** Returns true if the first batch would get the connection evicted. HTTP reports that by itself. */
+  /** Returns true if the first batch is larger than `responses`. HTTP reports that by itself. */
   #rejectOversized({ call }: FetchJob, part: FetchPartition, records: Uint8Array): boolean {
     const { oversized } = this.#broker;
     if (records.byteLength <= oversized.servedBytesMax) return false;
     const slot = part.slot as Slot; // proof: read from it
     const isOversized = oversized.detect(slot, part.fetchOffset, records) !== null;
-    if (call.isEvictable !== true) return false;
+    if (call.isKafkaConnection !== true) return false;
     if (isOversized) {
       [part.code, part.records] = [oversizedErrorCode, null];
       return true;

@@ -23,8 +23,6 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 export const replicationTimeoutMessage = "not enough replicas acknowledged in time";
 export const quorumOfflineMessage = "too few replicas are online to commit the batch now";
 const leadershipLostMessage = "leadership changed before the batch committed";
-/** Estimated memory of a record error. */
-const recordErrorBytes = 64;
 const unvalidated = { summaries: new Float64Array(0), validationResults: undefined };
 
 /** A request that completes when its last batch commits or its deadline passes. */
@@ -37,8 +35,6 @@ export class PendingProduce implements Expiring {
   bytes = 0;
   hasLeaderHint = false;
   recordErrorCount = 0;
-  /** For each new producer, the number of producers that its partition had. */
-  movedProducers = 0;
   /** Whether any batch depends on another node. */
   isReplicated = false;
   /** Whether a batch has had to wait before its append. */
@@ -52,7 +48,6 @@ export class PendingProduce implements Expiring {
   #isComplete = false;
   /** Whether the response does not wait for a batch that may still commit. */
   #hasAbandoned = false;
-  #chargedErrorCount = 0;
 
   constructor(broker: Broker, call: Call<ProduceRequest, ProduceResponse>) {
     this.#broker = broker;
@@ -173,7 +168,6 @@ export class PendingProduce implements Expiring {
   }
 
   #release(): void {
-    this.#chargeErrors(0);
     this.topics = [];
     Object.assign(this.#call, unvalidated);
     releaseRequest(this.#call, { ...this.request, transactionalId: null, topics: [] });
@@ -182,28 +176,10 @@ export class PendingProduce implements Expiring {
   completeBatch(): void {
     this.#remaining -= 1;
     if (this.#remaining === 0 && !this.#isComplete) this.#complete();
-    else if (this.recordErrorCount > this.#chargedErrorCount) this.#keepErrors();
-  }
-
-  /** Record errors can be larger than their batch. Without room, each batch keeps only its first. */
-  #keepErrors(): void {
-    const bytes = recordErrorBytes * (this.recordErrorCount - this.#chargedErrorCount);
-    if (this.#broker.budgets.responses.canCharge(this.owner, bytes))
-      return this.#chargeErrors(this.recordErrorCount);
-    for (const { partitions } of this.topics)
-      for (const result of partitions) result.recordErrors = result.recordErrors.slice(0, 1);
-    this.#chargeErrors(0);
-  }
-
-  #chargeErrors(count: number): void {
-    const growth = recordErrorBytes * (count - this.#chargedErrorCount);
-    this.#broker.budgets.responses.charge(this.owner, growth);
-    this.#chargedErrorCount = this.recordErrorCount = count;
   }
 
   #respond(): void {
     this.#isComplete = true;
-    this.#chargeErrors(0);
     this.#broker.expiring.delete(this);
     if (this.request.acks !== 0) {
       const { topics } = this;

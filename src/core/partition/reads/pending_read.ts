@@ -2,7 +2,7 @@
 //
 // Invariant: the records that a client's read holds between steps are charged to its owner. If they do
 // not fit, the read completes at once, and its other parts return nothing. Each part returns a whole
-// batch whatever its limit, so the read drops those that would get its response evicted.
+// batch whatever its limit, so the read drops those that exceed the pool.
 
 import type { Budget } from "../../../limits/budget.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
@@ -75,7 +75,7 @@ export class PendingRead {
     return Math.min(this.#bytesMax, this.#heldBytes + this.#pool.roomFor(this.#owner));
   }
 
-  /** Returns whether the read keeps waiting, which requires `roomMin` in its owner's share. */
+  /** Returns whether the read keeps waiting, which requires `roomMin` in its owner's allowance. */
   #holdOrComplete(bytes: number, roomMin: number): boolean {
     const owner = this.#owner;
     if (this.#pendingCount > 0 && (owner === null || this.#pool.canCharge(owner, roomMin))) {

@@ -50,8 +50,8 @@ const largeBufferMs = 10_000;
 /** The other slots are released at once, so that a read with many parts always makes progress. */
 const heldSlotsFraction = 13 / 16;
 /** A lookup can keep its slot for many steps, so an owner leaves half of them to the others. */
-const lookupShare = concurrentLookupsMax / 2;
-/** A lookup counts once for this much of its batch, up to `lookupShare`. */
+const lookupsPerOwnerMax = concurrentLookupsMax / 2;
+/** A lookup counts once for this much of its batch, up to `lookupsPerOwnerMax`. */
 const bytesPerLookup = 2 * 1024 * 1024;
 
 /** The client that a read is for. */
@@ -144,7 +144,7 @@ export class Disk {
   /** Lookups have their own queue, because those that wait for their limit must not delay reads. */
   readonly #queuedLookups: RequestQueue = new FairQueue();
   /** Which of the two queues, or that of the replicas, gets the next free reader slot. */
-  #turn = 0;
+  #nextQueue = 0;
   readonly #lookupsInFlight = new Budget(concurrentLookupsMax);
   #heldSlotCount = 0;
   /** Trims that the store had no space to log. They are retried here, because they free space. */
@@ -377,32 +377,21 @@ export class Disk {
 
   #readRing(part: ReadPart, bytesMax: number, first: boolean, filled: number): ReadResult {
     const stream = this.#streams.of(part.slot);
-    let result = this.#store.read(
-      stream,
-      part.offset,
-      part.limit,
-      bytesMax,
-      first,
-      this.#buffer,
-      filled,
-    );
-    if (
-      result.status === Status.too_small ||
-      (result.status === Status.ok && result.bytes > this.#buffer.byteLength - filled)
-    ) {
-      this.#growBuffer(filled, result.bytes);
-      result = this.#store.read(
-        stream,
-        part.offset,
-        part.limit,
-        bytesMax,
-        first,
-        this.#buffer,
-        filled,
-      );
+    for (;;) {
+      const room = this.#buffer.byteLength - filled;
+      const { offset: from, limit } = part;
+      const result = this.#store.read(stream, from, limit, bytesMax, first, this.#buffer, filled);
+      const isOk = result.status === Status.ok;
+      if (result.status === Status.too_small || (isOk && result.bytes > room))
+        this.#growBuffer(filled, result.bytes);
+      // The buffer may have ended the read, rather than the client's limit.
+      else if (isOk && result.nextOffset < limit && room < bytesMax)
+        this.#growBuffer(filled, bytesMax);
+      else {
+        if (filled + result.bytes > readBufferBytes) this.#shrinkBufferLater();
+        return result;
+      }
     }
-    if (result.bytes > readBufferBytes) this.#shrinkBufferLater();
-    return result;
   }
 
   #shrinkBufferLater(): void {
@@ -414,9 +403,9 @@ export class Disk {
   #growBuffer(filled: number, more: number): void {
     let size = this.#buffer.byteLength;
     while (size < filled + more) size *= 2;
-    const larger = new Uint8Array(size);
-    larger.set(this.#buffer.subarray(0, filled));
-    this.#buffer = larger;
+    // The outcomes of the earlier parts keep the old buffer.
+    this.#buffer = new Uint8Array(size);
+    this.#shrinkBufferLater();
   }
 
   #outcome(part: ReadPart, result: ReadResult, filled: number): ReadOutcome {
@@ -492,27 +481,27 @@ export class Disk {
 
   /** Ignores the lookup's own weight, so that a large one does not wait for all others to end. */
   #canStartLookup(owner: string | undefined): boolean {
-    return this.#lookupsInFlight.used < concurrentLookupsMax && !this.#isAtLookupShare(owner);
+    return this.#lookupsInFlight.used < concurrentLookupsMax && !this.#isAtLookupLimit(owner);
   }
 
-  #isAtLookupShare(owner: string | undefined): boolean {
-    return this.#lookupsInFlight.heldBy(owner ?? nodeOwner) >= lookupShare;
+  #isAtLookupLimit(owner: string | undefined): boolean {
+    return this.#lookupsInFlight.heldBy(owner ?? nodeOwner) >= lookupsPerOwnerMax;
   }
 
-  /** The request whose turn it is. Lookups of an owner that is at its share let the others pass. */
+  /** The next request in round robin. Lookups of an owner that is at its limit let the others pass. */
   #firstOf(queue: RequestQueue): QueuedRequest | undefined {
     if (queue !== this.#queuedLookups) return queue.first;
-    for (const [owner, first] of queue.heads()) if (!this.#isAtLookupShare(owner)) return first;
+    for (const [owner, first] of queue.heads()) if (!this.#isAtLookupLimit(owner)) return first;
     return undefined;
   }
 
   #retryQueued(): void {
-    for (let idleTurns = 0; idleTurns < 3; this.#turn = (this.#turn + 1) % 3) {
+    for (let idleQueues = 0; idleQueues < 3; this.#nextQueue = (this.#nextQueue + 1) % 3) {
       const isSubmitted =
-        this.#turn === 2
+        this.#nextQueue === 2
           ? this.replicas.submitQueued()
-          : this.#submitFirst(this.#turn === 0 ? this.#queuedReads : this.#queuedLookups);
-      idleTurns = isSubmitted ? 0 : idleTurns + 1;
+          : this.#submitFirst(this.#nextQueue === 0 ? this.#queuedReads : this.#queuedLookups);
+      idleQueues = isSubmitted ? 0 : idleQueues + 1;
     }
   }
 
@@ -591,7 +580,7 @@ export class Disk {
    * lookup queues again with its weight.
    */
   #onBatchFound(pending: PendingLookup, { slot, bytes }: Completion): void {
-    const weight = Math.min(lookupShare, Math.ceil(bytes / bytesPerLookup));
+    const weight = Math.min(lookupsPerOwnerMax, Math.ceil(bytes / bytesPerLookup));
     const lookup = { ...pending, weight };
     if (weight <= pending.weight || this.#canStartLookup(pending.owner))
       return void this.#searchBatch(lookup, this.#store.takeSlot(slot, bytes));

@@ -8,12 +8,11 @@
 // rest. A client that keeps it up is throttled to one request per millisecond.
 //
 // Reading pauses while the next request has to wait, the connection is at its in-flight limit, the
-// client is not reading responses, the disk is behind, or its owner has used its share of the request
-// memory.
+// client is not reading responses, the disk is behind, or memory is short (connection_memory.ts).
 
 import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
-import type { Claim } from "../../../limits/budget.ts";
+import type { Reservation } from "../../../limits/budget.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { bytesPerConnection, type TableConnection } from "../../admission/connection_table.ts";
 import { assert } from "../../../base/assert.ts";
@@ -24,7 +23,8 @@ import {
   pipelinedRequestsPerSecondMax,
   frameOverheadBytes,
   responseBytesMax,
-  smallRequestBytesMax,
+  receiveTimeoutMs,
+  requestElementBytes,
   unauthenticatedRequestBytesMax,
 } from "../../../limits/limits.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -42,8 +42,8 @@ import { closeSocket } from "../../runtime/close_socket.ts";
 import { descriptorOf } from "../../runtime/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
-import type { RequestBudget } from "./request_budget.ts";
-import { bytesOfElements, elementsMaxOf } from "../../admission/request_elements.ts";
+import { ConnectionMemory, unchargedBytesMax } from "./connection_memory.ts";
+import { elementsMaxOf } from "../../admission/request_elements.ts";
 import { type Identity, isResponseWithheld } from "../../access/auth/identity.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
 import type { SaslHandshakeRequest } from "../../../../proto/kafka/17_sasl_handshake.ts";
@@ -56,18 +56,15 @@ import type {
 export type KafkaSocket = Socket<KafkaConnection | undefined>;
 
 const produceKey = 0;
-const fetchKey = 1;
 const apiVersionsKey = 18;
+const saslAuthenticateKey = 36;
 /** A request of this size can name enough partitions or topics to take a whole time slice. */
 const expensiveRequestBytesMin = 64 * 1024;
 /** More output than this is written and charged at once, instead of at the end of the event. */
 const deferredOutputBytesMax = 64 * 1024;
 const throttleWindowMs = 1000;
-/** The estimate of a connection's memory covers requests up to this size. */
-const unchargedBytesMax = 1024;
 const scratchBytes = 1024;
 let scratch: Writer | null = null;
-const noClaim: Claim = { amount: 0, resize() {} };
 
 export interface ConnectionOptions {
   /** See `Call.listener`. */
@@ -78,6 +75,8 @@ export interface ConnectionOptions {
   readonly bytesMax: number;
   /** Called for a request above `bytesMax`, unless the client has yet to log in. */
   readonly onTooLarge: (principal: string, bytes: number) => void;
+  /** Must call `updateReading` of the owner's connections now, and `resume` of this one soon. */
+  readonly onOwnerFull: (connection: KafkaConnection) => void;
   /** False with TLS, where the socket cannot be read or written directly. */
   readonly isPlaintext: boolean;
   /** Null if the listener does not use SASL. */
@@ -91,20 +90,19 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   readonly #socket: KafkaSocket;
   readonly #isPlaintext: boolean;
   readonly #decoder: FrameDecoder;
-  readonly #budget: RequestBudget;
   readonly #output: Output;
   readonly #advertised: { readonly host: string; readonly port: number };
   readonly #listener: string | undefined;
   readonly #sasl: SaslSession | null;
   readonly #bytesMax: number;
   readonly #onTooLarge: ConnectionOptions["onTooLarge"];
+  readonly #onOwnerFull: ConnectionOptions["onOwnerFull"];
   readonly peer: string;
   /** What the connection holds is charged to its principal, or to its address. */
   owner = "";
   #isAdmitted = false;
   readonly connectionBytes: number;
-  #requestMemory = noClaim;
-  #responseMemory = noClaim;
+  #memory: ConnectionMemory;
   /** The login with the client's certificate. */
   certificate: Identity | null = null;
   /** Sequence numbers of the next request and the next response. */
@@ -112,8 +110,6 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   #nextResponse = 0;
   /** The last request was not a Produce, so no request may start until it completes. */
   #isExclusive = false;
-  /** The node may keep the last request's contents after a disconnect. */
-  #mayOutlive = false;
   /** A request other than Produce has started in this event loop turn. */
   #hasStartedThisTurn = false;
   #isYielding = false;
@@ -127,18 +123,18 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   #bytesInFlight = 0;
   /** When the next request began to wait for the disk, or 0 if it has not waited. */
   #diskWaitStart = 0;
-  /** What each request in flight holds, oldest first. */
-  readonly #requestBytes: number[] = [];
-  /** A request has completed since the request budget was last updated. */
-  #hasFinished = false;
+  /** Oldest first. */
+  readonly #inFlight: {
+    readonly apiKey: number;
+    readonly bytes: number;
+    readonly reservation: Reservation | null;
+  }[] = [];
   #isPaused = false;
   #isClosed = false;
   #isFinishing = false;
-  /** When the last byte arrived or the last response was encoded, in monotonic ms. */
+  /** When the client last sent a byte, got a response or could continue to send, in monotonic ms. */
   lastActive: number;
   isHandshaking = false;
-  /** Since when the connection has held budgeted memory without getting a response, or -1. */
-  holdingSince = -1;
   /** `sentBytes` at the last stall check, and when it last changed. */
   #lastSentBytes = 0;
   #lastSentAt: number;
@@ -147,8 +143,15 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     host: Host,
     socket: KafkaSocket,
     pool: AssemblyPool,
-    budget: RequestBudget,
-    { listener, advertised, bytesMax, onTooLarge, isPlaintext, sasl }: ConnectionOptions,
+    {
+      listener,
+      advertised,
+      bytesMax,
+      onTooLarge,
+      onOwnerFull,
+      isPlaintext,
+      sasl,
+    }: ConnectionOptions,
   ) {
     this.#listener = listener;
     this.#sasl = sasl;
@@ -161,7 +164,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       this.resume();
       host.flush();
     });
-    this.#budget = budget;
+    this.#onOwnerFull = onOwnerFull;
     this.#isPlaintext = isPlaintext && descriptorOf(socket) >= 0;
     this.#decoder = new FrameDecoder(
       this,
@@ -175,6 +178,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       port: socket.localPort,
     };
     this.peer = unmapAddress(socket.remoteAddress);
+    this.#memory = this.#createMemory();
     this.id = host.addConnection(this);
     this.lastActive = host.now();
     this.#lastSentAt = this.lastActive;
@@ -183,6 +187,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   readonly #read = (target: Uint8Array, start: number, end: number): number => {
     const count = receiveFrom(descriptorOf(this.#socket), target.subarray(start, end));
     this.#host.counters.bytesIn += count;
+    if (count > 0) this.lastActive = this.#host.now();
     return count;
   };
 
@@ -221,41 +226,46 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const principal = this.#principal;
     const owner = isEstablished ? ownerOf({ principal, clientAddress: peer }) : peer;
     if (this.#isClosed) return;
-    const { connectionTable, budgets } = this.#host;
-    const close = (reason: string): void => this.close(reason);
     if (owner === this.owner && isEstablished === this.#isAdmitted) return;
-    this.#releaseBudgets();
+    this.#memory.release();
     this.owner = owner;
     this.#isAdmitted = isEstablished;
-    connectionTable.admit(this, isEstablished ? owner : null);
-    if (this.closed) return;
-    const claim = (pool: "requests" | "responses", reason: string): Claim =>
-      budgets[isEstablished ? pool : "logins"].claim(owner, () => close(reason));
-    this.#requestMemory = claim("requests", "request memory exhausted");
-    this.#responseMemory = claim("responses", "response memory exhausted");
+    this.#memory = this.#createMemory();
+    this.#host.connectionTable.admit(this, isEstablished ? owner : null);
   }
 
-  #releaseBudgets(): void {
-    this.#host.connectionTable.remove(this);
-    this.#budget.update(this, this.#requestMemory, 0);
-    this.#responseMemory.resize(0);
+  #createMemory(): ConnectionMemory {
+    return new ConnectionMemory(this.#host.budgets, this.owner, this.#isAdmitted, {
+      onGranted: () => {
+        this.lastActive = this.#host.now();
+        this.#host.markDirty(this);
+      },
+      onEvict: () => this.close("too many unauthenticated connections"),
+    });
   }
 
-  get hasPartialRequest(): boolean {
-    return this.#decoder.hasPartialFrame && !this.#decoder.isPaused;
+  /** Whether the node holds back the next request for lack of memory, which is not the client's fault. */
+  get isWaitingForMemory(): boolean {
+    return this.#memory.isWaiting;
   }
 
-  get sendBudget(): number {
-    return this.#output.sendBudget;
-  }
-
-  /** How long the client has read none of its pending output. Must be called periodically. */
-  stalledMs(now: number): number {
-    if (this.#output.pendingBytes === 0 || this.#output.sentBytes !== this.#lastSentBytes) {
-      this.#lastSentBytes = this.#output.sentBytes;
+  /**
+   * For how long the client has sent nothing of a request that has its memory, and has read nothing of
+   * its responses. Both are 0 while an append awaits its response. Must be called periodically.
+   */
+  stalledMs(now: number): { readonly sending: number; readonly reading: number } {
+    const { pendingBytes, sentBytes } = this.#output;
+    if (pendingBytes === 0 || sentBytes !== this.#lastSentBytes) {
+      this.#lastSentBytes = sentBytes;
       this.#lastSentAt = now;
     }
-    return now - this.#lastSentAt;
+    if (this.#isProducing) return { sending: 0, reading: 0 };
+    const isReceiving = this.#memory.hasReservation && !this.#isPaused;
+    return { sending: isReceiving ? now - this.lastActive : 0, reading: now - this.#lastSentAt };
+  }
+
+  get #isProducing(): boolean {
+    return this.#inFlight.length > 0 && !this.#isExclusive;
   }
 
   /** Stops starting requests, for shutdown. */
@@ -265,32 +275,30 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   /** Whether a Produce is in flight or a response is unsent. */
   get hasPendingWork(): boolean {
-    if (this.#isClosed) return false;
-    return (
-      this.#output.pendingBytes > 0 ||
-      (this.#nextRequest > this.#nextResponse && !this.#isExclusive)
-    );
+    return !this.#isClosed && (this.#output.pendingBytes > 0 || this.#isProducing);
   }
 
   onData(chunk: Uint8Array): void {
     if (this.#isClosed) return;
     this.#host.wake();
-    // Waking can evict connections.
+    // The tick can close connections.
     if (this.#isClosed) return;
     this.lastActive = this.#host.now();
     this.#host.counters.bytesIn += chunk.byteLength;
     this.#hasStartedThisTurn = this.#isYielding;
     // Convert to a plain Uint8Array, because `slice` on a Buffer does not copy.
     this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
-    if (
-      this.#isPlaintext &&
-      this.#decoder.hasPartialFrame &&
-      !this.#isClosed &&
-      this.#host.budgets.requests.canCharge(this.owner, 1)
-    )
-      this.#decoder.pull(this.#read);
+    this.#pull();
     this.updateReading();
   }
+
+  /** Reads large requests directly, which stops exactly where one has to wait. */
+  #pull(): void {
+    if (this.#isPlaintext && !this.#isClosed) this.#decoder.pull(this.#read, this.#canReceive);
+  }
+
+  readonly #canReceive = (frameBytes: number): boolean =>
+    frameBytes <= unchargedBytesMax || this.#memory.reserve(frameBytes);
 
   /** Called when the socket is writable again. */
   onDrain(): void {
@@ -301,6 +309,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   resume(): void {
     if (this.#isClosed) return;
     if (this.#decoder.isPaused) this.#decoder.resume();
+    if (this.#isPaused) this.#pull();
     this.updateReading();
   }
 
@@ -329,9 +338,13 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.throttle.cancel();
     this.#cancelSliceWait?.();
     this.#decoder.release();
-    this.#releaseBudgets();
-    if (this.#mayOutlive && this.#bytesInFlight > 0)
-      this.#host.abandoned.hold(this.id, this.owner, this.#bytesInFlight, this.#host.now());
+    this.#host.connectionTable.remove(this);
+    this.#memory.release();
+    // The node may keep a request after a disconnect, and it does not respond to one that it cancels.
+    for (const { apiKey, reservation } of this.#inFlight.splice(0))
+      if (isFetch(apiKey)) reservation?.release();
+      else if (reservation?.isGranted)
+        this.#host.defer(() => reservation.release(), receiveTimeoutMs);
     this.#outOfOrder.clear();
     this.#outOfOrderBytes = 0;
     this.#output.release();
@@ -351,7 +364,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     if (this.#isClosed || this.#isFinishing || this.throttle.isMuted) return false;
     if (this.#cancelSliceWait !== null) return false;
     const isProduce = isProduceFrame(bytes, start);
-    const inFlight = this.#nextRequest - this.#nextResponse;
+    const inFlight = this.#inFlight.length;
     if (inFlight > 0 && (this.#isExclusive || !isProduce)) return false;
     if (this.#hasStartedThisTurn && !isProduce) {
       this.#yieldTurn();
@@ -362,9 +375,9 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > connectionBytesInFlightMax)
       return false;
     const pendingBytes = this.#output.pendingBytes + this.#outOfOrderBytes;
-    if (pendingBytes > connectionOutputBytesMax) return false;
-    if (pendingBytes > 0 && !this.#host.budgets.responses.canCharge(this.owner, pendingBytes))
-      return false;
+    if (pendingBytes > connectionOutputBytesMax || this.#memory.hasTooMuchOutput) return false;
+    const needsMemory = isProduce || end - start > unchargedBytesMax || this.#memory.isWaiting;
+    if (needsMemory && !this.#memory.reserve(end - start)) return false;
     if (this.#host.quotas.isActive && this.isEstablished) {
       const header = decodeRequestHeader(bytes, start, end);
       const clientId = isRejected(header) ? null : header.clientId;
@@ -375,7 +388,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     }
     // For the smallest batches, frame headers double the space needed in the log.
     const logBytes = 2 * (end - start) + frameOverheadBytes;
-    if (isProduce && (!this.#host.canAppend(logBytes) || this.#host.validator.isFull(this.owner))) {
+    if (isProduce && !this.#host.canAppend(logBytes)) {
       if (this.#diskWaitStart === 0) this.#diskWaitStart = performance.now();
       this.#host.waitForDisk(this);
       return false;
@@ -423,7 +436,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     // ApiVersions in an unknown version gets a response without its body being decoded.
     const version = header.versionKnown ? header.apiVersion : 0;
     if (!header.versionKnown) to = from;
-    const elementsMax = elementsMaxOf(this.#host.node.broker, api.key, end - start);
+    const elementsMax = elementsMaxOf(this.#host.node.broker);
     const elements = { left: elementsMax };
     const request = decodeRequest(api, version, body, from, to, elements);
     if (isRejected(request))
@@ -432,14 +445,11 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
           ? `too many elements in a ${api.name} request`
           : `malformed ${api.name} request: ${request.reason}`,
       );
+    const order = this.#nextRequest;
+    const reservation = this.#startRequest(api.key, end - start);
     // Strings are copied from the body, but batches are not.
-    const decodedBytes =
-      bytesOfElements(elementsMax - elements.left) + (api.key === produceKey ? 0 : to);
-    const heldBytes = end - start + decodedBytes;
-    this.#mayOutlive = api.key !== produceKey && api.key !== fetchKey && this.#isAdmitted;
-    if (this.#mayOutlive && this.#host.abandoned.isFull(this.owner, heldBytes))
-      return this.close("request memory exhausted");
-    const order = this.#startRequest(api.key !== produceKey, heldBytes);
+    const copiedBytes = api.key === produceKey ? 0 : to;
+    reservation?.grow((elementsMax - elements.left) * requestElementBytes + copiedBytes);
     const call = {
       connection: this.id,
       order,
@@ -453,9 +463,10 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       principal: this.#principal,
       identity: this.#identity,
       clientAddress: this.peer,
-      isEvictable: true,
+      isKafkaConnection: true,
       request,
       receivedMs,
+      reservation,
     };
     if (sasl !== null && (sasl.isExchanging || api.name === "SaslHandshake"))
       return this.#onSaslRequest(sasl, { ...call, summaries: new Float64Array(0) }, end - start);
@@ -463,16 +474,15 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.#host.request(this.throttle.onRequest(call));
   }
 
-  /** Returns the request's sequence number. */
-  #startRequest(isExclusive: boolean, bytes: number): number {
-    const order = this.#nextRequest;
+  #startRequest(apiKey: number, bytes: number): Reservation | null {
+    const reservation = this.#memory.takeReservation();
     this.#nextRequest += 1;
-    this.#isExclusive = isExclusive;
-    if (isExclusive) this.#hasStartedThisTurn = true;
+    this.#isExclusive = apiKey !== produceKey;
+    if (this.#isExclusive) this.#hasStartedThisTurn = true;
     this.#bytesInFlight += bytes;
-    this.#requestBytes.push(bytes);
+    this.#inFlight.push({ apiKey, bytes, reservation });
     this.#host.counters.requests += 1;
-    return order;
+    return reservation;
   }
 
   #onSaslRequest(sasl: SaslSession, call: Call, frameBytes: number): void {
@@ -491,7 +501,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   /** This format has no error response, so a failure only closes the connection. */
   #onBareSaslMessage(sasl: SaslSession, message: Uint8Array): void {
-    this.#startRequest(true, message.byteLength);
+    this.#startRequest(saslAuthenticateKey, message.byteLength);
     void this.#authenticate(sasl, message, message.byteLength, ({ errorCode, authBytes }) => {
       if (errorCode !== ErrorCode.NONE) return;
       const prefix = Buffer.alloc(4);
@@ -530,7 +540,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const isNext = call.order === this.#nextResponse;
     const writer = isNext ? this.#output.writer() : takeScratch();
     if (isNext && isFetch(api.key)) writer.holes = [];
-    // A stored batch can be larger than the pool. Any other response would be evicted unread.
+    // The first batch of a fetch can be larger than the pool.
     const poolBytes = isFetch(api.key) ? Infinity : this.#host.budgets.responses.capacity;
     const bytesMax = Math.min(responseBytesMax, poolBytes);
     if (
@@ -564,15 +574,16 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   #write(): void {
     this.#output.flush();
-    this.#responseMemory.resize(this.#output.heldBytes + this.#outOfOrderBytes);
+    this.#memory.setOutput(this.#output.heldBytes + this.#outOfOrderBytes);
   }
 
   #completeRequest(): void {
     this.#nextResponse += 1;
     this.lastActive = this.#host.now();
-    this.holdingSince = -1;
-    this.#hasFinished = true;
-    this.#bytesInFlight -= this.#requestBytes.shift() ?? 0;
+    const request = this.#inFlight.shift();
+    assert(request !== undefined, "a response has a request");
+    this.#bytesInFlight -= request.bytes;
+    request.reservation?.release();
   }
 
   #releaseOutOfOrder(): void {
@@ -589,21 +600,18 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   /** Pauses or resumes the socket. */
   updateReading(): void {
     if (this.#isClosed) return;
-    const bytes = this.#decoder.bufferedBytes + this.#bytesInFlight;
-    if (bytes <= smallRequestBytesMax) this.holdingSince = -1;
-    else if (this.holdingSince < 0) this.holdingSince = this.#host.now();
-    const charged = bytes > unchargedBytesMax ? bytes : 0;
-    const hasFinished = this.#hasFinished || charged === 0;
-    this.#hasFinished = false;
-    let hasRoom = true;
-    if (!this.#isAdmitted) this.#requestMemory.resize(charged);
-    else if (charged > 0 || this.#requestMemory.amount > 0)
-      hasRoom = this.#budget.update(this, this.#requestMemory, charged, hasFinished);
-    const mustPause = this.#decoder.isPaused || !hasRoom;
+    const [decoder, memory] = [this.#decoder, this.#memory];
+    const canReceive = this.#canReceive(decoder.partialFrameBytes);
+    const { hasReservation } = memory;
+    memory.setUnread(decoder.backlogBytes + (hasReservation ? 0 : decoder.assemblyBytes));
+    const isOwnerFull = memory.hasTooMuchOutput || (!hasReservation && memory.hasTooMuchUnread);
+    if (isOwnerFull) this.#onOwnerFull(this);
+    const mustPause = decoder.isPaused || !canReceive || isOwnerFull;
     if (this.#isClosed || mustPause === this.#isPaused) return;
     this.#isPaused = mustPause;
-    if (this.#isPaused) this.#socket.pause();
-    else this.#socket.resume();
+    if (this.#isPaused) return this.#socket.pause();
+    this.lastActive = this.#host.now();
+    this.#socket.resume();
   }
 }
 

@@ -3,12 +3,7 @@
 
 import type { TCPSocketListener } from "bun";
 import { type Address, formatAddress, unmapAddress } from "../../../base/address.ts";
-import {
-  receiveTimeoutMs,
-  outputStallMs,
-  readBytesMin,
-  requestBytesMax,
-} from "../../../limits/limits.ts";
+import { receiveTimeoutMs, requestBytesMax } from "../../../limits/limits.ts";
 import {
   certificateIdentity,
   type PrincipalSource,
@@ -21,7 +16,6 @@ import { KafkaConnection, type KafkaSocket } from "./connection.ts";
 import { closeSocket } from "../../runtime/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
 import { listen } from "../../runtime/listen.ts";
-import { RequestBudget } from "./request_budget.ts";
 
 /** Dynamic configs. A change to `bytesMax` affects only new connections. */
 export interface KafkaLimits {
@@ -52,14 +46,19 @@ export interface BoundEndpoint {
 
 type ListenSocket = TCPSocketListener<unknown>;
 
+/** How often the connections of an owner that holds too much try again. */
+const ownerFullRetryMs = 10;
+
 export class KafkaListener {
   readonly #host: Host;
   readonly #pool: AssemblyPool;
-  readonly #budget: RequestBudget;
   readonly #connections = new Set<KafkaConnection>();
   limits: KafkaLimits;
   /** Requests above the size limit since the last sweep. The line describes the last one. */
   #tooLarge: (Fields & { readonly count: number }) | null = null;
+  /** The owners that have held too much since the last retry, and their connections, by last read. */
+  readonly #fullOwners = new Set<string>();
+  readonly #heldBack = new Set<KafkaConnection>();
   /** By endpoint: one socket per address family. */
   readonly #listeners: ListenSocket[][] = [];
 
@@ -67,7 +66,6 @@ export class KafkaListener {
     this.#host = host;
     this.limits = limits;
     this.#pool = new AssemblyPool(host.budgets.requests.capacity);
-    this.#budget = new RequestBudget(host.budgets.requests);
   }
 
   /** `tls` is null for plaintext. Throws the system's error if the address cannot be bound. */
@@ -132,6 +130,7 @@ export class KafkaListener {
         data: (socket, chunk) => {
           const connection = socket.data;
           if (connection === undefined) return;
+          this.#heldBack.delete(connection);
           connection.onData(chunk);
           host.flush();
         },
@@ -169,11 +168,12 @@ export class KafkaListener {
     socket.setNoDelay(true);
     socket.setKeepAlive(true, 60_000);
     const { limits } = this;
-    const connection = new KafkaConnection(host, socket, this.#pool, this.#budget, {
+    const connection = new KafkaConnection(host, socket, this.#pool, {
       listener: endpoint.name,
       advertised: endpoint.advertised,
       bytesMax: limits.bytesMax,
       onTooLarge: (principal, bytes) => this.#countTooLarge(address, principal, bytes, limits),
+      onOwnerFull: this.#onOwnerFull,
       isPlaintext,
       sasl: endpoint.startSasl(address),
     });
@@ -183,6 +183,23 @@ export class KafkaListener {
     connection.isHandshaking = !isPlaintext;
     connection.updateOwner();
   }
+
+  /** Bun reads every ready socket in one turn, so the owner's idle connections must pause too. */
+  readonly #onOwnerFull = (connection: KafkaConnection): void => {
+    const { owner } = connection;
+    this.#heldBack.add(connection);
+    if (this.#fullOwners.has(owner)) return;
+    if (this.#fullOwners.size === 0) this.#host.defer(this.#retryHeldBack, ownerFullRetryMs);
+    this.#fullOwners.add(owner);
+    for (const each of this.#connections) if (each.owner === owner) each.updateReading();
+  };
+
+  readonly #retryHeldBack = (): void => {
+    this.#fullOwners.clear();
+    this.#host.wake();
+    for (const connection of [...this.#heldBack]) connection.resume();
+    this.#host.flush();
+  };
 
   #countTooLarge(
     clientAddress: string,
@@ -222,25 +239,17 @@ export class KafkaListener {
     this.#tooLarge = null;
     const { requests, responses } = this.#host.budgets;
     for (const connection of this.#connections) {
-      const { holdingSince, lastActive, owner } = connection;
-      // Kafka has no time limit for receiving a request, so ours applies only when memory is short.
-      if (
-        holdingSince >= 0 &&
-        now - holdingSince > receiveTimeoutMs &&
-        !requests.canCharge(owner, 1)
-      )
-        connection.close("request memory exhausted");
-      else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
-      // Slow consumers are tolerated as long as there is memory for their responses.
-      else if (
-        connection.stalledMs(now) > outputStallMs &&
-        !responses.canCharge(owner, 2 * readBytesMin)
-      )
+      const { lastActive, owner } = connection;
+      const { sending, reading } = connection.stalledMs(now);
+      // Kafka has no time limit for a slow client, so ours apply only while it holds up others.
+      if (sending > receiveTimeoutMs && requests.waitingCount > 0)
+        connection.close("request not sent in time");
+      else if (reading > receiveTimeoutMs && responses.isExhausted(owner))
         connection.close("response not read in time");
+      else if (now - lastActive > this.limits.idleMsMax && !connection.isWaitingForMemory)
+        connection.close("idle");
       if (connection.closed) this.#connections.delete(connection);
     }
-    this.#host.abandoned.sweep(now);
-    this.#budget.sweep();
   }
 
   /** Stops accepting connections. Existing ones stay open until `closeAll`. */
@@ -266,6 +275,7 @@ export class KafkaListener {
   #onClose(connection: KafkaConnection | undefined): void {
     if (connection === undefined) return;
     connection.onClose();
+    this.#heldBack.delete(connection);
     this.#connections.delete(connection);
     this.#host.flush();
   }

@@ -3,7 +3,6 @@
 
 import type { Socket } from "bun";
 import { freeBuffer } from "../../../base/arrays.ts";
-import { connectionOutputBytesMax } from "../../../limits/limits.ts";
 import { sendTo } from "../../../storage/storage.ts";
 import { Writer } from "../../../wire/writer.ts";
 import { descriptorOf } from "../../runtime/descriptor.ts";
@@ -42,8 +41,6 @@ export class Output {
   heldBytes = 0;
   /** Bytes sent since the connection opened. */
   sentBytes = 0;
-  /** Response size that this client is expected to drain: twice its largest so far, up to a cap. */
-  sendBudget = 0;
 
   /** All connections together keep unused writers of about a sixteenth of `budgetBytes`. */
   constructor(socket: Socket<unknown>, isPlaintext: boolean, budgetBytes = Infinity) {
@@ -115,8 +112,6 @@ export class Output {
       }
     }
     if (this.#sent < writer.position) return this.#hold(writer);
-    if (this.#sent * 2 > this.sendBudget)
-      this.sendBudget = Math.min(this.#sent * 2, connectionOutputBytesMax);
     this.heldBytes = 0;
     this.#writer = null;
     if (writer.bytes.byteLength > pooledBytesMax) spare = new WeakRef(writer.bytes);
@@ -135,7 +130,7 @@ export class Output {
     this.heldBytes = Math.max(writer.position, Math.min(writer.bytes.length, pooledBytesMax));
   }
 
-  /** Discards unsent output after the connection has closed. One turn can evict many such buffers. */
+  /** Discards unsent output after the connection has closed. */
   release(): void {
     if (this.#writer !== null) freeBuffer(this.#writer.bytes);
     this.heldBytes = 0;
