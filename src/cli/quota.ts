@@ -11,6 +11,7 @@ interface Options {
   readonly fetch?: string;
   readonly request?: string;
   readonly connections?: string;
+  readonly mutations?: string;
 }
 
 const example = "for example: pyralog quota set user=alice --produce 10MiB";
@@ -56,12 +57,17 @@ export async function set(
       options.connections,
       (text: string) => parseCount(text, "--connections", 1),
     ],
+    [
+      "controller_mutation_rate",
+      options.mutations,
+      (text: string) => parseCount(text, "--mutations", 1),
+    ],
   ] as const;
   const values = given.flatMap(([key, text, parse]) =>
     text === undefined ? [] : [[key, text === "none" ? null : parse(text)] as const],
   );
   if (values.length === 0)
-    throw usageError("give --produce, --fetch, --request or --connections", example);
+    throw usageError("give --produce, --fetch, --request, --connections or --mutations", example);
   await withClient(target, ({ admin }) => admin.quotas.alter(entity, Object.fromEntries(values)));
   printMessage(`updated the quotas of ${formatEntity(entity)}`);
 }
@@ -75,6 +81,7 @@ export async function list(target: Target, format: Format): Promise<void> {
     { header: "FETCH", value: ({ values }) => rate(values.consumer_byte_rate) },
     { header: "REQUEST-%", value: ({ values }) => values.request_percentage ?? "-" },
     { header: "CONNECTIONS/S", value: ({ values }) => values.connection_creation_rate ?? "-" },
+    { header: "MUTATIONS/S", value: ({ values }) => values.controller_mutation_rate ?? "-" },
   ]);
 }
 

@@ -360,16 +360,6 @@ export const laggingMs = 500;
 export const gapEpochMsMin = 1000;
 export const gapEpochMsMax = 3_600_000;
 /**
- * A client can make a follower lag, and each closed gap leaves an old epoch. While the cluster has
- * more of those than it may have partitions, a leader closes this many gaps, and then one per interval.
- */
-export const excessGapsMax = 8;
-/**
- * That interval, for each multiple of the partition limit, up to `gapEpochMsMax`. It starts short,
- * because restarts alone can exceed the limit, and an open gap holds up a rolling restart.
- */
-export const excessGapIntervalMs = 60_000;
-/**
  * A follower that has missed no batch for this long has recovered, and the epoch ends at once. This
  * is also the longest that the epoch stays open for batches in flight to a stalled follower's disk.
  */

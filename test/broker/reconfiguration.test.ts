@@ -84,11 +84,3 @@ test("reconfiguration: a failover does not wait for a tick", () => {
   cluster.fence(leader.machine.id);
   expect(produceBatch(cluster.leader(), batchOf(["x"]))?.errorCode).toBe(0);
 });
-
-test("reconfiguration: each visit of a partition counts toward the rate limit", () => {
-  const { cluster, leader } = start(10);
-  const counted = spyOn(leader.node.broker.clientProposals, "onReconfigured");
-  cluster.configure("topic", "min.insync.replicas", "3");
-  cluster.tick(20);
-  expect(counted.mock.calls.reduce((sum, [count]) => sum + count, 0)).toBe(20);
-});

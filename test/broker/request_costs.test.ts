@@ -7,24 +7,13 @@ import type { DeleteTopicsResponse } from "../../proto/kafka/20_delete_topics.ts
 import type { CreatePartitionsResponse } from "../../proto/kafka/37_create_partitions.ts";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { noTopicId } from "../../src/base/ids.ts";
+import { noTopicId, type Slot } from "../../src/base/ids.ts";
 import {
   batchRecordsMax,
   peerProbeIntervalMs,
   planningWorkPerTick,
-  proposalWaitMs,
-  slotQuarantineMs,
 } from "../../src/limits/limits.ts";
-import {
-  churnRefillIntervalMs,
-  clientStreamsMax,
-  deletedStreamsLimit,
-  epochChangeIntervalMs,
-  epochChangesMax,
-  excessEpochChangeIntervalMs,
-  excessEpochChangesMax,
-  plannedCommandsMax,
-} from "../../src/core/broker/client_proposals.ts";
+import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
 import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
 import { PeerProbes } from "../../src/core/broker/health/peer_probes.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
@@ -145,100 +134,6 @@ test("placement: topics share the placements that were generated for the same no
   expect([...fixture.image.placementOf(fixture.slot("later")).table.members]).toContain(5);
 });
 
-test("proposals: the partitions that pending changes affect count toward their owner's limit", () => {
-  const node = startNode();
-  createTopic(node, "t", 10_000);
-  node.propose = () => {};
-  const calls = Array.from({ length: 100 }, (_, i) =>
-    sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("retention.ms", `${i}`)),
-  );
-  expect(calls.filter((call) => node.responseTo(call) === undefined).length).toBeWithin(20, 30);
-});
-
-test.each([
-  ["many topics", 200, "1"],
-  ["long values", 2, `${" ".repeat(32_000)}1`],
-])(
-  "proposals: another owner does not wait for a backlog of dry runs with %s",
-  (_, count, value) => {
-    const node = startNode();
-    const configs = [{ name: "retention.ms", value }];
-    const base = { numPartitions: 1, replicationFactor: 1, assignments: [], configs };
-    const topics = Array.from({ length: count }, (_, i) => ({ ...base, name: `t${i}` }));
-    const create = (user: string) =>
-      sendAs(node, user, "CreateTopics", { topics, validateOnly: true });
-    const flood = Array.from({ length: 20 }, () => create("flood"));
-    const other = create("other");
-    const completedCount = () => flood.filter((call) => node.responseTo(call) !== undefined).length;
-    for (let i = 0; i < 5; i += 1) node.tick(10);
-    expect(node.responseTo(other)).toBeDefined();
-    expect(completedCount()).toBeLessThan(6);
-    for (let i = 0; i < 40; i += 1) node.tick(10);
-    for (const call of flood)
-      expect(node.responseTo<CreateTopicsResponse>(call)?.topics.at(-1)?.errorCode).toBe(0);
-  },
-);
-
-test.each([
-  ["is created", 0, 1],
-  ["grows", 1, 10_000],
-])("proposals: changes that wait while their topic %s are rejected", (_, before, after) => {
-  const node = startNode();
-  if (before > 0) createTopic(node, "t", before);
-  const held: Parameters<ScriptedNode["propose"]>[] = [];
-  const propose = spyOn(node, "propose").mockImplementation((...args) => void held.push(args));
-  const calls = Array.from({ length: 100 }, (_, i) =>
-    sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("retention.ms", `${i}`)),
-  );
-  propose.mockRestore();
-  if (before === 0) createTopic(node, "t", after);
-  else
-    node.request("CreatePartitions", 3, {
-      topics: [{ name: "t", count: after, assignments: null }],
-      validateOnly: false,
-    });
-  for (const args of held) node.propose(...args);
-  for (let i = 0; i < 2 * plannedCommandsMax; i += 1) node.tick(10);
-  const codes = calls.map(
-    (call) => node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode,
-  );
-  expect(codes).toEqual(
-    calls.map((_, i) => (i < plannedCommandsMax ? 0 : ErrorCode.THROTTLING_QUOTA_EXCEEDED)),
-  );
-});
-
-test("proposals: a broker config change that waits behind its owner's topic creations is made", () => {
-  const node = startNode();
-  const held: Parameters<ScriptedNode["propose"]>[] = [];
-  const propose = spyOn(node, "propose").mockImplementation((...args) => void held.push(args));
-  const base = { replicationFactor: 1, assignments: [], configs: [] };
-  for (let i = 0; i < plannedCommandsMax; i += 1) {
-    // The change leaves the queue after the first creation, which multiplies its estimated size.
-    const topics = [{ ...base, name: `t${i}`, numPartitions: i === 0 ? 2000 : 1 }];
-    sendAs(node, "admin", "CreateTopics", { topics, validateOnly: false });
-  }
-  const configs = [{ name: "log.retention.ms", configOperation: 0, value: "5000" }];
-  const resources = [{ resourceType: 4, resourceName: "", configs }];
-  const call = sendAs(node, "admin", "IncrementalAlterConfigs", { resources, validateOnly: false });
-  propose.mockRestore();
-  expect(held.map(([, command]) => command.kind)).not.toContain("alter-configs");
-  for (const args of held) node.propose(...args);
-  for (let i = 0; i < 2 * plannedCommandsMax; i += 1) node.tick(10);
-  expect(node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode).toBe(0);
-  expect(node.node.broker.image.configs.brokerValue("log.retention.ms")).toBe("5000");
-});
-
-test("proposals: a pending partition counts more with a high replication factor", () => {
-  const node = startNode();
-  const held: number[] = [];
-  node.propose = (id) => void held.push(id);
-  const topics = [
-    { name: "t", numPartitions: 10_000, replicationFactor: 30, assignments: [], configs: [] },
-  ];
-  for (let i = 0; i < 10; i += 1) sendAs(node, "flood", "CreateTopics", { topics });
-  expect(held).toHaveLength(1);
-});
-
 test.each([
   ["completes", true, ErrorCode.NONE, 4],
   ["stops when the login ends", false, ErrorCode.SASL_AUTHENTICATION_FAILED, 1],
@@ -341,44 +236,6 @@ test.each([
   expect(propose).not.toHaveBeenCalled();
 });
 
-test("proposals: an owner's config changes on a large topic are paced, and other owners' are not", () => {
-  const node = startNode();
-  node.cluster.createTopic("t", 10_000);
-  const change = (user: string, value: number) =>
-    sendAs(node, user, "IncrementalAlterConfigs", setConfig("retention.ms", `${value}`));
-  const codeOf = (call: ReturnType<typeof change>) =>
-    node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode;
-  const advance = (tickCount: number): void => {
-    for (let i = 0; i < tickCount; i += 1) node.tick(50);
-  };
-  const calls = [1, 2, 3, 4].map((value) => change("flood", value));
-  advance(4);
-  expect(calls.map(codeOf)).toEqual([ErrorCode.NONE, undefined, undefined, undefined]);
-  const other = change("other", 5);
-  advance(2);
-  expect(codeOf(other)).toBe(ErrorCode.NONE);
-  advance(40);
-  expect(calls.map(codeOf)).toEqual(calls.map(() => ErrorCode.NONE));
-});
-
-test("proposals: a command that has waited too long for its turn is not sent", () => {
-  const node = withTopic();
-  const held: number[] = [];
-  node.propose = (id) => void held.push(id);
-  const padding = " ".repeat(32_000);
-  const calls = Array.from({ length: 3 }, () =>
-    sendAs(node, "tenant", "IncrementalAlterConfigs", setConfig("retention.ms", `${padding}1`)),
-  );
-  node.cluster.tick(proposalWaitMs + 1000, 1000);
-  const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
-  for (const request of held.splice(0))
-    node.step({ kind: "proposed", request, outcome: { kind: "rejected", result } });
-  const codes = calls.map(
-    (call) => node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode,
-  );
-  expect(codes).toEqual([result.code, result.code, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
-});
-
 test("partitions: the results of a split request keep the order of its topics", () => {
   const node = withTopic();
   const topics = Array.from({ length: 500 }, (_, i) => ({
@@ -434,151 +291,52 @@ test("topics: a large request is split, and one limit on partitions applies to a
   expect(node.node.broker.image.partitionCount).toBe(500);
 });
 
-test("configs: a client cannot start epochs without a limit", () => {
-  const node = withTopic();
-  const set = (name: string, value: string) =>
-    node.request<IncrementalAlterConfigsResponse>(
-      "IncrementalAlterConfigs",
-      1,
-      setConfig(name, value),
-    )?.responses[0]?.errorCode;
-  const name = "min.insync.replicas";
-  for (let i = 0; i <= epochChangesMax; i += 1)
-    expect(set(name, "0")).toBe(ErrorCode.INVALID_CONFIG);
-  for (let i = 1; i <= epochChangesMax; i += 1) expect(set(name, `${i}`)).toBe(ErrorCode.NONE);
-  expect(set(name, "1")).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
-  expect([set(name, `${epochChangesMax}`), set("retention.ms", "5")]).toEqual([0, 0]);
-  node.tick(epochChangeIntervalMs);
-  expect([set(name, "1"), set(name, "2")]).toEqual([0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
-});
-
-function limitTo100Partitions(node: ScriptedNode): ScriptedNode {
+test("configs: min.insync.replicas can change after three rolling restarts under writes", () => {
   const memory = planForMetadata(1_000_000);
-  Object.assign(node.node.broker.image.settings, { memory });
-  return node;
-}
-
-test("configs: a large topic can start only a few epochs beyond the partition limit", () => {
-  const node = limitTo100Partitions(startNode());
-  const { image } = node.node.broker;
-  createTopic(node, "t", 40);
-  let changeCount = 0;
-  const change = (): number | undefined => {
-    for (let index = 0; index < 40; index += 1) produceBatch(node, batchOf(["a"]), { index });
-    const strategy = changeCount % 2 === 0 ? "per_record_hybrid" : "per_partition";
-    const request = setConfig("pyralog.copyset.strategy", strategy);
-    const response = node.request<IncrementalAlterConfigsResponse>(
-      "IncrementalAlterConfigs",
-      1,
-      request,
-    );
-    node.tick(100);
-    const code = response?.responses[0]?.errorCode;
-    if (code === ErrorCode.NONE) changeCount += 1;
-    return code;
+  const cluster = new ScriptedCluster(3, { memory, authorization, replicationFactor: 3 });
+  cluster.createTopic("t", 15);
+  cluster.commit({ kind: "create-acls", acls: [allow("owner", ["All", "Topic"], "t")] });
+  const writeAll = (): void => {
+    cluster.tick(1000, 100);
+    for (const [index, slot] of cluster.image.topicByName("t")?.slots.entries() ?? [])
+      cluster
+        .node(cluster.image.leaderOf(slot as Slot))
+        .send("Produce", 9, produceRequest(batchOf(["x"]), { index }));
+    cluster.tick(1000, 100);
   };
-  for (let i = 0; i < 10; i += 1) change();
-  expect(changeCount).toBe(2 + excessEpochChangesMax);
-  expect(image.sealedEpochCount).toBe(40 * changeCount);
-  node.tick(excessEpochChangeIntervalMs);
-  expect([change(), change()]).toEqual([0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
-  node.request("DeleteTopics", 3, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
-  expect(image.sealedEpochCount).toBe(0);
+  writeAll();
+  for (const id of [1, 2, 3, 1, 2, 3, 1, 2, 3]) {
+    cluster.kill(id);
+    cluster.fence(id);
+    writeAll();
+    cluster.restart(id);
+    cluster.tick(6000, 100);
+    writeAll();
+  }
+  const node = cluster.node(1);
+  for (const value of ["3", "2", "3", "2"]) {
+    const request = setConfig("min.insync.replicas", value);
+    const call = sendAs(node, "owner", "IncrementalAlterConfigs", request);
+    cluster.tick(500, 50);
+    cluster.tickControl();
+    expect(node.responseTo(call)).toMatchObject({ responses: [{ errorCode: ErrorCode.NONE }] });
+  }
 });
 
-test.each([
-  ["within", 1, 256],
-  ["beyond", 40, 3],
-])(
-  "configs: only an administrator adds to many sealed epochs (%s the partition limit)",
-  (_, partitionCount, countMax) => {
-    const node = startNode({}, { authorization });
-    const { image } = node.node.broker;
-    if (partitionCount > 1) limitTo100Partitions(node);
-    createTopic(node, "t", partitionCount);
-    node.cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "t")] });
-    let changeCount = 0;
-    const change = (user: string): number | undefined => {
-      node.tick(partitionCount > 1 ? excessEpochChangeIntervalMs : epochChangeIntervalMs);
-      for (let index = 0; index < partitionCount; index += 1)
-        produceBatch(node, batchOf(["a"]), { index });
-      const strategy = changeCount % 2 === 0 ? "per_record_hybrid" : "per_partition";
-      const request = setConfig("pyralog.copyset.strategy", strategy);
-      const call = sendAs(node, user, "IncrementalAlterConfigs", request);
-      node.tick(100);
-      const code = node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode;
-      if (code === ErrorCode.NONE) changeCount += 1;
-      return code;
-    };
-    for (let i = 0; i < countMax; i += 1) expect(change("tenant")).toBe(ErrorCode.NONE);
-    expect(change("tenant")).toBe(ErrorCode.POLICY_VIOLATION);
-    expect(image.sealedEpochCount).toBe(partitionCount * countMax);
-    expect(change("ANONYMOUS")).toBe(ErrorCode.NONE);
-  },
-);
-
-test("configs: pending changes count toward the limit on sealed epochs", () => {
-  const node = limitTo100Partitions(startNode({}, { authorization }));
-  createTopic(node, "t", 40);
-  node.cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "t")] });
-  const held: Parameters<ScriptedNode["propose"]>[] = [];
-  const propose = spyOn(node, "propose").mockImplementation((...args) => void held.push(args));
-  const change = () =>
-    sendAs(node, "tenant", "IncrementalAlterConfigs", setConfig("pyralog.durability", "os"));
-  const calls = Array.from({ length: 5 }, change);
-  propose.mockRestore();
-  for (const args of held) node.propose(...args);
-  node.tick(100);
-  calls.push(change());
-  node.tick(100);
-  const throttled = ErrorCode.THROTTLING_QUOTA_EXCEEDED;
-  expect(
-    calls.map(
-      (call) => node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode,
-    ),
-  ).toEqual([0, 0, 0, throttled, throttled, 0]);
-});
-
-test("configs: the changes of one request count once, whatever the number of nodes", () => {
-  const cluster = new ScriptedCluster(3, { authorization });
-  const node = limitTo100Partitions(cluster.node(1));
-  const names = ["a", "b", "c", "d"];
-  for (const name of names) createTopic(node, name, 20);
-  cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "*")] });
-  spyOn(node.node.broker.image, "sealedEpochCountOf").mockReturnValue(3);
-  const configs = [{ name: "pyralog.durability", configOperation: 0, value: "os" }];
-  const resources = names.map((resourceName) => ({ resourceType: 2, resourceName, configs }));
-  const call = sendAs(node, "tenant", "IncrementalAlterConfigs", {
-    resources,
-    validateOnly: false,
-  });
-  cluster.tick(100);
-  const { responses = [] } = node.responseTo<IncrementalAlterConfigsResponse>(call) ?? {};
-  expect(responses.map(({ errorCode }) => errorCode)).toEqual([0, 0, 0, 0]);
-});
-
-test("topics: only the owner that keeps creating and deleting partitions is throttled", () => {
-  const node = limitTo100Partitions(startNode());
-  const recreate = (user: string, numPartitions: number): number | undefined => {
-    const topic = { name: user, numPartitions, replicationFactor: 1, assignments: [], configs: [] };
-    const call = sendAs(node, user, "CreateTopics", { topics: [topic], validateOnly: false });
-    node.runUntilIdle();
-    node.request("DeleteTopics", 3, { topics: [], topicNames: [user], timeoutMs: 1000 });
-    node.tick(10);
-    return node.responseTo<CreateTopicsResponse>(call)?.topics[0]?.errorCode;
-  };
-  const codes = Array.from({ length: 30 }, () => recreate("flood", 20));
-  expect(codes.indexOf(ErrorCode.THROTTLING_QUOTA_EXCEEDED)).toBe(9);
-  expect(node.node.broker.image.slotCount).toBe(180);
-  expect(recreate("other", 20)).toBe(ErrorCode.NONE);
-  createTopic(node, "t", 1);
-  const topics = [{ name: "t", count: 30, assignments: null }];
-  const growth = sendAs(node, "flood", "CreatePartitions", { topics, validateOnly: false });
-  expect(node.responseTo(growth)).toMatchObject({
-    results: [{ errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED }],
-  });
-  for (let ms = 0; ms < slotQuarantineMs + 3000; ms += 1000) node.tick(1000);
-  expect([recreate("flood", 90), recreate("flood", 90)]).toEqual([0, 0]);
+test("topics: created and deleted partitions count toward controller_mutation_rate (KIP-599)", () => {
+  const node = startNode();
+  const charged = spyOn(node, "chargeMutations");
+  const remove = (version: number) =>
+    node.request<DeleteTopicsResponse>("DeleteTopics", version, { topics: [], topicNames: ["t"] })
+      ?.responses[0]?.errorCode;
+  expect(createAs(node, "a", "t", 3)).toBe(ErrorCode.NONE);
+  expect(createAs(node, "a", "t", 3)).toBe(ErrorCode.TOPIC_ALREADY_EXISTS);
+  const topics = [{ name: "t", count: 5, assignments: null }];
+  node.request("CreatePartitions", 3, { topics, validateOnly: false });
+  node.isOverMutationQuota = () => true;
+  expect(createAs(node, "a", "u", 1)).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+  expect([remove(5), remove(4)]).toEqual([ErrorCode.THROTTLING_QUOTA_EXCEEDED, ErrorCode.NONE]);
+  expect(charged.mock.calls.map(([, count]) => count)).toEqual([3, 0, 2, 5]);
 });
 
 function createAs(
@@ -592,30 +350,6 @@ function createAs(
   node.runUntilIdle();
   return node.responseTo<CreateTopicsResponse>(call)?.topics[0]?.errorCode;
 }
-
-test("topics: the owner that churns is throttled until the store has freed its deleted streams", () => {
-  const node = limitTo100Partitions(startNode());
-  const throttled = ErrorCode.THROTTLING_QUOTA_EXCEEDED;
-  const recreate = (user: string, count: number): number | undefined => {
-    const code = createAs(node, user, user, count);
-    node.request("DeleteTopics", 3, { topics: [], topicNames: [user], timeoutMs: 1000 });
-    for (let ms = 0; ms < slotQuarantineMs + 3000; ms += 1000) node.tick(1000);
-    return code;
-  };
-  node.step({ kind: "deleted-streams", count: deletedStreamsLimit.min + 1 });
-  expect([recreate("flood", 70), recreate("flood", 70)]).toEqual([0, throttled]);
-  expect(createAs(node, "other", "t", 10)).toBe(ErrorCode.NONE);
-  for (let i = 0; i < 20; i += 1)
-    expect(createAs(node, "other", "t", 10)).toBe(ErrorCode.TOPIC_ALREADY_EXISTS);
-  // Many owners can use up the shared amount, but not for long.
-  for (let i = 0; i < 70; i += 1) createAs(node, `user${i}`, `t${i}`, 1);
-  expect(createAs(node, "late", "late", 3)).toBe(throttled);
-  node.tick(10 * churnRefillIntervalMs);
-  expect(createAs(node, "late", "late", 3)).toBe(ErrorCode.NONE);
-  expect(createAs(node, "flood", "flood", 10)).toBe(throttled);
-  node.step({ kind: "deleted-streams", count: deletedStreamsLimit.min });
-  expect(createAs(node, "flood", "flood", 10)).toBe(ErrorCode.NONE);
-});
 
 test("topics: new partitions cannot take more stream IDs than are free", () => {
   const node = startNode();
@@ -631,11 +365,7 @@ test("topics: new partitions cannot take more stream IDs than are free", () => {
   // The store has not reported these yet.
   node.request("DeleteTopics", 3, { topics: [], topicNames: ["u"], timeoutMs: 1000 });
   expect(createAs(node, "a", "v", 11)).toBe(rejected);
-  const pending = grow(16);
-  expect(createAs(node, "b", "v", 5)).toBe(rejected);
-  expect(node.responseTo(pending)).toMatchObject({ results: [{ errorCode: ErrorCode.NONE }] });
-  expect(createAs(node, "b", "v", 4)).toBe(ErrorCode.NONE);
-  expect(node.responseTo(grow(17))).toMatchObject({
+  expect(node.responseTo(grow(21))).toMatchObject({
     results: [{ errorCode: rejected, errorMessage: expect.stringContaining("stream IDs") }],
   });
   node.step({ kind: "deleted-streams", count: 0 });
@@ -645,7 +375,7 @@ test("topics: new partitions cannot take more stream IDs than are free", () => {
 test("topics: the deleted streams of one node limit new partitions on the others", () => {
   const cluster = new OperatedCluster(3);
   cluster.createTopic("t", 1);
-  const node = limitTo100Partitions(cluster.node(1));
+  const node = cluster.node(1);
   // A scripted node does not probe otherwise.
   const { peerProbes } = node.node.broker;
   peerProbes.tick = () => PeerProbes.prototype.tick.call(peerProbes);
@@ -654,23 +384,8 @@ test("topics: the deleted streams of one node limit new partitions on the others
     cluster.tick(3 * peerProbeIntervalMs, 100);
     return createAs(node, "flood", "flood", 50);
   };
-  expect(createAfter(deletedStreamsLimit.min + 1)).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
-  // Each of the three nodes may use a third of the free IDs.
-  expect(createAfter(clientStreamsMax - 150)).toBe(ErrorCode.POLICY_VIOLATION);
+  expect(createAfter(clientStreamsMax - 50)).toBe(ErrorCode.POLICY_VIOLATION);
   expect(createAfter(0)).toBe(ErrorCode.NONE);
-});
-
-test("configs: while a change is in flight, one that keeps the current value counts too", () => {
-  const node = withTopic();
-  const change = (value: string) =>
-    sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("min.insync.replicas", value));
-  change("1");
-  node.runUntilIdle();
-  node.propose = () => {};
-  const calls = Array.from({ length: 2 * epochChangesMax }, (_, i) => change(i === 0 ? "2" : "1"));
-  expect(calls.filter((call) => node.responseTo(call) === undefined)).toHaveLength(
-    epochChangesMax - 1,
-  );
 });
 
 test("delete records: nothing is deleted if the login ends while the request waits", () => {

@@ -2,28 +2,21 @@
 
 import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
-import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incremental_alter_configs.ts";
-import type { MetadataRecord } from "../../proto/records/metadata.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   auditBacklogBytesMax,
   diskRequestsQueuedMax,
   lookupsPerOwnerMax,
-  partitionWeight,
   proposalsMax,
 } from "../../src/limits/limits.ts";
-import { logBurstBytes } from "../../src/core/broker/client_proposals.ts";
 import { run } from "../../src/base/steps.ts";
 import { ChunkIo, queuedChunkLookupsMax } from "../../src/core/partition/compaction/chunk_io.ts";
 import type { Environment } from "../../src/core/partition/environment.ts";
 import type { PeerChannel } from "../../src/core/partition/peer_channel.ts";
-import { snapshotRecords } from "../../src/core/metadata/metadata.ts";
 import { gatewayApiKeys } from "../../src/core/node/node.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
-import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { ScriptedCluster, type ScriptedNode, startNode } from "../sim/scripted.ts";
-import { create as createTopics } from "./admin_requests.ts";
 import {
   batchOf,
   createTopic,
@@ -107,7 +100,6 @@ test.each([
   (_, topicCount, requestCount) => {
     const node = withTopic();
     const { requests } = node.node.broker.budgets;
-    requests.capacity = 8 * 1024 * 1024;
     const held: number[] = [];
     node.propose = (id) => void held.push(id);
     const topic = { numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] };
@@ -120,7 +112,7 @@ test.each([
       topics: topics.map(() => ({ errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED })),
     });
     expect(held.length).toBeLessThan(requestCount / 2);
-    expect(requests.heldBy("User:flood")).toBeWithin(1, 0.8 * requests.capacity);
+    expect(requests.heldBy("User:flood")).toBeWithin(1, 1.1 * auditBacklogBytesMax);
     const before = held.length;
     expect(node.responseTo(create("other"))).toBeUndefined();
     expect(node.responseTo(create("other"))).toBeUndefined();
@@ -131,70 +123,6 @@ test.each([
     expect(requests.used).toBe(0);
   },
 );
-
-test("proposals: only the owner that makes the metadata log grow too fast is throttled", () => {
-  const node = withTopic();
-  const padding = "1111111111:1111111111,".repeat(1400);
-  const change = (user: string, i: number) => {
-    const name = "leader.replication.throttled.replicas";
-    const configs = [{ name, configOperation: 0, value: `${padding}0:${i}` }];
-    const resources = [{ resourceType: 2, resourceName: "t", configs }];
-    const request = { resources, validateOnly: false };
-    const call = { ...node.createCall("IncrementalAlterConfigs", 1, request, 1), principal: user };
-    node.step({ kind: "request", call });
-    node.cluster.tickControl();
-    return node.responseTo<IncrementalAlterConfigsResponse>(call)?.responses[0]?.errorCode;
-  };
-  let count = 0;
-  while (count < 1000 && change("User:flood", count) === ErrorCode.NONE) count += 1;
-  expect((count * padding.length) / logBurstBytes).toBeWithin(1, 1.1);
-  expect(change("User:flood", count)).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
-  expect(change("User:other", count)).toBe(ErrorCode.NONE);
-  node.tick(1000);
-  expect(change("User:flood", 0)).toBe(ErrorCode.NONE);
-});
-
-test("proposals: while the metadata log grows too fast, a split request counts only once", () => {
-  const node = startNode();
-  node.node.broker.clientProposals.onMetadata(2 * logBurstBytes);
-  const topics = Array.from({ length: 1500 }, (_, i) => ({ name: `t${i}` }));
-  expect(createTopics(node, topics).at(-1)?.errorCode).toBe(ErrorCode.NONE);
-});
-
-test("proposals: a loaded snapshot does not count as growth of the metadata log", () => {
-  const node = withTopic();
-  const { image, clientProposals } = node.node.broker;
-  const codes = () =>
-    Array.from({ length: 20 }, (_, i) => {
-      const value = `${"1111111111:1111111111,".repeat(1400)}0:${i}`;
-      const configs = [
-        { name: "leader.replication.throttled.replicas", configOperation: 0, value },
-      ];
-      const resources = [{ resourceType: 2, resourceName: "t", configs }];
-      const request = { resources, validateOnly: false };
-      return node.request<IncrementalAlterConfigsResponse>("IncrementalAlterConfigs", 1, request)
-        ?.responses[0]?.errorCode;
-    });
-  // A large snapshot arrives in parts, and only the last one ends it.
-  clientProposals.onMetadata(2 * logBurstBytes);
-  const records: MetadataRecord[] = [];
-  snapshotRecords(image, (record) => records.push(record));
-  node.step({ kind: "metadata", batches: encodeMetadata(records, 0, node.wall) });
-  expect(codes()).not.toContain(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
-  clientProposals.onMetadata(2 * logBurstBytes);
-  expect(codes()).toContain(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
-});
-
-test("proposals: reconfigured partitions count as growth of the metadata log", () => {
-  const node = startNode();
-  const partitions = 4096;
-  createTopic(node, "t", partitions);
-  const onMetadata = spyOn(node.node.broker.clientProposals, "onMetadata");
-  const configs = [{ name: "retention.ms", configOperation: 0, value: "1000000" }];
-  const resources = [{ resourceType: 2, resourceName: "t", configs }];
-  node.request("IncrementalAlterConfigs", 1, { resources, validateOnly: false });
-  expect(onMetadata).toHaveBeenCalledWith(partitions * partitionWeight);
-});
 
 test("proposals: starting a rebalance takes the owner's slots, like any other change", () => {
   const node = withTopic();

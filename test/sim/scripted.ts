@@ -36,6 +36,7 @@ export interface ScriptedOptions {
   readonly ringBytes?: number;
   readonly remote?: RemoteSettings;
   readonly authorization?: NonNullable<Settings["authorization"]>;
+  readonly memory?: NonNullable<Settings["memory"]>;
   /** The highest level that the nodes support at first. */
   readonly featureLevel?: number;
   readonly clusterId?: string;

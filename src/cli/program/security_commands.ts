@@ -111,7 +111,11 @@ export function addQuota(program: Command): void {
     .option("--produce <bytes>", "bytes per second (producer_byte_rate)")
     .option("--fetch <bytes>", "bytes per second (consumer_byte_rate)")
     .option("--request <percent>", "share of the data thread (request_percentage)")
-    .option("--connections <count>", "new connections per second (connection_creation_rate)");
+    .option("--connections <count>", "new connections per second (connection_creation_rate)")
+    .option(
+      "--mutations <count>",
+      "partitions created or deleted per second (controller_mutation_rate)",
+    );
   set.action(async (words: string[]) =>
     (await import("../quota.ts")).set(globals(set), words, set.opts()),
   );

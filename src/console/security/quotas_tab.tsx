@@ -21,6 +21,7 @@ const limits = [
   ["consumer_byte_rate", "Fetch bytes/s"],
   ["request_percentage", "Request time %"],
   ["connection_creation_rate", "Connections/s"],
+  ["controller_mutation_rate", "Partition changes/s"],
 ] as const;
 
 function nameOf({ entity }: Quota): string {

@@ -1,10 +1,11 @@
-// Kafka's client quotas (KIP-13, KIP-124, KIP-546, KIP-612).
+// Kafka's client quotas (KIP-13, KIP-124, KIP-546, KIP-599, KIP-612).
 
 export const quotaKeys = [
   "producer_byte_rate",
   "consumer_byte_rate",
   "request_percentage",
   "connection_creation_rate",
+  "controller_mutation_rate",
 ] as const;
 export type QuotaKey = (typeof quotaKeys)[number];
 

@@ -441,6 +441,9 @@ export interface Effects {
   recordAudit(event: AuditEvent, caller: Caller, fields: Readonly<Record<string, string>>): void;
   /** The size of the caller's owner's changes that the audit log has yet to write, or Infinity if it has no room. */
   auditBacklogOf(caller: Caller): number;
+  /** Counts created or deleted partitions toward the client's `controller_mutation_rate` (KIP-599). */
+  chargeMutations(call: Call, partitionCount: number): void;
+  isOverMutationQuota(call: Call): boolean;
   /** `event` is a literal; fields are flat. */
   log(
     level: "debug" | "info" | "warn" | "error",

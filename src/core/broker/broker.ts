@@ -15,7 +15,7 @@ import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { Groups, PendingResults } from "../coordinator/groups.ts";
 import { Transactions } from "../coordinator/transactions.ts";
-import { ClusterImage, ConfigResource, type MetadataChange } from "../metadata/metadata.ts";
+import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import {
   ClientLookups,
   type Environment,
@@ -200,7 +200,6 @@ export class Broker implements Environment, PartitionListener {
       case "proposed":
         return this.proposals.complete(input.request, input.outcome);
       case "metadata":
-        this.clientProposals.onMetadata(input.batches.byteLength);
         return this.#applyMetadata(input.batches);
       default:
         return this.partitions.handle(input);
@@ -260,7 +259,6 @@ export class Broker implements Environment, PartitionListener {
     for (const pool of Object.values(this.budgets)) pool.grantWaiting();
     this.deferred.tick();
     this.partitions.tick(intervalMs);
-    this.clientProposals.tick();
     this.oversized.tick();
     this.health.tick();
     this.clusterHealth.tick();
@@ -276,13 +274,9 @@ export class Broker implements Environment, PartitionListener {
   #applyMetadata(batches: Uint8Array): void {
     const error = readMetadata(batches, (record, position) => {
       if (record.kind === "moves") this.availability.onMoves(record);
-      if (record.kind === "configs" && record.resource === ConfigResource.topic)
-        this.clientProposals.onTopicConfigs(record.name, record.changes);
       const keepsEpochs = record.kind === "configs" || record.kind === "placements";
       this.image.apply(record, position, (change) => this.#onMetadataChange(change, keepsEpochs));
-      if (record.kind !== "snapshot-end") return;
-      this.partitions.onSnapshotLoaded();
-      this.clientProposals.onSnapshotLoaded();
+      if (record.kind === "snapshot-end") this.partitions.onSnapshotLoaded();
     });
     assert(error === null, "committed metadata can be decoded");
     this.partitions.reserveSlots();
@@ -293,11 +287,7 @@ export class Broker implements Environment, PartitionListener {
   #onMetadataChange(change: MetadataChange, keepsEpochs: boolean): void {
     this.fetches.onMetadataChange(change);
     this.partitions.onMetadataChange(change, keepsEpochs);
-    if (change.kind === "epochs-changed") {
-      this.availability.onEpochsChange(change.slot);
-      if (keepsEpochs) this.clientProposals.onReconfigured(1);
-    } else if (change.kind === "configs-changed")
-      this.clientProposals.onReconfigured(change.slots.length);
+    if (change.kind === "epochs-changed") this.availability.onEpochsChange(change.slot);
     else if (change.kind === "topic-deleted") {
       this.availability.onTopicDeleted(change.topic);
       this.groups.onTopicDeleted(change.topic);

@@ -24,7 +24,7 @@ import {
 } from "../../limits/limits.ts";
 import { planMemory } from "../../limits/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { ClusterImage, ConfigResource, outdated, splitCommandLevel } from "../metadata/metadata.ts";
+import { ClusterImage, ConfigResource } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { planForMetadata } from "../../../test/harness/metadata_limit.ts";
@@ -361,29 +361,6 @@ describe("controller", () => {
     expect(fixture.delivered).toEqual([1, "metadata", 4]);
     fixture.tick(10);
     expect(fixture.delivered).toEqual([1, "metadata", 4, 2]);
-  });
-
-  test("a command whose topics have grown since it was split is rejected, once all nodes split them", () => {
-    const fixture = new ControllerFixture().start();
-    const topics = Array.from({ length: planningWorkPerTick }, (_, i) => ({
-      name: `${i}`,
-      count: 2,
-      assignments: null,
-    }));
-    const command = { kind: "create-partitions", topics, validateOnly: true } as const;
-    fixture.propose(1, command);
-    expect(fixture.outcomes.get(1)?.kind).toBe(command.kind);
-    fixture.propose(2, {
-      ...register,
-      featureLevelMax: splitCommandLevel,
-      bootId: 2,
-      bootCount: 2,
-    });
-    fixture.propose(3, { kind: "update-features", level: splitCommandLevel, validateOnly: false });
-    fixture.syncAll();
-    fixture.tick(10);
-    fixture.propose(4, command);
-    expect(fixture.outcomes.get(4)).toEqual(outdated);
   });
 
   test("proposals wait while the store is full", () => {

@@ -32,14 +32,11 @@ import {
   type ClusterImage,
   diskMonitorLevel,
   findIdConflict,
-  hasOutgrownSplit,
   isBulk,
-  outdated,
   type MetadataChange,
   plan,
   planningWorkOf,
   planRestore,
-  splitCommandLevel,
   validateUnregister,
   tooLarge,
   withoutFollowerTrims,
@@ -473,13 +470,8 @@ export class ControlNode {
     // Seeding with the metadata index keeps successive controllers from repeating topic IDs.
     this.#random ??= new Random(this.#settings.seed, randomStream + this.image.index);
     let { command } = proposal;
-    const works = isBulk(command) ? planningWorkOf(this.image, command) : [];
-    if (this.image.featureLevel >= splitCommandLevel && hasOutgrownSplit(works)) {
-      this.#planningWork += planningWorkPerTick;
-      this.#respond(proposal, outdated, 0);
-      return true;
-    }
-    for (const work of works) this.#planningWork += work;
+    if (isBulk(command))
+      for (const work of planningWorkOf(this.image, command)) this.#planningWork += work;
     if (command.kind === "resigns") {
       const { disks } = this.#membership;
       const resigns = command.resigns.filter((each) => !disks.isWaitingForDisks(this.image, each));

@@ -67,18 +67,14 @@ export {
 } from "./plan/metadata_space.ts";
 export {
   type BulkCommand,
-  hasOutgrownSplit,
   isBulk,
   joinOutcomes,
-  outdated,
   planningWorkOf,
   splitCommand,
   validateResourceSizes,
 } from "./plan/bulk_commands.ts";
-export { configsOf, restartsReassignment } from "./plan/plan_configs.ts";
 export {
   partitionLimitOf,
-  replicationFactorOf,
   requestedPartitions,
   validateAddedPartitions,
 } from "./plan/plan_topics.ts";
@@ -100,7 +96,6 @@ export {
   resumablePassLevel,
   retentionLevel,
   sendWindowLevel,
-  splitCommandLevel,
   packedShareStateLevel,
   shareGroupLevel,
   stripingLevel,

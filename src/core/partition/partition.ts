@@ -42,7 +42,7 @@ import {
 } from "../../limits/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime, stampBatch } from "../../wire/batch.ts";
-import { deletionMarkLevel, type MetadataChange, partitionLimitOf } from "../metadata/metadata.ts";
+import { deletionMarkLevel, type MetadataChange } from "../metadata/metadata.ts";
 import {
   type Leader,
   type AppendWaiter,
@@ -560,7 +560,6 @@ export class Partitions {
     this.#buffers.tick(now);
     for (const feature of this.features.all) feature.tick?.();
     const { capacity, used } = this.#env.budgets.replication;
-    this.#replicator.oldEpochRatio = image.sealedEpochCount / partitionLimitOf(image);
     this.#replicator.tick(now, this.#host, intervalMs, Math.max(capacity / 2, capacity - used));
     this.isr.tick();
     this.unclean.tick(this.#replicator);

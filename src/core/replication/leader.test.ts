@@ -1,8 +1,7 @@
 // Which acknowledgments a leader counts, and what it repeats.
 
 import { expect, mock, test } from "bun:test";
-import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
-import { excessGapIntervalMs, excessGapsMax, gapEpochMsMax } from "../../limits/limits.ts";
+import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
@@ -234,57 +233,6 @@ test.each([
   expect(node.proposals).toMatchObject([{ kind: "soft-bump", end }]);
   node.apply(epochsOf({ leader: 0, ends: [end] }));
   expect(node.replicator.windows.resentBytes).toBe(resentBytes);
-});
-
-function lagging() {
-  const { node, produce } = leading();
-  const ends: number[] = [];
-  let end = 0;
-  /** Returns whether a tick after `ms` starts a new epoch. */
-  const bumpsAfter = (ms: number): boolean => {
-    node.tick(ms);
-    if (!node.proposals.splice(0).some(({ kind }) => kind === "soft-bump")) return false;
-    ends.push(end);
-    node.apply(epochsOf({ leader: 0, ends }));
-    return true;
-  };
-  /** Has member 2 miss a batch `count` times, and returns the number of new epochs. */
-  const lag = (count: number): number => {
-    const before = ends.length;
-    for (let i = 0; i < count; i += 1) {
-      produce();
-      const epoch = leaderEpoch(ends.length + 1);
-      for (const from of [0, 1]) node.receive(from, { ...stored, epoch, base: offset(end) });
-      end += 1;
-      node.tick(1000);
-      bumpsAfter(5000);
-    }
-    return ends.length - before;
-  };
-  return { node, lag, bumpsAfter };
-}
-
-test("leader: it closes few gaps while the cluster has too many old epochs", () => {
-  const { node, lag, bumpsAfter } = lagging();
-  expect(lag(20)).toBe(20);
-  node.replicator.oldEpochRatio = 1000;
-  expect(lag(20)).toBe(excessGapsMax);
-  expect(bumpsAfter(gapEpochMsMax)).toBe(true);
-  expect(lag(5)).toBe(0);
-  node.register(2, 2);
-  expect(lag(1)).toBe(1);
-});
-
-test.each<[string, (node: Fixture) => unknown, number]>([
-  ["another replica is offline", (node) => node.register(1, 1, "fenced"), 1],
-  ["the old epochs are gone", (node) => (node.replicator.oldEpochRatio = 1), 1],
-  ["the excess is small", (node) => (node.replicator.oldEpochRatio = 2), 2 * excessGapIntervalMs],
-])("leader: a delayed gap closes soon (%s)", (_, change, ms) => {
-  const { node, lag, bumpsAfter } = lagging();
-  node.replicator.oldEpochRatio = 1000;
-  expect(lag(excessGapsMax + 1)).toBe(excessGapsMax);
-  change(node);
-  expect(bumpsAfter(ms)).toBe(true);
 });
 
 test("leader: a table that adds a node waits for every replica of the batches in flight", () => {

@@ -32,7 +32,6 @@ import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from ".
 import {
   batchOverheadBytes,
   diskStallMs,
-  excessGapsMax,
   tightQuorumResignAfterMs,
   transferBytesPerMs,
 } from "../../limits/limits.ts";
@@ -91,9 +90,6 @@ export class Leader {
   private openedAt: number;
   /** How long an epoch stays open although a member has a gap in it. */
   private gapEpochMs: number;
-  /** The result of `recentGaps` at `gapClosedAt`. Raised by `closeGap`. */
-  private gapCount = 0;
-  private gapClosedAt = 0;
   private epoch: LeaderEpoch;
   private placement: Placement;
   /** The next offset to assign. Raised by `append`. */
@@ -474,13 +470,8 @@ export class Leader {
    * A slow member first gets time to store what it was sent. The next epoch would fence those batches
    * off, and repair would pull them again.
    */
-  hasGap(
-    now: number,
-    intervalMs: number,
-    offline: ReadonlySet<NodeId>,
-    effects: ReplicationEffects,
-  ): boolean {
-    if (!this.isOpen || this.isPaced(now, intervalMs, offline)) return false;
+  hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
+    if (!this.isOpen) return false;
     const isDue = now - this.openedAt >= this.gapEpochMs;
     const { gapRecoveredMs } = this.limits;
     for (const [node, { firstAt, lastAt, mark }] of this.missed) {
@@ -491,24 +482,8 @@ export class Leader {
     return false;
   }
 
-  /** With a member offline, a missed batch may have only one replica left, so repair must not wait. */
-  private isPaced(now: number, intervalMs: number, offline: ReadonlySet<NodeId>): boolean {
-    if (this.recentGaps(now, intervalMs) <= excessGapsMax - 1) return false;
-    return !nodesetOf(this.placement.table).some((node) => offline.has(node));
-  }
-
-  /** The gaps that this leader has closed, less one for each `intervalMs` that has passed. */
-  private recentGaps(now: number, intervalMs: number): number {
-    if (intervalMs === 0) return 0;
-    return Math.max(0, this.gapCount - (now - this.gapClosedAt) / intervalMs);
-  }
-
-  closeGap(now: number, intervalMs: number, effects: ReplicationEffects): void {
+  closeGap(now: number, effects: ReplicationEffects): void {
     const { gapEpochMsMin, gapEpochMsMax } = this.limits;
-    if (intervalMs > 0) {
-      this.gapCount = Math.min(this.recentGaps(now, intervalMs) + 1, excessGapsMax);
-      this.gapClosedAt = now;
-    }
     const gapAt = Math.min(...this.missed.values().map(({ firstAt }) => firstAt));
     if (gapAt - this.openedAt >= 2 * this.gapEpochMs) this.gapEpochMs = gapEpochMsMin;
     else if (now - this.openedAt >= this.gapEpochMs)
@@ -617,8 +592,6 @@ export class Leader {
 
   /** Discards the acknowledgments of a node that has restarted and may have lost those batches. */
   discardAcks(node: NodeId): void {
-    // No client causes the gap of a restart, so it is closed without delay.
-    this.gapCount = 0;
     for (const entry of this.window) {
       const position = positionIn(entry, node);
       if (position >= 0) entry.acks &= ~(1 << position);

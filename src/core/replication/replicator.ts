@@ -22,7 +22,7 @@ import {
   unsealedEpoch,
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
-import { excessGapIntervalMs, tickLateMsMax } from "../../limits/limits.ts";
+import { tickLateMsMax } from "../../limits/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
@@ -77,8 +77,6 @@ export class Replicator {
   readonly repair: Repair;
   readonly repairSource: RepairSource;
   readonly windows: SendWindows;
-  /** The cluster's old epochs divided by its partition limit. The host sets it. */
-  oldEpochRatio = 0;
   private readonly node: NodeId;
   private readonly incarnation: number;
   private readonly limits: ReplicationLimits;
@@ -408,9 +406,6 @@ export class Replicator {
     this.tickedAt = time;
     const { now } = this;
     const heldShare = this.heldShare(heldBytesMax);
-    const ratio = this.oldEpochRatio;
-    const gapIntervalMs =
-      ratio > 1 ? Math.min(ratio * excessGapIntervalMs, this.limits.gapEpochMsMax) : 0;
     let gaps = 0;
     for (const slot of this.busy) {
       const leader = this.leaders.get(slot);
@@ -420,9 +415,9 @@ export class Replicator {
         continue;
       }
       leader.tick(now, effects, heldShare);
-      if (gaps < gapsPerTick && leader.hasGap(now, gapIntervalMs, this.offline, effects)) {
+      if (gaps < gapsPerTick && leader.hasGap(now, this.offline, effects)) {
         gaps += 1;
-        leader.closeGap(now, gapIntervalMs, effects);
+        leader.closeGap(now, effects);
       }
       this.appendParked(slot, effects);
       this.assertInvariants(slot);

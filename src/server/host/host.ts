@@ -575,6 +575,14 @@ export class Host implements Effects {
     return this.audit.backlogOf(caller);
   }
 
+  chargeMutations(call: Call, partitionCount: number): void {
+    this.quotas.chargeMutations(call, partitionCount);
+  }
+
+  isOverMutationQuota(call: Call): boolean {
+    return this.quotas.throttleMs(call, "controller_mutation_rate") > 0;
+  }
+
   recordAudit(event: AuditEvent, caller: Caller, fields: Fields): void {
     this.audit.record(event, caller, fields);
   }

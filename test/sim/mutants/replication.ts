@@ -649,11 +649,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "gap-stays-open",
     description: "an epoch with a lagging replica stays open, so the gap is never repaired",
     edits: [
-      [
-        "src/core/replication/replicator.ts",
-        "leader.hasGap(now, gapIntervalMs, this.offline, effects)",
-        "false",
-      ],
+      ["src/core/replication/replicator.ts", "leader.hasGap(now, this.offline, effects)", "false"],
     ],
     violation: /I20/,
   },

@@ -409,6 +409,14 @@ export class DataThread implements Effects {
     return 0;
   }
 
+  chargeMutations(_call: Call, _partitionCount: number): void {
+    // The server enforces quotas.
+  }
+
+  isOverMutationQuota(_call: Call): boolean {
+    return false;
+  }
+
   recordAudit(event: string, { principal }: Caller, fields: object): void {
     this.machine.log("info", event, { principal, ...fields });
   }

@@ -66,9 +66,8 @@ export function alter(
       return broker.access.checkAuditBacklog(call) ?? alterLoggers(broker, resource, validateOnly);
     const change = toChange(resource, replace);
     if (typeof change === "string") return invalid(change);
-    const throttled = validateOnly ? null : broker.clientProposals.admitChange(call, change);
-    if (throttled === null) changes.push(change);
-    return throttled;
+    changes.push(change);
+    return null;
   });
   const respond = (results: readonly CommandResult[]): void => {
     reply(requested.map((resource, i) => responseOf(resource, results[i])));
@@ -80,11 +79,6 @@ export function alter(
     (outcome) => {
       const controllerResults =
         outcome.kind === "rejected" ? changes.map(() => outcome.result) : outcome.changes;
-      for (const [i, change] of changes.entries()) {
-        const code = controllerResults[i]?.code;
-        const mayBeMade = code === ErrorCode.NONE || code === ErrorCode.REQUEST_TIMED_OUT;
-        broker.clientProposals.settleChange(change, mayBeMade);
-      }
       for (const [i, change] of changes.slice(0, warnedResourcesMax).entries())
         if (!validateOnly && controllerResults[i]?.code === ErrorCode.NONE)
           warnAboutConfigs(broker, change);

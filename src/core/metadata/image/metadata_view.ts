@@ -222,13 +222,6 @@ export abstract class MetadataView {
   get deletedSlotCount(): number {
     return this.partitionTable.heldCount - this.partitionCount;
   }
-  /** The sealed epochs that still have records, in all partitions. */
-  get sealedEpochCount(): number {
-    return this.partitionTable.sealedCount;
-  }
-  sealedEpochCountOf(slot: Slot): number {
-    return this.partitionTable.sealedCountOf(slot);
-  }
   /** Memory used by the partition table. */
   get partitionBytes(): number {
     return this.partitionTable.bytes;

@@ -122,7 +122,6 @@ export class PartitionTable {
   #cellOlder = new Int32Array(initialCells);
   #cellCount = 0;
   #cellFree = -1;
-  #sealedCount = 0;
 
   /** One more than the highest slot, including those of deleted topics. */
   get count(): number {
@@ -132,11 +131,6 @@ export class PartitionTable {
   /** The slots that hold a partition, or are deleted and not yet released. */
   get heldCount(): number {
     return this.#count - this.#released.length;
-  }
-
-  /** The sealed epochs of all partitions. */
-  get sealedCount(): number {
-    return this.#sealedCount;
   }
 
   /** Memory used by all columns. */
@@ -328,13 +322,6 @@ export class PartitionTable {
     for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
       if (this.#cellPlacement[cell] !== desired) return true;
     return false;
-  }
-
-  sealedCountOf(at: Slot): number {
-    let count = 0;
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
-      count += 1;
-    return count;
   }
 
   /** Whether the current epoch is open and has the desired placement. */
@@ -575,7 +562,6 @@ export class PartitionTable {
       const older = i32At(this.#cellOlder, cell);
       this.#cellOlder[cell] = this.#cellFree;
       this.#cellFree = cell;
-      this.#sealedCount -= 1;
       cell = older;
     }
   }
@@ -589,7 +575,6 @@ export class PartitionTable {
       if (cell === this.#cellEpoch.length) this.#growCells();
       this.#cellCount += 1;
     }
-    this.#sealedCount += 1;
     this.#cellEpoch[cell] = sealed.epoch;
     this.#cellStart[cell] = sealed.start;
     this.#cellLeader[cell] = sealed.leader;

@@ -1,6 +1,6 @@
-// Commands that a client can send for thousands of resources, and repeat as a dry run, which no limit
-// on the growth of the log slows down. The controller plans a command in one step on the thread that
-// sends heartbeats, so large ones are split. As in Kafka, a request is atomic only for each resource.
+// Commands that a client can send for thousands of resources. The controller plans a command in one step
+// on the thread that sends heartbeats, so large ones are split. As in Kafka, a request is atomic only for
+// each resource.
 
 import type { Command, CommandResult, Outcome } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -120,22 +120,6 @@ export function splitCommand(image: ClusterImage, command: BulkCommand): BulkCom
   }
   return parts;
 }
-
-/**
- * Whether these results of `planningWorkOf` are far more than `splitCommand` leaves in one command. Its
- * topics have then gained partitions or configs since it was split.
- */
-export function hasOutgrownSplit(works: readonly number[]): boolean {
-  return works.slice(0, -1).reduce((sum, work) => sum + work, 0) > 4 * planningWorkPerTick;
-}
-
-export const outdated: Outcome = {
-  kind: "rejected",
-  result: {
-    code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
-    message: "a topic was created or changed while this change was waiting; retry the change",
-  },
-};
 
 function sliceOf(command: BulkCommand, start: number, end: number): BulkCommand {
   if (command.kind === "alter-configs")

@@ -32,7 +32,6 @@ import { configsWeightOf } from "../metadata_weights.ts";
 import { MetadataSpace } from "./metadata_space.ts";
 import { updatePlacements, updateWriteQuorums } from "./plan_partitions.ts";
 import { validateTopicName } from "../image/topic_names.ts";
-import { type Topic, writeQuorumOf } from "../image/topics.ts";
 import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 import { deleteRemoteData } from "./plan_remote.ts";
@@ -49,41 +48,6 @@ const resources = {
 /** The configs that the resource has before the change. */
 export function configsOf(image: ClusterImage, change: ConfigChange): ReadonlyMap<string, string> {
   return image.configs.of(resources[change.resource], change.name);
-}
-
-/** The topic configs that a placement depends on. */
-const placementConfigs = [
-  "min.insync.replicas",
-  "pyralog.copyset.strategy",
-  "pyralog.write.quorum.floor",
-];
-
-/**
- * Whether the change gives a partition that is being reassigned another target, so that its new replicas
- * start over. A lower write quorum does not count: it may be urgent, and cannot be repeated forever.
- */
-export function restartsReassignment(
-  image: ClusterImage,
-  topic: Topic,
-  change: ConfigChange,
-): boolean {
-  if (image.reassignmentCount === 0) return false;
-  const after = new Map(change.replace ? [] : configsOf(image, change));
-  for (const operation of change.operations)
-    if (placementConfigs.includes(operation.name))
-      applyOperation(ConfigResource.topic, after, operation);
-  const values = new Map([...after].filter(([name]) => placementConfigs.includes(name)));
-  // The controller rejects an invalid value.
-  if (image.configs.validateTopicConfigs(values) !== null) return false;
-  const configs = image.configs.topicConfigs(values);
-  return Iterator.from(topic.partitionSlots()).some((slot) => {
-    if (image.reassignmentOf(slot) === null) return false;
-    const { table, writeQuorum } = image.placementOf(slot);
-    return (
-      configs.copysetStrategy !== topic.configs.copysetStrategy ||
-      writeQuorumOf(configs, table.width) > writeQuorum
-    );
-  });
 }
 
 const noConfigs: ReadonlyMap<string, string> = new Map();

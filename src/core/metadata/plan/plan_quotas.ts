@@ -83,8 +83,8 @@ function validateOps({ entity, ops }: QuotaChange): string | null {
       return `quota ${key} is not supported for this entity; use ${keys.join(", ")}`;
     if (!(value > 0 && value <= (isIp ? 2 ** 31 - 1 : 2 ** 63)))
       return `${key} is out of range; use a positive number`;
-    if (key !== "request_percentage" && !Number.isInteger(value))
-      return `${key} must be a whole number`;
+    const isFractional = key === "request_percentage" || key === "controller_mutation_rate";
+    if (!isFractional && !Number.isInteger(value)) return `${key} must be a whole number`;
   }
   return null;
 }

@@ -138,7 +138,7 @@ function partitionCountOf(image: ClusterImage, topic: TopicToCreate): number {
   return Math.max(0, topic.partitions);
 }
 
-export function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number {
+function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number {
   const first = topic.assignments[0];
   if (first !== undefined) return first.nodes.length;
   if (topic.replicationFactor !== defaultCount) return topic.replicationFactor;

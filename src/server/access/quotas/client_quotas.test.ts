@@ -1,7 +1,7 @@
 import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { nodeId, noTopicId } from "../../../base/ids.ts";
-import { internalCaller } from "../../../contracts/host/node_contract.ts";
+import { type Call, internalCaller } from "../../../contracts/host/node_contract.ts";
 import { quotaChangeOf } from "../../../contracts/access/quotas.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { ClusterImage } from "../../../core/metadata/metadata.ts";
@@ -180,4 +180,17 @@ test("quotas: a low memory limit tracks fewer client ids", () => {
   const isKnown = (i: number) => quotas.recentThrottleOf(`${i}`, alice.clientAddress) !== null;
   expect([0, 13_000].map(hasDebt)).toEqual([false, true]);
   expect([23_000, 24_000].map(isKnown)).toEqual([false, true]);
+});
+
+test("quotas: partitions beyond controller_mutation_rate throttle only the requests that change them", () => {
+  const { set, quotas } = setUp();
+  set({ user: "alice" }, { controller_mutation_rate: 0.5 });
+  quotas.chargeMutations(alice, 6);
+  const throttle = new ConnectionThrottle(quotas, () => {});
+  const respond = (apiKey: number) =>
+    throttle.onResponse({ ...alice, apiKey, version: 4 } as Call, { throttleTimeMs: 0 });
+  expect([respond(apis.Metadata.key), throttle.isMuted]).toEqual([{ throttleTimeMs: 0 }, false]);
+  expect(respond(apis.CreateTopics.key)).toEqual({ throttleTimeMs: 2000 });
+  expect(throttle.isMuted).toBe(true);
+  throttle.cancel();
 });

@@ -80,6 +80,11 @@ export class ClientQuotas {
     this.#chargeClient(client, "request_percentage", ms / 10);
   }
 
+  chargeMutations(client: Client, partitionCount: number): void {
+    const key = "controller_mutation_rate";
+    if (partitionCount > 0) this.#charge(key, this.#quotaOf(client, key), partitionCount);
+  }
+
   #chargeClient(client: Client, key: QuotaKey, amount: number): void {
     const quota = this.#quotaOf(client, key);
     const delayMs = this.#charge(key, quota, amount);

@@ -26,6 +26,9 @@ const recheckMs = 1000;
  * executed and charged for nothing, ahead of the retry, so its connection is closed before that.
  */
 const produceRechecksMax = 10;
+const mutationApiKeys: ReadonlySet<number> = new Set(
+  [apis.CreateTopics, apis.CreatePartitions, apis.DeleteTopics].map(({ key }) => key),
+);
 
 export class ConnectionThrottle {
   readonly #quotas: ClientQuotas;
@@ -120,6 +123,7 @@ export class ConnectionThrottle {
       this.#requestThrottleMs(call),
       call.apiKey === apis.Produce.key ? quotas.throttleMs(call, "producer_byte_rate") : 0,
       isFetch(call.apiKey) ? quotas.throttleMs(call, "consumer_byte_rate") : 0,
+      mutationApiKeys.has(call.apiKey) ? quotas.throttleMs(call, "controller_mutation_rate") : 0,
     );
   }
 }

@@ -25,6 +25,7 @@ function valuesSchema<T extends TSchema>(value: T) {
     consumer_byte_rate: optional,
     request_percentage: optional,
     connection_creation_rate: optional,
+    controller_mutation_rate: optional,
   });
 }
 
