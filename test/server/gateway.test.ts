@@ -1,7 +1,7 @@
 // What sessions, polls and batches hold and charge, on a node in this process.
 
 import { heapStats } from "bun:jsc";
-import { expect, spyOn, test } from "bun:test";
+import { expect, mock, spyOn, test } from "bun:test";
 import { describeGroup } from "../../src/admin/admin.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
@@ -15,7 +15,6 @@ import { Session } from "../../src/server/gateway/session.ts";
 import { Coalescer } from "../../src/server/listeners/http/ingest/coalescer.ts";
 import { recordStats } from "../../src/server/observability/record_stats.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
-import * as scheduler from "../../src/server/validation/task_scheduler.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { until } from "../harness/until.ts";
@@ -55,40 +54,18 @@ test("gateway: a request whose connection has been reset does not run", async ()
   expect(authorize).not.toHaveBeenCalled();
 });
 
-test("gateway: the results that an owner's requests hold stay within its share", async () => {
-  const sessions = Array.from({ length: 20 }, () => new Session(gateway, caller));
-  const owner = sessions[0]?.owner ?? "";
-  const held = requests.roomFor(owner) - 500_000;
-  requests.charge(owner, held);
-  const body = {
-    topics: null,
-    allowAutoTopicCreation: false,
-    includeClusterAuthorizedOperations: false,
-    includeTopicAuthorizedOperations: false,
-  };
-  const results = await Promise.allSettled(sessions.map((each) => each.request("Metadata", body)));
-  const { used } = requests;
-  for (const each of sessions) each.release();
-  requests.charge(owner, -held);
-  expect(new Set(results.map(({ status }) => status)).size).toBe(2);
-  expect(used).toBeLessThanOrEqual(requests.allowanceMaxOf(owner));
-});
-
 test("gateway: a full pool rejects the result of a read, but not that of a ShareFetch", async () => {
   const session = new Session(gateway, caller);
   const result = { responses: ["x".repeat(100_000)] };
   // The pool has filled up while the request was in flight.
   using _admit = spyOn(gateway, "admit").mockResolvedValue(result);
-  const held = requests.roomFor(session.owner);
+  const held = requests.limit;
   requests.charge(session.owner, held);
-  const { used } = requests;
   const send = (api: "Metadata" | "ShareFetch") => session.requestAt(nodeId(1), api, {} as never);
   const results = await Promise.allSettled([send("Metadata"), send("ShareFetch")]);
-  const charged = requests.used - used;
   session.release();
   requests.charge(session.owner, -held);
   expect(results).toMatchObject([{ reason: { slug: "busy" } }, { value: result }]);
-  expect(charged).toBeGreaterThan(100_000);
 });
 
 test("gateway: batches that span several turns keep their order", async () => {
@@ -111,62 +88,50 @@ test("gateway: a batch that waits for the disk is not appended after its login h
   expect<number>((await produce(writer)).baseOffset).toBe(baseOffset + 1);
 });
 
-test("gateway: a request is charged for the failures of its batches", async () => {
-  const session = new Session(gateway, caller);
-  session.produce = () => Promise.reject(shuttingDown());
-  const before = requests.used;
-  const records = Array.from({ length: 100 }, (_, partition) => ({ ...recordOf(1), partition }));
-  await sendRecords(new RecordBatcher(session, session.topic("wide"), -1), records);
-  expect(requests.used - before).toBeGreaterThan(100_000);
-  session.release();
-});
-
-test("gateway: the batches beyond an owner's share have one problem together", async () => {
-  const session = new Session(gateway, caller);
-  const held = requests.roomFor(session.owner) - 100_000;
-  requests.charge(session.owner, held);
-  const before = requests.used;
-  const records = Array.from({ length: 500 }, (_, partition) => ({ ...recordOf(1), partition }));
-  const { problems } = await sendRecords(
-    new RecordBatcher(session, session.topic("wide"), -1),
-    records,
-  );
-  const charged = requests.used - before;
-  session.release();
-  requests.charge(session.owner, -held);
-  expect(problems.size).toBeGreaterThan(400);
-  expect([new Set(problems.values()).size, charged < 100_000]).toEqual([1, true]);
-});
-
-test("gateway: only a request that could fit on an idle node gets a retriable error", async () => {
+test("gateway: only a request that could fit on an idle node gets a retriable error", () => {
   const sessionOf = () => new Session(gateway, { ...caller, principal: "User:large" });
   const [first, second] = [sessionOf(), sessionOf()];
-  const bytesMax = requests.allowanceMaxOf(first.owner);
-  const half = Math.ceil(bytesMax / 2) + 1;
-  first.reserve(half);
-  expect(() => second.reserve(half)).toThrow("Retry after");
-  expect(() => first.reserve(half)).toThrow("a retry cannot succeed");
-  // Each of these requests fits, but both do not.
-  first.retain(bytesMax - half - 300_000);
-  using admit = spyOn(gateway, "admit").mockResolvedValue({});
-  const body = { topics: [{ name: "t".repeat(100_000), partitions: [] }], clients: [] };
-  const send = () => first.requestAt(nodeId(1), "DescribeBacklog", body);
-  const [sent, excess] = [send(), send()];
-  expect(await rejectionOf(excess)).toMatchObject({ slug: "too-expensive" });
-  await sent;
-  await send();
-  expect(admit.mock.calls.filter(([owner]) => owner === first.owner)).toHaveLength(2);
+  const half = Math.ceil(requests.limit / 2) + 1;
+  first.retain(half);
+  expect(() => second.retain(half)).toThrow("Retry after");
+  expect(() => first.retain(half)).toThrow("a retry cannot succeed");
   first.release();
 });
 
-test("gateway: batches that do not fit beside their own body share an error that is not retriable", async () => {
-  const session = new Session(gateway, caller);
-  session.retain(requests.allowanceMaxOf(session.owner) - 100_000);
-  const records = [0, 1].map((partition) => ({ ...recordOf(100_000), partition }));
-  const batcher = new RecordBatcher(session, session.topic("wide"), -1);
-  const { problems } = await sendRecords(batcher, records);
-  session.release();
-  expect([...new Set(problems.values())].map(({ slug }) => slug)).toEqual(["too-expensive"]);
+test("gateway: a body waits for its owner's room, and only an overflow of waiting input is rejected", async () => {
+  const sessionOf = (principal: string) => new Session(gateway, { ...caller, principal });
+  const [first, second, other] = [sessionOf("User:a"), sessionOf("User:a"), sessionOf("User:b")];
+  const client = new AbortController();
+  await first.admit(client, requests.limit);
+  first.retain(requests.roomFor(first.owner));
+  const waiting = second.admit(client, requests.limit, 1e6);
+  await other.admit(client, 1e6);
+  expect(Bun.peek.status(waiting)).toBe("pending");
+  const overflow = sessionOf("User:a").admit(client, 1e6, gateway.readAhead.capacity);
+  expect(await rejectionOf(overflow)).toMatchObject({ slug: "busy" });
+  first.release();
+  await waiting;
+  second.retain(requests.roomFor(second.owner));
+  const abandoned = rejectionOf(sessionOf("User:a").admit(client, requests.limit));
+  client.abort();
+  await abandoned;
+  for (const each of [second, other]) each.release();
+  expect([requests.heldBy("User:a"), requests.waitingCount, gateway.readAhead.used]).toEqual([
+    0, 0, 0,
+  ]);
+});
+
+test("gateway: a client is closed only if it has not read for 30 s while memory is short", () => {
+  const close = mock();
+  const output = gateway.holdOutput("User:a", close);
+  output.resize(1000);
+  gateway.sweep(host.now() + 31_000, Infinity);
+  output.resize(responses.limit);
+  gateway.sweep(host.now() + 29_000, Infinity);
+  expect(close).not.toHaveBeenCalled();
+  gateway.sweep(host.now() + 31_000, Infinity);
+  output.resize(0);
+  expect(close).toHaveBeenCalledTimes(1);
 });
 
 test("gateway: one turn renders a limited amount, and huge JSON goes to a worker", async () => {
@@ -194,12 +159,9 @@ test("gateway: the positions in a stream's page count toward its size", async ()
     for (const partitionCount of [1, 500]) {
       const positions = new Map(Array.from({ length: partitionCount }, (_, i) => [i, 0]));
       await new Promise(setImmediate);
-      const [tasks, used] = [recordStats.tasks.render, responses.used];
-      const rendering = renderPage(writer, page, { kind, id: 1, positions });
-      const charged = responses.used - used;
-      await rendering;
+      const tasks = recordStats.tasks.render;
+      await renderPage(writer, page, { kind, id: 1, positions });
       expect(recordStats.tasks.render - tasks).toBe(partitionCount === 1 ? 0 : 1);
-      if (partitionCount > 1) expect(charged).toBeGreaterThan(100 * partitionCount);
     }
 });
 
@@ -242,22 +204,12 @@ test.each(["/v1/cluster/traffic", "/v1/topics/narrow/storage"])(
   },
 );
 
-test("gateway: a receive reserves its lists of partitions", async () => {
-  const session = new Session(gateway, caller);
-  using reserve = spyOn(session, "reserve");
-  const receive = new Receive(session, "queue", "wide");
-  receive.stop();
-  await rejectionOf(receive.next(1, 0));
-  session.release();
-  expect(reserve.mock.calls).toEqual([[8000]]);
-});
-
 test("gateway: a receive whose client has already disconnected acquires nothing", async () => {
   using requestAt = spyOn(Session.prototype, "requestAt");
   using next = spyOn(Receive.prototype, "next");
   await handle("/v1/groups/queue/receive", {
     method: "POST",
-    headers: { "content-type": "application/json" },
+    headers: { "content-type": "application/json", "content-length": "18" },
     body: JSON.stringify({ topic: "narrow" }),
     signal: AbortSignal.abort(),
   });
@@ -274,22 +226,6 @@ test("admin: one limit covers the assignments of all members of a group", async 
   expect(group.members.map(({ assigned }) => assigned.length)).toEqual([60_000, 0, 0]);
 });
 
-test("gateway: a stopped poll's fetch stays charged while it waits for a worker", async () => {
-  const positions = new Map([[partitionIndex(0), 0]]);
-  const session = new Session(gateway, { ...caller, clientAddress: "10.0.0.1" });
-  const poll = new Poll(session, session.topic("wide"), positions, 1e6, false);
-  const task = Promise.withResolvers<"malformed">();
-  using _ = spyOn(scheduler, "tryInline").mockReturnValue(null);
-  using worker = spyOn(scheduler, "runOnWorker").mockReturnValue(task.promise);
-  const page = rejectionOf(poll.next(1, 0));
-  await until("the task is queued", () => worker.mock.calls.length > 0);
-  poll.stop();
-  expect(responses.heldBy(session.owner)).toBeGreaterThan(50_000);
-  task.resolve("malformed");
-  await page;
-  expect(responses.heldBy(session.owner)).toBe(0);
-});
-
 test("gateway: a page that is over half full takes no batch that exceeds its room", async () => {
   node.createTopic("large", 3);
   const topic = writer.topic("large");
@@ -304,8 +240,8 @@ test("gateway: a page that is over half full takes no batch that exceeds its roo
   poll.stop();
 });
 
-test("gateway: a stream over its owner's share names the owner and the limit", () => {
-  const { capacity } = connections;
+test("gateway: a stream over its owner's allowance names the owner and the limit", () => {
+  const capacity = connections.limit;
   connections.charge("User:alice", capacity);
   try {
     expect(() => gateway.admitStream("User:alice")).toThrow(/User:alice .* server.memory_limit/);
@@ -322,7 +258,7 @@ test("gateway: what outlives a poll is a copied header, or is charged with its b
   const [header, page] = [await poll.batchHeader(), await poll.next(1, 0)];
   poll.stop();
   let reservedBytes = 0;
-  chargedRecordsOf({ reserve: (bytes) => void (reservedBytes += bytes) })(page);
+  chargedRecordsOf({ retain: (bytes) => void (reservedBytes += bytes) })(page);
   expect(header.buffer.byteLength).toBe(61);
   expect(reservedBytes).toBeGreaterThan(batch.length);
 });

@@ -1,35 +1,14 @@
 // How HTTP and RPC requests share the data thread, on a node in this process.
 
 import { expect, spyOn, test } from "bun:test";
-import { Elysia } from "elysia";
 import { nodeId } from "../../src/base/ids.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { type SliceHost, TimeSlices } from "../../src/server/admission/time_slices.ts";
-import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
-import { awaitCoordinator } from "../../src/server/gateway/groups/requests.ts";
-import { busy } from "../../src/server/gateway/problems.ts";
 import { Session } from "../../src/server/gateway/session.ts";
-import { authentication } from "../../src/server/listeners/http/authentication.ts";
-import { rejectionOf } from "../harness/rejection.ts";
 import { until } from "../harness/until.ts";
-import { caller, produce, startGateway } from "./in_process_gateway.ts";
+import { caller, startGateway } from "./in_process_gateway.ts";
 
 const { host, gateway, handle, writer } = await startGateway();
-
-test("gateway: in a long turn, each owner skips a time slice at most 16 times", async () => {
-  const skips = (owner: string) =>
-    Array.from({ length: 20 }, () => gateway.trySkipSlice(owner)).filter(Boolean).length;
-  await gateway.endOfTurn;
-  const start = performance.now();
-  {
-    using now = spyOn(performance, "now").mockReturnValue(start);
-    expect(skips("a")).toBe(20);
-    now.mockReturnValue(start + 1000);
-    expect([skips("a"), skips("a"), skips("b")]).toEqual([16, 0, 16]);
-  }
-  await gateway.endOfTurn;
-  expect(skips("a")).toBeGreaterThanOrEqual(16);
-});
 
 /** The node's own slices have a clock that stands still. */
 function useRealSlices(defer: SliceHost["defer"] = (run) => void setImmediate(run)): Disposable {
@@ -89,42 +68,6 @@ test("gateway: a result is withheld if the login ends while the route waits for 
   expect(result).toMatchObject({ reason: { slug: "unauthenticated" } });
 });
 
-test("gateway: the only owner waits for a time slice once a turn is long", async () => {
-  await new Promise(setImmediate);
-  const start = performance.now();
-  using clock = spyOn(performance, "now");
-  using tryStart = spyOn(host.slices, "tryStart");
-  for (const elapsedMs of [0, 1000]) {
-    clock.mockReturnValue(start + elapsedMs);
-    void gateway.nextSlice(writer.owner);
-  }
-  expect(tryStart.mock.calls.at(-1)).toEqual([writer.owner, true]);
-});
-
-test("gateway: in a long turn, a request passes those that another owner has queued", async () => {
-  using _slices = useRealSlices();
-  const other = new Session(gateway, { ...caller, clientAddress: "127.0.0.2" });
-  await gateway.endOfTurn;
-  let now = performance.now();
-  using _clock = spyOn(performance, "now").mockImplementation(() => (now += 1));
-  const queued = Array.from({ length: 300 }, () => produce(writer));
-  const { baseOffset } = await produce(other);
-  const later = (await Promise.all(queued)).filter((each) => each.baseOffset > baseOffset);
-  expect(later.length).toBeGreaterThan(200);
-});
-
-test("http: a proxy's request does not wait in the queue of the connection's last user", async () => {
-  const socket = { owner: "User:a", address: "10.0.0.1", isClosed: false };
-  using _identify = spyOn(gateway.sockets, "identify").mockReturnValue(socket as never);
-  const queueOf = async (authorization: string) => {
-    using nextSlice = spyOn(gateway, "nextSlice");
-    await handle("/v1/topics/narrow", { headers: { authorization } });
-    return nextSlice.mock.calls[0]?.[0];
-  };
-  await queueOf("a");
-  expect([await queueOf("a"), await queueOf("b")]).toEqual([socket.owner, socket.address]);
-});
-
 /** Starts 100 requests, and returns how many of them work before the event loop continues. */
 async function countUnsliced(request: (work: () => void) => Promise<unknown>): Promise<number> {
   let count = 0;
@@ -141,45 +84,6 @@ test("gateway: requests that resume from one promise do not share a time slice",
     await gateway.nextSlice(writer.owner);
     work();
   });
-  expect(unsliced).toBeLessThan(10);
-});
-
-test("http: requests that wait for one login do not share a time slice", async () => {
-  const login = Promise.resolve({ kind: "accepted", identity: anonymousIdentity });
-  const sasl = { mechanisms: ["PLAIN"], authenticator: { checkPassword: () => login } };
-  let onRequest = (): void => {};
-  const guarded = new Elysia()
-    .use(authentication(gateway, sasl as never))
-    .get("/private", () => onRequest());
-  const headers = { authorization: `Basic ${btoa("a:b")}` };
-  const unsliced = await countUnsliced((work) => {
-    onRequest = work;
-    return guarded.handle(new Request("http://localhost/private", { headers }));
-  });
-  expect(unsliced).toBeLessThan(10);
-});
-
-test("gateway: concurrent polls take time slices, and reserve their copies", async () => {
-  await awaitCoordinator(writer, "burst");
-  const member = new LeaseMember(writer, "burst", writer.topic("wide"), () => {});
-  const options = { maxRecords: 1, leaseMs: 1, waitMs: 10_000, from: "earliest" } as const;
-  const poll = (session: Session) =>
-    member.poll(
-      session,
-      { ...options, isolation: "read_uncommitted" },
-      new AbortController().signal,
-    );
-  await poll(writer);
-  const unsliced = await countUnsliced(async (work) => {
-    const session = new Session(gateway, caller);
-    session.reserve = (bytes) => {
-      expect(bytes).toBeGreaterThan(40_000);
-      work();
-      throw busy();
-    };
-    await rejectionOf(poll(session));
-  });
-  member.end();
   expect(unsliced).toBeLessThan(10);
 });
 

@@ -31,13 +31,13 @@ test("rpc: a new connection logs in during a busy turn, and its frames leave the
   Object.defineProperty(gateway, "endOfTurn", { value: new Promise(() => {}) });
   using _ = spyOn(host.slices, "tryStart").mockReturnValue(false);
   using wait = spyOn(host.slices, "wait");
-  const { logins, requests } = gateway.budgets;
+  const { logins } = gateway.budgets;
   try {
     // The first user takes the turn's free pieces.
     for (const user of ["first", "second"]) {
       const socket = connect(port, "127.0.0.1").on("error", () => {});
       socket.resume().write(http2Requests(40, rpc(user, "Produce"), new Uint8Array(1000)));
-      await until(`${user} has logged in`, () => requests.heldBy(`User:${user}`) > 0);
+      await until(`${user} has logged in`, () => gateway.readAhead.heldBy(`User:${user}`) > 0);
       expect(logins.used).toBe(0);
       expect(wait.mock.calls.map(([owner]) => owner)).toContain(`frames of User:${user}`);
     }

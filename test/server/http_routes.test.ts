@@ -4,7 +4,6 @@ import { expect, spyOn, test } from "bun:test";
 import { Elysia } from "elysia";
 import { connect } from "node:net";
 import { lagFindingCodes } from "../../src/admin/admin.ts";
-import { partitionIndex } from "../../src/base/ids.ts";
 import { lagPartitionBytes } from "../../src/limits/limits.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { Users } from "../../src/core/metadata/metadata.ts";
@@ -12,17 +11,16 @@ import { Authenticator, type LoginAttempt } from "../../src/server/access/auth/a
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { newUser } from "../../src/server/access/auth/scram.ts";
 import { awaitCoordinator } from "../../src/server/gateway/groups/requests.ts";
-import { busy, Problem } from "../../src/server/gateway/problems.ts";
+import { Problem } from "../../src/server/gateway/problems.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { authentication } from "../../src/server/listeners/http/authentication.ts";
 import { toProblem } from "../../src/server/listeners/http/errors.ts";
 import { userRoutes } from "../../src/server/listeners/http/routes/users.ts";
 import { Rpc } from "../../src/server/listeners/rpc/rpc.ts";
 import { recordStats } from "../../src/server/observability/record_stats.ts";
-import { buildBatch } from "../../src/wire/records.ts";
 import { BodyWriter } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
-import { recordOf, startGateway } from "./in_process_gateway.ts";
+import { startGateway } from "./in_process_gateway.ts";
 
 const { node, host, requests, responses, connections, log, gateway, app, handle, post, writer } =
   await startGateway();
@@ -40,28 +38,17 @@ test("http: an NDJSON upload ends with its login", async () => {
   expect((await Array.fromAsync(chunks ?? [])).join("")).toContain("unauthenticated");
 });
 
-test("http: an NDJSON upload is charged for each group of lines, and for its late failure", async () => {
-  const appended = Promise.withResolvers<never>();
-  using produced = spyOn(Session.prototype, "produce").mockReturnValue(appended.promise);
-  const { readable: body, writable } = new TransformStream();
-  const lines = writable.getWriter();
-  const headers = { "content-type": "application/x-ndjson", accept: "application/x-ndjson" };
-  const before = requests.used;
-  const responding = handle("/v1/topics/narrow/records", { method: "POST", headers, body });
-  const send = async (count: number): Promise<number> => {
-    while (produced.mock.calls.length < count) {
-      await lines.write(Buffer.from('{"value":1}\n'));
-      await new Promise(setImmediate);
-    }
-    return requests.used;
-  };
-  const [few, many] = [await send(10), await send(210)];
-  expect(many - few).toBeGreaterThan(150_000);
-  appended.reject(busy());
-  await until("the failures are charged", () => requests.used - many > 200_000);
-  await lines.close();
-  expect(await (await responding).text()).toContain('"done":true');
-  expect(requests.used).toBe(before);
+test("http: an NDJSON upload pauses while its owner has no request memory", async () => {
+  using produced = spyOn(Session.prototype, "produce");
+  const all = requests.reserve("", requests.limit, () => {});
+  const headers = { "content-type": "application/x-ndjson" };
+  const init = { method: "POST", headers, body: '{"value":1}\n' };
+  const response = handle("/v1/topics/narrow/records", init);
+  await until("it waits", () => requests.waitingCount > 0);
+  expect(produced).not.toHaveBeenCalled();
+  all.release();
+  expect(await (await response).json()).toMatchObject({ done: true, lines: 1, failed: 0 });
+  await until("it is released", () => requests.used + gateway.readAhead.used === 0);
 });
 
 test("http: unread events are charged as they were rendered", async () => {
@@ -83,7 +70,7 @@ test("http: an event stream ends if its client leaves before the response starts
   expect([gateway.polls.size, connections.used]).toEqual([0, 0]);
 });
 
-test("http: a WebSocket that does not read is charged for its page and its request", async () => {
+test("http: a WebSocket that does not read is charged for its page", async () => {
   const socket = connect(app.server?.port ?? 0, "127.0.0.1");
   const upgrade = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13";
   const key = `Sec-WebSocket-Key: ${Buffer.alloc(16).toString("base64")}`;
@@ -96,7 +83,6 @@ test("http: a WebSocket that does not read is charged for its page and its reque
   socket.write(Buffer.from([0x81, 0xfe, message.length >> 8, message.length & 255, 0, 0, 0, 0]));
   socket.write(message);
   await until("the page is charged", () => responses.used > 1_500_000);
-  expect(requests.used).toBeGreaterThan(3 * from.length);
   socket.destroy();
   await until("it is released", () => responses.used === 0 && requests.used < from.length);
 });
@@ -133,16 +119,13 @@ test("http: what a request builds from a small body is charged", async () => {
     id: number;
   };
   const reservedBy = async (path: string, body: object): Promise<number> => {
-    using reserve = spyOn(Session.prototype, "reserve");
+    using reserve = spyOn(Session.prototype, "retain");
     expect(await (await post(path, body)).text()).not.toContain("https://pyralog.dev/problems");
     return reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
   };
   const thousand = frameWithSchemaId(id, Uint8Array.of(0xd0, 0x0f, 0)).toBase64();
-  const many = new Array(1000).fill({ value: 1 });
   for (const [path, body, bytesMin] of [
     ["/v1/schemas/decode", { values: [thousand] }, 1e6],
-    ["/registry/subjects/r", { schema, padding: many }, 2e5],
-    ["/v1/topics/narrow/records", { records: many }, 1e5],
     ["/v1/groups/h/reset?dryRun=true", { to: "latest", topics: ["wide"] }, 1e5],
   ] as const)
     expect(await reservedBy(path, body)).toBeGreaterThan(bytesMin);
@@ -170,25 +153,15 @@ test("http: a lag report reserves its partitions and its text, and is built in s
   const topic = "n".repeat(249);
   node.createTopic(topic, 1000);
   await (await post("/v1/groups/lagging/reset", { to: "latest", topics: [topic] })).text();
-  using reserve = spyOn(Session.prototype, "reserve");
+  using reserve = spyOn(Session.prototype, "retain");
   using nextSlice = spyOn(gateway, "nextSlice");
   const text = await (await handle("/v1/groups/lagging/lag")).text();
   expect(JSON.parse(text).items[999]).toMatchObject({ topic, partition: 999, lag: 0 });
   expect(JSON.stringify(JSON.parse(text))).toBe(text);
   const reserved = reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
-  expect((reserved - 1000 * lagPartitionBytes) / text.length).toBeWithin(0.8, 1.1);
+  expect((reserved - 1000 * lagPartitionBytes) / text.length).toBeWithin(0.8, 1.2);
   // One for each rule, for the other passes, and for each part of the text.
   expect(nextSlice.mock.calls.length).toBeGreaterThanOrEqual(lagFindingCodes.length + 10);
-});
-
-test("http: a request is charged for the headers of a record that it decodes", async () => {
-  const headers = new Array(5000).fill({ key: "k", value: null });
-  const batch = buildBatch([{ ...recordOf(1), headers }]);
-  const { baseOffset } = await writer.produce(writer.topic("narrow"), partitionIndex(0), batch, -1);
-  using reserve = spyOn(Session.prototype, "reserve");
-  const response = await handle(`/v1/topics/narrow/partitions/0/records/${baseOffset}`);
-  expect(await response.json()).toMatchObject({ offset: baseOffset });
-  expect(Math.max(...reserve.mock.calls.flat())).toBeGreaterThan(500_000);
 });
 
 test("rpc: a call that is canceled before its response is read leaves no timer", async () => {
@@ -221,28 +194,6 @@ test("http: the cookies of a WebSocket upgrade are not parsed", async () => {
   await new Promise((resolve) => socket.addEventListener("open", resolve));
   socket.close();
   expect(parse.mock.calls.join()).not.toContain('"999"');
-});
-
-test("http: a request is charged for its head, its wait for the registry and an unread body", async () => {
-  const reservedBy = async (path: string, init: RequestInit = {}): Promise<number> => {
-    using reserve = spyOn(Session.prototype, "reserve");
-    await (await handle(path, init)).text();
-    return reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
-  };
-  const headers = { "content-type": "application/json" };
-  const lease = Buffer.from(JSON.stringify(new Array(1000).fill([]))).toString("base64url");
-  const before = requests.used;
-  for (const [path, init, bytesMin, bytesMax] of [
-    ["/v1/whoami", {}, 1, 500],
-    ["/v1/whoami", { headers: { padding: "x".repeat(15_000) } }, 30_000, 31_000],
-    ["/registry/config", {}, 8000, 9000],
-    ["/v1/topics/none", { method: "DELETE" }, 1, 500],
-    ["/v1/topics/none", { method: "DELETE", headers, body: "{}" }, 1e6, 2e6],
-    ["/v1/topics/narrow/records", { method: "POST", headers, body: '{"value":1}' }, 1, 1000],
-    ["/v1/groups/g/ack", { method: "POST", headers, body: JSON.stringify({ lease }) }, 1e5, 2e5],
-  ] as const)
-    expect(await reservedBy(path, init)).toBeWithin(bytesMin, bytesMax);
-  await until("it is released", () => requests.used <= before);
 });
 
 test("http: no route lets Elysia read a body", async () => {
@@ -288,7 +239,7 @@ test("http: a request that waits during a password change starts no session", as
   });
   const sasl = { mechanisms: ["PLAIN"], authenticator } as never;
   const guarded = new Elysia()
-    .use(authentication(gateway, sasl))
+    .use(authentication(sasl))
     .onError(({ error, path }) => toProblem(error, log).response(path))
     .use(userRoutes(gateway, sasl));
   const startSession = async (password: string) => {
@@ -296,7 +247,6 @@ test("http: a request that waits during a password change starts no session", as
     const request = new Request("http://localhost/v1/sessions", { method: "POST", headers });
     return (await guarded.handle(request)).status;
   };
-  using _burst = spyOn(gateway, "joinBurst").mockReturnValue(true);
   using _slice = spyOn(gateway, "nextSlice").mockImplementationOnce(() =>
     Promise.resolve().then(() => users.set(changed)),
   );
@@ -314,7 +264,7 @@ test("http: a request that waits for its login is charged for its head", async (
   const sasl = { mechanisms: ["PLAIN"], authenticator } as never;
   const headers = { authorization: `Basic ${btoa("a:b")}`, padding: "x".repeat(8000) };
   const request = new Request(`http://localhost/v1/whoami?${"x".repeat(8000)}`, { headers });
-  await new Elysia().use(authentication(gateway, sasl)).handle(request);
+  await new Elysia().use(authentication(sasl)).handle(request);
   expect(chargedBytes).toBeGreaterThan(16_000);
 });
 

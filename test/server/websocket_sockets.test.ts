@@ -1,9 +1,10 @@
 // How WebSockets use the socket table, on a node in this process.
 
-import { expect, mock, test } from "bun:test";
+import { expect, mock, spyOn, test } from "bun:test";
 import type { ClientSocket } from "../../src/server/runtime/socket_table.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { Connection } from "../../src/server/listeners/http/routes/websocket.ts";
+import { until } from "../harness/until.ts";
 import { caller, startGateway } from "./in_process_gateway.ts";
 
 const { gateway } = await startGateway();
@@ -23,24 +24,22 @@ test("websocket: a socket is closed when another one takes its entry in the sock
   for (const connection of connections) connection.onClose();
 });
 
-test("websocket: after many overflows in a long turn, the owner's queues are short", async () => {
-  const message = Buffer.from('{"op":"stop","id":1}');
-  /** Returns how many messages a new socket takes before it is closed. */
-  const flood = (clientAddress: string): number => {
-    const connection = new Connection(new Session(gateway, { ...caller, clientAddress }));
-    const terminate = mock(() => connection.onClose());
-    connection.onOpen({ terminate, close() {}, sendText: () => 1, raw: {} });
-    let count = 0;
-    for (; terminate.mock.calls.length === 0; count += 1) connection.onMessage(message);
-    return count;
-  };
-  const { endOfTurn } = gateway;
-  Bun.sleepSync(110);
-  const counts = Array.from({ length: 17 }, () => flood("127.0.0.2"));
-  expect(counts[15]).toBeGreaterThan(1000);
-  expect(counts[16]).toBeLessThan(100);
-  expect(flood("127.0.0.3")).toBeGreaterThan(1000);
-  await endOfTurn;
-  await new Promise((resolve) => setImmediate(resolve));
-  expect(flood("127.0.0.2")).toBeGreaterThan(1000);
+test("websocket: a flood closes its socket only after the produce in flight has its result", async () => {
+  const appended = Promise.withResolvers<never>();
+  using produce = spyOn(Session.prototype, "produce").mockReturnValue(appended.promise);
+  const session = new Session(gateway, caller);
+  const connection = new Connection(session);
+  const [terminate, close, sendText] = [mock(), mock(), mock((_: string) => 1)];
+  connection.onOpen({ terminate, close, sendText, raw: {} });
+  const message = Buffer.from('{"op":"produce","id":1,"topic":"narrow","record":{"value":1}}');
+  connection.onMessage(message);
+  await until("the produce is in flight", () => produce.mock.calls.length > 0);
+  for (let i = 0; i < 2000; i += 1) connection.onMessage(message);
+  expect(close).not.toHaveBeenCalled();
+  appended.resolve({ baseOffset: 7, logAppendTimeMs: -1 } as never);
+  await until("the socket closes", () => close.mock.calls.length > 0);
+  expect(sendText.mock.calls.join()).toContain('"offset":7');
+  expect([terminate.mock.calls.length, produce.mock.calls.length]).toEqual([0, 1]);
+  connection.onClose();
+  await until("it is released", () => gateway.budgets.requests.used + gateway.readAhead.used === 0);
 });

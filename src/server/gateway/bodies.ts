@@ -1,109 +1,57 @@
-// The memory and the deadline of a request body while it is being read.
+// The memory and the deadline of a request body.
 
-import type { Budget, Claim } from "../../limits/budget.ts";
-import { gatewayRequestBytes, receiveTimeoutMs } from "../../limits/limits.ts";
-import { exceedsShare, noRequestMemory, Problem, requestShareUsed } from "./problems.ts";
+import { gatewayElementBytes, jsonRecordsMax, receiveTimeoutMs } from "../../limits/limits.ts";
+import { Problem } from "./problems.ts";
 
-/** A client may send one byte per chunk. */
-const chunkOverheadBytes = 128;
-/** Bun allocates this much for a body that is read as a stream, even before its first byte. */
-const readerBytes = 256 * 1024;
-/** One read of a socket can hold 80,000 chunks. Bun joins those that arrive while no read is pending. */
-const chunksPerSlice = 64;
+/** Bun buffers this much of a body that is not being read, and does not say how much has arrived. */
+export const bufferedBytesMax = 1024 * 1024;
+/** A body is received, built into batches and copied for the broker. */
+const bodyCopies = 3;
+/** About the smallest record in JSON. */
+const recordBytesMin = 16;
+
+/** What a body of this size takes until its response: its copies, and an object for each record. */
+export function memoryOfBody(bytes: number): number {
+  const recordCount = Math.min(jsonRecordsMax, Math.ceil(bytes / recordBytesMin));
+  return bodyCopies * bytes + gatewayElementBytes * recordCount;
+}
+
+export interface PendingBody {
+  /** Monotonic ms at which the read started. */
+  readonly since: number;
+  readonly fail: (problem: Problem) => void;
+}
 
 /** The part of a `Session` that a body needs. */
 export interface BodyOwner {
   readonly owner: string;
   readonly gateway: {
-    readonly budgets: { readonly requests: Budget };
-    /** The bodies that have a deadline, oldest first. */
+    /** The bodies that are being read, oldest first. */
     readonly bodies: Set<PendingBody>;
     now(): number;
-    checkMemory(): void;
     sliceFor(owner: string, bytes: number): Promise<void> | null;
   };
-  retain(bytes: number): void;
+  settle(bodyBytes: number): void;
 }
 
-/** The caller must call `release`. */
-export class PendingBody {
-  /** Monotonic ms at which the read started. */
-  readonly since: number;
-  readonly #session: BodyOwner;
-  readonly #claim: Claim;
-  /** Rejects the current wait. */
-  fail: (problem: Problem) => void = () => {};
-  #readerBytes = 0;
-  #chunkCount = 0;
-  #isReleased = false;
-
-  constructor(session: BodyOwner) {
-    const { gateway, owner } = session;
-    this.#session = session;
-    this.since = gateway.now();
-    this.#claim = gateway.budgets.requests.claim(owner, () => this.fail(requestShareUsed(owner)));
-  }
-
-  /** Charges Bun's stream reader until the body is complete. Throws like `add`. */
-  addReader(): void {
-    this.add(readerBytes);
-    this.#readerBytes = readerBytes;
-  }
-
-  /**
-   * Charges a chunk that has arrived. Throws `busy` if the owner has used its share, and
-   * `too-expensive` if this body alone exceeds it.
-   */
-  add(chunkBytes: number): void {
-    const bytes = chunkBytes + chunkOverheadBytes;
-    const { gateway, owner } = this.#session;
-    if (this.#isReleased) return;
-    gateway.checkMemory();
-    const { requests } = gateway.budgets;
-    const bytesMax = requests.allowanceMaxOf(owner);
-    if (this.#claim.amount + bytes > bytesMax) throw exceedsShare(bytesMax);
-    if (!requests.makeRoom(owner, bytes)) throw noRequestMemory(requests, owner);
-    this.#claim.resize(this.#claim.amount + bytes);
-  }
-
-  /** Releases a chunk that was passed to `add`. */
-  remove(chunkBytes: number): void {
-    this.#claim.resize(Math.max(0, this.#claim.amount - chunkBytes - chunkOverheadBytes));
-  }
-
-  /** Await before each read of a stream, so that a flood of tiny chunks waits for time slices. */
-  pace(): Promise<void> | null {
-    this.#chunkCount += 1;
-    const { gateway, owner } = this.#session;
-    return this.#chunkCount % chunksPerSlice === 0 ? gateway.sliceFor(owner, 0) : null;
-  }
-
-  /**
-   * Waits for the whole body, which stays charged until the request ends. Rejects with `slow-body` if
-   * it misses its deadline, and with `busy` if it is evicted. `smallBodyBytes` is what `read` does not `add`.
-   */
-  async complete<T>(read: () => Promise<T>, smallBodyBytes = 0): Promise<T> {
-    const { gateway, owner } = this.#session;
-    this.add(gatewayRequestBytes + smallBodyBytes);
-    gateway.bodies.add(this);
-    const body = await new Promise<T>((resolve, reject) => {
-      this.fail = reject;
-      read().then(resolve, reject);
-    });
-    const bytes = Math.max(0, this.#claim.amount - this.#readerBytes);
-    this.#session.retain(bytes);
-    this.release();
-    // A slice that came with the head does not count, because a client can end many bodies at once.
-    const slice = gateway.sliceFor(owner, bytes);
-    if (slice !== null) await slice;
-    return body;
-  }
-
-  release(): void {
-    this.#isReleased = true;
-    this.#session.gateway.bodies.delete(this);
-    this.#claim.resize(0);
-  }
+/**
+ * Waits for the whole body of an admitted request, and for a time slice to parse it. Rejects with
+ * `slow-body` if the body misses its deadline.
+ */
+export async function receiveBody<T extends { readonly byteLength: number }>(
+  session: BodyOwner,
+  read: () => Promise<T>,
+): Promise<T> {
+  const { gateway, owner } = session;
+  const { promise, resolve, reject } = Promise.withResolvers<T>();
+  const pending = { since: gateway.now(), fail: reject };
+  gateway.bodies.add(pending);
+  read().then(resolve, reject);
+  const body = await promise.finally(() => gateway.bodies.delete(pending));
+  session.settle(body.byteLength);
+  const slice = gateway.sliceFor(owner, body.byteLength);
+  if (slice !== null) await slice;
+  return body;
 }
 
 /** Call about once a second. */

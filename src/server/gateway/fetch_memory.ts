@@ -2,15 +2,21 @@
 // dropped if they do not fit. A new batch can wake thousands of polls in one step, so charging their
 // results afterward would be too late.
 
-import type { Budget, Claim } from "../../limits/budget.ts";
-import { busy } from "./problems.ts";
-import { retryMsMax } from "./router.ts";
+import type { Budget, Holding } from "../../limits/budget.ts";
+import { receiveTimeoutMs } from "../../limits/limits.ts";
 
 /** A page is fetched, decoded, rendered and encoded. */
 const pageRatio = 5;
 /** What a decoded and rendered record takes besides its key and value. */
 const recordOverheadBytes = 256;
 const roomCheckMs = 50;
+/** Long enough for a client that has stopped reading to be closed. */
+const roomWaitMsMax = 1.5 * receiveTimeoutMs;
+
+/** The most that a fetch waits for, so that the largest batch is readable. */
+export function fetchChargeMaxOf(responses: Budget): number {
+  return Math.floor(responses.capacity / 2);
+}
 
 /** What a stored batch and the page that was cut from it take of the `responses` pool. */
 export function heldBytesOf(stored: Uint8Array, page: Uint8Array): number {
@@ -22,23 +28,22 @@ export class FetchMemory {
   largestBytes = 0;
   readonly #budget: Budget;
   readonly #owner: string;
-  readonly #claim: Claim;
+  readonly #holding: Holding;
   #fetchedBytes = 0;
-  /** What the last refused response would have raised the charge to. */
-  #refusedCharge = 0;
+  /** What the last dropped response would have raised the charge to. */
+  #droppedCharge = 0;
   #isClosed = false;
 
-  /** `claim` belongs to `owner` in `budget`. */
-  constructor(budget: Budget, owner: string, claim: Claim) {
+  constructor(budget: Budget, owner: string) {
     this.#budget = budget;
     this.#owner = owner;
-    this.#claim = claim;
+    this.#holding = budget.hold(owner);
   }
 
   /** Releases the last fetch and its page. */
   reset(): void {
-    this.largestBytes = this.#fetchedBytes = this.#refusedCharge = 0;
-    this.#claim.resize(0);
+    this.largestBytes = this.#fetchedBytes = this.#droppedCharge = 0;
+    this.#holding.resize(0);
   }
 
   close(): void {
@@ -51,57 +56,52 @@ export class FetchMemory {
     if (this.#isClosed) return false;
     const largest = Math.max(this.largestBytes, bytes);
     const needed = this.#fetchedBytes + bytes + (pageRatio - 1) * largest;
-    // The largest batch must be readable.
-    const charge = Math.min(needed, Math.floor(this.#budget.capacity / 2));
-    const growth = charge - this.#claim.amount;
+    const charge = Math.min(needed, fetchChargeMaxOf(this.#budget));
+    const growth = charge - this.#holding.amount;
     if (growth > 0 && !this.#budget.canCharge(this.#owner, growth)) {
-      this.#refusedCharge = charge;
+      this.#droppedCharge = charge;
       return false;
     }
-    if (growth > 0) this.#claim.resize(charge);
+    if (growth > 0) this.#holding.resize(charge);
     this.#fetchedBytes += bytes;
     this.largestBytes = largest;
     return true;
   };
 
   /**
-   * Reserves room for the refused response, so that only the polls that fit fetch it again. It waits
-   * before it evicts, because a client that reads frees its memory soon. False if no room appears.
+   * Charges the room for a dropped response, so that only the polls that fit fetch it again. Null if
+   * none was dropped, and false if no room appears. `Budget.reserve` would grant an owner one fetch
+   * after another while their responses pile up unread.
    */
-  readonly waitForRoom = async (): Promise<boolean> => {
-    const charge = this.#refusedCharge;
-    if (charge === 0) return !this.#isClosed;
+  waitForRoom(signal: AbortSignal): Promise<boolean> | null {
+    return this.#droppedCharge === 0 ? null : this.#waitFor(this.#droppedCharge, signal);
+  }
+
+  async #waitFor(charge: number, signal: AbortSignal): Promise<boolean> {
     this.reset();
-    for (const deadline = performance.now() + retryMsMax; performance.now() < deadline; ) {
+    for (const deadline = performance.now() + roomWaitMsMax; performance.now() < deadline; ) {
       await Bun.sleep(roomCheckMs * (1 + Math.random()));
-      if (this.#isClosed) return false;
-      // A few pages are a large part of a small pool, so two readers would keep evicting each other.
-      const margin = this.#budget.heldBy(this.#owner);
-      if (!this.#budget.makeRoom(this.#owner, charge, margin)) continue;
-      this.#claim.resize(charge);
+      if (signal.aborted || this.#isClosed) return false;
+      if (!this.#budget.canCharge(this.#owner, charge)) continue;
+      this.#holding.resize(charge);
       return true;
     }
+    this.#budget.recordRejection(this.#owner);
     return false;
-  };
+  }
 
-  /** Whether the page that was cut from a stored batch fits in an idle pool. If not, it evicts itself. */
+  /** Whether the page that was cut from a stored batch fits in an idle pool. */
   canHold(stored: Uint8Array, page: Uint8Array): boolean {
     return heldBytesOf(stored, page) <= this.#budget.capacity;
   }
 
-  /**
-   * Charges a page, which can be larger than its compressed batches. Rendering has its own charge,
-   * which cannot be evicted, so this throws `busy` if the poll is closed and its owner has no room.
-   */
+  /** Charges a page, which can be larger than its compressed batches. */
   holdPage({ size, count }: { readonly size: number; readonly count: number }): void {
-    const bytes = this.#fetchedBytes + 2 * size + recordOverheadBytes * count;
-    if (!this.#isClosed) this.#claim.resize(bytes);
-    // The resize can evict this claim, which closes the poll.
-    if (this.#isClosed && !this.#budget.canCharge(this.#owner, bytes)) throw busy();
+    this.holdOnly(this.#fetchedBytes + 2 * size + recordOverheadBytes * count);
   }
 
   /** Replaces the charge of the current page and its fetch. */
   holdOnly(bytes: number): void {
-    if (!this.#isClosed) this.#claim.resize(bytes);
+    if (!this.#isClosed) this.#holding.resize(bytes);
   }
 }

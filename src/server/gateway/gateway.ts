@@ -1,9 +1,12 @@
 // The gateway is the only way from the HTTP and RPC listeners to the broker. It holds what their
 // requests share: routing, memory budgets and open streams. Each request runs in a `Session`.
+//
+// A request waits for room in the `requests` pool before its body is read. Bun reads ahead of us, up to
+// a megabyte of each body and all messages of a WebSocket, so that input has a bound of its own.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { gatewayRequestBytes, streamBytes } from "../../limits/limits.ts";
-import type { Claim } from "../../limits/budget.ts";
+import { receiveTimeoutMs, smallRequestBytesMax, streamBytes } from "../../limits/limits.ts";
+import { Budget, type Holding, type Reservation } from "../../limits/budget.ts";
 import { type Budgets, ownerOf, storedRecordsBytesMaxOf } from "../../limits/memory_plan.ts";
 import type { SocketTable } from "../runtime/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
@@ -14,11 +17,13 @@ import type { AuditLog } from "../access/audit_log.ts";
 import { isResponseWithheld } from "../access/auth/identity.ts";
 import type { Log } from "../observability/log.ts";
 import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
+import { hasHeadroom, reserve } from "../process/reservations.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
 import { estimateSize } from "../requests/request.ts";
 import { expireBodies, type PendingBody } from "./bodies.ts";
-import { noRequestMemory, shuttingDown, tooManyStreams } from "./problems.ts";
+import { fetchChargeMaxOf } from "./fetch_memory.ts";
+import { noMemory, shuttingDown, tooManyStreams } from "./problems.ts";
 import { Router } from "./router.ts";
 
 /** A long-lived request or response: NDJSON, server-sent events, a WebSocket or an RPC stream. */
@@ -27,20 +32,24 @@ export interface Stream {
   end(): void;
   /** Monotonic ms of the client's last activity. Null: the stream detects dead clients itself. */
   readonly lastActive: number | null;
-  /** Ends the stream because the client exceeded the idle timeout, or its owner has too many. */
-  expire(): void;
+  /** Ends the stream because the client exceeded the idle timeout. */
+  expire?(): void;
   /** For a stream that can be idle without limit: ends it, and returns false, if its login has ended. */
   checkLogin?(): boolean;
 }
 
-/** After this long, even the only owner waits for time slices, so that replication goes on. */
-const longTurnMs = 100;
+/** Response memory that is freed when the client reads. */
+interface Output {
+  readonly owner: string;
+  /** When the client last read, in monotonic ms. */
+  readAt: number;
+  readonly close: () => void;
+}
+
+/** The size of `readAhead`, in `requests` pools. At 1 GiB, one owner can have 200 bodies waiting. */
+const readAheadRatio = 3;
 /** How many requests may continue together before the clock has measured the work of any. */
 const burstMax = 8;
-/** How many requests of an owner may start without a time slice once a turn is long. */
-const skippedSlicesMax = 16;
-/** How many WebSockets of an owner may overflow their queues once a turn is long. */
-const overflowsMax = 16;
 /** Work on more bytes than this can take many time slices. */
 const largeWorkBytes = 64 * 1024;
 
@@ -55,13 +64,17 @@ export class Gateway {
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
   readonly budgets: Budgets;
+  /** Input that Bun has read, and whose request is incomplete or waits. Its overflow is rejected. */
+  readonly readAhead: Budget;
   /** server.memory_limit in bytes. */
   readonly memoryLimit: number;
   readonly sizes: Pick<Settings, "memory" | "segmentBytes">;
   /** Limits the decompressed size of a stored batch. */
   readonly recordsBytesMax: number;
   readonly sockets: SocketTable;
-  readonly #streams = new Map<Stream, Claim>();
+  readonly #streams = new Map<Stream, Holding>();
+  /** Only those that hold something. */
+  readonly #outputs = new Set<Output>();
   /** Open polls, which are aborted at shutdown. */
   readonly polls = new Set<AbortController>();
   /** Each audits a change whose result is not known yet. `stop` calls and removes them. */
@@ -75,12 +88,7 @@ export class Gateway {
   #roundRobin = 0;
   #isStopped = false;
   #burstSize = 0;
-  /** By owner, the requests that have started without a time slice since this turn became long. */
-  readonly #skippedSlices = new Map<string, number>();
-  /** By owner, the WebSockets that have overflowed since then. */
-  readonly #overflows = new Map<string, number>();
-  /** When this turn started its first request, in monotonic ms, and the end of the turn. */
-  #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
+  #endOfTurn: Promise<void> | null = null;
 
   /** `peers` is null if the node has no peer listener. */
   constructor(host: Host, dispatcher: Dispatcher, peers: PeerRequests | null, log: Log) {
@@ -94,6 +102,7 @@ export class Gateway {
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.budgets = host.budgets;
+    this.readAhead = new Budget(readAheadRatio * host.budgets.requests.capacity);
     this.recordsBytesMax = storedRecordsBytesMaxOf(settings.memory);
     this.sizes = settings;
     this.memoryLimit = settings.memory?.limit ?? Number.POSITIVE_INFINITY;
@@ -124,28 +133,12 @@ export class Gateway {
     });
   }
 
-  #currentTurn() {
-    this.#turn ??= {
-      start: performance.now(),
-      end: new Promise((resolve) =>
-        setImmediate(() => {
-          this.#turn = null;
-          resolve();
-        }),
-      ),
-    };
-    return this.#turn;
+  /** Resolves when the owner may use the data thread. Null if it may now. */
+  nextSlice(owner: string): Promise<void> | null {
+    return this.#takeSlice(owner, this.#joinBurst());
   }
 
-  /**
-   * Resolves when the owner may use the data thread. Null if it may now. A caller that is not charged
-   * otherwise passes `hold`. The wait then claims `bytes`, and an eviction resolves it at once.
-   */
-  nextSlice(owner: string, hold?: (onEvict: () => void) => Claim, bytes = 0): Promise<void> | null {
-    return this.#takeSlice(owner, this.joinBurst(), hold, bytes);
-  }
-
-  /** Like `nextSlice`, before work on a body or a result of this size. The caller keeps it charged. */
+  /** Like `nextSlice`, before work on a body or a result of this size. */
   sliceFor(owner: string, bytes: number): Promise<void> | null {
     return bytes > largeWorkBytes ? this.#takeLargeSlice(owner) : this.nextSlice(owner);
   }
@@ -155,41 +148,20 @@ export class Gateway {
     return new Promise((resolve) => void this.#host.slices.wait(owner, resolve, "large"));
   }
 
-  get isTurnLong(): boolean {
-    return performance.now() - this.#currentTurn().start > longTurnMs;
-  }
-
   get endOfTurn(): Promise<void> {
-    return this.#currentTurn().end;
-  }
-
-  /** For a request that should not wait. Returns false if its owner has done that too often. */
-  trySkipSlice(owner: string): boolean {
-    this.checkMemory();
-    if (!this.isTurnLong) return true;
-    if (this.#skippedSlices.size === 0) void this.endOfTurn.then(() => this.#skippedSlices.clear());
-    const count = (this.#skippedSlices.get(owner) ?? 0) + 1;
-    this.#skippedSlices.set(owner, count);
-    return count <= skippedSlicesMax;
-  }
-
-  /** Call when a WebSocket is closed for its waiting messages. */
-  countOverflow(owner: string): void {
-    if (!this.isTurnLong) return;
-    if (this.#overflows.size === 0) void this.endOfTurn.then(() => this.#overflows.clear());
-    this.#overflows.set(owner, (this.#overflows.get(owner) ?? 0) + 1);
-  }
-
-  /** If so, queueing the owner's messages in this turn would only prolong it and evict others. */
-  isOverflowing(owner: string): boolean {
-    return this.#overflows.size > 0 && (this.#overflows.get(owner) ?? 0) >= overflowsMax;
+    return (this.#endOfTurn ??= new Promise((resolve) =>
+      setImmediate(() => {
+        this.#endOfTurn = null;
+        resolve();
+      }),
+    ));
   }
 
   /**
    * Counts a request that continues, and returns true if it must wait for a slice. Requests that resume
    * from one promise run in lockstep, so all of them would find time left before the first one works.
    */
-  joinBurst(): boolean {
+  #joinBurst(): boolean {
     if (this.#burstSize === 0) queueMicrotask(this.#endBurst);
     this.#burstSize += 1;
     return this.#burstSize > burstMax;
@@ -199,28 +171,11 @@ export class Gateway {
     this.#burstSize = 0;
   };
 
-  #takeSlice(
-    owner: string,
-    mustWait: boolean,
-    hold?: (onEvict: () => void) => Claim,
-    bytes = 0,
-  ): Promise<void> | null {
+  #takeSlice(owner: string, mustWait: boolean): Promise<void> | null {
     const { slices } = this.#host;
     this.checkMemory();
-    const { isTurnLong } = this;
-    const canStart = slices.tryStart(owner, mustWait || isTurnLong);
-    if (canStart && !mustWait) return null;
-    const { promise, resolve } = Promise.withResolvers<void>();
-    const cancel = slices.wait(owner, () => {
-      claim?.resize(0);
-      resolve();
-    });
-    const claim = hold?.(() => {
-      cancel();
-      resolve();
-    });
-    claim?.resize(gatewayRequestBytes + bytes);
-    return promise;
+    if (!mustWait && slices.tryStart(owner)) return null;
+    return new Promise((resolve) => void slices.wait(owner, resolve));
   }
 
   /** Call after an allocation that a client causes, because one turn can make thousands. */
@@ -233,12 +188,55 @@ export class Gateway {
     return this.#dispatcher.describeTopic({ api: "DescribeTopic", body: { name }, caller });
   }
 
-  /** Runs a request that retains `bytes`. Rejects with `busy` if the owner has used its share. */
+  /**
+   * Waits for `bytes` of request memory. A request that is larger than its owner's allowance takes all
+   * of that. If `signal` fires first, the result is not granted.
+   */
+  reserve(owner: string, bytes: number, signal: AbortSignal): Promise<Reservation> {
+    const { requests } = this.budgets;
+    return reserve(requests, owner, Math.min(bytes, requests.allowanceMaxOf(owner)), signal);
+  }
+
+  /** Resizes a holding of `readAhead`. Returns false, and leaves it unchanged, if the owner has no room. */
+  tryReadAhead(owner: string, holding: Holding, bytes: number): boolean {
+    const growth = bytes - holding.amount;
+    if (growth > 0 && !this.readAhead.canCharge(owner, growth)) {
+      this.budgets.requests.recordRejection(owner);
+      return false;
+    }
+    holding.resize(bytes);
+    return true;
+  }
+
+  /**
+   * Returns an empty holding of `responses`, for output that waits for its client. A resize that does
+   * not add to it counts as a read. `close` is called if the client stops reading while memory is short.
+   */
+  holdOutput(owner: string, close: () => void): Holding {
+    const holding = this.budgets.responses.hold(owner);
+    const output = { owner, readAt: 0, close };
+    return {
+      get amount() {
+        return holding.amount;
+      },
+      resize: (bytes) => {
+        if (holding.amount === 0 || bytes <= holding.amount) output.readAt = this.now();
+        holding.resize(bytes);
+        if (bytes > 0) this.#outputs.add(output);
+        else this.#outputs.delete(output);
+      },
+    };
+  }
+
+  /**
+   * Runs a request to the broker that holds `bytes`. The client's request has paid for a small one. A
+   * large one is charged, and rejects with `busy` if the pool is exhausted.
+   */
   async admit<T>(owner: string, bytes: number, run: (router: Router) => Promise<T>): Promise<T> {
     if (this.#isStopped) throw shuttingDown();
     const { requests } = this.budgets;
-    const charged = gatewayRequestBytes + bytes;
-    if (!requests.makeRoom(owner, charged)) throw noRequestMemory(requests, owner);
+    const charged = bytes > smallRequestBytesMax ? bytes : 0;
+    if (charged > 0) this.checkHeadroom(requests, owner, charged);
     this.#requestsInFlight += 1;
     requests.charge(owner, charged);
     try {
@@ -249,16 +247,26 @@ export class Gateway {
     }
   }
 
+  /** Throws `busy` unless `hasHeadroom`. */
+  checkHeadroom(pool: Budget, owner: string, bytes: number, ownBytes = smallRequestBytesMax): void {
+    if (hasHeadroom(pool, owner, bytes, ownBytes)) return;
+    pool.recordRejection(owner);
+    throw noMemory(owner);
+  }
+
   /** Throws `busy` unless the owner may open another stream that holds `bytes`. */
   admitStream(owner: string, bytes = streamBytes): void {
-    if (!this.budgets.connections.makeRoom(owner, bytes)) throw tooManyStreams(owner);
+    const { connections } = this.budgets;
+    if (connections.canCharge(owner, bytes)) return;
+    connections.recordRejection(owner);
+    throw tooManyStreams(owner);
   }
 
   /** Call `admitStream` first, and `removeStream` when it has ended. */
   addStream(owner: string, stream: Stream, bytes = streamBytes): void {
-    const claim = this.budgets.connections.claim(owner, () => stream.expire());
-    this.#streams.set(stream, claim);
-    claim.resize(bytes);
+    const holding = this.budgets.connections.hold(owner);
+    this.#streams.set(stream, holding);
+    holding.resize(bytes);
   }
 
   removeStream(stream: Stream): void {
@@ -294,14 +302,21 @@ export class Gateway {
     this.#host.countRejection(reason, clientAddress);
   }
 
-  /** Call about once a second. Expires slow request bodies and idle streams. */
+  /** Call about once a second. Expires slow request bodies, unread responses and idle streams. */
   sweep(now: number, idleMsMax: number): void {
     expireBodies(this.bodies, now);
+    const { responses } = this.budgets;
+    for (const { owner, readAt, close } of this.#outputs)
+      if (
+        now - readAt > receiveTimeoutMs &&
+        !responses.canCharge(owner, fetchChargeMaxOf(responses))
+      )
+        close();
     for (const stream of this.#streams.keys()) {
       stream.checkLogin?.();
       if (stream.lastActive === null || now - stream.lastActive <= idleMsMax) continue;
       this.countRejection("http stream idle", "http");
-      stream.expire();
+      stream.expire?.();
     }
   }
 

@@ -49,21 +49,16 @@ export function recordsOf(page: Pick<Page, "batches" | "partitions">): PageRecor
 
 /**
  * Returns a `recordsOf` for a request that keeps the records of one page at a time while it waits. The
- * request is charged for its largest page, and fails like `Session.reserve` if that does not fit. That
- * includes the bytes unless `isRendered`, because a poll's charge for them ends with an eviction.
+ * request is charged for its largest page, and fails like `Session.retain`.
  */
-export function chargedRecordsOf(
-  session: {
-    reserve(bytes: number): void;
-  },
-  { isRendered = false } = {},
-): (page: Page) => PageRecord[] {
-  let reservedBytes = 0;
+export function chargedRecordsOf(session: {
+  retain(bytes: number): void;
+}): (page: Page) => PageRecord[] {
+  let retainedBytes = 0;
   return (page) => {
-    const bytes =
-      gatewayElementBytes * (page.count + page.headerCount) + (isRendered ? 0 : page.size);
-    if (bytes > reservedBytes) session.reserve(bytes - reservedBytes);
-    reservedBytes = Math.max(reservedBytes, bytes);
+    const bytes = gatewayElementBytes * (page.count + page.headerCount) + page.size;
+    if (bytes > retainedBytes) session.retain(bytes - retainedBytes);
+    retainedBytes = Math.max(retainedBytes, bytes);
     return recordsOf(page);
   };
 }

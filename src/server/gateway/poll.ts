@@ -1,7 +1,6 @@
 // A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
 // and cuts the batches to a page within a budget.
 
-import type { Claim } from "../../limits/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../limits/limits.ts";
@@ -57,9 +56,6 @@ interface Unread {
 }
 
 const sessionless = -1;
-/** An entry of `Positions`. The estimate of a request or stream covers the first few. */
-const positionBytes = 64;
-const unchargedPositions = 16;
 
 function requestOf(
   topic: Topic,
@@ -106,11 +102,9 @@ export class Poll {
   readonly #isolation: Isolation;
   /** The last fetch and page, which the caller holds until it reads the next one or stops. */
   readonly #memory: FetchMemory;
-  /** The positions stay in memory while the client does not read, and no fetch is charged. */
-  readonly #positionMemory: Claim;
   #stopped = false;
   #unread: Unread[] = [];
-  /** The size of the last fetch, all of which a page that waits for a worker keeps after `stop`. */
+  /** The size of the last fetch, all of which stays in memory while a part is unread. */
   #fetchedBytes = 0;
   /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
   firstPartition = 0;
@@ -129,9 +123,7 @@ export class Poll {
     this.#bytesMax = bytesMax;
     this.#clamp = clamp;
     this.#session = session;
-    const claim = session.hold("responses", () => this.stop());
-    this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner, claim);
-    this.#positionMemory = session.hold("requests", () => this.stop());
+    this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner);
     session.gateway.polls.add(this.#abort);
   }
 
@@ -140,7 +132,6 @@ export class Poll {
     this.#stopped = true;
     this.#unread = [];
     this.#memory.close();
-    this.#positionMemory.resize(0);
     this.#abort.abort();
     this.#session.gateway.polls.delete(this.#abort);
   }
@@ -214,10 +205,6 @@ export class Poll {
     const positions = [...this.positions].sort(([a], [b]) => compare(a, b));
     const request = requestOf(this.#topic, positions, waitMs, this.#bytesMax, this.#isolation);
     this.#memory.reset();
-    if (!this.#stopped)
-      this.#positionMemory.resize(
-        Math.max(0, positions.length - unchargedPositions) * positionBytes,
-      );
     const { responses } = await this.#session.fetch(request, this.#abort.signal, this.#memory);
     const partitions = partitionsIn(responses).sort((a, b) =>
       compare(a.partitionIndex, b.partitionIndex),
@@ -295,10 +282,7 @@ export class Poll {
         } as const;
         const part =
           tryInline(task) ??
-          (await this.#session.holdUntil(
-            this.#fetchedBytes + page.size,
-            runOnWorker(task, this.#session.owner, () => this.#session.checkAccess()),
-          ));
+          (await runOnWorker(task, this.#session.owner, () => this.#session.checkAccess()));
         if (typeof part === "string" || !this.#memory.canHold(batch, part.batch)) {
           const [found, after] =
             typeof part === "string" ? [part, next] : [part.batch, part.next ?? next];

@@ -1,7 +1,6 @@
 // Errors of the HTTP and RPC APIs, as RFC 9457 problem details. One table defines the status and
 // title of each problem type, and another maps Kafka error codes to them.
 
-import type { Budget } from "../../limits/budget.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
 import { isNodeLimit } from "../../contracts/operations/batch_limits.ts";
@@ -282,22 +281,11 @@ export function busy(): Problem {
   });
 }
 
-/** For an owner that holds too much of `requests`. Other owners may still have room. */
-export function requestShareUsed(owner: string): Problem {
+/** For a request that cannot wait for memory, or has waited too long. */
+export function noMemory(owner: string): Problem {
   return new Problem(
     "busy",
-    `${owner} has used its share of this node's request memory. Retry after a short delay, send fewer or smaller requests at a time, or raise server.memory_limit.`,
-    { retryable: true },
-  );
-}
-
-/** Call after `makeRoom` has failed. If the owner holds little of the use, others have filled the pool. */
-export function noRequestMemory(requests: Budget, owner: string): Problem {
-  const held = requests.heldBy(owner);
-  if (held > requests.smallHoldingMax || 2 * held >= requests.used) return requestShareUsed(owner);
-  return new Problem(
-    "busy",
-    "the node is overloaded: the requests of other clients leave too little memory for this one. Retry after a short delay.",
+    `this node has no memory for another request of ${owner}. Retry after a short delay, send fewer or smaller requests at a time, or raise server.memory_limit.`,
     { retryable: true },
   );
 }
@@ -305,13 +293,13 @@ export function noRequestMemory(requests: Budget, owner: string): Problem {
 export function tooManyStreams(owner: string): Problem {
   return new Problem(
     "busy",
-    `${owner} has used its share of this node's connections and streams. Close unused ones, give each application its own user, or raise server.memory_limit.`,
+    `${owner} has used its allowance of this node's connections and streams. Close unused ones, give each application its own user, or raise server.memory_limit.`,
     { retryable: true },
   );
 }
 
 /** For a request that would not fit even on an idle node. */
-export function exceedsShare(bytesMax: number): Problem {
+export function exceedsMemory(bytesMax: number): Problem {
   return new Problem(
     "too-expensive",
     `the request needs more than the ${bytesMax} bytes of request memory that one client can hold, so a retry cannot succeed. Split it, use the pyralog CLI for a report on a large group, or raise server.memory_limit.`,

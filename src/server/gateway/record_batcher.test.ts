@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { partitionIndex } from "../../base/ids.ts";
 import { createBudgets } from "../../limits/memory_plan.ts";
 import { BatchBuilder } from "../../wire/records.ts";
-import { RecordBatcher } from "./record_batcher.ts";
+import { ProduceResults, RecordBatcher } from "./record_batcher.ts";
 import { Session } from "./session.ts";
 
 function liveBytes(): number {
@@ -11,18 +11,16 @@ function liveBytes(): number {
   return heapStats().extraMemorySize;
 }
 
-test("gateway: a batch that waits for its append holds only what is charged", async () => {
+test("gateway: a batch that waits for its append holds one copy of its records", async () => {
   const pending: unknown[] = [];
   const router = {
     produce: (_: unknown, request: unknown) => new Promise((done) => pending.push(request, done)),
   };
-  let chargedBytes = 0;
   const gateway = {
     budgets: createBudgets({}),
     quotas: { throttleMs: () => 0 },
     nextRoundRobin: () => 0,
-    admit(_: string, bytes: number, run: (router: unknown) => unknown) {
-      chargedBytes += bytes;
+    admit(_: string, _bytes: number, run: (router: unknown) => unknown) {
       return run(router);
     },
   };
@@ -31,12 +29,12 @@ test("gateway: a batch that waits for its append holds only what is charged", as
   const record = { key: null, value: new Uint8Array(270_000), timestamp: 0 };
   const before = liveBytes();
   for (let i = 0; i < 100; i += 1) {
-    const results = batcher.newResults();
+    const results = new ProduceResults();
     batcher.add(record, partitionIndex(0), results, []);
     batcher.flush(results, []);
   }
   await new Promise(setImmediate);
-  expect((liveBytes() - before) / chargedBytes).toBeLessThan(1.3);
+  expect((liveBytes() - before) / (100 * record.value.length)).toBeLessThan(1.3);
   expect(pending).toHaveLength(200);
 });
 
@@ -51,7 +49,7 @@ test("gateway: a large record leaves no copy for the collector", () => {
     -1,
   );
   using finish = spyOn(BatchBuilder.prototype, "finish");
-  const results = batcher.newResults();
+  const results = new ProduceResults();
   batcher.add(
     { key: null, value: new Uint8Array(8e6), timestamp: 0 },
     partitionIndex(0),

@@ -2,7 +2,6 @@
 
 import { freeBuffer } from "../../base/arrays.ts";
 import { type Offset, type PartitionIndex } from "../../base/ids.ts";
-import { gatewayElementBytes } from "../../limits/limits.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
@@ -13,16 +12,10 @@ import { Problem } from "./problems.ts";
 const batchBytesTarget = 512 * 1024;
 /** Upper bound for a record's size without its key, value and headers. */
 const recordBytesExtra = 40;
-/** Estimated memory of a problem besides its message, and of each failed record's entry for it. */
+/** About the size of a rendered problem. */
 const problemBytes = 1024;
-const problemEntryBytes = 64;
 /** Rendering this many results takes about as long as a request's other work. */
 const unslicedResultsMax = 16;
-
-/** Estimated memory of a problem that `recordCount` records share. */
-export function problemBytesOf({ message }: Problem, recordCount = 1): number {
-  return problemBytes + 2 * message.length + problemEntryBytes * recordCount;
-}
 
 /** The results of records that were sent together, in request order. */
 export class ProduceResults {
@@ -31,13 +24,6 @@ export class ProduceResults {
   readonly offsets: number[] = [];
   readonly timestamps: number[] = [];
   readonly problems = new Map<number, Problem>();
-  readonly #charge: (bytes: number) => void;
-  #lastProblem: Problem | null = null;
-
-  /** `charge` gets the memory of each failure, which can arrive long before the results are used. */
-  constructor(charge: (bytes: number) => void) {
-    this.#charge = charge;
-  }
 
   get count(): number {
     return this.offsets.length;
@@ -49,15 +35,7 @@ export class ProduceResults {
   }
 
   fail(indexes: readonly number[], problem: Problem): void {
-    // Every batch beyond the owner's share gets the same problem, and there is no room for copies.
-    const last = this.#lastProblem;
-    const isBeyondShare = last?.slug === "busy" || last?.slug === "too-expensive";
-    const isRepeated = isBeyondShare && last.message === problem.message;
-    this.#lastProblem = isRepeated ? last : problem;
-    for (const index of indexes) this.problems.set(index, this.#lastProblem);
-    this.#charge(
-      isRepeated ? problemEntryBytes * indexes.length : problemBytesOf(problem, indexes.length),
-    );
+    for (const index of indexes) this.problems.set(index, problem);
   }
 
   /** Adds a record without an offset yet, and returns its index. */
@@ -129,16 +107,6 @@ export class RecordBatcher {
     return this.#conditions.idempotency !== undefined || this.#conditions.expectedEnd !== undefined;
   }
 
-  /** Charges parsed records, which their request keeps until it responds. Throws `busy`. */
-  reserve(records: readonly NewRecord[]): void {
-    this.#session.reserve(parsedBytesOf(records));
-  }
-
-  /** Returns empty results, whose failures are charged until the request responds. */
-  newResults(): ProduceResults {
-    return new ProduceResults((bytes) => this.#session.retain(bytes));
-  }
-
   /** Returns the record's partition. Throws `unknown-partition` if it does not exist. */
   partitionFor({
     partition,
@@ -185,7 +153,7 @@ export class RecordBatcher {
       if (open.builder.count > 0) appends.push(this.#send(partition, open, results));
       if (open.builder.bytes.length > 2 * batchBytesTarget) freeBuffer(open.builder.bytes);
     }
-    // The builders are not charged, and a stream could keep a large one for each partition.
+    // A stream would otherwise keep a large builder for each partition.
     this.#batches.clear();
     this.#sticky += 1;
   }
@@ -234,19 +202,12 @@ export class RecordBatcher {
   }
 }
 
-/** The memory of parsed records, without their bytes. */
-export function parsedBytesOf(records: readonly NewRecord[]): number {
-  const count = records.reduce((sum, { headers }) => sum + 1 + (headers?.length ?? 0), 0);
-  return count * gatewayElementBytes;
-}
-
 /** Throws synchronously, before anything is sent, if a record names a partition that does not exist. */
 export function sendRecords(
   batcher: RecordBatcher,
   records: readonly (NewRecord & { readonly partition?: number | null })[],
   defaultPartition: number | null = null,
 ): Promise<ProduceResults> {
-  batcher.reserve(records);
   const routed = records.map((record) => ({
     record,
     partition: batcher.partitionFor({
@@ -254,7 +215,7 @@ export function sendRecords(
       partition: record.partition ?? defaultPartition,
     }),
   }));
-  const results = batcher.newResults();
+  const results = new ProduceResults();
   const appends: Promise<void>[] = [];
   for (const { record, partition } of routed) batcher.add(record, partition, results, appends);
   batcher.flush(results, appends);

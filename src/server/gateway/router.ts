@@ -7,7 +7,6 @@ import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
   type ApiRequest,
-  estimateSize,
   type FailureReason,
   type RequestName,
   type RequestResult,
@@ -75,10 +74,15 @@ export class Router {
     const route = routes[request.api];
     let deadline = Number.POSITIVE_INFINITY;
     for (let backoffMs = backoffMsMin; ; backoffMs = Math.min(2 * backoffMs, backoffMsMax)) {
-      const attempts = await gather(request, this.#scatter(request));
+      const attempts = await Promise.all(this.#scatter(request));
       const finished = attempts.filter(({ isRetriable }) => !isRetriable);
       const isSufficient = finished.some((each) => route?.isSufficient?.(unwrap(request, each)));
       if (finished.length === attempts.length || isSufficient) return merge(request, finished);
+      const room = request.waitForRoom?.() ?? null;
+      if (room !== null) {
+        if (await room) continue;
+        throw request.signal?.aborted ? shuttingDown() : busy();
+      }
       deadline = Math.min(deadline, performance.now() + retryMsMax);
       const [isAllowed] = await Promise.all([canRetry?.(), Bun.sleep(backoffMs)]);
       if (request.signal?.aborted) throw shuttingDown();
@@ -97,19 +101,13 @@ export class Router {
   /**
    * A long poll over any number of leaders. It first reads from all of them without waiting, so that
    * a busy leader cannot starve the rest. If there is no data, it parks one Fetch on each leader,
-   * returns the first response and cancels the other fetches. `canRetry` is awaited before a read is repeated.
+   * returns the first response and cancels the other fetches.
    */
-  async longPoll(
-    request: ApiRequest<"Fetch">,
-    canRetry?: () => Promise<boolean>,
-  ): Promise<ResponseBody<"Fetch">> {
+  async longPoll(request: ApiRequest<"Fetch">): Promise<ResponseBody<"Fetch">> {
     const { body, signal } = request;
     const deadline = performance.now() + body.maxWaitMs;
     for (;;) {
-      const response = await this.request(
-        { ...request, body: { ...body, maxWaitMs: 0 } },
-        canRetry,
-      );
+      const response = await this.request({ ...request, body: { ...body, maxWaitMs: 0 } });
       const maxWaitMs = Math.ceil(deadline - performance.now());
       if (hasFetchResult(response) || maxWaitMs <= 0) return response;
       if (signal?.aborted) throw shuttingDown();
@@ -145,24 +143,6 @@ export class Router {
     );
     return { node, result, isRetriable };
   }
-}
-
-/** A response waits for the slowest node, which the client can keep busy with its other requests. */
-function gather<N extends RequestName>(
-  { admitParts }: ApiRequest<N>,
-  parts: readonly Promise<Attempt<N>>[],
-): Promise<Attempt<N>[]> {
-  if (admitParts === undefined) return Promise.all(parts);
-  const isSplit = parts.length > 1;
-  let heldBytes = 0;
-  const admit = (attempt: Attempt<N>): Attempt<N> => {
-    if (attempt.result.kind !== "response" || !(isSplit || attempt.isRetriable)) return attempt;
-    const bytes = heldBytes + estimateSize(attempt.result.body);
-    if (!admitParts(bytes)) return { ...attempt, result: { kind: "busy" } };
-    heldBytes = bytes;
-    return attempt;
-  };
-  return Promise.all(parts.map((part) => part.then(admit)));
 }
 
 function merge<N extends RequestName>(

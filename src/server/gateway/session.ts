@@ -38,18 +38,26 @@ import {
   type RequestName,
   type ResponseBody,
 } from "../requests/request.ts";
+import { hasHeadroom } from "../process/reservations.ts";
 import { traceparentLength } from "../observability/tracing/trace_frame.ts";
-import type { Claim } from "../../limits/budget.ts";
-import { auditBacklogBytesMax, gatewayRequestBytes, readBytesMin } from "../../limits/limits.ts";
+import type { Holding, Reservation } from "../../limits/budget.ts";
+import {
+  auditBacklogBytesMax,
+  gatewayRequestBytes,
+  readBytesMin,
+  receiveTimeoutMs,
+  smallRequestBytesMax,
+} from "../../limits/limits.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
 import type { ClientSocket } from "../runtime/socket_table.ts";
+import { memoryOfBody } from "./bodies.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
 import {
   adminProblem,
-  exceedsShare,
+  exceedsMemory,
   loginEnded,
-  noRequestMemory,
+  noMemory,
   Problem,
   problemOf,
   unknownOutcome,
@@ -63,8 +71,8 @@ import { type Cluster, type Endpoint } from "../../admin/admin.ts";
 export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
 
 type ResourceType = GuardedType | "Subject";
-type Pool = "requests" | "responses";
 
+export const unreadResponseReason = "response not read while memory is short";
 const produceTimeoutMs = 30_000;
 /** The feature level from which other nodes understand an API. */
 const apiLevels: Partial<Record<ApiName, number>> = {
@@ -86,15 +94,17 @@ export class Session implements Endpoint, Cluster {
   readonly owner: string;
   /** The connection of the request, if the socket table knows it. */
   socket: ClientSocket | null = null;
-  /** Null after `release`. */
-  #retainedBytes: number | null = 0;
-  /** The part of `retainedBytes` that is for results. */
+  /** The memory of the request's headers and of its listener's objects. The listener sets it. */
+  headBytes = 0;
+  /** The request's charge is one of these two: a holding if it is small and had room. */
+  #reservation: Reservation | null = null;
+  readonly #charge: Holding;
+  /** See `retain`. */
+  readonly #retained: Holding;
+  /** The part of `retained` that is for the largest result. */
   #resultBytes = 0;
-  /** What its large requests in flight hold, such as one request to each node. */
-  #inFlightBytes = 0;
+  #isReleased = false;
   #inFlightCount = 0;
-  /** What `release` has left charged. */
-  #releasedBytes = 0;
   /** The operations that this request relies on. `checkAccess` checks them again. */
   readonly #grants = new Map<string, readonly [AclOperation, ResourceType, string]>();
   /** The version of the ACLs that allows all of those, or -1. A request can wait once for each. */
@@ -113,109 +123,113 @@ export class Session implements Endpoint, Cluster {
     this.caller = { principal, clientAddress: unmapAddress(clientAddress), identity };
     this.throttle = new SessionThrottle(gateway.quotas, this.caller);
     this.owner = ownerOf(this.caller);
-  }
-
-  /** Returns an empty claim. Evicting it calls `onEvict` and closes the client's connection. */
-  hold(pool: Pool, onEvict: () => void): Claim {
-    return this.gateway.budgets[pool].claim(this.owner, () => {
-      onEvict();
-      this.socket?.close(`${pool === "requests" ? "request" : "response"} memory exhausted`);
-    });
-  }
-
-  /** Waits for a time slice while it holds `bytes`. An eviction calls `onEvict` and ends the wait. */
-  nextSlice(bytes: number, onEvict: () => void): Promise<void> | null {
-    const hold = (endWait: () => void): Claim =>
-      this.hold("requests", () => {
-        endWait();
-        onEvict();
-      });
-    return this.gateway.nextSlice(this.owner, hold, bytes);
-  }
-
-  /** Charges request memory until the listener calls `release`. */
-  retain(bytes: number): void {
-    if (this.#retainedBytes === null) return;
-    this.gateway.budgets.requests.charge(this.owner, bytes);
-    this.#retainedBytes += bytes;
+    this.#charge = gateway.budgets.requests.hold(this.owner);
+    this.#retained = gateway.budgets.requests.hold(this.owner);
   }
 
   /**
-   * Like `retain`, for what a request builds from its input. Throws `busy` if it does not fit now, and
-   * `too-expensive` if it never can.
+   * Charges the request, with a body of at most `bodyBytes`, until `release`. It waits for room, and
+   * replaces an earlier charge. Rejects with `busy` if the client leaves, if the wait is too long, or if
+   * there is no room for the `bufferedBytes` that Bun reads meanwhile.
    */
-  reserve(bytes: number): void {
-    if (this.#retainedBytes === null) return;
-    const excess = this.#findExcess(bytes);
-    if (excess !== null) throw excess;
-    const { requests } = this.gateway.budgets;
-    if (!requests.makeRoom(this.owner, bytes)) throw noRequestMemory(requests, this.owner);
-    this.retain(bytes);
+  async admit(client: Pick<Request, "signal">, bodyBytes = 0, bufferedBytes = 0): Promise<void> {
+    if (this.#isReleased) return;
+    const { gateway, owner } = this;
+    const { requests } = gateway.budgets;
+    const bytes = this.#memoryFor(bodyBytes);
+    this.#uncharge();
+    const hasRoom = requests.canCharge(owner, bytes);
+    // A small request does not wait behind its owner's large bodies while it has room.
+    if (hasRoom && bodyBytes <= smallRequestBytesMax) return this.#charge.resize(bytes);
+    const waiting = gateway.readAhead.hold(owner);
+    const mayWait = !hasRoom || requests.waitingCount > 0;
+    if (mayWait && !gateway.tryReadAhead(owner, waiting, this.#memoryFor(0) + bufferedBytes))
+      throw noMemory(owner);
+    const signal = AbortSignal.any([client.signal, AbortSignal.timeout(receiveTimeoutMs)]);
+    this.#reservation = await gateway.reserve(owner, bytes, signal);
+    waiting.resize(0);
+    if (!this.#reservation.isGranted) {
+      if (!client.signal.aborted) requests.recordRejection(owner);
+      throw noMemory(owner);
+    }
+    this.#freeIfIdle();
+    if (mayWait) this.checkAccess();
   }
 
-  /** Returns a problem if this request alone would exceed its owner's share with `bytes` more. */
-  #findExcess(bytes: number): Problem | null {
-    if (this.#retainedBytes === null) return null;
-    const bytesMax = this.gateway.budgets.requests.allowanceMaxOf(this.owner);
-    const isExceeded = this.#retainedBytes + this.#inFlightBytes + bytes > bytesMax;
-    return isExceeded ? exceedsShare(bytesMax) : null;
+  /** Call when the body has arrived. A long poll must not keep the room for a body of unknown size. */
+  settle(bodyBytes: number): void {
+    if (this.#reservation?.isGranted !== true || bodyBytes > smallRequestBytesMax) return;
+    const bytes = this.#memoryFor(bodyBytes);
+    if (!hasHeadroom(this.gateway.budgets.requests, this.owner, bytes)) return;
+    this.#uncharge();
+    this.#charge.resize(bytes);
+  }
+
+  #memoryFor(bodyBytes: number): number {
+    return gatewayRequestBytes + this.headBytes + memoryOfBody(bodyBytes);
+  }
+
+  #uncharge(): void {
+    this.#reservation?.release();
+    this.#charge.resize(0);
   }
 
   /**
-   * A session that outlasts a request calls this at its start, and then retains nothing. What it has
-   * retained stays charged while it has requests in flight, which can keep its input in memory. A
-   * route leaves those behind with acks=none, or if one of several fails.
+   * Charges, until `release`, what a request builds that its size does not predict, such as a report.
+   * Throws `busy` if the pool is exhausted, and `too-expensive` if the request alone exceeds it.
+   */
+  retain(bytes: number): void {
+    if (this.#isReleased) return;
+    const { requests } = this.gateway.budgets;
+    const total = this.#retained.amount + bytes;
+    if (total > requests.limit) throw exceedsMemory(requests.limit);
+    const ownBytes = this.#charge.amount + this.#retained.amount;
+    if (total > smallRequestBytesMax)
+      this.gateway.checkHeadroom(requests, this.owner, bytes, ownBytes);
+    this.#retained.resize(total);
+  }
+
+  /**
+   * A session that outlasts a request calls this at its start. The charge stays while requests to the
+   * broker are in flight, which a route leaves behind with acks=none, or if one of several fails.
    */
   release(): void {
-    this.#releasedBytes += this.#retainedBytes ?? 0;
-    this.#retainedBytes = null;
+    this.#isReleased = true;
     this.#freeIfIdle();
   }
 
   #freeIfIdle(): void {
-    if (this.#inFlightCount > 0) return;
-    this.gateway.budgets.requests.charge(this.owner, -this.#releasedBytes);
-    this.#releasedBytes = 0;
+    if (!this.#isReleased || this.#inFlightCount > 0) return;
+    this.#uncharge();
+    this.#retained.resize(0);
+  }
+
+  /** See `Gateway.holdOutput`. A client that does not read also loses its connection. */
+  holdOutput(onStall: () => void): Holding {
+    return this.gateway.holdOutput(this.owner, () => {
+      onStall();
+      this.socket?.close(unreadResponseReason);
+    });
   }
 
   /**
-   * A route holds a result, such as the partitions of a topic, while it sends further requests. The
-   * largest one is charged, up to an amount that leaves a single route room for those requests.
-   * Returns false if the result of a read does not fit. A write that has committed must not fail.
+   * A route keeps the result of a read, such as the partitions of a topic, while it sends further
+   * requests. Many results can arrive together, so it also needs a time slice to continue.
    */
-  #retainResult(api: RequestName, resultBytes: number): boolean {
-    if (this.#retainedBytes === null) return true;
-    const { requests } = this.gateway.budgets;
-    const bytes = Math.min(resultBytes, Math.floor(requests.capacity / 4));
-    if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return true;
-    const growth = bytes - this.#resultBytes;
-    const isRead = !changesState(api);
-    if (isRead && !requests.makeRoom(this.owner, growth)) return false;
-    this.retain(growth);
-    this.#resultBytes = bytes;
-    return true;
-  }
-
-  /** A delayed node's responses arrive together, so a route needs a time slice to continue. */
   #continueWith<T>(api: RequestName, result: T): T | Promise<T> {
-    if (this.#retainedBytes === null) return result;
-    // Its reader charges the records of a ShareFetch.
+    if (this.#isReleased || changesState(api)) return result;
     const bytes = estimateSize(result, api !== "ShareFetch");
-    if (!this.#retainResult(api, bytes))
-      throw noRequestMemory(this.gateway.budgets.requests, this.owner);
-    const slice = changesState(api) ? null : this.gateway.sliceFor(this.owner, bytes);
+    // Acquired records must not be dropped, and their reader charges them.
+    if (bytes > this.#resultBytes && api !== "ShareFetch") {
+      this.retain(bytes - this.#resultBytes);
+      this.#resultBytes = bytes;
+    }
+    const slice = this.gateway.sliceFor(this.owner, bytes);
     if (slice === null) return result;
     return slice.then(() => {
       this.checkAccess();
       return result;
     });
-  }
-
-  /** Charges memory that stays in use until `wait` settles, even after a disconnect. */
-  holdUntil<T>(bytes: number, wait: Promise<T>, pool: Pool = "responses"): Promise<T> {
-    const budget = this.gateway.budgets[pool];
-    budget.charge(this.owner, bytes);
-    return wait.finally(() => budget.charge(this.owner, -bytes));
   }
 
   /** How much one read should fetch or decode. Rendering it takes several times as much. */
@@ -253,7 +267,7 @@ export class Session implements Endpoint, Cluster {
   /** Like `isAllowed`, for a resource that the request goes on to use if it may. */
   tryAuthorize(operation: AclOperation, type: ResourceType, name: string): boolean {
     if (!this.isAllowed(operation, type, name)) return false;
-    if (this.#retainedBytes !== null)
+    if (!this.#isReleased)
       this.#grants.set(`${operation} ${type} ${name}`, [operation, type, name]);
     return true;
   }
@@ -322,21 +336,14 @@ export class Session implements Endpoint, Cluster {
       ...versioned,
       caller: this.caller,
       atMostOnce: api === "DeleteGroups",
-      admitParts: (bytes: number) => this.#retainResult(api, bytes),
     };
-    return this.#admit(request, (router) => router.request(validate(request))).then((response) =>
+    return this.#send(request, (router) => router.request(validate(request))).then((response) =>
       this.#continueWith(api, throwIfDenied(response)),
     );
   }
 
-  #admit<T>(request: ApiRequest, run: (router: Router) => Promise<T>): Promise<T> {
-    const bytes = bodyBytesOf(request, this.gateway.budgets.requests);
-    const excess = this.#findExcess(gatewayRequestBytes + bytes);
-    if (excess !== null) return Promise.reject(excess);
-    if (bytes <= gatewayRequestBytes) return this.#run(bytes, run);
-    const charged = gatewayRequestBytes + bytes;
-    this.#inFlightBytes += charged;
-    return this.#run(bytes, run).finally(() => (this.#inFlightBytes -= charged));
+  #send<T>(request: ApiRequest, run: (router: Router) => Promise<T>): Promise<T> {
+    return this.#run(bodyBytesOf(request, this.gateway.budgets.requests), run);
   }
 
   async #run<T>(bytes: number, run: (router: Router) => Promise<T>): Promise<T> {
@@ -415,7 +422,7 @@ export class Session implements Endpoint, Cluster {
     memory: Pick<ApiRequest, "acquired"> = {},
   ): Promise<ResponseBody<N>> {
     const request = { api, body, caller: this.caller, ...(signal && { signal }), ...memory };
-    return this.#admit(request, (router) => router.requestAt(node, validate(request))).then(
+    return this.#send(request, (router) => router.requestAt(node, validate(request))).then(
       (response) => this.#continueWith(api, response),
     );
   }
@@ -434,10 +441,9 @@ export class Session implements Endpoint, Cluster {
       caller: this.caller,
       signal,
       admitRecords: memory.admit,
+      waitForRoom: () => memory.waitForRoom(signal),
     } as const;
-    const response = await this.#admit(request, (router) =>
-      router.longPoll(validate(request), memory.waitForRoom),
-    );
+    const response = await this.#send(request, (router) => router.longPoll(validate(request)));
     this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
     return response;
   }
@@ -453,7 +459,7 @@ export class Session implements Endpoint, Cluster {
     acks: number,
     expectedEnd: Offset | None = none,
   ): Promise<AppendResult> {
-    // Only the copy is charged, and an async function would keep `batch` too.
+    // An async function would keep `batch` beside its copy.
     return this.#produce(topic, index, new Uint8Array(batch), acks, expectedEnd);
   }
 
@@ -464,9 +470,8 @@ export class Session implements Endpoint, Cluster {
     acks: number,
     expectedEnd: Offset | None,
   ): Promise<AppendResult> {
-    const excess = this.#findExcess(gatewayRequestBytes + records.byteLength);
-    if (excess !== null) throw excess;
-    const { topics } = await this.#run(records.byteLength, (router) => {
+    // The charge for the request's body covers the batch.
+    const { topics } = await this.#run(0, (router) => {
       const isIdempotent =
         records.byteLength >= batchHeaderBytes &&
         batchProducerId(new DataView(records.buffer), 0) >= 0;

@@ -3,7 +3,6 @@
 
 import { availableParallelism } from "node:os";
 import {
-  gatewayElementBytes,
   gatewayRequestBytes,
   inlineRecordsMax,
   inlineRecordsPerTurnMax,
@@ -81,12 +80,7 @@ async function run<Result>(
   }));
   recordStats.tasks[task.kind] += 1;
   // A page waits here after its poll has stopped, and rendering multiplies it.
-  const pageBytes = (task.kind === "render" ? 3 : 1) * task.batches.length;
-  // A stream charges the repeated positions once they are rendered, when an eviction can free them.
-  const positionCount = task.kind === "render" ? (positionsOf(task.layout)?.size ?? 0) : 0;
-  const elementCount = positionCount + (task.schemas?.ids.length ?? 0);
-  // The task keeps its request in memory, even after a disconnect.
-  const bytes = gatewayRequestBytes + pageBytes + gatewayElementBytes * elementCount;
+  const bytes = gatewayRequestBytes + (task.kind === "render" ? 3 : 1) * task.batches.length;
   budgets.responses.charge(owner, bytes);
   const check = (): void => {
     session.checkTask();
@@ -173,14 +167,11 @@ export async function renderPage(
   let result: RenderResult = await (!needsSchemas && admitInline(page, layout)
     ? render(recordsOf(page), layout, formats)
     : onWorker(null));
-  while ("missing" in result) {
-    const bytes = page.size + gatewayElementBytes * result.missing.length;
-    const selection = selectSchemas(session, result.missing, subjects);
-    result = await onWorker(await session.holdUntil(bytes, selection));
-  }
+  while ("missing" in result)
+    result = await onWorker(await selectSchemas(session, result.missing, subjects));
   authorize();
   if ("error" in result) throw new Problem("not-acceptable", result.error);
-  // Escapes and schemas make JSON larger than its records. Such a response would evict itself.
+  // Escapes and schemas make JSON larger than its records.
   if (result.body.length > session.gateway.budgets.responses.capacity)
     throw new Problem(
       "too-expensive",

@@ -2,15 +2,13 @@ import { expect, test } from "bun:test";
 import { createBudgets, planMemory } from "../../limits/memory_plan.ts";
 import { Search } from "./search.ts";
 
-test("search: one owner's searches leave room for the search of another", async () => {
+test("search: searches wait for memory, and leave room for the search of another owner", async () => {
   const budgets = createBudgets({ memory: planMemory(512 * 1024 * 1024) });
   const fetched = Promise.withResolvers<object>();
   const start = (owner: string) => {
     const session = {
       owner,
       gateway: { budgets, polls: new Set() },
-      hold: (pool: "requests" | "responses", onEvict: () => void) =>
-        budgets[pool].claim(owner, onEvict),
       fetch: () => fetched.promise,
     };
     const options = { filter: {}, formats: {}, isolation: undefined, order: "any", limit: 1 };
@@ -21,8 +19,11 @@ test("search: one owner's searches leave room for the search of another", async 
       () => "rejected",
     );
   };
-  const results = ["a", "a", "a", "a", "b"].map(start);
+  const results = [...new Array<string>(100).fill("a"), "b"].map(start);
+  expect(budgets.background.waitingCount).toBeGreaterThan(0);
+  expect(budgets.background.heldBy("b")).toBeGreaterThan(0);
+  budgets.background.onRoom = () => queueMicrotask(() => budgets.background.grantWaiting());
   fetched.resolve({ responses: [] });
-  expect(await Promise.all(results)).toEqual(["ok", "ok", "ok", "rejected", "ok"]);
+  expect(new Set(await Promise.all(results))).toEqual(new Set(["ok"]));
   expect([budgets.background.used, budgets.responses.used]).toEqual([0, 0]);
 });

@@ -3,7 +3,7 @@
 // requests: the ranges that remain go back to the client (ADR 86).
 
 import { viewOf } from "../../base/arrays.ts";
-import type { Claim } from "../../limits/budget.ts";
+import type { Holding } from "../../limits/budget.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax } from "../../limits/limits.ts";
 import type { OffsetRange, Partitioner } from "../../contracts/operations/search.ts";
@@ -12,8 +12,8 @@ import { batchBaseOffset } from "../../wire/batch.ts";
 import type { Isolation } from "../../wire/markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { Poll } from "../gateway/poll.ts";
-import { busy } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
+import { reserve } from "../process/reservations.ts";
 import { type SchemaSelection, selectSchemas } from "../registry/serde.ts";
 import type { Formats } from "./record_json.ts";
 import { runScan } from "./record_workers.ts";
@@ -31,7 +31,7 @@ export interface SearchOptions {
 /** Small enough that copying it does not delay other clients. */
 const fetchBytes = 512 * 1024;
 /** The fetched batches and their copy for the worker. */
-const turnBytes = 2 * fetchBytes;
+const stepBytes = 2 * fetchBytes;
 /** Only a fetch that has to wait for remote storage or a new leader takes this long. */
 const fetchWaitMs = 500;
 const schemasMax = 1024;
@@ -60,7 +60,7 @@ function transferable(bytes: Uint8Array): Uint8Array {
 }
 
 export class Search {
-  /** What remains to be searched. The partitions take turns. */
+  /** What remains to be searched. The partitions are searched in round robin. */
   readonly ranges: OffsetRange[];
   /** The matches as JSON, in parts that must be joined with commas. */
   readonly parts: Uint8Array<ArrayBuffer>[] = [];
@@ -70,77 +70,69 @@ export class Search {
   readonly #session: Session;
   readonly #topic: Topic;
   readonly #options: SearchOptions;
-  readonly #memory: Claim;
-  /** Set by an eviction: the size of the matches until then. */
-  #evictedBytes: number | null = null;
+  /** The matches. */
+  readonly #memory: Holding;
   #schemas: SchemaSelection | null = null;
   #count = 0;
   #size = 0;
-  /** Matches per turn at which every partition gets one before the limit is reached. */
-  readonly #share: number;
-  /** Offsets per turn. It grows while turns find less than their share. */
+  /** Matches per step at which every partition gets one before the limit is reached. */
+  readonly #matchesPerStep: number;
+  /** Offsets per step. It grows while steps find less than `matchesPerStep`. */
   #window: number;
   #growth = growthMax;
-  /** Whether the last turn found less than its share. */
+  /** Whether the last step found less than `matchesPerStep`. */
   #isSparse = false;
-  /** Set while a backward turn is repeated: the lowest offset that it may start at. */
+  /** Set while a backward step is repeated: the lowest offset that it may start at. */
   #retryStart: number | null = null;
 
   constructor(session: Session, topic: Topic, ranges: OffsetRange[], options: SearchOptions) {
     this.#session = session;
-    this.#memory = session.gateway.budgets.background.claim(session.owner, () => this.#evict());
+    this.#memory = session.gateway.budgets.background.hold(session.owner);
     this.#topic = topic;
     this.ranges = ranges.filter(({ start, end }) => start < end);
     this.#options = options;
-    this.#share = Math.ceil(options.limit / Math.max(1, this.ranges.length));
-    this.#window = options.order === "any" ? Number.POSITIVE_INFINITY : this.#share;
+    this.#matchesPerStep = Math.ceil(options.limit / Math.max(1, this.ranges.length));
+    this.#window = options.order === "any" ? Number.POSITIVE_INFINITY : this.#matchesPerStep;
   }
 
   /**
-   * Ends when the response is full, when `signal` fires, when another owner needs its memory, or after
-   * `timeoutMs` and some progress.
+   * Ends when the response is full, when `signal` fires, when memory is short, or after `timeoutMs` and
+   * some progress. The time that it waits for memory does not count.
    */
   async run(timeoutMs: number, signal: AbortSignal): Promise<void> {
-    const { background: searches, responses } = this.#session.gateway.budgets;
-    const { owner } = this.#session;
-    if (!searches.makeRoom(owner, turnBytes)) throw busy();
-    this.#memory.resize(turnBytes);
+    const { gateway, owner } = this.#session;
+    const reservation = await reserve(gateway.budgets.background, owner, stepBytes, signal);
+    if (!reservation.isGranted) return;
     recordStats.searches += 1;
     try {
-      await this.#takeTurns(performance.now() + timeoutMs, signal);
+      await this.#searchUntil(performance.now() + timeoutMs, signal);
     } finally {
       recordStats.searches -= 1;
       this.#memory.resize(0);
-      responses.charge(owner, -(this.#evictedBytes ?? 0));
+      reservation.release();
     }
   }
 
-  /** The matches become the response after the current turn, whose batches are in that pool too. */
-  #evict(): void {
-    this.#evictedBytes = this.#size;
-    this.#session.gateway.budgets.responses.charge(this.#session.owner, this.#size);
-  }
-
-  async #takeTurns(deadline: number, signal: AbortSignal): Promise<void> {
-    const { background: searches } = this.#session.gateway.budgets;
+  async #searchUntil(deadline: number, signal: AbortSignal): Promise<void> {
+    const { background } = this.#session.gateway.budgets;
     // Reports an invalid expression even if there are no records.
     if (this.ranges.length === 0 && this.#options.filter.expression !== undefined)
       await this.#scan({ partition: 0, start: 0, end: 0 }, new Uint8Array(0), null);
     for (let range = this.ranges[0]; range !== undefined; range = this.ranges[0]) {
-      if (signal.aborted || this.#evictedBytes !== null) return;
+      if (signal.aborted) return;
       if (this.#count >= this.#options.limit || this.#size >= decodedBytesMax) return;
-      const rest = await this.#takeTurn(range, signal);
+      const rest = await this.#step(range, signal);
       if (rest === null) continue;
       this.#retryStart = null;
       this.ranges.shift();
       if (rest.start < rest.end) this.ranges.push(rest);
-      const isMemoryShort = this.#size > 0 && searches.roomFor(this.#session.owner) === 0;
+      const isMemoryShort = this.#size > 0 && background.roomFor(this.#session.owner) === 0;
       if (isMemoryShort || performance.now() >= deadline) return;
     }
   }
 
-  /** Searches a window of the range. Returns what remains of it, or null to repeat the turn. */
-  async #takeTurn(range: OffsetRange, signal: AbortSignal): Promise<OffsetRange | null> {
+  /** Searches a window of the range. Returns what remains of it, or null to repeat the step. */
+  async #step(range: OffsetRange, signal: AbortSignal): Promise<OffsetRange | null> {
     const isNewestFirst = this.#options.order === "newest";
     let window = isNewestFirst
       ? { ...range, start: Math.max(range.start, range.end - this.#window, this.#retryStart ?? 0) }
@@ -152,7 +144,7 @@ export class Search {
     if (fetched === undefined) return range;
     if (fetched.records.length === 0) return { ...range, end: Math.min(range.end, fetched.end) };
     recordStats.bytes += fetched.records.length;
-    // The first batch is decompressed in any case, so the next turn should not need it again.
+    // The first batch is decompressed in any case, so the next step should not need it again.
     if (isNewestFirst && this.#isSparse && this.#retryStart === null) {
       const batchStart = batchBaseOffset(viewOf(fetched.records), 0);
       window = { ...window, start: Math.max(range.start, Math.min(window.start, batchStart)) };
@@ -206,7 +198,7 @@ export class Search {
     return result;
   }
 
-  /** The window then grows slowly at first, so that few turns are wasted. */
+  /** The window then grows slowly at first, so that few steps are wasted. */
   #shrink(coveredOffsets: number): void {
     this.#window = Math.max(1, Math.floor(0.75 * coveredOffsets));
     this.#growth = 1;
@@ -216,11 +208,11 @@ export class Search {
     if (count > 0) this.parts.push(body);
     this.#count += count;
     this.#size += body.length;
-    this.#memory.resize(turnBytes + this.#size);
+    this.#memory.resize(this.#size);
     this.scanned += scanned;
     this.failed += failed;
     this.failure = failure || this.failure;
-    this.#isSparse = count < this.#share;
+    this.#isSparse = count < this.#matchesPerStep;
     if (!this.#isSparse) return;
     this.#growth = Math.min(growthMax, 1.005 * this.#growth);
     this.#window = Math.ceil(this.#window * this.#growth);

@@ -68,7 +68,7 @@ export class NodeRegistry extends SchemaRegistry {
           .admit(session.owner, dependencyBytesOf(args), () => run(name, ...args))
           .finally(() => session.checkAccess());
         // It can be far larger than the request, which keeps it while it waits for further tasks.
-        session.reserve(estimateSize(result));
+        session.retain(estimateSize(result));
         return result;
       },
       () => this.#nextTurn(session.owner),

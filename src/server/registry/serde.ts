@@ -1,6 +1,5 @@
 // Converts keys and values between Confluent's framing and JSON, with one worker task per schema.
 
-import { gatewayElementBytes } from "../../limits/limits.ts";
 import {
   latestVersion,
   RegistryError,
@@ -94,10 +93,6 @@ export async function decodeFramed(
   const byId = Map.groupBy(entries, ({ bytes }) => schemaIdOf(bytes));
   byId.delete(noSchemaId);
   if (byId.size === 0) return results;
-  // While it waits, the request keeps each input, its entry and a copy of its payload.
-  session.reserve(
-    entries.reduce((sum, { bytes }) => sum + 3 * gatewayElementBytes + bytes.length, 0),
-  );
   const registry = await registryOf(session);
   const state = await stateWith(session, [...byId.keys()]);
   // The worker and this thread each hold a result before it can be charged.
@@ -147,7 +142,6 @@ export async function encodeFramed(
 ) {
   const { subject, version: requested = latestVersion, message = null } = target;
   session.authorize("Describe", "Subject", subject);
-  session.reserve(texts.length * gatewayElementBytes);
   const registry = await registryOf(session);
   const state = await registry.current();
   const schema = state.requireVersion(subject, requested);
@@ -165,7 +159,7 @@ export async function encodeFramed(
     if (outcome === undefined) return null;
     if (outcome.kind === "ok") {
       // Defaults can make a record far larger than its JSON, and the caller copies it.
-      session.reserve(3 * outcome.value.length);
+      session.retain(3 * outcome.value.length);
       return frameWithSchemaId(id, outcome.value);
     }
     const detail = `a record does not match version ${version} of subject "${subject}": ${outcome.message}. Correct it and send it again.`;

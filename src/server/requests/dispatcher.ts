@@ -10,6 +10,7 @@ import { gatewayApiKeys } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
 import type { ClientConnection, Host } from "../host/host.ts";
 import { recordBytesOf } from "../access/quotas/record_bytes.ts";
+import { hasHeadroom } from "../process/reservations.ts";
 import {
   admitResult,
   type ApiRequest,
@@ -44,7 +45,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
     this.#connection = host.addConnection(this);
   }
 
-  /** For requests of other nodes. The gateway charges its own. */
+  /** For requests of other nodes. They cannot wait for room, or two full nodes would wait for each other. */
   readonly forwarded: RequestHandler = {
     submit: (request) => {
       const { requests } = this.#host.budgets;
@@ -53,7 +54,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       const bytes =
         gatewayRequestBytes +
         (isProduce(generic) ? recordBytesOf(generic.body.topics) : bodyBytesOf(generic, requests));
-      if (!requests.makeRoom(owner, bytes)) return Promise.resolve({ kind: "busy" });
+      if (!hasHeadroom(requests, owner, bytes)) return Promise.resolve({ kind: "busy" });
       requests.charge(owner, bytes);
       return this.submit(request).finally(() => requests.charge(owner, -bytes));
     },

@@ -1,6 +1,6 @@
 // Two nodes' request channels over real sockets. The test plays the API handlers.
 
-import { afterEach, beforeEach, expect, mock, spyOn, test } from "bun:test";
+import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { complete } from "../../../test/differential/session.ts";
 import { until } from "../../../test/harness/until.ts";
 import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
@@ -29,7 +29,6 @@ class TestNode {
   readonly data: PeerTransport;
   readonly requests: PeerRequests;
   readonly responses = new Budget(8_000_000);
-  readonly waiting = new Budget(8_000_000);
   /** Each reading of the clock takes a whole slice. */
   #clock = 0;
   readonly slices = new TimeSlices(
@@ -58,7 +57,7 @@ class TestNode {
       sink: { onFrame: () => void this.replicationFrames.push(this.received.length) },
       log: { debug() {}, info() {}, warn() {}, error() {} },
     });
-    const budgets = { requests: this.waiting, responses: this.responses };
+    const budgets = { responses: this.responses };
     this.requests = new PeerRequests(this.data, budgets, this.slices);
     this.requests.handler = this;
   }
@@ -208,7 +207,7 @@ test("server: fetched records are charged on both nodes before they are kept", a
     fetch(() => true),
   ];
   await arrived(3);
-  const admitted = server.received.map(({ request }) => request.admitRecords?.(1_200_000));
+  const admitted = server.received.map(({ request }) => request.admitRecords?.(1_500_000));
   expect(admitted).toEqual([true, true, false]);
   for (const [i, each] of server.received.entries())
     each.complete(admitted[i] ? fetched : { kind: "busy" });
@@ -351,23 +350,6 @@ test("server: other requests take time slices, and their unsent responses are ch
   reply.mockRestore();
   const kinds = (await Promise.all(results)).map(({ kind }) => kind);
   expect([kinds[0], kinds[3], server.responses.used]).toEqual(["response", "busy", 0]);
-});
-
-test("server: a request that waits for a time slice is charged, and is dropped if it is canceled", async () => {
-  const cancelWait = mock(() => {});
-  spyOn(server.slices, "tryStart").mockReturnValue(false);
-  const wait = spyOn(server.slices, "wait").mockReturnValue(cancelWait);
-  const abort = new AbortController();
-  const body = { statesFilter: new Array(20).fill("s".repeat(20_000)), typesFilter: [] };
-  const results = Array.from({ length: 10 }, () =>
-    client.requests.send(target, { api: "ListGroups", caller, body, signal: abort.signal }),
-  );
-  await until("requests wait", () => wait.mock.calls.length > 0);
-  expect(server.waiting.used).toBeWithin(800_000, server.waiting.capacity);
-  expect(await results.at(-1)).toEqual({ kind: "busy" });
-  abort.abort();
-  await until("they are released", () => server.waiting.used === 0);
-  expect([cancelWait.mock.calls.length, server.received]).toEqual([wait.mock.calls.length, []]);
 });
 
 test("server: a full request channel neither blocks nor delays replication", async () => {

@@ -12,12 +12,7 @@ import { Budget } from "../../limits/budget.ts";
 import { type Budgets, ownerOf } from "../../limits/memory_plan.ts";
 import { assert } from "../../base/assert.ts";
 import { type NodeId, none } from "../../base/ids.ts";
-import {
-  gatewayRequestBytes,
-  peerPingsMissedMax,
-  peerRequestsMax,
-  retryIntervalMs,
-} from "../../limits/limits.ts";
+import { peerPingsMissedMax, peerRequestsMax, retryIntervalMs } from "../../limits/limits.ts";
 import { type AnyApi, apiOf, apis } from "../../wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
@@ -25,12 +20,11 @@ import { isRejected } from "../../wire/rejection.ts";
 import { tryEncode, Writer } from "../../wire/writer.ts";
 import type { TimeSlices } from "../admission/time_slices.ts";
 import { payloadBytesMax, type PeerSink, type PeerTransport } from "../peers/peers.ts";
+import { hasHeadroom } from "../process/reservations.ts";
 import { type AcquiredRecords, ForwardedRecords } from "./acquired_records.ts";
 import {
   admitResult,
   type ApiRequest,
-  bodyBytesOf,
-  estimateSize,
   type FailureReason,
   failureReasons,
   isKafkaApi,
@@ -66,7 +60,7 @@ class PeerState {
   /** Our requests to the peer, by ID. */
   readonly pending = new Map<number, PendingRequest>();
   /** Their count by owner. */
-  readonly shares = new Budget(peerRequestsMax);
+  readonly counts = new Budget(peerRequestsMax);
   /** The peer's requests that this node is executing, by ID. */
   readonly serving = new Map<number, AbortController>();
   readonly unsentRequests = new SendQueue();
@@ -81,19 +75,17 @@ export class PeerRequests implements PeerSink {
   /** Executes incoming requests. While it is null, they fail as `unreachable`. */
   handler: RequestHandler | null = null;
   readonly #transport: PeerTransport;
-  readonly #requests: Budget;
   readonly #responses: Budget;
   readonly #slices: TimeSlices;
   readonly #peers = new Map<NodeId, PeerState>();
   #nextId = 1;
 
-  /** Adds the `request` channel to `listener`. Waiting requests and unsent responses are charged. */
+  /** Adds the `request` channel to `listener`. Unsent responses are charged. */
   constructor(
     listener: PeerTransport,
-    { requests, responses }: Pick<Budgets, "requests" | "responses">,
+    { responses }: Pick<Budgets, "responses">,
     slices: TimeSlices,
   ) {
-    this.#requests = requests;
     this.#slices = slices;
     this.#responses = responses;
     this.#transport = listener.addChannel("request", this);
@@ -139,7 +131,7 @@ export class PeerRequests implements PeerSink {
     return new Promise((resolve) => {
       if (signal?.aborted) return resolve({ kind: "canceled" });
       if (this.#transport.identityOf(node) === null) return resolve({ kind: "unreachable" });
-      const { pending, shares, unsentRequests } = this.#stateOf(node);
+      const { pending, counts, unsentRequests } = this.#stateOf(node);
       const owner = ownerOf(request.caller);
       const id = this.#nextId;
       this.#nextId += 1;
@@ -155,15 +147,15 @@ export class PeerRequests implements PeerSink {
       const frame = tryEncode(encodeFrame);
       if (frame === null || frame.byteLength > payloadBytesMax)
         return resolve({ kind: "too-large" });
-      if (!shares.canCharge(owner, 1)) return resolve({ kind: "busy" });
+      if (!counts.canCharge(owner, 1)) return resolve({ kind: "busy" });
       const complete = (result: RequestResult, recordBytes = 0): void => {
         if (recordBytes > 0) onDeclined?.(recordBytes);
-        if (pending.delete(id)) shares.charge(owner, -1);
+        if (pending.delete(id)) counts.charge(owner, -1);
         signal?.removeEventListener("abort", cancel);
         resolve(admitResult(request, result) as RequestResult<N>); // proof: decoded with the table of N
       };
       const cancel = (): void => this.#cancel(node, id, "canceled");
-      shares.charge(owner, 1);
+      counts.charge(owner, 1);
       const entry: PendingRequest = { api, version, complete, cancelSend: null };
       pending.set(id, entry);
       signal?.addEventListener("abort", cancel);
@@ -268,7 +260,7 @@ export class PeerRequests implements PeerSink {
     serving.set(id, controller);
     const caller = { principal, clientAddress, traceparent: envelope.traceparent };
     const owner = ownerOf(caller);
-    let chargedBytes = 0;
+    const memory = this.#responses.hold(owner);
     let recordBytes = 0;
     const acquired =
       api.name === "ShareFetch"
@@ -277,43 +269,23 @@ export class PeerRequests implements PeerSink {
     const isDataPath = api.name === "Produce" || api.name === "Fetch";
     const request = { api: api.name, body: body as RequestBody<RequestName>, caller }; // proof: decoded with the table of that API
     // One read from the socket can carry thousands of small requests with large responses.
-    const canStart =
-      isDataPath ||
-      this.#slices.tryStart(owner, true) ||
-      (await this.#waitToStart(request, controller.signal));
-    const isRead = readApis.test(api.name);
-    const submit = () =>
-      handler.submit<RequestName>({
-        ...request,
-        version,
-        signal: acquired?.signal ?? controller.signal,
-        expectedEnd: envelope.expectedEnd,
-        atMostOnce: envelope.atMostOnce,
-        ...(acquired && { acquired }),
-        admitRecords: (bytes) => {
-          // The records and their frame. The largest batch must be readable.
-          const charge = Math.min(2 * bytes, Math.floor(this.#responses.capacity / 2));
-          if (!this.#responses.makeRoom(owner, charge)) return false;
-          this.#responses.charge(owner, (chargedBytes = charge));
-          recordBytes = bytes;
-          return true;
-        },
-      });
-    const isAdmitted = canStart && (!isRead || this.#responses.makeRoom(owner, 1));
-    let result: RequestResult = isAdmitted ? await submit() : { kind: "busy" };
-    // One read from the socket can carry enough requests to fill the whole response pool.
-    const resultBytes = isRead ? estimateSize(result, true) : recordBytes;
-    if (resultBytes >= slicedBytesMin && !this.#slices.tryStart(owner, true)) {
-      // A listing shares its names with the coordinator, and the largest one must be able to wait.
-      const heldBytes = isRead
-        ? Math.min(resultBytes, Math.floor(this.#responses.capacity / 8))
-        : 0;
-      const canWait = !isRead || this.#responses.makeRoom(owner, heldBytes);
-      if (!canWait) result = { kind: "busy" };
-      else this.#responses.charge(owner, heldBytes);
-      await this.#waitForSlice(owner);
-      if (canWait) this.#responses.charge(owner, -heldBytes);
-    }
+    if (!isDataPath) await this.#nextSlice(owner);
+    const result = await handler.submit<RequestName>({
+      ...request,
+      version,
+      signal: acquired?.signal ?? controller.signal,
+      expectedEnd: envelope.expectedEnd,
+      atMostOnce: envelope.atMostOnce,
+      ...(acquired && { acquired }),
+      admitRecords: (bytes) => {
+        // The records and their frame.
+        if (!hasHeadroom(this.#responses, owner, 2 * bytes)) return false;
+        memory.resize(2 * bytes);
+        recordBytes = bytes;
+        return true;
+      },
+    });
+    if (recordBytes >= slicedBytesMin) await this.#nextSlice(owner);
     let frame = acquired?.declinedBytes
       ? failureFrameOf(id, "busy", acquired.declinedBytes)
       : responseFrameOf(api, version, id, result, recordBytes);
@@ -322,11 +294,9 @@ export class PeerRequests implements PeerSink {
     const reply = (): boolean => this.#transport.reply(from, frame);
     const canSkip = unsentResponses.canSkip(owner, frame.byteLength);
     if (!controller.signal.aborted && !(canSkip && reply())) {
-      if (chargedBytes === 0) {
-        if (isRead && !this.#responses.makeRoom(owner, frame.byteLength))
-          [result, frame] = [{ kind: "busy" }, failureFrameOf(id, "busy")];
-        this.#responses.charge(owner, (chargedBytes = frame.buffer.byteLength));
-      }
+      if (readApis.test(api.name) && !hasHeadroom(this.#responses, owner, frame.byteLength))
+        frame = failureFrameOf(id, "busy");
+      memory.resize(Math.max(memory.amount, frame.buffer.byteLength));
       const { promise, resolve } = Promise.withResolvers<void>();
       const cancelSend = unsentResponses.add(owner, frame.byteLength, () => {
         const isSent = reply();
@@ -340,33 +310,13 @@ export class PeerRequests implements PeerSink {
       await promise;
     }
     if (serving.get(id) === controller) serving.delete(id);
-    this.#responses.charge(owner, -chargedBytes);
+    memory.resize(0);
     if (acquired) acquired.resize(0);
   }
 
-  /**
-   * Waits for a time slice. Returns false if the owner has no room for the request, or if the peer
-   * cancels it. The peer then sends further ones, however long the owner's queue is.
-   */
-  async #waitToStart(request: ApiRequest, signal: AbortSignal): Promise<boolean> {
-    const owner = ownerOf(request.caller);
-    const bytes = gatewayRequestBytes + bodyBytesOf(request, this.#requests);
-    if (!this.#requests.makeRoom(owner, bytes)) return false;
-    this.#requests.charge(owner, bytes);
-    const { promise, resolve } = Promise.withResolvers<void>();
-    const cancelWait = this.#slices.wait(owner, resolve);
-    const cancel = (): void => {
-      cancelWait();
-      resolve();
-    };
-    signal.addEventListener("abort", cancel);
-    await promise;
-    signal.removeEventListener("abort", cancel);
-    this.#requests.charge(owner, -bytes);
-    return !signal.aborted;
-  }
-
-  #waitForSlice(owner: string): Promise<void> {
+  /** The sender's pools and `peerRequestsMax` bound the requests that wait. */
+  #nextSlice(owner: string): Promise<void> | null {
+    if (this.#slices.tryStart(owner, true)) return null;
     return new Promise((resolve) => void this.#slices.wait(owner, resolve));
   }
 

@@ -1,6 +1,6 @@
 import { expect, mock, test } from "bun:test";
 import { Budget } from "../../limits/budget.ts";
-import { AcquiredRecords, rejectionsMax } from "./acquired_records.ts";
+import { AcquiredRecords } from "./acquired_records.ts";
 import { admitResult, bodyBytesOf } from "./request.ts";
 
 test("requests: a body is charged by its elements and strings, up to an eighth of the pool", () => {
@@ -14,23 +14,20 @@ test("requests: a body is charged by its elements and strings, up to an eighth o
   expect(bytesOf("DescribeGroups", { groups: ["g".repeat(30_000)] })).toBeGreaterThan(60_000);
 });
 
-test("requests: acquired records are charged, and only an owner's first large batch fits after a wait", () => {
+test("requests: acquired records are charged, and an owner's only batch always fits", () => {
   const pool = new Budget(8e6);
-  pool.charge("a", 5e6);
   const onWait = mock();
-  const [first, second] = [new AcquiredRecords(pool, "a", onWait), new AcquiredRecords(pool, "a")];
-  for (let i = 0; i < rejectionsMax; i += 1)
-    expect([first.reserve(4e6), second.reserve(4e6)]).toEqual([false, false]);
-  expect(onWait).toHaveBeenCalledTimes(rejectionsMax);
-  expect([first.reserve(4e6), second.reserve(4e6), second.reserve(1000)]).toEqual([
+  const [first, second] = [new AcquiredRecords(pool, "a"), new AcquiredRecords(pool, "a", onWait)];
+  expect([first.reserve(5e6), second.reserve(5e6), second.reserve(1000)]).toEqual([
     true,
     false,
     true,
   ]);
+  expect(onWait).toHaveBeenCalledTimes(1);
   first.resize(0);
-  expect(second.reserve(4e6)).toBe(true);
+  expect(second.reserve(5e6)).toBe(true);
   const body = { responses: [{ partitions: [{ records: new Uint8Array(100) }] }] };
   const request = { api: "ShareFetch", acquired: second, admitRecords: () => false };
   const result = admitResult(request as never, { kind: "response", body } as never);
-  expect([result.kind, pool.used]).toEqual(["response", 5e6 + 100]);
+  expect([result.kind, pool.used]).toEqual(["response", 100]);
 });

@@ -36,11 +36,8 @@ export interface ApiRequest<N extends RequestName = RequestName> {
   readonly atMostOnce?: boolean;
   /** Called with the size of a Fetch response's records. If it returns false, the result is `busy`. */
   readonly admitRecords?: (bytes: number) => boolean;
-  /**
-   * Called with the total size of the responses that the router holds while it waits for another node or
-   * for a retry. If it returns false, the newest one is dropped, and its result is `busy`.
-   */
-  readonly admitParts?: (bytes: number) => boolean;
+  /** Null unless records were dropped. Resolves to whether there is room to fetch them again. */
+  readonly waitForRoom?: () => Promise<boolean> | null;
   /** Is charged for the records of a ShareFetch response. */
   readonly acquired?: AcquiredRecords;
 }

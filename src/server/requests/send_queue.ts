@@ -1,14 +1,14 @@
-// Frames that wait for room in the send buffer of one peer connection. Their owners take turns, so an
-// owner that keeps the buffer full does not keep out the frames of the others. An owner's waiting
-// frames stay in order. The callers bound their number.
+// Frames that wait for room in the send buffer of one peer connection. Their owners are served in
+// round robin, so an owner that keeps the buffer full does not keep out the frames of the others.
+// An owner's waiting frames stay in order. The callers bound their number.
 
 import { FairQueue } from "../../limits/fair_queue.ts";
 import { peerSmallFrameBytesMax } from "../../limits/limits.ts";
 
 /** How often the first frame is offered to a full send buffer. */
 const retryMs = 5;
-/** A turn lasts for this many bytes, so that small frames do not each wait for a large one. */
-const turnBytes = 1024 * 1024;
+/** An owner sends this many bytes at a time, so that small frames do not each wait for a large one. */
+const quantumBytes = 1024 * 1024;
 
 interface Waiting {
   readonly bytes: number;
@@ -18,7 +18,7 @@ interface Waiting {
 
 export class SendQueue {
   readonly #queue = new FairQueue<string, Waiting>();
-  #turnBytesLeft = turnBytes;
+  #quantumBytesLeft = quantumBytes;
   #isScheduled = false;
 
   /**
@@ -29,7 +29,7 @@ export class SendQueue {
     return this.#queue.sizeOf(owner) === 0 || (!isOrdered && bytes <= peerSmallFrameBytesMax);
   }
 
-  /** Calls `trySend` in the owner's turns until it succeeds. Returns a function that cancels that. */
+  /** Calls `trySend` until it succeeds. Returns a function that cancels that. */
   add(owner: string, bytes: number, trySend: () => boolean): () => void {
     const waiting = { bytes, trySend };
     this.#queue.add(owner, waiting);
@@ -46,11 +46,11 @@ export class SendQueue {
   #drain(): void {
     const queue = this.#queue;
     for (let next = queue.first; next?.trySend() === true; next = queue.first) {
-      this.#turnBytesLeft -= next.bytes;
-      if (this.#turnBytesLeft > 0) queue.cancel(next);
+      this.#quantumBytesLeft -= next.bytes;
+      if (this.#quantumBytesLeft > 0) queue.cancel(next);
       else {
         queue.take(next);
-        this.#turnBytesLeft = turnBytes;
+        this.#quantumBytesLeft = quantumBytes;
       }
     }
     this.#isScheduled = false;

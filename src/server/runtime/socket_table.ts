@@ -49,8 +49,6 @@ export interface ClientSocket {
   readonly address: string;
   /** Null until the client has the trusted certificate or login that it needs. */
   readonly owner: string | null;
-  /** Identifies the Authorization header that set `owner`. A proxy sends those of many users. */
-  credentialsHash: number;
   /** Requests that Bun had already read still arrive after `close`. */
   readonly isClosed: boolean;
   /** Called in each scan with the bytes that Bun has read since the connection opened. */
@@ -234,7 +232,6 @@ export class SocketTable {
         return entry.identity?.isValid() === false;
       },
       loginTimeoutReason: "login timed out",
-      credentialsHash: 0,
       descriptor: -1,
       cookie: 0,
       scan: this.#scan,

@@ -18,7 +18,7 @@ import {
   newDecompressedBytesMax,
 } from "../../limits/limits.ts";
 import { batchCodec } from "../../wire/batch.ts";
-import { Turns } from "../process/turns.ts";
+import { createSemaphore, reserve } from "../process/reservations.ts";
 import { ExitCode } from "../process/exit.ts";
 import { type BatchTask, executeTask, type TaskResult } from "./batch_tasks.ts";
 import { inputWorkBytes } from "./compression.ts";
@@ -80,7 +80,7 @@ export type BatchWork = BatchTask & { readonly recordsBytesMax?: number };
 
 let plan = planBatchWorkers(undefined, availableParallelism());
 let pool = createPool(plan);
-const oversizedTurns = new Turns(1);
+const oversizedTasks = createSemaphore(1);
 
 /** Call before the first task. */
 export function sizeBatchWorkers(memory: MemoryPlan): void {
@@ -119,6 +119,6 @@ export async function runOnWorker<T extends BatchTask>(
   if (recordsBytesMax <= plan.shareBytes) return submit({ ...task, recordsBytesMax });
   const result = await submit(task);
   if (result !== "too-large") return result;
-  await oversizedTurns.acquire(owner, 1);
-  return submit({ ...task, recordsBytesMax }).finally(() => oversizedTurns.release(1));
+  const reservation = await reserve(oversizedTasks, owner, 1);
+  return submit({ ...task, recordsBytesMax }).finally(() => reservation.release());
 }

@@ -11,7 +11,8 @@ import {
   resultBytesOf,
   unacknowledgedBytesMax,
 } from "../background/chunks/chunk_workers.ts";
-import { Turns } from "../process/turns.ts";
+import type { Reservation } from "../../limits/budget.ts";
+import { createSemaphore, reserveInSteps } from "../process/reservations.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
 import { collectDecompressedRecords } from "../validation/compression.ts";
 
@@ -30,18 +31,19 @@ serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax }) 
   /** By pass, its tasks in order. The first one is running or paused. */
   const queues = new Map<number, (() => void)[]>();
   /** Taken during a read, and afterward while too many results are unacknowledged. */
-  const reads = new Turns(1);
+  const reads = createSemaphore(1);
+  let reading: Reservation | null = null;
   let unacknowledgedBytes = 0;
   const isFull = (): boolean => unacknowledgedBytes >= unacknowledgedBytesMax;
 
   function* read(task: ReadTask, respond: (result: ChunkResult) => void): Steps {
-    yield* reads.take(task.chunk.topic, 1);
+    reading = yield* reserveInSteps(reads, task.chunk.topic, 1);
     const result = tasks.run(task);
     // The result of a lookup has less than 100 bytes and is never acknowledged.
     if (!("value" in task.query)) unacknowledgedBytes += resultBytesOf(result);
     respond(result);
     collectWhenIdle.refresh();
-    if (!isFull()) reads.release(1);
+    if (!isFull()) reading.release();
   }
 
   return (task, respond) => {
@@ -50,7 +52,7 @@ serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax }) 
       // The size may include results of a worker that has crashed.
       unacknowledgedBytes = Math.max(0, unacknowledgedBytes - task.size);
       respond({ kind: "read", bytes: noBytes });
-      if (wasFull && !isFull()) reads.release(1);
+      if (wasFull && !isFull()) reading?.release();
       return;
     }
     if (task.kind === "read")

@@ -2,11 +2,11 @@
 // it needs bytes that it does not have, and runs again once they are loaded.
 //
 // The core admits a read by the size that it expects. Only the object's index tells how large the first
-// batch or the producer state is, so the queries that need more take turns for that memory. A lookup
+// batch or the producer state is, so the queries that need more wait for that memory. A lookup
 // keeps its memory while it waits for the thread, so other owners must not have to wait for all of those.
 
 import { elementAt, ensureCapacity, freeBuffer, noBytes, viewOf } from "../../../base/arrays.ts";
-import { Budget } from "../../../limits/budget.ts";
+import { Budget, type Reservation } from "../../../limits/budget.ts";
 import { decompressedBatchBytesMax } from "../../../limits/limits.ts";
 import type { Steps } from "../../../base/steps.ts";
 import {
@@ -21,7 +21,7 @@ import {
 import { isManifest, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import { ChunkFailure, ChunkReader, indexBytesMax } from "../chunks/chunk_format.ts";
-import { Turns } from "../../process/turns.ts";
+import { createSemaphore, reserveInSteps } from "../../process/reservations.ts";
 import { attempt, type Bucket } from "./bucket.ts";
 import { decodeManifest, type LoadManifest, openFirst, openManifest } from "./manifests.ts";
 import { decodeState, removeAborted, skipAborted } from "./object_format.ts";
@@ -47,14 +47,15 @@ interface Hold {
   readonly owner: string;
   /** The cache may evict these before the query has all that it needs. */
   readonly ranges: CachedRange[];
-  /** It may load this much, and `turnBytes` more. */
+  /** It may load this much, and `reservedBytes` more. */
   readonly admittedBytes: number;
-  turnBytes: number;
+  reservedBytes: number;
+  reservation: Reservation | null;
   loadedBytes: number;
 }
 
-/** Ends an attempt whose turn is too small. Waiting for more while it holds one could deadlock. */
-class TurnExceeded extends Error {}
+/** Ends an attempt whose reservation is too small. Waiting for more while it holds one could deadlock. */
+class ReservationExceeded extends Error {}
 
 /** Interrupts a query. */
 class RangeMiss extends Error {
@@ -75,9 +76,9 @@ export class ObjectReads {
   readonly #readBytesMax: number;
   readonly #recordsBytesMax: number;
   readonly #bucket: Bucket;
-  readonly #memory: Turns;
+  readonly #memory: Budget;
   /** A lookup decompresses a batch, which holds up the whole thread. */
-  readonly #lookups = new Turns(1);
+  readonly #lookups = createSemaphore(1);
   readonly #readsInFlight = new Budget(readsMax);
   /** Reused by all queries of chunks, because this thread frees its garbage late. */
   #buffer: Uint8Array = noBytes;
@@ -91,7 +92,7 @@ export class ObjectReads {
     this.#rangeBytes = rangeBytes;
     this.#readBytesMax = readBytesMax;
     this.#bucket = bucket;
-    this.#memory = new Turns(rangeBytes, { allowsOverdraft: true });
+    this.#memory = createSemaphore(rangeBytes);
   }
 
   /** Returns verified bytes, which are valid until the next wait. */
@@ -175,13 +176,20 @@ export class ObjectReads {
   /** Corruption may have happened in transit. It is fatal for a consumer, so it must be certain. */
   *#verified<T>(owner: string, admittedBytes: number, read: (held: Hold) => Steps<T>): Steps<T> {
     for (let retries = 2, neededBytes = 0; ; ) {
-      const held: Hold = { owner, ranges: [], admittedBytes, turnBytes: 0, loadedBytes: 0 };
-      if (neededBytes > 0) yield* this.#takeTurn(held, neededBytes);
+      const held: Hold = {
+        owner,
+        ranges: [],
+        admittedBytes,
+        reservedBytes: 0,
+        reservation: null,
+        loadedBytes: 0,
+      };
+      if (neededBytes > 0) yield* this.#reserve(held, neededBytes);
       let result: T | ChunkFailure;
       try {
         result = yield* attempt(read(held));
       } catch (error) {
-        if (!(error instanceof TurnExceeded)) throw error;
+        if (!(error instanceof ReservationExceeded)) throw error;
         this.#release(held, false);
         neededBytes = 2 * held.loadedBytes;
         continue;
@@ -194,21 +202,21 @@ export class ObjectReads {
     }
   }
 
-  *#takeTurn(held: Hold, bytes: number): Steps {
-    yield* this.#memory.take(held.owner, bytes);
-    held.turnBytes = bytes;
+  *#reserve(held: Hold, bytes: number): Steps {
+    held.reservation = yield* reserveInSteps(this.#memory, held.owner, bytes);
+    held.reservedBytes = bytes;
     // Even cached bytes take time to copy and verify.
     yield* this.#bucket.pause();
-    // A result outlives its turn, and this thread can produce them faster than they are sent.
+    // A result outlives its reservation, and this thread can produce them faster than they are sent.
     if (this.results !== null) yield* this.results.drainTo(this.#rangeBytes);
   }
 
-  #release({ owner, ranges, turnBytes }: Hold, isCorrupt: boolean): void {
+  #release({ ranges, reservation }: Hold, isCorrupt: boolean): void {
     this.cache.release(ranges, isCorrupt);
     // The next query may run now, and must not overwrite the result of this one.
     const buffer = this.#buffer;
     this.#buffer = noBytes;
-    this.#memory.release(turnBytes, owner);
+    reservation?.release();
     this.#buffer = buffer;
   }
 
@@ -221,7 +229,8 @@ export class ObjectReads {
     const reader = yield* this.#open(held, object);
     for (;;) {
       // A large batch must not stay in memory behind the lookups that its owner has queued before.
-      yield* this.#lookups.take(held.turnBytes > 0 ? `loaded ${held.owner}` : held.owner, 1);
+      const queue = held.reservedBytes > 0 ? `loaded ${held.owner}` : held.owner;
+      const lookup = yield* reserveInSteps(this.#lookups, queue, 1);
       let missing: ByteRange;
       try {
         yield* this.#bucket.pause();
@@ -230,7 +239,7 @@ export class ObjectReads {
         if (!(error instanceof RangeMiss)) throw error;
         missing = error.range;
       } finally {
-        this.#lookups.release(1);
+        lookup.release();
       }
       yield* this.#loadRange(held, missing, "read");
     }
@@ -289,9 +298,9 @@ export class ObjectReads {
 
   *#loadRange(held: Hold, range: ByteRange, kind: RangeKind): Steps {
     held.loadedBytes += range.end - range.start;
-    if (held.loadedBytes > held.admittedBytes + held.turnBytes) {
-      if (held.turnBytes > 0) throw new TurnExceeded();
-      yield* this.#takeTurn(held, held.loadedBytes);
+    if (held.loadedBytes > held.admittedBytes + held.reservedBytes) {
+      if (held.reservedBytes > 0) throw new ReservationExceeded();
+      yield* this.#reserve(held, held.loadedBytes);
     }
     yield* this.cache.load(range, kind, held.ranges);
   }

@@ -3,8 +3,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
-import { gatewayElementBytes, partitionsMax } from "../../../limits/limits.ts";
-import { countJsonValues } from "../../../text/json_scanner.ts";
+import { partitionsMax } from "../../../limits/limits.ts";
 import { isFenced } from "../../../membership/membership.ts";
 import { Problem } from "../problems.ts";
 import type { Session } from "../session.ts";
@@ -34,9 +33,8 @@ export function encodeLease(lease: Lease): string {
   return Buffer.from(JSON.stringify(lease)).toString("base64url");
 }
 
-function decodeLease(session: Session, id: string): Lease | null {
+function decodeLease(id: string): Lease | null {
   const bytes = Buffer.from(id, "base64url");
-  session.reserve(countJsonValues(bytes, Infinity) * gatewayElementBytes);
   try {
     const lease: unknown = JSON.parse(bytes.toString());
     return Value.Check(leaseSchema, lease) ? lease : null;
@@ -47,7 +45,7 @@ function decodeLease(session: Session, id: string): Lease | null {
 
 /** Commits the lease's offsets, unless the group is already there. Throws `lease-expired`. */
 export async function acknowledge(session: Session, group: string, id: string): Promise<void> {
-  const lease = decodeLease(session, id);
+  const lease = decodeLease(id);
   if (lease?.group !== group)
     throw new Problem(
       "validation",

@@ -9,7 +9,6 @@
 //   3. B sees that the grant was replaced, discards its records and starts over.
 
 import { elementAt } from "../../../base/arrays.ts";
-import type { Claim } from "../../../limits/budget.ts";
 import { httpLeaseMsMax, streamBytes } from "../../../limits/limits.ts";
 import { partitionIndex } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
@@ -19,7 +18,7 @@ import { Page } from "../page.ts";
 import type { Stream } from "../gateway.ts";
 import { Poll, UndecodableRecord } from "../poll.ts";
 import { earliest, latest, offsetsAt } from "../positions.ts";
-import { busy, loginEnded, Problem, problemOf, shuttingDown } from "../problems.ts";
+import { loginEnded, Problem, problemOf, shuttingDown } from "../problems.ts";
 import { Session } from "../session.ts";
 import { encodeLease, type Lease } from "./lease.ts";
 import { commitOffsets, fetchStableOffsets } from "./requests.ts";
@@ -54,20 +53,17 @@ interface Grant {
 
 /** How often a waiting poll looks for partitions that have become free. */
 const recheckMs = 500;
-/** A member without polls or leases leaves after this long, so that other members get its share. */
+/** A member without polls or leases leaves after this long, so that other members get its partitions. */
 const idleMsMax = 10_000;
 /** How long a poll may exceed its wait to skip aborted records. */
 const skipMsMax = 5000;
 const fetchBytes = 1024 * 1024;
-/** A partition's grant and assignment. The estimate of a stream covers the first few. */
+/** A partition's grant and assignment. */
 const grantBytes = 256;
-const unchargedGrants = 16;
-/** What a poll holds for each partition besides its requests: the grant that it saw, and an offset. */
-const pollPartitionBytes = 96;
 
-/** A member keeps its group ID, which can be as long as a URL, at up to two bytes per character. */
-export function memberBytesOf(group: string): number {
-  return streamBytes + 2 * group.length;
+/** A member keeps its group ID, at up to two bytes per character, and may get every partition. */
+export function memberBytesOf(group: string, topic: Topic): number {
+  return streamBytes + 2 * group.length + grantBytes * topic.slots.length;
 }
 
 export class LeaseMember implements Stream {
@@ -83,7 +79,6 @@ export class LeaseMember implements Stream {
   readonly #sweepTimer: Timer;
   /** By partition: the assigned ones, and revoked ones that were still leased. */
   readonly #grants = new Map<number, Grant>();
-  readonly #memory: Claim;
   #polls = 0;
   #usedAt = performance.now();
   /** Carries the rotation over the partitions from one poll to the next. */
@@ -98,7 +93,6 @@ export class LeaseMember implements Stream {
     this.#group = group;
     this.#topic = topic;
     this.#onEnd = onEnd;
-    this.#memory = session.gateway.budgets.connections.claim(session.owner, () => this.end(busy()));
     this.#membership = new Membership(
       { group, topics: [topic.name], rebalanceTimeoutMs: 2 * httpLeaseMsMax },
       {
@@ -114,7 +108,7 @@ export class LeaseMember implements Stream {
       },
     );
     this.#sweepTimer = setTimeout(() => void this.#sweep(), recheckMs);
-    session.gateway.addStream(session.owner, this, memberBytesOf(group));
+    session.gateway.addStream(session.owner, this, memberBytesOf(group, topic));
   }
 
   /** Leaves the group. Waiting polls fail with `error`. */
@@ -122,14 +116,9 @@ export class LeaseMember implements Stream {
     if (this.#failure !== null) return;
     this.#failure = { error };
     this.#grants.clear();
-    this.#memory.resize(0);
     clearTimeout(this.#sweepTimer);
     this.#onEnd();
     void this.#membership.leave().then(() => this.#session.gateway.removeStream(this));
-  }
-
-  expire(): void {
-    this.end();
   }
 
   /** Leaves if the user was deleted. A lease outlasts a token that has only expired. */
@@ -150,14 +139,10 @@ export class LeaseMember implements Stream {
     this.#identity = session.identity;
     try {
       if (this.#membership.epoch === 0) await this.#membership.settledEpoch();
-      for (let reserved = unchargedGrants; ; ) {
+      for (;;) {
         // An attempt visits every partition, and many polls can resume from one heartbeat or timer.
         await session.gateway.nextSlice(session.owner);
         if (signal.aborted) break;
-        if (this.#grants.size > reserved) {
-          session.reserve((this.#grants.size - reserved) * pollPartitionBytes);
-          reserved = this.#grants.size;
-        }
         const waitMs = Math.ceil(Math.max(0, Math.min(recheckMs, deadline - performance.now())));
         const result = await this.#attempt(session, { ...options, waitMs }, signal);
         if (this.#failure !== null) throw this.#failure.error;
@@ -316,8 +301,6 @@ export class LeaseMember implements Stream {
     for (const [partition, grant] of this.#grants)
       if (!assigned.has(partition) && !isLeased(grant)) this.#grants.delete(partition);
     this.#membership.acknowledge();
-    if (this.#failure === null)
-      this.#memory.resize(Math.max(0, this.#grants.size - unchargedGrants) * grantBytes);
   }
 
   /** Notices acknowledgments and expiry while no client polls. */

@@ -9,7 +9,6 @@ import { noTopicId } from "../../../base/ids.ts";
 import { AcknowledgeType, putBackType } from "../../../contracts/log/share.ts";
 import { library, resolveLibrary } from "../../../storage/storage.ts";
 import { buildBatch } from "../../../wire/records.ts";
-import { Session } from "../session.ts";
 import { Receive } from "./receive.ts";
 
 const resolved = resolveLibrary(".");
@@ -29,12 +28,8 @@ function sessionOf(responses: Budget, partitions: object[], nextSlice: () => Pro
     },
     throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
     readBytesMax: Infinity,
-    hold: () => responses.claim("a", () => {}),
-    holdUntil: (bytes: number, wait: Promise<unknown>): unknown =>
-      Session.prototype.holdUntil.call(session, bytes, wait),
     newestVersion: () => 2,
     authorize() {},
-    reserve() {},
     topic: () => ({ id: noTopicId, slots: [0] }),
     requestAt: async () => ({
       errorCode: 0,
@@ -66,12 +61,11 @@ test("receive: each further range of a batch waits for a time slice, and stays c
       () => slices.length >= count || Bun.peek.status(received) !== "pending",
     );
     expect(slices).toHaveLength(count);
-    // A disconnect releases the request's own claim.
-    if (count === rangeCount) receive.stop();
     if (count > 1) expect(responses.used).toBeGreaterThan(records.length);
     slices.at(-1)?.();
   }
   expect((await received)?.page.count).toBe(rangeCount);
+  receive.stop();
   expect([slices.length, responses.used]).toEqual([rangeCount, 0]);
 });
 
@@ -131,9 +125,7 @@ test("receive: a group counts as started only after an authorized probe has succ
       leaderOf: (slot: number) => slot,
       nextSlice() {},
     },
-    reserve() {},
     throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
-    hold: () => responses.claim("a", () => {}),
     newestVersion: () => 2,
     authorize(_: string, type: string) {
       if (type === "Group" && !mayReadGroup) throw new Error("denied");

@@ -49,8 +49,6 @@ export interface Received {
 }
 
 const backoffMs = 50;
-/** An entry in the lists of partitions by leader, which a request holds while it waits. */
-const partitionBytes = 16;
 /** The most offsets to acquire beyond `maxRecords`, to get past those that compaction has removed. */
 const surplusMax = 1024;
 /** How long a request waits for other leaders to start a group, and how often a node does that. */
@@ -87,8 +85,7 @@ export class Receive {
     this.#session = session;
     this.#group = group;
     this.#topicName = topicName;
-    const claim = session.hold("responses", () => this.stop());
-    this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner, claim);
+    this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner);
     this.#acquired = new AcquiredRecords(session.gateway.budgets.responses, session.owner, () =>
       this.#memory.reset(),
     );
@@ -110,7 +107,6 @@ export class Receive {
     session.authorize("Read", "Topic", this.#topicName);
     const start = performance.now();
     this.#room = maxRecords;
-    session.reserve(session.topic(this.#topicName).slots.length * partitionBytes);
     for (;;) {
       await session.throttle.pause("consumer_byte_rate", this.#abort.signal);
       // A round visits every partition, and one record or timer can wake many requests.
@@ -240,7 +236,11 @@ export class Receive {
     const session = this.#session;
     this.#gapCount = 0;
     this.#memory.reset();
-    if (!this.#memory.admit(shareFetchBytes) && !(await this.#memory.waitForRoom())) throw busy();
+    if (
+      !this.#memory.admit(shareFetchBytes) &&
+      !(await this.#memory.waitForRoom(this.#abort.signal))
+    )
+      throw busy();
     const sentAt = Date.now();
     const request = this.#request(topic, partitions, maxRecords, 0);
     const response = await session
@@ -350,16 +350,11 @@ export class Receive {
       if (countMax === 0 || bytesMax <= 0 || page.headerCount >= decodedHeadersMax)
         return { found, end: first, failedEnd: first };
       const task = { kind: "page", batch, from: first, countMax, bytesMax } as const;
-      const heldBytes = shareFetchBytes + page.size;
       // Each of hundreds of ranges parses its batch from the start.
       const slice = first > batchBaseOffset(viewOf(batch), 0) ? gateway.nextSlice(owner) : null;
-      if (slice !== null) await this.#session.holdUntil(heldBytes, slice);
+      if (slice !== null) await slice;
       const part =
-        tryInline(task) ??
-        (await this.#session.holdUntil(
-          heldBytes,
-          runOnWorker(task, owner, () => this.#session.checkAccess()),
-        ));
+        tryInline(task) ?? (await runOnWorker(task, owner, () => this.#session.checkAccess()));
       if (typeof part === "string") return { found, end: first, failedEnd: end };
       if (!this.#memory.canHold(batch, part.batch))
         return { found, end: first, failedEnd: Math.min(end, part.next ?? end) };

@@ -73,7 +73,7 @@ export function createApi(
     .onRequest(({ request }) => {
       admit(request);
     })
-    .use(authentication(gateway, sasl, respond))
+    .use(authentication(sasl, respond))
     // Registered before the error hook, because the REST Proxy API has its own error format.
     .use(restProxyRoutes(gateway))
     .onError(({ error, path }) => respond(error, path))
@@ -138,7 +138,7 @@ export function createRegistryApi(
     .onRequest(({ request }) => {
       admit(request);
     })
-    .use(authentication(gateway, sasl, respond, () => false))
+    .use(authentication(sasl, respond, () => false))
     .onError(({ error }) => respond(error))
     .use(registryRoutes(gateway, ""));
   addSchemaChecks(app.routes, gateway.log);

@@ -10,6 +10,7 @@ import { holdUntil } from "../../access/auth/authenticator.ts";
 import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import type { ClientSocket } from "../../runtime/socket_table.ts";
+import { bufferedBytesMax } from "../../gateway/bodies.ts";
 import { authenticate, identifyNow } from "../../gateway/login.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
@@ -31,8 +32,6 @@ function isPublicPath(path: string): boolean {
   return publicPaths.has(path) || publicPrefixes.some((prefix) => path.startsWith(prefix));
 }
 
-/** Bun buffers this much of a body that is not being read, and does not say how much has arrived. */
-const bufferedBytesMax = 1024 * 1024;
 const headerOverheadChars = 16;
 
 export function bufferedBytesOf({ method, headers }: Request): number {
@@ -41,7 +40,7 @@ export function bufferedBytesOf({ method, headers }: Request): number {
   return length >= 0 ? Math.min(length, bufferedBytesMax) : bufferedBytesMax;
 }
 
-/** The URL and the headers, as Bun holds them and as strings. HTTP/2 can repeat 16 KiB in a few bytes. */
+/** The URL and the headers, as Bun holds them and as strings. */
 function headBytesOf({ url, headers }: Request): number {
   let chars = url.length;
   for (const [name, value] of headers) chars += name.length + value.length + headerOverheadChars;
@@ -83,13 +82,8 @@ const identities = new WeakMap<Request, Identity | null>();
 
 const sessions = new WeakMap<Request, Session>();
 
-/** Creates the request's session on first use. Throws `busy` if `isCharged` and its head does not fit. */
-export function sessionOf(
-  gateway: Gateway,
-  request: Request,
-  server: Elysia["server"],
-  isCharged = true,
-): Session {
+/** Creates the request's session on first use. */
+export function sessionOf(gateway: Gateway, request: Request, server: Elysia["server"]): Session {
   const known = sessions.get(request);
   if (known !== undefined) return known;
   const identity = identityOf(request);
@@ -98,24 +92,13 @@ export function sessionOf(
   // After a reset, the remembered port may belong to a new connection.
   const peer = server?.requestIP(request) ?? null;
   session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session);
-  if (session.socket !== null) session.socket.credentialsHash = credentialsHashOf(request);
   sessions.set(request, session);
-  if (isCharged) session.reserve(headBytesOf(request));
+  session.headBytes = headBytesOf(request);
   return session;
 }
 
-function credentialsHashOf({ headers }: Request): number {
-  return Bun.hash.crc32(headers.get("authorization") ?? "");
-}
-
-/** The owner of a request that has not logged in yet, or null if its connection does not show it. */
-export function presumedOwnerOf(socket: ClientSocket, request: Request): string | null {
-  const { owner, address, credentialsHash } = socket;
-  return owner === address || credentialsHash === credentialsHashOf(request) ? owner : null;
-}
-
 /**
- * Moves a new connection to its user before its request waits. A fleet that connects at once would
+ * Moves a new connection to its user before its request waits for a login. A fleet that connects at once would
  * overflow the `logins` pool otherwise. While that pool is nearly empty, this is not worth its cost.
  */
 export function identifyEarly(
@@ -130,7 +113,6 @@ export function identifyEarly(
   if (identity === null) return;
   const owner = ownerOf({ principal: identity.principal, clientAddress: socket.address });
   sockets.identify(server?.port ?? 0, peerOf(request, server) ?? null, { owner, identity });
-  socket.credentialsHash = credentialsHashOf(request);
 }
 
 export function findSession(request: Request): Session | undefined {
@@ -149,7 +131,6 @@ export function identityOf(request: Request): Identity {
  * a rejection.
  */
 export function authentication(
-  gateway: Gateway,
   options: SaslOptions | null,
   respond = (problem: Problem, path: string): Response => problem.response(path),
   isPublic = isPublicPath,
@@ -163,12 +144,6 @@ export function authentication(
     const heldBytes = headBytesOf(request) + bufferedBytesOf(request);
     const result = await authenticate(options, request.headers, address, heldBytes);
     if (result instanceof Problem) return respond(result, path);
-    // Requests with the same credentials wait for one check, after the slices of their heads.
-    if (gateway.joinBurst()) {
-      const owner = ownerOf({ principal: result.principal, clientAddress: address });
-      const slice = gateway.nextSlice(owner);
-      if (slice !== null) await waitCharged(gateway.budgets.logins, request, server, slice);
-    }
     return void identities.set(request, result);
   });
 }

@@ -1,11 +1,13 @@
-// Reads request bodies within limits on size, time and node-wide memory, and decodes their
+// Reads request bodies within limits on size, time and memory, and decodes their
 // `Content-Encoding` (RFC 9110, 8.4). Size limits apply to the decoded bytes.
 
 import type { Transform } from "node:stream";
 import { bodyDrainRatio, smallRequestBytesMax } from "../../../limits/limits.ts";
-import { Turns } from "../../process/turns.ts";
-import { type BodyOwner, PendingBody } from "../../gateway/bodies.ts";
+import { createSemaphore, reserve } from "../../process/reservations.ts";
+import { type BodyOwner, receiveBody } from "../../gateway/bodies.ts";
+import type { Session } from "../../gateway/session.ts";
 import { Problem } from "../../gateway/problems.ts";
+import { bufferedBytesOf } from "./authentication.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
 
@@ -19,15 +21,13 @@ const codings: ReadonlyMap<string, Coding> = new Map([
   ["deflate", "createInflate"],
 ]);
 const chunkSize = 64 * 1024;
-/** Memory for a decoder's window and output buffers. */
-const decoderBytes = 3 * chunkSize;
 /**
  * Bounds the compressed bytes on Bun's thread pool, which also hashes passwords and serves its tasks
  * in order. Input can take long to decode even if it has no output. The process has one such pool.
  */
-const turns = new Turns(2 * chunkSize);
-/** A turn with little input can still produce a chunk. */
-const turnBytesMin = 2048;
+const decoding = createSemaphore(4 * chunkSize);
+/** A step with little input can still produce a chunk. */
+const stepBytesMin = 2048;
 
 /** Null for an unencoded body. Throws a 415 problem for an unknown coding or several stacked ones. */
 function codingOf(request: Request): Coding | null {
@@ -47,12 +47,11 @@ function codingOf(request: Request): Coding | null {
 type Explain = (bytes: number) => string;
 
 /**
- * The decoded chunks of a body. Decoding runs on Bun's thread pool, where owners take turns, and only
+ * The decoded chunks of a body. Decoding runs on Bun's thread pool, in round robin by owner, and only
  * as fast as the chunks are read. The caller must call `close`.
  */
 export class BodyReader {
   readonly #owner: string;
-  readonly #pending: PendingBody;
   readonly #coding: Coding | null;
   readonly #source: ReadableStreamDefaultReader<Bytes> | undefined;
   #decoder: Transform | undefined;
@@ -64,30 +63,22 @@ export class BodyReader {
   #onProgress: () => void = () => {};
   #receivedBytes = 0;
   #isClosed = false;
-  #failure: Problem | null = null;
 
-  constructor(session: BodyOwner, request: Request) {
-    this.#owner = session.owner;
-    this.#pending = new PendingBody(session);
-    this.#pending.fail = (problem) => {
-      this.#failure = problem;
-      this.close();
-    };
+  constructor(owner: string, request: Request) {
+    this.#owner = owner;
     this.#coding = codingOf(request);
-    this.#pending.addReader();
     this.#source = request.body?.getReader();
   }
 
-  /** Returns the next chunk, or null at the end of the body and after `close`. Throws if evicted. */
+  /** Returns the next chunk, or null at the end of the body and after `close`. */
   async read(): Promise<Bytes | null> {
     if (this.#coding === null) return this.#receive();
     const decoder = (this.#decoder ??= await this.#startDecoder(this.#coding));
     let chunk: Bytes | null = null;
     while (chunk === null && !this.#isDecoded(decoder)) {
       if (this.#writeBytes === null && decoder.readableLength === 0) await this.#refill();
-      chunk = await this.#takeTurn(decoder);
+      chunk = await this.#step(decoder);
     }
-    if (this.#failure !== null) throw this.#failure;
     if (chunk !== null || decoder.errored === null) return this.#isClosed ? null : chunk;
     throw new Problem(
       "bad-parameter",
@@ -95,13 +86,9 @@ export class BodyReader {
     );
   }
 
-  /** Returns the whole body, which counts as request memory until the request ends. */
-  readAll(bytesMax: number, explain?: Explain): Promise<Bytes> {
-    return this.#pending.complete(() => this.#collect(bytesMax, explain));
-  }
-
-  async #collect(bytesMax: number, explain?: Explain): Promise<Bytes> {
-    const chunks: Bytes[] = [];
+  /** Returns the whole body. A client may send one byte per chunk, so the chunks are not kept. */
+  async readAll(bytesMax: number, explain?: Explain): Promise<ArrayBuffer> {
+    const sink = new Bun.ArrayBufferSink();
     let length = 0;
     for (let chunk = await this.read(); chunk !== null; chunk = await this.read()) {
       length += chunk.byteLength;
@@ -119,16 +106,14 @@ export class BodyReader {
           { bytesMax },
         );
       }
-      this.#pending.add(chunk.byteLength);
-      chunks.push(chunk);
+      sink.write(chunk);
     }
-    return new Uint8Array(Bun.concatArrayBuffers(chunks));
+    return sink.end() as ArrayBuffer; // proof: the sink was not started with `asUint8Array`
   }
 
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#pending.release();
     this.#input = null;
     this.#decoder?.destroy();
     // Canceling fails only if the client has already disconnected.
@@ -136,16 +121,12 @@ export class BodyReader {
   }
 
   async #receive(): Promise<Bytes | null> {
-    await this.#pending.pace();
     const chunk = (await this.#source?.read())?.value ?? null;
-    // An eviction cancels the source, which then looks like a complete body.
-    if (this.#failure !== null) throw this.#failure;
     this.#receivedBytes += chunk?.byteLength ?? 0;
     return chunk;
   }
 
   async #startDecoder(coding: Coding): Promise<Transform> {
-    this.#pending.add(decoderBytes);
     // With this high-water mark, the decoder pauses after each chunk of output until that is read.
     const options = { chunkSize, readableHighWaterMark: 1 };
     const decoder = (await import("node:zlib"))[coding](options);
@@ -166,22 +147,20 @@ export class BodyReader {
   /** Replaces the input once it is used up. It is null at the end of the body. */
   async #refill(): Promise<void> {
     if (this.#inputPosition < (this.#input?.length ?? 0)) return;
-    if (this.#input !== null) this.#pending.remove(this.#input.length);
     [this.#input, this.#inputPosition] = [null, 0];
     const chunk = await this.#receive();
     if (chunk === null || this.#isClosed) return;
-    this.#pending.add(chunk.length);
     this.#input = chunk;
   }
 
   /**
-   * Takes the decoder's output or gives it input, and waits until it pauses again. A turn therefore
-   * never waits for the client, and the decoder never works outside a turn.
+   * Takes the decoder's output or gives it input, and waits until it pauses again. A step therefore
+   * never waits for the client, and the decoder never works outside a step.
    */
-  async #takeTurn(decoder: Transform): Promise<Bytes | null> {
+  async #step(decoder: Transform): Promise<Bytes | null> {
     const restBytes = (this.#input?.length ?? 0) - this.#inputPosition;
-    const weight = Math.max(turnBytesMin, this.#writeBytes ?? Math.min(chunkSize, restBytes));
-    await turns.acquire(this.#owner, weight);
+    const weight = Math.max(stepBytesMin, this.#writeBytes ?? Math.min(chunkSize, restBytes));
+    const reservation = await reserve(decoding, this.#owner, weight);
     try {
       if (this.#isDecoded(decoder)) return null;
       const isWriting = this.#writeBytes !== null;
@@ -191,7 +170,7 @@ export class BodyReader {
         await new Promise<void>((resolve) => (this.#onProgress = resolve));
       return chunk;
     } finally {
-      turns.release(weight);
+      reservation.release();
     }
   }
 
@@ -209,32 +188,26 @@ export class BodyReader {
 
 /**
  * Calls `use` with the whole decoded body. Throws a problem if the body exceeds `bytesMax` (413),
- * arrives too slowly (408), cannot be decoded (400, 415) or does not fit its owner's share (422, 503).
+ * arrives too slowly (408), cannot be decoded (400, 415) or gets no memory (503).
  */
 export async function withBody<T>(
-  session: BodyOwner,
+  session: BodyOwner & Pick<Session, "admit">,
   request: Request,
   bytesMax: number,
   use: (body: Bytes) => T | Promise<T>,
   explain?: Explain,
 ): Promise<T> {
   const length = Number(request.headers.get("content-length") ?? Number.NaN);
+  const isSized = length <= bytesMax && codingOf(request) === null;
+  await session.admit(request, isSized ? length : bytesMax, bufferedBytesOf(request));
   // The common case avoids the cost of creating a stream.
-  if (
-    length <= Math.min(bytesMax, smallRequestBytesMax) &&
-    !request.headers.has("content-encoding")
-  ) {
-    const pending = new PendingBody(session);
-    try {
-      const body = await pending.complete(() => request.arrayBuffer(), length);
-      return await use(new Uint8Array(body));
-    } finally {
-      pending.release();
-    }
-  }
-  const reader = new BodyReader(session, request);
+  if (isSized && length <= smallRequestBytesMax)
+    return use(new Uint8Array(await receiveBody(session, () => request.arrayBuffer())));
+  const reader = new BodyReader(session.owner, request);
   try {
-    return await use(await reader.readAll(bytesMax, explain));
+    return await use(
+      new Uint8Array(await receiveBody(session, () => reader.readAll(bytesMax, explain))),
+    );
   } finally {
     reader.close();
   }

@@ -2,12 +2,7 @@
 
 import { isUtf8 } from "node:buffer";
 import { countJsonValues, isJson, JsonScanner } from "../../../text/json_scanner.ts";
-import {
-  gatewayElementBytes,
-  jsonBytesMax,
-  jsonDepthMax,
-  jsonValuesMax,
-} from "../../../limits/limits.ts";
+import { jsonBytesMax, jsonDepthMax, jsonValuesMax } from "../../../limits/limits.ts";
 import type { Elysia } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { sessionOf } from "./authentication.ts";
@@ -93,11 +88,7 @@ export function jsonParser(
     checkRoute(session, request.method, ruleNameOf(route), params);
     requireContentType(request, mediaTypes);
     return await withBody(session, request, bytesMax, (bytes) => {
-      const count = countJsonValues(bytes, jsonValuesMax);
-      if (count <= jsonValuesMax) {
-        session.reserve(count * gatewayElementBytes);
-        return parseJson(bytes);
-      }
+      if (countJsonValues(bytes, jsonValuesMax) <= jsonValuesMax) return parseJson(bytes);
       throw new Problem(
         "body-too-large",
         `the body has more than ${jsonValuesMax} JSON values. Split it into several requests.`,

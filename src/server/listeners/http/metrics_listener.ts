@@ -32,7 +32,7 @@ export function startMetricsListener(
     // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
     // a certificate reload needs it.
     const app = new Elysia()
-      .use(authentication(gateway, sasl))
+      .use(authentication(sasl))
       .onError(({ error, path }) => (error instanceof Problem ? error.response(path) : undefined))
       .use(metricsGuard(gateway, sasl !== null).use(routes));
     addSchemaChecks(app.routes, gateway.log);

@@ -3,19 +3,13 @@
 // response is sent as a stream.
 
 import type { Elysia } from "elysia";
-import type { Claim } from "../../../limits/budget.ts";
+import type { Holding } from "../../../limits/budget.ts";
 import { gatewayRequestBytes } from "../../../limits/limits.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import type { ClientSocket } from "../../runtime/socket_table.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import type { Session } from "../../gateway/session.ts";
-import {
-  bufferedBytesOf,
-  findSession,
-  identifyEarly,
-  peerOf,
-  presumedOwnerOf,
-} from "./authentication.ts";
+import { findSession, identifyEarly, peerOf } from "./authentication.ts";
 import { completeUrl } from "./request_url.ts";
 
 /** Larger responses are streamed in chunks of this size. */
@@ -27,6 +21,8 @@ export const chunkBytes = 32 * 1024;
 const coalescedBytesMax = 256;
 const encoder = new TextEncoder();
 
+/** Returns an empty holding. `onClose` is called if the client is closed for not reading. */
+type Hold = (onClose: () => void) => Holding;
 type Source = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
 
 /** The size of the body that `respond` built for a session, or Infinity if it is charged already. */
@@ -47,8 +43,13 @@ export function respond(
   bodySizes.set(session, body.length <= chunkBytes ? body.length : Infinity);
   if (body.length <= chunkBytes) return new Response(body, init);
   const bytes = typeof body === "string" ? encoder.encode(body) : body;
-  const hold = (onEvict: () => void): Claim => session.hold("responses", onEvict);
+  const hold: Hold = (onStall) => session.holdOutput(onStall);
   return new Response(chargedStream(bytes, null, hold), init);
+}
+
+/** Call before `respond` for a result that can be built again. Throws `busy` if the pool is exhausted. */
+export function checkResponseRoom({ gateway, owner }: Session, bytes: number): void {
+  if (bytes > chunkBytes) gateway.checkHeadroom(gateway.budgets.responses, owner, bytes);
 }
 
 /** For a body that all requests share. It is not charged, so it must be small or never be freed. */
@@ -67,12 +68,12 @@ export function respondStream(
   source: ReadableStream<Uint8Array>,
   init: ResponseInit,
 ): Response {
-  const hold = (onEvict: () => void): Claim => session.hold("responses", onEvict);
+  const hold: Hold = (onStall) => session.holdOutput(onStall);
   return new Response(chargedStream(null, source.getReader(), hold, { isLive: true }), init);
 }
 
 /** Like `respond`, for a response that has been built already. */
-export function chargeResponse(response: Response, hold: (onEvict: () => void) => Claim): Response {
+export function chargeResponse(response: Response, hold: Hold): Response {
   const { body } = response;
   if (body === null) return response;
   response.headers.delete("content-length");
@@ -82,7 +83,7 @@ export function chargeResponse(response: Response, hold: (onEvict: () => void) =
 function chargedStream(
   first: Uint8Array | null,
   source: Source | null,
-  hold: (onEvict: () => void) => Claim,
+  hold: Hold,
   { isShared = false, isLive = false } = {},
 ): ReadableStream<Uint8Array> {
   let chunk = first;
@@ -94,13 +95,11 @@ function chargedStream(
   const charge = (): void => {
     if (chunk === null) return;
     const [oldest] = senders.add(charge);
-    claim.resize(overheadBytes + (oldest === charge && !isShared ? chunk.length : 0));
+    holding.resize(overheadBytes + (oldest === charge && !isShared ? chunk.length : 0));
   };
   const release = (): void => {
-    claim.resize(0);
-    // Deferred, because the next sender's charge can evict it in turn.
-    if (senders.delete(charge) && senders.size > 0)
-      queueMicrotask(() => senders.values().next().value?.());
+    holding.resize(0);
+    if (senders.delete(charge)) senders.values().next().value?.();
   };
   const end = (): void => {
     [chunk, isEnded] = [null, true];
@@ -108,7 +107,7 @@ function chargedStream(
     // Canceling fails only if the source has failed.
     source?.cancel().catch(() => {});
   };
-  const claim = hold(end);
+  const holding = hold(end);
   let isStarted = false;
   if (first !== null && !isShared) {
     // Many handlers can finish before the first pull, and Bun drops a stream that it has not started.
@@ -120,7 +119,7 @@ function chargedStream(
     while (!isEnded && (chunk === null || sent >= chunk.length)) {
       // An idle stream must not keep the chunk that it has sent.
       chunk = null;
-      claim.resize(gatewayRequestBytes);
+      holding.resize(0);
       const next = await source?.read().catch((error: unknown) => {
         end();
         throw error;
@@ -135,7 +134,7 @@ function chargedStream(
     if (sent > 0 && sent < coalescedBytesMax) await new Promise((resolve) => setImmediate(resolve));
     overheadBytes = gatewayRequestBytes + Math.min(chunk?.length ?? 0, chunkBytes);
     charge();
-    // After an eviction the connection is closing, and the response must not look complete.
+    // If the connection is being closed, the response must not look complete.
     if (chunk === null) return;
     // A live stream's next chunk finds out whether the client reads.
     const isSplit = !isLive && sent === 0 && chunk.length > 1 && chunk.length < coalescedBytesMax;
@@ -148,7 +147,7 @@ function chargedStream(
 
 type Handler = (request: Request) => Response | undefined | Promise<Response | undefined>;
 
-/** Makes every request of `app` wait for its time slice, and release its memory at the end. */
+/** Makes every request of `app` charge its response, and release its memory at the end. */
 export function trackRequests(
   app: {
     readonly server: Elysia["server"];
@@ -177,38 +176,20 @@ export function trackRequests(
       (session && bodySizes.get(session)) ??
       0;
     if (size <= chunkBytes || size === Infinity) return response;
-    const hold = (onEvict: () => void): Claim =>
-      session?.hold("responses", onEvict) ??
+    const hold: Hold = (onClose) =>
+      session?.holdOutput(onClose) ??
       budgets.logins.claim(socket?.address ?? "", () => {
-        onEvict();
+        onClose();
         socket?.close("response memory exhausted");
       });
     if (shared === undefined) return chargeResponse(response, hold);
     return new Response(chargedStream(shared, null, hold, { isShared: true }), response);
-  };
-  const nextSlice = (socket: ClientSocket, request: Request) => {
-    const { address, close } = socket;
-    const owner = presumedOwnerOf(socket, request);
-    const bodyBytes = bufferedBytesOf(request);
-    const sliceOwner = owner ?? budgets.logins.ownerOf(address);
-    // Bun buffers a megabyte of a body that is not being read, so such a request should not wait.
-    if (bodyBytes > gatewayRequestBytes && gateway.trySkipSlice(sliceOwner)) return null;
-    const hold = (endWait: () => void): Claim =>
-      (owner === null ? budgets.logins : budgets.requests).claim(owner ?? address, () => {
-        endWait();
-        close("request memory exhausted");
-      });
-    return gateway.nextSlice(sliceOwner, hold, bodyBytes);
   };
   const wrapper = (handle: Handler) => async (request: Request) => {
     const peer = peerOf(request, app.server);
     const socket = sockets.identify(app.server?.port ?? 0, peer ?? null, null);
     if (socket?.isClosed === false && sasl !== null)
       identifyEarly(gateway, sasl, socket, request, app.server);
-    if (socket?.isClosed === false) {
-      const slice = nextSlice(socket, request);
-      if (slice !== null) await slice;
-    }
     // Bun starts every request that it has read, which can be thousands on a connection that has been
     // reset, and so has no peer. Only pending ones count toward its limits, which end the read early.
     if (peer === null || socket?.isClosed === true) {

@@ -5,7 +5,7 @@ import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { checkRoute, readsOwnBody } from "./route_rules.ts";
 import { bufferedBytesOf, findSession, sessionOf } from "./authentication.ts";
-import { respond } from "./responses.ts";
+import { checkResponseRoom, respond } from "./responses.ts";
 
 /**
  * Gives each handler the caller's `session`, and `disableTimeout` for long polls and streams. `detail`
@@ -25,12 +25,16 @@ export function routeGroup(
     .onTransform(({ session, request, route, params }) =>
       checkRoute(session, request.method, ruleNameOf(route), params),
     )
-    .onBeforeHandle(({ session, request, route }) => {
+    .onBeforeHandle(async ({ session, request, route }) => {
+      // A request with a body is admitted by the code that reads it.
+      if (!readsOwnBody(request.method, route) && !request.bodyUsed) {
+        const bufferedBytes = bufferedBytesOf(request);
+        const unreadBytes = bufferedBytes > 0 && request.body !== null ? bufferedBytes : 0;
+        await session.admit(request, unreadBytes, unreadBytes);
+        await gateway.nextSlice(session.owner);
+      }
       // The body may arrive long after the login, and some routes write as the node itself.
       session.checkLogin();
-      if (readsOwnBody(request.method, route) || request.bodyUsed) return;
-      const unreadBytes = bufferedBytesOf(request);
-      if (unreadBytes > 0 && request.body !== null) session.reserve(unreadBytes);
     });
 }
 
@@ -49,6 +53,7 @@ function serialize(request: Request, result: unknown, set: Context["set"]): Resp
     typeof value === "string"
       ? value
       : stringify(value, session.gateway.budgets.responses.capacity);
+  if (request.method === "GET") checkResponseRoom(session, body.length);
   return respond(session, body, { status, headers: { "content-type": type } });
 }
 
@@ -69,8 +74,7 @@ function stringify(value: unknown, charsMax: number): string {
 export function metricsGuard(gateway: Gateway, isRestricted = true) {
   return new Elysia().onTransform(({ request, server, route }) => {
     if (route !== "/metrics") return;
-    // A scrape must work while the pools are full.
-    const session = sessionOf(gateway, request, server, false);
+    const session = sessionOf(gateway, request, server);
     if (isRestricted) checkRoute(session, request.method, route);
   });
 }

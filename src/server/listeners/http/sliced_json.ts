@@ -1,11 +1,11 @@
 // Serializes a JSON response that is too large for one turn of the event loop.
 
 import type { Session } from "../../gateway/session.ts";
-import { respond } from "./responses.ts";
+import { checkResponseRoom, respond } from "./responses.ts";
 
 const sliceChars = 64 * 1024;
 
-/** `value` is plain data. Its text is reserved while it grows, so this throws like `Session.reserve`. */
+/** `value` is plain data. Its text is charged while it grows, so this throws like `Session.retain`. */
 export async function respondInSlices(session: Session, value: object): Promise<Response> {
   const chunks: Uint8Array[] = [];
   let text = "";
@@ -14,12 +14,13 @@ export async function respondInSlices(session: Session, value: object): Promise<
     if (text.length < sliceChars) continue;
     const chunk = Buffer.from(text);
     text = "";
-    session.reserve(chunk.length);
+    session.retain(chunk.length);
     chunks.push(chunk);
     await session.gateway.nextSlice(session.owner);
   }
   session.checkAccess();
   const body = Buffer.concat([...chunks, Buffer.from(text)]);
+  checkResponseRoom(session, body.length);
   return respond(session, body, { headers: { "content-type": "application/json" } });
 }
 

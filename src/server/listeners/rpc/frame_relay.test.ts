@@ -17,15 +17,11 @@ function start(onHeaders?: (relay: FrameRelay) => void) {
   const state = { isFlooded: false, freePieces: Infinity, resume: null as (() => void) | null };
   const budget = new Budget(10_000);
   const relay: FrameRelay = new FrameRelay(socket, {
-    nextSlice(hold, bytes) {
+    nextSlice() {
       if ((state.freePieces -= 1) >= 0) return null;
-      const { promise, resolve } = Promise.withResolvers<void>();
-      const claim = hold(() => (state.resume = null));
-      state.resume = () => [claim.resize(0), resolve()];
-      claim.resize(bytes);
-      return promise;
+      return new Promise((resolve) => (state.resume = resolve));
     },
-    claim: (_pool, onEvict) => budget.claim("client", onEvict),
+    hold: (_pool, onClose) => budget.claim("client", onClose),
     onHeaders() {
       positions.push(Buffer.concat(parts).length);
       onHeaders?.(relay);
@@ -90,13 +86,13 @@ test("frame relay: pieces wait for time slices in order, and are charged meanwhi
 test.each([
   ["a close", ({ relay }: ReturnType<typeof start>) => relay.destroy()],
   ["an eviction", ({ receive }: ReturnType<typeof start>) => receive(Buffer.alloc(10_000))],
-])("frame relay: %s ends the wait and its charge", (_, end) => {
+])("frame relay: %s ends the charge for a wait", (_, end) => {
   const started = start();
   const { receive, state, relay, budget } = started;
   state.freePieces = 0;
   receive(preface);
   end(started);
-  expect([relay.destroyed, state.resume, budget.used]).toEqual([true, null, 0]);
+  expect([relay.destroyed, budget.used]).toEqual([true, 0]);
 });
 
 test("frame relay: a large header block is charged until it ends or the connection closes", () => {

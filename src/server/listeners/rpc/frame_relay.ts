@@ -7,7 +7,7 @@
 
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
-import type { Claim } from "../../../limits/budget.ts";
+import type { Holding } from "../../../limits/budget.ts";
 import { grpcCallsMax, smallRequestBytesMax } from "../../../limits/limits.ts";
 
 /** Source: RFC 9113, sections 3.4, 4.1, 6.2 and 6.10. */
@@ -28,9 +28,9 @@ const chunkOverheadBytes = 256;
 
 export interface RelayHost {
   /** Called before each piece. See `Gateway.nextSlice`. */
-  nextSlice(hold: (endWait: () => void) => Claim, bytes: number): Promise<void> | null;
-  /** Returns an empty claim for input or output that waits. */
-  claim(pool: "requests" | "responses", onEvict: () => void): Claim;
+  nextSlice(): Promise<void> | null;
+  /** Returns an empty holding for input or output that waits. `onClose` must end the connection. */
+  hold(pool: "requests" | "responses", onClose: () => void): Holding;
   /** Called after the parser has read a frame with headers. */
   onHeaders(): void;
   /** Called before the connection is closed for sending too many frames at once. */
@@ -49,7 +49,7 @@ export class FrameRelay extends Duplex {
   #endsBlock = false;
   /** What the parser has received of an unfinished header block. */
   #blockBytes = 0;
-  #block: Claim | null = null;
+  #block: Holding | null = null;
   /** What the socket has delivered and the parser has not, from `#readAt` in the first read. */
   readonly #reads: Buffer[] = [];
   #readAt = 0;
@@ -57,10 +57,10 @@ export class FrameRelay extends Duplex {
   #framesInRead = 0;
   #headersInRead = 0;
   /** Set while the reads wait for a time slice. */
-  #wait: { readonly claim: Claim; end(): void } | null = null;
+  #waiting: Holding | null = null;
   /** The memory of the writes that the kernel has not accepted, less what calls have charged. */
   #outputBytes = 0;
-  #output: Claim | null = null;
+  #output: Holding | null = null;
 
   constructor(socket: Socket, host: RelayHost) {
     super();
@@ -77,31 +77,39 @@ export class FrameRelay extends Duplex {
     const bytes = chunkOverheadBytes + chunk.length;
     this.#reads.push(chunk);
     this.#readBytes += bytes;
-    if (this.#wait === null) this.#relay(false);
-    else this.#wait.claim.resize(this.#wait.claim.amount + bytes);
+    if (this.#waiting === null) this.#relay(false);
+    else this.#waiting.resize(this.#readBytes);
   }
 
   #relay(isResumed: boolean): void {
-    this.#wait = null;
     for (let hasSlice = isResumed; !this.writableEnded && !this.destroyed; hasSlice = false) {
       const [read] = this.#reads;
-      if (read === undefined) return;
-      const slice = hasSlice ? null : this.#host.nextSlice(this.#hold, this.#readBytes);
-      if (slice !== null) return void slice.then(() => this.#relay(true));
+      if (read === undefined) return void this.#socket.resume();
+      const slice = hasSlice ? null : this.#host.nextSlice();
+      if (slice !== null) return void this.#waitFor(slice);
       this.#relayPiece(read);
     }
     this.#reads.length = 0;
   }
 
-  readonly #hold = (end: () => void): Claim => {
-    this.#wait = { end, claim: this.#host.claim("requests", () => this.destroy()) };
-    return this.#wait.claim;
-  };
+  async #waitFor(slice: Promise<void>): Promise<void> {
+    this.#socket.pause();
+    this.#chargeReads();
+    await slice;
+    this.#waiting?.resize(0);
+    this.#waiting = null;
+    this.#relay(true);
+  }
 
-  /** If further pieces must wait, they do so under the connection's current owner. */
-  readonly endWait = (): void => {
-    this.#wait?.claim.resize(0);
-    this.#wait?.end();
+  #chargeReads(): void {
+    this.#waiting?.resize(0);
+    this.#waiting = this.#host.hold("requests", () => this.destroy());
+    this.#waiting.resize(this.#readBytes);
+  }
+
+  /** Moves the charge for the reads that wait to the connection's new owner. */
+  readonly onLogin = (): void => {
+    if (this.#waiting !== null && !this.destroyed) this.#chargeReads();
   };
 
   #relayPiece(read: Buffer): void {
@@ -134,7 +142,7 @@ export class FrameRelay extends Duplex {
   #chargeBlock(): void {
     // The connection's own charge covers one frame.
     if (this.#blockBytes > smallRequestBytesMax && !this.destroyed) {
-      this.#block ??= this.#host.claim("requests", () => this.destroy());
+      this.#block ??= this.#host.hold("requests", () => this.destroy());
       return this.#block.resize(memoryPerBlockByte * this.#blockBytes);
     }
     this.#block?.resize(0);
@@ -172,7 +180,7 @@ export class FrameRelay extends Duplex {
   readonly addOutput = (bytes: number): void => {
     this.#outputBytes += bytes;
     if (this.#outputBytes > smallRequestBytesMax && !this.destroyed) {
-      this.#output ??= this.#host.claim("responses", () => this.destroy());
+      this.#output ??= this.#host.hold("responses", () => this.destroy());
       return this.#output.resize(this.#outputBytes);
     }
     // The connection may have another owner by the next time.
@@ -199,7 +207,8 @@ export class FrameRelay extends Duplex {
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
-    this.endWait();
+    this.#reads.length = 0;
+    this.#waiting?.resize(0);
     this.#output?.resize(0);
     this.#block?.resize(0);
     this.#socket.destroy();

@@ -24,11 +24,11 @@ import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../li
 import { abbreviate, stackOf } from "../../../text/abbreviate.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Session } from "../../gateway/session.ts";
+import { Session, unreadResponseReason } from "../../gateway/session.ts";
 import { Rpc } from "./rpc.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { anonymousIdentity } from "../../access/auth/identity.ts";
-import { noRequestMemory, Problem } from "../../gateway/problems.ts";
+import { Problem } from "../../gateway/problems.ts";
 import { authenticate } from "../../gateway/login.ts";
 import { errorOf } from "./errors.ts";
 import { FrameRelay, type RelayHost } from "./frame_relay.ts";
@@ -131,21 +131,24 @@ export class GrpcListener {
     const entry = gateway.sockets.identify(localPort, { address, port }, null);
     let openingPieces = openingPiecesMax;
     return {
-      nextSlice: (hold, bytes) => {
+      nextSlice: () => {
         if (this.#piecesInTurn === 0) void gateway.endOfTurn.then(() => (this.#piecesInTurn = 0));
         this.#piecesInTurn += 1;
         openingPieces -= 1;
         if (this.#piecesInTurn <= freePiecesPerTurn || openingPieces >= 0) return null;
         // A proxy sends the calls of many users, which must not wait behind those of the last one.
         const queue = `frames of ${entry?.owner ?? logins.ownerOf(address)}`;
-        return gateway.nextSlice(queue, hold, bytes);
+        return gateway.nextSlice(queue);
       },
-      claim: (pool, onEvict) => {
+      hold: (pool, onClose) => {
+        const close = (reason: string) => (): void => {
+          entry?.close(reason);
+          onClose();
+        };
         const owner = entry?.owner ?? null;
-        return (owner === null ? logins : gateway.budgets[pool]).claim(owner ?? address, () => {
-          entry?.close(`${pool === "requests" ? "request" : "response"} memory exhausted`);
-          onEvict();
-        });
+        if (owner === null) return logins.claim(address, close("login memory exhausted"));
+        if (pool === "requests") return gateway.readAhead.hold(owner);
+        return gateway.holdOutput(owner, close(unreadResponseReason));
       },
       onHeaders() {
         openingPieces = 0;
@@ -218,7 +221,7 @@ export class GrpcListener {
       }
       const address = request.socket.remoteAddress ?? "";
       const { localPort = 0, remotePort: port = 0 } = request.socket;
-      const { addOutput, endWait } = request.socket as Partial<RelayMethods>; // proof: a proxy of the relay while the session is open
+      const { addOutput, onLogin } = request.socket as Partial<RelayMethods>; // proof: a proxy of the relay while the session is open
       const socket = this.#gateway.sockets.identify(localPort, { address, port }, null);
       if (socket?.isClosed === true) return void response.stream.destroy();
       const headerChars = request.rawHeaders.reduce((sum, text) => sum + text.length, 0);
@@ -235,14 +238,11 @@ export class GrpcListener {
       );
       const isFirstLogin = socket?.owner === null;
       session.socket = this.#gateway.sockets.identify(localPort, { address, port }, session);
-      if (isFirstLogin) endWait?.();
+      if (isFirstLogin) onLogin?.();
       if (response.stream.destroyed) return;
-      const { requests } = this.#gateway.budgets;
-      const isRejected = session.socket?.isClosed || !requests.makeRoom(session.owner, callBytes);
-      if (isRejected)
-        return rejectCall(request, response, noRequestMemory(requests, session.owner));
-      const overhead = session.hold("requests", () => response.stream.destroy());
-      const unsent = session.hold("responses", () => response.stream.destroy());
+      if (session.socket?.isClosed === true) return void response.stream.destroy();
+      session.headBytes = callBytes;
+      const unsent = session.holdOutput(() => response.stream.destroy());
       let messageBytes = 0;
       // The call's charge includes one copy of its message, which may be in the relay.
       const chargeMessage = (bytes: number): void => {
@@ -254,15 +254,18 @@ export class GrpcListener {
       };
       let result: ReturnType<Rpc["call"]> = null;
       response.once("close", () => {
-        overhead.resize(0);
         chargeMessage(0);
         // A reset does not end the method, which keeps the call and its message while it waits.
-        session.retain(callBytes);
         void Promise.allSettled([result]).then(() => session.release());
       });
-      await session.nextSlice(callBytes, () => response.stream.destroy());
+      try {
+        await session.admit(call);
+      } catch (error) {
+        if (!(error instanceof Problem)) throw error;
+        return rejectCall(request, response, error);
+      }
+      await this.#gateway.nextSlice(session.owner);
       if (response.stream.destroyed) return;
-      overhead.resize(callBytes);
       result = this.#rpc.call(call, { session, disableTimeout() {} });
       if (result === null) {
         response.writeHead(404);
@@ -295,7 +298,7 @@ export class GrpcListener {
   }
 }
 
-type RelayMethods = Pick<FrameRelay, "addOutput" | "endWait">;
+type RelayMethods = Pick<FrameRelay, "addOutput" | "onLogin">;
 
 /**
  * Resets a call that sends its message in tiny frames. A stream keeps a buffer for each frame until the

@@ -32,7 +32,7 @@ import {
   rpcTopicsMax,
   streamBytes,
 } from "../../../limits/limits.ts";
-import { PendingBody } from "../../gateway/bodies.ts";
+import { bufferedBytesMax, receiveBody } from "../../gateway/bodies.ts";
 import type { Session } from "../../gateway/session.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
@@ -45,8 +45,6 @@ const timeoutParsers = [
   ["grpc-timeout", parseGrpcTimeout],
 ] as const;
 const timerMsMax = 2 ** 31 - 1;
-/** Estimated memory of a call in Connect, besides that of its HTTP request. */
-const fetchCallBytes = 16 * 1024;
 const decoder = new TextDecoder();
 const emptyJson = Buffer.from("{}");
 
@@ -97,7 +95,6 @@ export class Rpc {
     session: Session,
     disableTimeout: () => void,
   ): Promise<Response | null> {
-    session.reserve(fetchCallBytes);
     const { method, url, headers: header, signal } = request;
     // Connect's adapter does not cancel a body that is abandoned, and Bun would go on buffering it.
     const body = request.body ?? new Blob().stream();
@@ -114,30 +111,36 @@ export class Rpc {
     announcedBytes: string | null,
     type: DescMessage,
   ): AsyncGenerator<Uint8Array> {
-    const pending = new PendingBody(call.session);
-    const chunks: Uint8Array[] = [];
+    const { session } = call;
     // A stream keeps its request, and only the estimate of a stream is charged for that long.
     const bytesMax = type === ConsumeRequestSchema ? streamBytes : rpcBytesMax;
-    let length = 0;
-    let isReading = true;
-    const read = async (): Promise<Uint8Array> => {
-      for await (const chunk of body) {
-        if (!isReading) break;
-        length += chunk.byteLength;
-        if (length > bytesMax) throw limitExceeded(`${bytesMax} bytes`);
-        pending.add(chunk.byteLength);
-        chunks.push(chunk);
-        await pending.pace();
-      }
-      return Buffer.concat(chunks.splice(0));
-    };
+    const contentType = header.get("content-type") ?? "";
+    const { isEnveloped, isJson } = formatOf(contentType);
+    const chunks = body[Symbol.asyncIterator]();
     try {
-      if (body instanceof ReadableStream) pending.addReader();
-      const bytes = await pending.complete(read);
+      // Only the envelope tells the size of a gRPC message.
+      const first = isEnveloped ? await receiveBody(session, () => nextChunk(chunks)) : noBytes;
+      const hasSize = first.length >= envelopeBytes;
+      const size = hasSize
+        ? envelopeBytes + viewOf(first).getUint32(1)
+        : Number(announcedBytes ?? NaN);
+      const admittedBytes = size <= bytesMax ? size : bytesMax;
+      await session.admit(call, admittedBytes, Math.min(admittedBytes, bufferedBytesMax));
+      const bytes = await receiveBody(session, async () => {
+        const sink = new Bun.ArrayBufferSink();
+        sink.write(first);
+        let length = first.length;
+        while (length <= admittedBytes) {
+          const chunk = await nextChunk(chunks);
+          if (chunk.length === 0) break;
+          length += chunk.length;
+          sink.write(chunk);
+        }
+        if (length > bytesMax) throw limitExceeded(`${bytesMax} bytes`);
+        return new Uint8Array(sink.end());
+      });
       if (announcedBytes !== null && Number(announcedBytes) !== bytes.length)
         throw new ConnectError("the body does not match its Content-Length.", Code.InvalidArgument);
-      const contentType = header.get("content-type") ?? "";
-      const { isEnveloped, isJson } = formatOf(contentType);
       // Connect reports the missing message as UNIMPLEMENTED, which gRPC requires.
       if (isEnveloped && bytes.length === 0) return;
       call.request = decodeBody(bytes, contentType, type);
@@ -147,11 +150,17 @@ export class Rpc {
     } catch (error) {
       throw errorOf(error);
     } finally {
-      isReading = false;
-      chunks.length = 0;
-      pending.release();
+      // This cancels a body that is abandoned, and fails only if the client has disconnected.
+      chunks.return?.().catch(() => {});
     }
   }
+}
+
+/** Returns an empty array at the end of the body. */
+async function nextChunk(chunks: AsyncIterator<Uint8Array>): Promise<Uint8Array> {
+  for (let next = await chunks.next(); next.done !== true; next = await chunks.next())
+    if (next.value.length > 0) return next.value;
+  return noBytes;
 }
 
 /** A timer of over 24 days would fire at once, and Bun would write a warning between the log's lines. */

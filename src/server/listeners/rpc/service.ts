@@ -212,12 +212,8 @@ async function* consume(
   context.signal.throwIfAborted();
   session.gateway.admitStream(session.owner);
   const poll = new Poll(session, topic, positions, responseBytesMax, false, isolation);
-  const expire = (): void => {
-    poll.stop();
-    session.socket?.close("too many streams");
-  };
   // Empty responses act as keep-alives and detect a dead client.
-  const stream = { end: () => poll.stop(), lastActive: null, expire };
+  const stream = { end: () => poll.stop(), lastActive: null };
   session.gateway.addStream(session.owner, stream);
   // Connect does not end the generator of a client that disconnects while a write is pending.
   const close = (): void => {

@@ -2,7 +2,7 @@
 // share one batch per partition, and so one append.
 
 import type { Topic } from "../../../../core/metadata/metadata.ts";
-import { type ProduceResults, RecordBatcher } from "../../../gateway/record_batcher.ts";
+import { ProduceResults, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import type { Session } from "../../../gateway/session.ts";
 import type { IncomingRecord } from "../record_json.ts";
 
@@ -40,7 +40,7 @@ export class Coalescer {
     const batcher = new RecordBatcher(session, topic, -1);
     const group: Group = {
       batcher,
-      results: batcher.newResults(),
+      results: new ProduceResults(),
       appends: [],
       done,
     };

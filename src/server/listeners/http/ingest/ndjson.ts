@@ -4,20 +4,19 @@
 
 import { isJsonWhitespace } from "../../../../text/json_scanner.ts";
 import {
-  gatewayElementBytes,
   jsonBytesMax,
   streamBytesInFlightMax,
   streamLinesInFlightMax,
 } from "../../../../limits/limits.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
-import { loginEnded, Problem, requestShareUsed, shuttingDown } from "../../../gateway/problems.ts";
+import { loginEnded, noMemory, Problem, shuttingDown } from "../../../gateway/problems.ts";
 import {
-  problemBytesOf,
   ProduceResults,
   type RecordBatcher,
   sliceForResults,
 } from "../../../gateway/record_batcher.ts";
-import type { Claim } from "../../../../limits/budget.ts";
+import type { Holding } from "../../../../limits/budget.ts";
+import { memoryOfBody } from "../../../gateway/bodies.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { BodyReader } from "../body.ts";
 import { toProblem } from "../errors.ts";
@@ -31,27 +30,19 @@ const encoder = new TextEncoder();
 const summaryProblemsMax = 100;
 /** Lines parsed before yielding to the event loop. */
 const linesPerTurnMax = 2048;
-/** Estimated memory of an unacknowledged line and of its group, which may have no other line. */
+/** Estimated memory of an unacknowledged line. A line with its own problem counts as many. */
 const lineBytes = 32;
-const groupBytes = 1024;
+const linesPerProblem = 32;
+/** Bun allocates this much for a body that is read as a stream, even before its first byte. */
+const readerBytes = 256 * 1024;
 
 class LineGroup {
   /** The 1-based number of each non-blank line. */
   readonly lines: number[] = [];
-  readonly results = new ProduceResults((bytes) => this.charge(bytes));
+  readonly results = new ProduceResults();
   readonly appends: Promise<void>[] = [];
-  /** What has been charged for the group. */
-  bytes = 0;
-  readonly #charge: (bytes: number) => void;
-
-  constructor(charge: (bytes: number) => void) {
-    this.#charge = charge;
-  }
-
-  charge(bytes: number): void {
-    this.bytes += bytes;
-    this.#charge(bytes);
-  }
+  /** What it counts toward `streamLinesInFlightMax`. */
+  weight = 0;
 }
 
 /** Splits chunks into lines, buffering at most `jsonBytesMax` of an incomplete one. */
@@ -62,6 +53,10 @@ class LineSplitter {
 
   get bufferedBytes(): number {
     return this.#buffer.length;
+  }
+
+  get incompleteBytes(): number {
+    return Math.min(this.#length, jsonBytesMax);
   }
 
   /** Yields each completed line, valid until the next one, or null for a line that is too long. */
@@ -102,7 +97,7 @@ class ProduceStream implements Stream {
   readonly #body: BodyReader;
   readonly #defaultPartition: number | null;
   readonly #splitter = new LineSplitter();
-  #group = this.#newGroup();
+  #group = new LineGroup();
   /** Groups that were sent to the broker but not yet acknowledged to the client, oldest first. */
   readonly #inFlight: LineGroup[] = [];
   #lineNumber = 0;
@@ -119,12 +114,9 @@ class ProduceStream implements Stream {
   #lastActive: number;
   #isAppending = false;
 
-  readonly #memory: Claim;
-  /** The memory of the groups and of a summary's problems. */
-  #resultBytes = 0;
-  /** The size of the chunk that is being split. */
-  #chunkBytes = 0;
-  #isClosed = false;
+  /** What the stream holds besides its batches: the reader, unsent input and unread results. */
+  readonly #memory: Holding;
+  readonly #ended = new AbortController();
 
   constructor(
     session: Session,
@@ -135,10 +127,10 @@ class ProduceStream implements Stream {
     const { gateway } = session;
     this.#session = session;
     this.#gateway = gateway;
-    this.#memory = session.hold("requests", () => this.#abort(requestShareUsed(session.owner)));
+    this.#memory = gateway.readAhead.hold(session.owner);
     this.#batcher = batcher;
     this.#defaultPartition = defaultPartition;
-    this.#body = new BodyReader(session, request);
+    this.#body = new BodyReader(session.owner, request);
     this.#lastActive = gateway.now();
     gateway.addStream(session.owner, this);
     this.#readBody().then(
@@ -150,6 +142,7 @@ class ProduceStream implements Stream {
   /** Stops reading. Lines already sent to the broker are still acknowledged. */
   end(outcome: Problem | "complete" = shuttingDown()): void {
     this.#outcome ??= outcome;
+    this.#ended.abort();
     this.#body.close();
     this.#wakeReader();
     this.#wakeWriter();
@@ -158,9 +151,11 @@ class ProduceStream implements Stream {
   expire(): void {
     const problem = new Problem(
       "timed-out",
-      "the stream was idle for longer than connections.max.idle.ms, or its user has too many. Resend the unacknowledged lines.",
+      "the stream was idle for longer than connections.max.idle.ms. Resend the unacknowledged lines.",
     );
-    this.#abort(problem);
+    this.end(problem);
+    this.#close();
+    this.#response?.error(problem);
   }
 
   checkLogin(): boolean {
@@ -169,30 +164,16 @@ class ProduceStream implements Stream {
     return isValid;
   }
 
-  #abort(problem: Problem): void {
-    this.end(problem);
-    this.#close();
-    this.#response?.error(problem);
-  }
-
-  #newGroup(): LineGroup {
-    return new LineGroup((bytes) => this.#charge(bytes));
-  }
-
-  /** Adds to the memory of the results, and updates the charge for the input. */
-  #charge(bytes: number): void {
-    this.#resultBytes += bytes;
-    if (!this.#isClosed)
-      this.#memory.resize(this.#splitter.bufferedBytes + this.#chunkBytes + this.#resultBytes);
+  #charge(chunkBytes: number): void {
+    const { owner } = this.#session;
+    const inputBytes = readerBytes + this.#splitter.bufferedBytes + chunkBytes;
+    const bytes = inputBytes + lineBytes * this.#linesInFlight;
+    if (this.#outcome === null && !this.#gateway.tryReadAhead(owner, this.#memory, bytes))
+      throw noMemory(owner);
   }
 
   #close(): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
     this.#memory.resize(0);
-    // A batch keeps the results of its group until its append ends.
-    if (this.#linesInFlight > 0)
-      void this.#session.holdUntil(this.#resultBytes, this.#appended, "requests");
     this.#gateway.removeStream(this);
   }
 
@@ -228,10 +209,8 @@ class ProduceStream implements Stream {
     ) {
       for (const [i, problem] of group.results.problems
         .entries()
-        .take(summaryProblemsMax - problems.length)) {
+        .take(summaryProblemsMax - problems.length))
         problems.push({ line: group.lines[i], problem: problem.body() });
-        this.#charge(problemBytesOf(problem));
-      }
     }
     if (this.#outcome instanceof Problem) throw this.#outcome;
     return respond(this.#session, JSON.stringify({ ...this.#totals(), problems }), {
@@ -251,31 +230,39 @@ class ProduceStream implements Stream {
   }
 
   async #readBody(): Promise<void> {
-    const splitter = this.#splitter;
-    for (;;) {
-      const chunk = await this.#body.read();
-      this.#lastActive = this.#gateway.now();
-      const chunkBytes = chunk?.byteLength ?? 0;
-      const nextSlice = () =>
-        this.#session.nextSlice(chunkBytes, () =>
-          this.#abort(requestShareUsed(this.#session.owner)),
-        );
-      await nextSlice();
-      this.#chunkBytes = chunkBytes;
-      // The last line may lack its newline.
-      for (const line of splitter.split(chunk ?? Uint8Array.of(newline))) {
-        if (this.#outcome !== null) return;
-        this.#addLine(line);
-        if (this.#lineNumber % linesPerTurnMax !== 0) continue;
-        await this.#flush();
-        await new Promise((resolve) => setImmediate(resolve));
-        await nextSlice();
-      }
-      await this.#flush();
-      this.#chunkBytes = 0;
+    const { gateway, owner } = this.#session;
+    for (let isLast = false; !isLast && this.#outcome === null; ) {
       this.#charge(0);
-      if (chunk === null) return;
+      const received = await this.#body.read();
+      this.#lastActive = gateway.now();
+      isLast = received === null;
+      // The last line may lack its newline.
+      const chunk = received ?? Uint8Array.of(newline);
+      this.#charge(chunk.length);
+      const bytes = memoryOfBody(this.#splitter.incompleteBytes + chunk.length);
+      const reservation = await gateway.reserve(owner, bytes, this.#ended.signal);
+      try {
+        await this.#addChunk(chunk);
+      } finally {
+        void this.#appended.then(() => reservation.release());
+      }
+      await this.#waitForWindow();
     }
+  }
+
+  async #addChunk(chunk: Uint8Array): Promise<void> {
+    const { gateway, owner } = this.#session;
+    await gateway.nextSlice(owner);
+    for (const line of this.#splitter.split(chunk)) {
+      if (this.#outcome !== null) return;
+      this.#addLine(line);
+      if (this.#lineNumber % linesPerTurnMax !== 0) continue;
+      this.#flush();
+      await this.#waitForWindow();
+      await gateway.endOfTurn;
+      await gateway.nextSlice(owner);
+    }
+    this.#flush();
   }
 
   #addLine(line: Uint8Array | null): void {
@@ -299,19 +286,21 @@ class ProduceStream implements Stream {
     }
   }
 
-  /** Sends the current group, then waits until more may be in flight. */
-  async #flush(): Promise<void> {
+  /** Sends the current group. */
+  #flush(): void {
     const group = this.#group;
     if (group.lines.length === 0) return;
-    this.#group = this.#newGroup();
+    this.#group = new LineGroup();
     this.#batcher.flush(group.results, group.appends);
     this.#inFlight.push(group);
     this.#appended = Promise.allSettled([this.#appended, ...group.appends]).then(() => {});
-    this.#linesInFlight += group.lines.length;
-    group.charge(
-      groupBytes + lineBytes * group.lines.length + gatewayElementBytes * group.appends.length,
-    );
+    group.weight = group.lines.length + linesPerProblem * group.results.problems.size;
+    this.#linesInFlight += group.weight;
     this.#wakeWriter();
+  }
+
+  /** Waits until more may be in flight. */
+  async #waitForWindow(): Promise<void> {
     while (
       this.#outcome === null &&
       (this.#linesInFlight > streamLinesInFlightMax ||
@@ -334,8 +323,7 @@ class ProduceStream implements Stream {
     // A summary renders nothing for a group.
     if (this.#response !== undefined) await sliceForResults(this.#session, group.results);
     this.#lastActive = this.#gateway.now();
-    this.#linesInFlight -= group.lines.length;
-    this.#charge(-group.bytes);
+    this.#linesInFlight -= group.weight;
     this.#counts.lines += group.lines.length;
     this.#counts.failed += group.results.problems.size;
     this.#wakeReader();

@@ -13,7 +13,7 @@ import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../../gat
 import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
-import { chargedRecordsOf, type Page } from "../../../gateway/page.ts";
+import { type Page, recordsOf } from "../../../gateway/page.ts";
 import type { Formats } from "../../../records/record_json.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import type { Layout } from "../../../records/render.ts";
@@ -146,7 +146,7 @@ export async function fetchRecord(
   const page = await fetchPage(poll, request, 1, 0);
   // The batch may have waited for a worker, and a raw value does not pass the check in `renderPage`.
   session.checkAccess();
-  const record = chargedRecordsOf(session, { isRendered: true })(page)[0]?.[1];
+  const record = recordsOf(page)[0]?.[1];
   if (record?.offset !== params.offset) throw recordNotFound(params);
   return { page, value: record.value };
 }

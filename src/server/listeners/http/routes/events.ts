@@ -22,14 +22,7 @@ export function streamEvents(
 ): Response {
   const { gateway } = session;
   // No idle timeout: pings detect a disconnected client.
-  const stream = {
-    end: () => poll.stop(),
-    lastActive: null,
-    expire: () => {
-      close();
-      session.socket?.close("too many streams");
-    },
-  };
+  const stream = { end: () => poll.stop(), lastActive: null };
   const close = (): void => {
     gateway.removeStream(stream);
     poll.stop();

@@ -87,7 +87,7 @@ export function groupPollRoutes(gateway: Gateway) {
     if (!members.has(key)) await awaitCoordinator(session, group);
     const existing = members.get(key);
     if (existing !== undefined) return existing;
-    gateway.admitStream(session.owner, memberBytesOf(group));
+    gateway.admitStream(session.owner, memberBytesOf(group, topic));
     const member = new LeaseMember(session, group, topic, forgetterOf(key));
     members.set(key, member);
     return member;

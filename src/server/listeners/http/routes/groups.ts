@@ -173,7 +173,7 @@ async function describe(session: Session, group: string): Promise<GroupDescripti
   let bytes = 0;
   for (const { assigned } of found.members)
     for (const { topic } of assigned) bytes += gatewayElementBytes + topic.length;
-  session.reserve(bytes);
+  session.retain(bytes);
   return found;
 }
 
@@ -203,7 +203,7 @@ function toItem({ topic, partition, offset, end, lag }: GroupLag): Static<typeof
 }
 
 async function describeLag(session: Session, group: string, offsets: readonly CommittedOffset[]) {
-  session.reserve(offsets.length * lagPartitionBytes);
+  session.retain(offsets.length * lagPartitionBytes);
   const lags = await computeLag(offsets, [], (all) => listEndOffsets(session, all));
   const body: Static<typeof groupLag> = { group, lag: totalLag(lags), items: lags.map(toItem) };
   return respondInSlices(session, body);
@@ -216,7 +216,7 @@ async function explain(session: Session, group: string): Promise<Response> {
     session,
     await withExistingPartitions(session, await describe(session, group)),
     (all) => listEndOffsets(session, all),
-    { admit: (count) => session.reserve(count * lagPartitionBytes), pause },
+    { admit: (count) => session.retain(count * lagPartitionBytes), pause },
   );
   await pause();
   const items = partitions.map(({ topic, partition, offset, end, lag, seconds, queue }) => {
@@ -267,7 +267,7 @@ async function planReset(session: Session, group: string, request: Static<typeof
   const offsets: CommittedOffset[] = [];
   for (const name of new Set(names)) {
     const topic = session.topic(name);
-    session.reserve(topic.slots.length * gatewayElementBytes);
+    session.retain(topic.slots.length * gatewayElementBytes);
     const partitions = [...topic.slots.keys()];
     const offsetOf = await startOf(session, topic, partitions, request.to);
     for (const partition of partitions)

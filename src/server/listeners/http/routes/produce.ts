@@ -22,7 +22,6 @@ import {
   type ProduceResults,
   sendRecords,
   sliceForResults,
-  parsedBytesOf,
   RecordBatcher,
 } from "../../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
@@ -236,8 +235,6 @@ async function produceEncoded(produce: Produce, body: Uint8Array): Promise<Respo
   const { session, query } = produce;
   const parts = (["key", "value"] as const).filter((part) => query[`${part}Subject`] !== undefined);
   let records = parseJsonRecords(body, session.gateway.wallMs(), parts);
-  // They wait for the schema worker before a batcher charges them.
-  session.reserve(parsedBytesOf(records));
   for (const part of parts) {
     const texts = records.map(({ [part]: bytes }) => bytes && Buffer.from(bytes).toString());
     const { values } = await encodeFramed(

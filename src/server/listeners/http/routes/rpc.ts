@@ -19,7 +19,7 @@ export function rpcRoutes(gateway: Gateway) {
       rpc ??= import("../../rpc/rpc.ts").then(({ Rpc }) => new Rpc(false));
       const response = await (await rpc).fetch(request, session, disableTimeout);
       if (response !== null)
-        return chargeResponse(response, (onEvict) => session.hold("responses", onEvict));
+        return chargeResponse(response, (onClose) => session.holdOutput(onClose));
       throw new Problem("not-found", "unknown RPC method. Call Produce, Consume or GetMetadata.");
     },
     { parse: "none" },

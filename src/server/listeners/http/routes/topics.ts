@@ -187,7 +187,7 @@ export async function listEndOffsets(
   for (const name of new Set(partitions.map(({ topic }) => topic))) {
     const topic = session.findVisibleTopic(name);
     if (topic === undefined) continue;
-    session.reserve(topic.slots.length * gatewayElementBytes);
+    session.retain(topic.slots.length * gatewayElementBytes);
     const online = await listOnlinePartitions(session, topic);
     const ends = await offsetsAt(session, topic, latest, "read_uncommitted", online);
     for (const partition of topic.slots.keys())

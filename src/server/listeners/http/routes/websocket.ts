@@ -21,7 +21,8 @@ import {
   socketProducesMax,
   socketSubscriptionsMax,
 } from "../../../../limits/limits.ts";
-import type { Claim } from "../../../../limits/budget.ts";
+import type { Holding, Reservation } from "../../../../limits/budget.ts";
+import { memoryOfBody } from "../../../gateway/bodies.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { positionsFrom } from "../../../gateway/positions.ts";
@@ -70,10 +71,8 @@ const decoder = new TextDecoder();
 const scanner = new JsonScanner(["record"]);
 
 const messageBytesMax = 2 * jsonBytesMax;
-/** Messages that may wait for a time slice. Bun cannot pause a WebSocket, so one more closes it. */
+/** Messages that may wait for memory or a time slice. Bun cannot pause a WebSocket, so one more closes it. */
 const waitingMax = socketProducesMax + 2 * socketSubscriptionsMax;
-/** Replaces it while many sockets of the owner overflow, because filling each queue takes over 1 ms. */
-const waitingInOverflowMax = 32;
 const waitingMessageBytes = 512;
 /** Of a client's frame, with its mask. Source: RFC 6455, 5.2. */
 const frameHeaderBytesMin = 6;
@@ -84,6 +83,10 @@ export const controlFramesMax = 100;
 const CloseCode = { goingAway: 1001, policyViolation: 1008, tryAgainLater: 1013 } as const;
 type CloseReason = readonly [code: number, text: string];
 const shutdown: CloseReason = [CloseCode.goingAway, "the node is shutting down"];
+const overflow: CloseReason = [
+  CloseCode.tryAgainLater,
+  "too much input waits; send less at a time",
+];
 
 /**
  * Server options that hand every message to Elysia as bytes. It would run a text message through
@@ -115,10 +118,11 @@ export class Connection implements Stream {
   #drained: PromiseWithResolvers<void> | null = null;
 
   /** Bun's buffers: the part of a message that has arrived, and unsent messages. */
-  readonly #input: Claim;
-  readonly #output: Claim;
-  /** Messages that wait for a time slice. A close frees them at once, because the wait can be long. */
-  readonly #waiting: Claim;
+  readonly #input: Holding;
+  readonly #output: Holding;
+  /** Messages that wait for memory or a time slice. */
+  readonly #waiting: Holding;
+  readonly #closed = new AbortController();
   readonly #waitingMessages: Uint8Array[] = [];
   /**
    * Where in the connection's bytes the last complete message ends, at the earliest. Any allowance for
@@ -137,9 +141,9 @@ export class Connection implements Stream {
 
   constructor(session: Session) {
     this.#session = session;
-    this.#input = session.hold("requests", () => this.expire());
-    this.#waiting = session.hold("requests", () => this.#overflow());
-    this.#output = session.hold("responses", () => this.expire());
+    this.#input = session.gateway.readAhead.hold(session.owner);
+    this.#waiting = session.gateway.readAhead.hold(session.owner);
+    this.#output = session.holdOutput(() => this.expire());
   }
 
   onOpen(socket: Socket): void {
@@ -172,18 +176,11 @@ export class Connection implements Stream {
   }
 
   #chargeInput(bytes: number): void {
-    this.#input.resize(bytes > smallRequestBytesMax ? bytes : 0);
-  }
-
-  /** Only closing frees the buffer, so an owner's buffers must leave room for its requests. */
-  #retain(messageBytes: number): void {
-    if (this.#socket === null || messageBytes <= Math.max(this.#largestBytes, smallRequestBytesMax))
-      return;
-    this.#largestBytes = messageBytes;
-    this.#chargeInput(messageBytes);
     const { gateway, owner } = this.#session;
-    if (gateway.budgets.requests.heldBy(owner) > gateway.budgets.requests.capacity / 2)
-      this.end([CloseCode.tryAgainLater, "too many sockets of this user have sent large messages"]);
+    if (gateway.tryReadAhead(owner, this.#input, bytes > smallRequestBytesMax ? bytes : 0)) return;
+    this.#overflow();
+    // A close frame would wait behind the rest of the message.
+    if (this.#producesInFlight === 0) this.expire();
   }
 
   #release(): void {
@@ -201,20 +198,22 @@ export class Connection implements Stream {
     this.#consumedBytes = Math.max(end, this.#scannedBytes);
     const { gateway, owner } = this.#session;
     if (this.#socket === null) return gateway.checkMemory();
-    const waitingCount = this.#waitingMessages.length;
-    if (waitingCount >= (gateway.isOverflowing(owner) ? waitingInOverflowMax : waitingMax))
+    const waitingBytes = this.#waiting.amount + bytes.byteLength + waitingMessageBytes;
+    const isFull = this.#waitingMessages.length >= waitingMax;
+    if (isFull || !gateway.tryReadAhead(owner, this.#waiting, waitingBytes))
       return this.#overflow();
-    const isFirst = waitingCount === 0;
-    const slice = isFirst ? this.#nextSlice() : null;
-    if (isFirst && slice === null) this.#handle(bytes);
-    else this.#enqueue(bytes);
-    if (slice !== null) void this.#handleWaiting(slice);
-    this.#retain(bytes.byteLength);
+    if (this.#waitingMessages.push(bytes) === 1) void this.#handleWaiting();
+    if (bytes.byteLength <= this.#largestBytes) return;
+    this.#largestBytes = bytes.byteLength;
+    this.#chargeInput(bytes.byteLength);
   }
 
+  /** The produces in flight still get their results, so that the client knows what to send again. */
   #overflow(): void {
-    this.#session.gateway.countOverflow(this.#session.owner);
-    this.expire();
+    if (this.#closeReason !== null) return;
+    const { gateway, caller } = this.#session;
+    gateway.countRejection("too much WebSocket input waits", caller.clientAddress);
+    this.end(overflow);
   }
 
   /** Bun has queued the pong for a ping, whether or not the client reads. */
@@ -228,31 +227,24 @@ export class Connection implements Stream {
     this.#chargeOutput();
   }
 
-  #nextSlice(): Promise<void> | null {
-    return this.#session.nextSlice(0, () => this.expire());
-  }
-
-  #enqueue(bytes: Uint8Array): void {
-    if (this.#socket === null) return;
-    this.#waitingMessages.push(bytes);
-    this.#waiting.resize(this.#waiting.amount + bytes.byteLength + waitingMessageBytes);
-  }
-
-  /** The socket has one place in its owner's queue, however many messages wait. */
-  async #handleWaiting(first: Promise<void>): Promise<void> {
-    for (let slice: Promise<void> | null = first; ; slice = this.#nextSlice()) {
-      if (slice !== null) await slice;
-      const bytes = this.#waitingMessages.shift();
-      if (bytes === undefined) return;
-      this.#waiting.resize(
-        Math.max(0, this.#waiting.amount - bytes.byteLength - waitingMessageBytes),
-      );
-      this.#handle(bytes);
-      if (this.#waitingMessages.length === 0) return;
+  /** The socket has one place in its owner's queues, however many messages wait. */
+  async #handleWaiting(): Promise<void> {
+    const { gateway, owner } = this.#session;
+    const messages = this.#waitingMessages;
+    for (let bytes = messages[0]; bytes !== undefined; bytes = messages[0]) {
+      const needed = gatewayRequestBytes + memoryOfBody(bytes.byteLength);
+      const memory = await gateway.reserve(owner, needed, this.#closed.signal);
+      await gateway.nextSlice(owner);
+      if (messages.shift() === undefined) return memory.release();
+      this.#waiting.resize(this.#waiting.amount - bytes.byteLength - waitingMessageBytes);
+      const producesInFlight = this.#producesInFlight;
+      this.#handle(bytes, memory);
+      if (this.#producesInFlight === producesInFlight) memory.release();
     }
   }
 
-  #handle(bytes: Uint8Array): void {
+  /** If this starts a produce, that releases `memory`. */
+  #handle(bytes: Uint8Array, memory: Reservation): void {
     if (!this.checkLogin()) return;
     let id: number | null = null;
     try {
@@ -267,7 +259,7 @@ export class Connection implements Stream {
       if (this.#closeReason !== null)
         throw this.#closeReason === shutdown ? shuttingDown() : busy();
       if (message.op === "produce")
-        this.#produce(id, validateProduce(message, "the message").topic, record ?? bytes);
+        this.#produce(id, validateProduce(message, "the message").topic, record ?? bytes, memory);
       else if (message.op === "consume") this.#subscribe(validateConsume(message, "the message"));
       else this.#unsubscribe(validateStop(message, "the message").id);
     } catch (error) {
@@ -292,6 +284,7 @@ export class Connection implements Stream {
 
   onClose(): void {
     this.#socket = null;
+    this.#closed.abort();
     this.#waitingMessages.length = 0;
     this.#waiting.resize(0);
     this.#session.gateway.removeStream(this);
@@ -327,11 +320,14 @@ export class Connection implements Stream {
     this.#send(JSON.stringify({ id, problem: toProblem(error, this.#session.gateway.log).body() }));
   }
 
-  #produce(id: number, topic: string, source: Uint8Array): void {
+  #produce(id: number, topic: string, source: Uint8Array, memory: Reservation): void {
     if (this.#producesInFlight >= socketProducesMax) throw busy();
     const batcher = new RecordBatcher(this.#session, this.#session.topic(topic), -1);
     const record = parseJsonRecord(source, this.#session.gateway.wallMs());
-    void sendRecords(batcher, [record]).then((results) => this.#acknowledge(id, results));
+    void sendRecords(batcher, [record]).then((results) => {
+      memory.release();
+      this.#acknowledge(id, results);
+    });
     this.#producesInFlight += 1;
   }
 
@@ -367,10 +363,7 @@ export class Connection implements Stream {
     const subscription: Subscription = { poll: null };
     this.#subscriptions.set(id, subscription);
     const isActive = () => this.#subscriptions.get(id) === subscription;
-    const memory = this.#session.hold("requests", () => this.expire());
     try {
-      // `from` can be as long as a message, and stays in memory while the client does not read.
-      memory.resize(gatewayRequestBytes + 2 * from.length);
       const topic = this.#session.topic(request.topic);
       const positions = await positionsFrom(
         this.#session,
@@ -395,8 +388,6 @@ export class Connection implements Stream {
       if (!isActive()) return;
       this.#unsubscribe(id);
       this.#sendError(id, error);
-    } finally {
-      memory.resize(0);
     }
   }
 

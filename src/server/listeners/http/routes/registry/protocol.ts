@@ -13,7 +13,6 @@ import {
   schemaTypes,
   type SchemaVersion,
 } from "../../../../../registry/contract.ts";
-import { gatewayRequestBytes } from "../../../../../limits/limits.ts";
 import type { RegistryState, SchemaRequest } from "../../../../../registry/registry.ts";
 import { errorResponse } from "../../../../gateway/problems.ts";
 import type { Session } from "../../../../gateway/session.ts";
@@ -181,8 +180,6 @@ export function toRequest(
 }
 
 export async function currentState(session: Session): Promise<RegistryState> {
-  // Readers queue for their turns, and stay there after a disconnect.
-  session.reserve(2 * gatewayRequestBytes);
   const state = await (await registryOf(session)).current();
   session.checkAccess();
   return state;
