@@ -1,17 +1,16 @@
 // Group requests honor ACLs and logins that end while they wait, and cannot outrun the audit log.
 
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { ConsumerProtocolSubscription } from "../../proto/records/consumer_protocol.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { encodeVersioned } from "../../src/wire/codec.ts";
-import { type ScriptedNode, startNode } from "../sim/scripted.ts";
-import { heartbeatRequest, memberIds, start } from "./consumer_group_requests.ts";
-import { assignmentTo, Coordinator, namesOf, subscriptionTo } from "./group_fixture.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { start } from "./consumer_group_requests.ts";
+import { assignmentTo, Coordinator, subscriptionTo } from "./group_fixture.ts";
 import {
   codeOf,
   commitRequest,
-  findCoordinator,
   joinAndSync,
   joinRequest,
   noRebalanceDelay,
@@ -30,10 +29,6 @@ test("group revocation: DeleteGroups waits for the audit log", () => {
     results: [{ errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED }],
   });
 });
-
-/** Takes more than one tick to validate. */
-const slowRegex = namesOf(3000, "table_").join("|");
-const slowJoin = { ...heartbeatRequest("a", 0), subscribedTopicRegex: slowRegex };
 
 const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
 
@@ -70,28 +65,6 @@ test.each(["JoinGroup", "SyncGroup"])(
     });
   },
 );
-
-test("group revocation: a heartbeat whose ACL is revoked while its regex is validated does not join", () => {
-  const node = startCoordinator(noRebalanceDelay, ["t"], { authorization });
-  const call = sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, slowJoin);
-  reserveGroupForAnonymous(node);
-  node.cluster.tick(1000, 10);
-  expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED });
-  expect(memberIds(node)).toEqual([]);
-});
-
-test("group revocation: a heartbeat whose user is deleted while its regex is validated does not join", () => {
-  const node = start();
-  findCoordinator(node);
-  const key = new Uint8Array(32);
-  const credential = { mechanism: 1, iterations: 4096, salt: key, storedKey: key, serverKey: key };
-  node.image.users.set({ name: "mallory", credentials: [credential] });
-  const call = sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, slowJoin);
-  node.image.users.set({ name: "mallory", credentials: [] });
-  node.cluster.tick(1000, 10);
-  expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED });
-  expect(memberIds(node)).toEqual([]);
-});
 
 test("group revocation: a classic member is not assigned a topic that it may not describe", () => {
   const shard = new Coordinator({ t: 1, secret: 3 }, "secret");
@@ -130,17 +103,4 @@ test("group revocation: an offset reset is retried while the audit log is behind
   expect(commit()).toBe(ErrorCode.NONE);
   node.auditBacklogOf = () => Infinity;
   expect(commit()).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
-});
-
-test("group revocation: a JoinGroup whose ACL is revoked while the offsets topic is created does not join", () => {
-  const node = startNode(noRebalanceDelay, { authorization });
-  const propose = spyOn(node, "propose").mockImplementation(() => {});
-  sendAs(node, "mallory", "JoinGroup", 3, joinRequest());
-  const proposals = [...propose.mock.calls];
-  propose.mockRestore();
-  reserveGroupForAnonymous(node);
-  for (const proposal of proposals) node.propose(...proposal);
-  node.cluster.tick(1000, 10);
-  expect(node.image.topicByName("__consumer_offsets")).toBeDefined();
-  expect(node.node.broker.groups.summaries()).toEqual([]);
 });

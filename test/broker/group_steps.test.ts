@@ -6,8 +6,6 @@ import { groupRecordsPerStep } from "../../src/limits/limits.ts";
 import { stepsMsMax } from "../../src/core/broker/group_steps.ts";
 import { Shard } from "../../src/core/coordinator/coordinator.ts";
 import { recordsPerStepOf } from "../../src/core/coordinator/group/records.ts";
-import { encodeAcl } from "../../src/wire/acls.ts";
-import { allow } from "../access/probes.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { idOf } from "./group_requests.ts";
 import { ask, earliest, startQueue } from "./share_requests.ts";
@@ -101,14 +99,11 @@ test("group steps: the shards share one set of the deleted topics", () => {
 function startDeletion() {
   const started = startShareGroup();
   const reserve = spyOn(started.groups.background, "reserve").mockReturnValue(10);
-  const createCall = started.node.createCall.bind(started.node);
-  const identity = { isValid: () => true };
-  started.node.createCall = (...args) => ({ ...createCall(...args), identity });
   const poll = begin(started.node, "DeleteGroups", 2, { groupsNames: ["g"] });
   started.cluster.tick(100, 50);
   expect(started.storedCount()).toBe(100);
   const inDoubt = spyOn(started.node.node.broker, "replyInDoubt");
-  return { ...started, reserve, inDoubt, identity, codeOf: () => poll().results[0]?.errorCode };
+  return { ...started, reserve, inDoubt, codeOf: () => poll().results[0]?.errorCode };
 }
 
 test("group steps: a member that joins between two steps keeps the group, and the change is audited", () => {
@@ -119,33 +114,6 @@ test("group steps: a member that joins between two steps keeps the group, and th
   expect([codeOf(), storedCount()]).toEqual([ErrorCode.NON_EMPTY_GROUP, 100]);
   expect(inDoubt).toHaveBeenCalledTimes(1);
 });
-
-test.each(["ACL", "login"])("group steps: a request ends once it has lost its %s", (lost) => {
-  const { node, reserve, inDoubt, identity, codeOf, storedCount } = startDeletion();
-  const creations = [encodeAcl(allow("other", ["Delete", "Group"], "g"))];
-  if (lost === "ACL") ask(node, "CreateAcls", { creations });
-  else identity.isValid = () => false;
-  reserve.mockRestore();
-  expect([codeOf(), storedCount()]).toEqual([ErrorCode.GROUP_AUTHORIZATION_FAILED, 100]);
-  expect(inDoubt).toHaveBeenCalledTimes(1);
-});
-
-test.each(["AlterShareGroupOffsets", "DeleteShareGroupOffsets", "OffsetDelete"] as const)(
-  "group steps: %s ends once it has lost its ACL on a topic",
-  (api) => {
-    const { node, groups, counts } = start(shareCount);
-    const partitions = indexes(shareCount).map((partitionIndex) => ({ partitionIndex }));
-    const request = { groupId: "g", topics: [{ name: "wide", topicName: "wide", partitions }] };
-    if (api !== "OffsetDelete") ask(node, "AlterShareGroupOffsets", request);
-    else begin(node, "OffsetCommit", 8, { ...request, generationIdOrMemberEpoch: -1 })();
-    const reserve = spyOn(groups.background, "reserve").mockReturnValue(10);
-    const poll = begin(node, api, 0, request);
-    ask(node, "CreateAcls", { creations: [encodeAcl(allow("other", ["Read", "Topic"], "wide"))] });
-    counts.length = 0;
-    reserve.mockRestore();
-    expect([poll().errorCode, counts]).toEqual([ErrorCode.TOPIC_AUTHORIZATION_FAILED, []]);
-  },
-);
 
 test("group steps: a request that waits for its next step is audited when the node stops", () => {
   const { node, inDoubt } = startDeletion();

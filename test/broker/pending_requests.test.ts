@@ -6,12 +6,11 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
-import { rangesPerTurnMax } from "../../src/core/broker/share/share_host.ts";
 import { allow } from "../access/probes.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { batchOf, createTopic, produceBatch, withTopic } from "./data_requests.ts";
-import { commit, commitRequest, idOf } from "./group_requests.ts";
+import { commit, idOf } from "./group_requests.ts";
 import { earliest, enqueue, startQueue, Worker } from "./share_requests.ts";
 import { begin, slotOf, TestProducer } from "./transaction_requests.ts";
 
@@ -164,7 +163,6 @@ test("pending requests: a share fetch does not start to wait after its connectio
 test.each([
   ["Fetch", "Topic", "t", ErrorCode.TOPIC_AUTHORIZATION_FAILED],
   ["ListOffsets", "Topic", "t", ErrorCode.TOPIC_AUTHORIZATION_FAILED],
-  ["OffsetCommit", "Group", "g", ErrorCode.COORDINATOR_LOAD_IN_PROGRESS],
 ] as const)("pending requests: the ACL is lost during a read (%s)", (api, type, name, code) => {
   const cluster = startQueue(earliest, 1, {
     authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
@@ -177,7 +175,6 @@ test.each([
   const poll = {
     Fetch: () => begin(node, "Fetch", 12, { topics }),
     ListOffsets: () => requests["ListOffsets"]?.(node, [0]),
-    OffsetCommit: () => begin(node, "OffsetCommit", 9, commitRequest(node, 9, 1)),
   }[api]();
   expect(node.heldReads).not.toBeEmpty();
   cluster.commit({ kind: "create-acls", acls: [allow("other", ["Read", type], name)] });
@@ -295,32 +292,6 @@ test.each([
     const acls = [allow("other", ["Read", type], name), onCluster];
     cluster.commit({ kind: "create-acls", acls });
     expect(JSON.stringify(poll())).toContain(`"errorCode":${code}`);
-  },
-);
-
-test.each(["ACL", "login"])(
-  "pending requests: a later turn of ShareAcknowledge does nothing after its %s is lost",
-  (lost) => {
-    const cluster = startQueue(earliest, 1, {
-      authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
-    });
-    enqueue(cluster, 1);
-    const worker = new Worker(cluster, "a");
-    expect(worker.take()).toBe("0-0");
-    const { node } = worker;
-    const createCall = node.createCall.bind(node);
-    const identity = { isValid: () => true };
-    node.createCall = (...args) => ({ ...createCall(...args), identity });
-    // The first turn ends after this batch, and the second waits for the next tick.
-    const acknowledgeTypes = new Array(rangesPerTurnMax).fill(1);
-    const large = worker.topics([{ firstOffset: 0, lastOffset: 0, acknowledgeTypes }], [1]);
-    node.node.broker.deferred.charge(1e9);
-    const topics = [...large, ...worker.acknowledging(0, 0, 1)];
-    const poll = worker.start("ShareAcknowledge", { topics });
-    if (lost === "login") identity.isValid = () => false;
-    else node.image.authorizer.apply([allow("other", ["Read", "Group"], "g")], []);
-    const { responses } = worker.await(poll);
-    expect(responses[0]?.partitions[1]?.errorCode).toBe(ErrorCode.GROUP_AUTHORIZATION_FAILED);
   },
 );
 

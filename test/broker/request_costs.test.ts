@@ -388,23 +388,6 @@ test("topics: the deleted streams of one node limit new partitions on the others
   expect(createAfter(0)).toBe(ErrorCode.NONE);
 });
 
-test("delete records: nothing is deleted if the login ends while the request waits", () => {
-  const node = withTopic();
-  produceBatch(node, batchOf(["a", "b"]));
-  node.heldReads = [];
-  let isValid = true;
-  const topics = [{ name: "t", partitions: [{ partitionIndex: 0, offset: 1 }] }];
-  const call = {
-    ...node.createCall("DeleteRecords", 2, { topics, timeoutMs: 0 }, 1),
-    identity: { isValid: () => isValid },
-  };
-  node.step({ kind: "request", call });
-  isValid = false;
-  node.releaseReads();
-  const errorCode = ErrorCode.TOPIC_AUTHORIZATION_FAILED;
-  expect(node.responseTo(call)).toMatchObject({ topics: [{ partitions: [{ errorCode }] }] });
-});
-
 test("produce: a batch has a bounded number of records (batchRecordsMax)", () => {
   const node = withTopic();
   const errorOf = (count: number) => {

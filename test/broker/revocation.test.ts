@@ -1,16 +1,13 @@
-// Requests whose ACL or user is removed while they wait.
+// Reads whose ACL or user is removed while they wait.
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { Acl } from "../../src/contracts/access/acls.ts";
-import { Attribute } from "../../src/contracts/log/batch_summary.ts";
-import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
 import { type ApiName, apis } from "../../src/wire/apis.ts";
-import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { allow } from "../access/probes.ts";
 import { complete } from "../differential/session.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
+import { batchOf, produceRequest } from "./data_requests.ts";
 import {
   commitRequest,
   findCoordinator,
@@ -21,9 +18,6 @@ import {
 
 const { NONE, CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED } = ErrorCode;
 const { TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED } = ErrorCode;
-const { COORDINATOR_LOAD_IN_PROGRESS } = ErrorCode;
-
-const { transactional } = Attribute;
 
 const acls = {
   group: allow("tenant", ["All", "Group"], "g"),
@@ -49,8 +43,8 @@ function start() {
   node.image.users.set({ name: "tenant", credentials: [credential] });
   findCoordinator(node, 4, 1, "x");
   roundTrip(node, "OffsetCommit", 9, commitRequest(node, 9, 7));
-  const producer = roundTrip<object>(node, "InitProducerId", 4, initRequest);
-  return { node, producer };
+  roundTrip(node, "InitProducerId", 4, initRequest);
+  return node;
 }
 
 /** The nodes on which the tenant's token has expired. */
@@ -102,7 +96,7 @@ test.each([
 ] as const)(
   "revocation: %s v%d waits for a commit and is checked again (%s ACL)",
   (api, version, acl, code, request) => {
-    const { node } = start();
+    const node = start();
     node.autoSync = false;
     node.request("OffsetCommit", 9, commitRequest(node, 9, 8));
     node.request("InitProducerId", 4, initRequest, 3);
@@ -115,8 +109,24 @@ test.each([
   },
 );
 
+test("revocation: ListGroups omits a group whose ACL is removed while it waits", () => {
+  const node = start();
+  remove(node, acls.cluster);
+  const before = send(node, "ListGroups", 4, {});
+  node.cluster.tick(200);
+  expect(node.responseTo(before)).toMatchObject({ groups: [{ groupId: "g" }] });
+  node.autoSync = false;
+  node.request("OffsetCommit", 9, commitRequest(node, 9, 8));
+  const call = send(node, "ListGroups", 4, {});
+  remove(node, acls.group);
+  expect(node.responseTo(call)).toBeUndefined();
+  node.sync();
+  node.runUntilIdle();
+  expect(node.responseTo(call)).toMatchObject({ errorCode: NONE, groups: [] });
+});
+
 test("revocation: a response that is replaced by a denial releases its result", () => {
-  const { node } = start();
+  const node = start();
   const { pendingResults } = node.node.broker;
   node.autoSync = false;
   node.request("OffsetCommit", 9, commitRequest(node, 9, 8));
@@ -135,7 +145,7 @@ test.each([
   ["topic", TOPIC_AUTHORIZATION_FAILED],
   ["unrelated", NONE],
 ] as const)("revocation: ListOffsets is checked again after its lookup (%s ACL)", (acl, code) => {
-  const { node } = start();
+  const node = start();
   roundTrip(node, "Produce", 9, produceRequest(batchOf(["a"])));
   const lookup = node.lookup.bind(node);
   const queued: Parameters<typeof lookup>[] = [];
@@ -151,189 +161,16 @@ test.each([
 });
 
 const revocations = {
-  ACL: remove,
   user: (node: ScriptedNode) => node.image.users.set({ name: "tenant", credentials: [] }),
   token: (node: ScriptedNode) => expired.add(node),
 };
 
-test.each(["ACL", "user"] as const)(
-  "revocation: TxnOffsetCommit stores nothing if its %s is removed during the verification",
-  (removed) => {
-    const { node, producer } = start();
-    node.autoSync = false;
-    const call = send(node, "TxnOffsetCommit", 5, {
-      ...commitRequest(node, 9, 8),
-      ...producer,
-      transactionalId: "x",
-    });
-    revocations[removed](node, acls.topic);
-    expect(node.responseTo(call)).toBeUndefined();
-    node.autoSync = true;
-    node.sync();
-    node.cluster.tick(200);
-    expect(errorOf(node.responseTo(call))).not.toBe(NONE);
-    const stable = send(node, "OffsetFetch", 7, { groupId: "g", topics, requireStable: true });
-    expect(errorOf(node.responseTo(stable))).not.toBe(ErrorCode.UNSTABLE_OFFSET_COMMIT);
-  },
-);
-
-test.each([
-  ["ACL", "topic", TOPIC_AUTHORIZATION_FAILED],
-  ["ACL", "transaction", TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
-  ["ACL", "unrelated", NONE],
-  ["user", "topic", ErrorCode.NOT_LEADER_OR_FOLLOWER],
-] as const)(
-  "revocation: Produce is checked again after the verification (%s, %s)",
-  (removed, acl, code) => {
-    const { node, producer } = start();
-    node.autoSync = false;
-    const batch = batchOf(["a"], { ...producer, baseSequence: 0, attributes: transactional });
-    const call = send(node, "Produce", 12, { ...produceRequest(batch), transactionalId: "x" });
-    revocations[removed](node, acls[acl]);
-    expect(node.responseTo(call)).toBeUndefined();
-    node.autoSync = true;
-    node.sync();
-    node.cluster.tick(200);
-    expect(errorOf(node.responseTo(call))).toBe(code);
-  },
-);
-
-test.each([
-  ["cluster", CLUSTER_AUTHORIZATION_FAILED],
-  ["unrelated", NONE],
-] as const)(
-  "revocation: a mirrored batch is checked again after it waits (%s ACL)",
-  (acl, code) => {
-    const { node } = start();
-    createTopic(node, "m", 1, [{ name: mirrorSourceConfig, value: "cluster/topic" }]);
-    node.cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "m")] });
-    node.cluster.tick(200);
-    spyOn(node.node.broker.partitions.producers, "isReady").mockReturnValueOnce(false);
-    const waits = spyOn(node.node.broker.partitions.producers, "whenReady");
-    waits.mockImplementationOnce(() => {});
-    const { batches } = convertBatches({ records: batchOf(["a"]), abortedTransactions: null }, 0);
-    const partitions = batches.map((records) => ({ index: 0, records }));
-    const request = { acks: -1, timeoutMs: 5000, topics: [{ name: "m", partitions }] };
-    const call = send(node, "Produce", 9, request);
-    remove(node, acls[acl]);
-    spyOn(node.node.broker.partitions, "tick").mockImplementationOnce(() =>
-      waits.mock.calls[0]?.[3](NONE),
-    );
-    node.cluster.tick(200);
-    expect(errorOf(node.responseTo(call))).toBe(code);
-  },
-);
-
-test("revocation: OffsetCommit stores nothing if its user is deleted while the shard loads", () => {
-  const { node } = start();
-  node.node.broker.groups.logOf("g")?.resign();
-  node.heldReads = [];
-  const call = send(node, "OffsetCommit", 9, commitRequest(node, 9, 8));
-  revocations.user(node);
-  node.releaseReads();
-  node.runUntilIdle();
-  expect(errorOf(node.responseTo(call))).toBe(COORDINATOR_LOAD_IN_PROGRESS);
-});
-
-test.each([
-  ["OffsetCommit", 9],
-  ["LeaveGroup", 5],
-  ["Heartbeat", 4],
-  ["ConsumerGroupHeartbeat", 1],
-] as const)(
-  "revocation: %s does not run if its token expires while the shard loads",
-  (api, version) => {
-    const { node } = start();
-    node.node.broker.groups.logOf("g")?.resign();
-    node.heldReads = [];
-    const member = { memberId: "m", memberEpoch: 1, members: [{ memberId: "m" }] };
-    const fields = api === "OffsetCommit" ? commitRequest(node, 9, 8) : { groupId: "g", ...member };
-    const call = send(node, api, version, fields);
-    revocations.token(node);
-    node.releaseReads();
-    node.runUntilIdle();
-    expect(errorOf(node.responseTo(call))).toBeOneOf([
-      COORDINATOR_LOAD_IN_PROGRESS,
-      ErrorCode.COORDINATOR_NOT_AVAILABLE,
-    ]);
-  },
-);
-
-test.each([
-  ["InitProducerId", 4, "ACL", "transaction"],
-  ["InitProducerId", 4, "user", "transaction"],
-  ["EndTxn", 4, "token", "transaction"],
-  ["AddOffsetsToTxn", 3, "ACL", "group"],
-  ["AddPartitionsToTxn", 3, "ACL", "topic"],
-  ["AddPartitionsToTxn", 3, "ACL", "unrelated"],
-] as const)(
-  "revocation: %s v%d waits for markers and is checked again (%s, %s)",
-  (api, version, removed, acl) => {
-    const { node, producer } = start();
-    const { producerId, producerEpoch } = producer as typeof initRequest;
-    const fields = {
-      ...initRequest,
-      ...producer,
-      groupId: "g",
-      committed: true,
-      v3AndBelowTransactionalId: "x",
-      v3AndBelowProducerId: producerId,
-      v3AndBelowProducerEpoch: producerEpoch,
-      v3AndBelowTopics: [{ name: "t", partitions: [0] }],
-    };
-    send(node, "AddPartitionsToTxn", 3, fields);
-    node.runUntilIdle();
-    node.autoSync = false;
-    send(node, "EndTxn", 4, fields);
-    const call = send(node, api, version, fields);
-    revocations[removed](node, acls[acl]);
-    expect(node.responseTo(call)).toBeUndefined();
-    node.autoSync = true;
-    node.sync();
-    node.cluster.tick(200);
-    const response = JSON.stringify(node.responseTo(call)).replace(
-      "partitionErrorCode",
-      "errorCode",
-    );
-    expect(errorOf(JSON.parse(response))).toBe(
-      acl === "unrelated" ? NONE : COORDINATOR_LOAD_IN_PROGRESS,
-    );
-  },
-);
-
-test.each(["ACL", "user", "token"] as const)(
-  "revocation: WriteTxnMarkers appends nothing if it loses its %s while it waits for the partition",
-  (removed) => {
-    const { node, producer } = start();
-    const call = send(node, "WriteTxnMarkers", 1, { markers: [{ ...producer, topics }] });
-    revocations[removed](node, acls.cluster);
-    expect(node.responseTo(call)).toBeUndefined();
-    node.cluster.tick(200);
-    expect(errorOf(node.responseTo(call))).toBe(CLUSTER_AUTHORIZATION_FAILED);
-  },
-);
-
 /** The health of this many partitions takes several ticks to survey. */
 function startLarge(): ScriptedNode {
-  const { node } = start();
+  const node = start();
   node.cluster.createTopic("large", 9000);
   return node;
 }
-
-test.each(["ACL", "user"] as const)(
-  "revocation: ShutdownNode does nothing if its %s is removed during the restart check",
-  (removed) => {
-    const node = startLarge();
-    const shutDown = spyOn(node, "shutDown").mockImplementation(() => {});
-    const request = { clusterId: node.image.clusterId, nodeId: 1, force: true };
-    const call = send(node, "ShutdownNode", 0, request);
-    revocations[removed](node, acls.cluster);
-    expect(node.responseTo(call)).toBeUndefined();
-    node.cluster.tick(100, 10);
-    expect(errorOf(node.responseTo(call))).toBe(CLUSTER_AUTHORIZATION_FAILED);
-    expect(shutDown).not.toHaveBeenCalled();
-  },
-);
 
 test("revocation: DescribeHealth returns nothing if its ACL is removed during the survey", () => {
   const node = startLarge();
@@ -345,7 +182,7 @@ test("revocation: DescribeHealth returns nothing if its ACL is removed during th
 });
 
 test("revocation: a request that starts again within a step records its first grant again", () => {
-  const { node } = start();
+  const node = start();
   const { broker } = node.node;
   const { access } = broker;
   const request = node.createCall("DescribeGroups", 5, { groups: ["g"] }, 2);
@@ -362,7 +199,7 @@ test("revocation: a request that starts again within a step records its first gr
 test.each(["user", "token"] as const)(
   "revocation: CreateTopics returns no configs if it loses its %s while it waits",
   (removed) => {
-    const { node } = start();
+    const node = start();
     node.cluster.commit({ kind: "create-acls", acls: [allow("tenant", ["All", "Topic"], "new")] });
     const topic = { name: "new", numPartitions: 1, replicationFactor: 1 };
     const call = send(node, "CreateTopics", 7, { topics: [topic] });

@@ -17,7 +17,6 @@ import { recordStats } from "../../src/server/observability/record_stats.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { rejectionOf } from "../harness/rejection.ts";
-import { until } from "../harness/until.ts";
 import { caller, produce, recordOf, startGateway } from "./in_process_gateway.ts";
 
 const { node, host, requests, responses, connections, gateway, server, handle, writer } =
@@ -73,19 +72,6 @@ test("gateway: batches that span several turns keep their order", async () => {
   const results = await Promise.all(Array.from({ length: 300 }, () => produce(session)));
   const offsets = results.map(({ baseOffset }) => baseOffset);
   expect(offsets).toEqual(offsets.toSorted((a, b) => a - b));
-});
-
-test("gateway: a batch that waits for the disk is not appended after its login has ended", async () => {
-  let isValid = true;
-  const session = new Session(gateway, caller, { ...anonymousIdentity, isValid: () => isValid });
-  const { baseOffset } = await produce(session);
-  const canAppend = spyOn(host, "canAppend").mockReturnValue(false);
-  const waiting = rejectionOf(produce(session));
-  await until("the batch waits", () => canAppend.mock.calls.length > 0);
-  isValid = false;
-  canAppend.mockRestore();
-  expect(await waiting).toMatchObject({ slug: "unauthenticated" });
-  expect<number>((await produce(writer)).baseOffset).toBe(baseOffset + 1);
 });
 
 test("gateway: only a request that could fit on an idle node gets a retriable error", () => {

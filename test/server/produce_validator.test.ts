@@ -17,7 +17,6 @@ import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { library } from "../../src/storage/storage.ts";
 import { batchHeaderBytes, replaceRecords, stampCrc } from "../../src/wire/batch.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import { WorkerPool } from "../../src/server/process/worker_pool.ts";
 import { runOnWorker } from "../../src/server/validation/task_scheduler.ts";
 import {
   ProduceValidator,
@@ -193,47 +192,6 @@ test("validator: a deferred request keeps no received bytes", async () => {
   expect(budgets.requests.used).toBe(0);
   send([0], batchOf(10));
   expect(submitted.at(-1)?.summaries.byteLength).toBeLessThan(1e6);
-});
-
-test("validator: a request whose login ends while it waits is rejected, and needs no more workers", async () => {
-  let isValid = true;
-  const identity = { isValid: () => isValid };
-  using tryInline = spyOn(validator, "tryInline");
-  for (const records of [large.slice(), batchOf(10)]) {
-    const topics = [{ name: "plain", topicId: noTopicId, partitions: [{ index: 0, records }] }];
-    validator.validate({ principal: "User:a", identity, request: { topics } } as never);
-    sentCount += 1;
-  }
-  isValid = false;
-  tryInline.mockClear();
-  await drain();
-  expect(validationResults()).toMatchObject(
-    new Array(2).fill({ code: ErrorCode.NOT_LEADER_OR_FOLLOWER }),
-  );
-  expect(tryInline).not.toHaveBeenCalled();
-});
-
-test("validator: a queued task does not run once its login has ended", async () => {
-  let isValid = true;
-  const identity = { isValid: () => isValid };
-  const run = Reflect.get(WorkerPool.prototype, "run");
-  using spy = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
-    this: unknown,
-    ...args
-  ) {
-    isValid = false;
-    return run.apply(this, args);
-  });
-  const partitions = [{ index: 0, records: large.slice() }];
-  const topics = [{ name: "plain", topicId: noTopicId, partitions }];
-  validator.validate({ principal: "User:a", identity, request: { topics } } as never);
-  sentCount += 1;
-  await drain();
-  expect(await Promise.allSettled(spy.mock.results.map(({ value }) => value))).toMatchObject([
-    { status: "rejected" },
-  ]);
-  expect(validationResults()).toMatchObject([{ code: ErrorCode.NOT_LEADER_OR_FOLLOWER }]);
-  expect(budgets.requests.used).toBe(0);
 });
 
 test("validator: the records of a denied or misaddressed batch are not read", () => {

@@ -1,7 +1,7 @@
 // Runs the admin changes of one request to groups in steps of at most `groupRecordsPerStep` records.
 // A step starts once the previous one has committed, and an owner continues one request per tick.
 //
-// Each step validates the caller and the group again and leaves the group consistent, and a deletion
+// Each step validates the group again and leaves the group consistent, and a deletion
 // removes the group itself last. So a failover, or a member that joins between two steps, fails the
 // request with a part of the change applied, and a retry completes it.
 
@@ -20,8 +20,6 @@ import type { Expiring } from "./expiring_requests.ts";
 
 export interface GroupChange {
   readonly groupId: string;
-  /** The topics that the request was allowed to change. */
-  readonly topics?: readonly string[];
   /** Writes about `countMax` records at most. Returns an error code, or null if there are more. */
   step(shard: Shard, operation: Operation, countMax: number): number | null;
   /** `isInDoubt` means that it has failed, but some of its records may have committed. */
@@ -36,11 +34,6 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
   const deadline = broker.now + stepsMsMax;
   /** The next change is last. */
   const waiting = changes.toReversed();
-  const isLoggedIn = broker.access.watchLogin(call);
-  const aclVersion = broker.image.authorizer.version;
-  const hasLostTopic = ({ topics = [] }: GroupChange): boolean =>
-    broker.image.authorizer.version !== aclVersion &&
-    topics.some((name) => broker.access.check(call, "Topic", name) !== null);
   const begun = new Set<GroupChange>();
 
   const runStep = (): void => {
@@ -55,10 +48,6 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
       const plan = (shard: Shard, operation: Operation) => {
         // The plans of a shard that was loading run together.
         if (room <= 0) return { code: null, hasRecords: false };
-        if (!isLoggedIn() || !broker.access.isGroupAllowed(call, change.groupId))
-          return { code: ErrorCode.GROUP_AUTHORIZATION_FAILED, hasRecords: false };
-        if (hasLostTopic(change))
-          return { code: ErrorCode.TOPIC_AUTHORIZATION_FAILED, hasRecords: false };
         const code = change.step(shard, operation, Math.ceil(room / weight));
         room -= weight * operation.records.length;
         return { code, hasRecords: operation.records.length > 0 };

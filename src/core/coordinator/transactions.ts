@@ -65,8 +65,6 @@ interface Request {
   readonly id: string;
   /** The client that is charged, if it is known. */
   readonly owner: string | null;
-  /** Whether the client still has its login and its ACLs. */
-  readonly isAllowed: () => boolean;
   readonly plan: (
     shard: TransactionShard,
     operation: Operation,
@@ -135,14 +133,8 @@ export class Transactions extends CoordinatorRuntime<
   }
 
   /** Runs a producer's request on the shard of its transactional id. */
-  submit(
-    id: string,
-    plan: Request["plan"],
-    done: Request["done"],
-    owner: string,
-    isAllowed: Request["isAllowed"],
-  ): void {
-    this.#attempt({ id, owner, isAllowed, plan, done }, null, true);
+  submit(id: string, plan: Request["plan"], done: Request["done"], owner: string): void {
+    this.#attempt({ id, owner, plan, done }, null, true);
   }
 
   /**
@@ -154,14 +146,12 @@ export class Transactions extends CoordinatorRuntime<
     producer: OwnedProducer,
     partitions: readonly TopicPartition[],
     verifyOnly: boolean,
-    isAllowed: Request["isAllowed"],
     done: (codes: number[], stateOffset: number) => void,
     codeIfFull: number = ErrorCode.COORDINATOR_NOT_AVAILABLE,
   ): void {
     const request: Request = {
       id: producer.transactionalId,
       owner: producer.owner || null,
-      isAllowed,
       plan: (shard, operation) => {
         if (verifyOnly) return shard.validate(producer);
         const result = shard.addPartitions(operation, producer, partitions);
@@ -271,8 +261,6 @@ export class Transactions extends CoordinatorRuntime<
     let isBlocked = false;
     let hasWritten = false;
     const plan = (shard: TransactionShard, operation: Operation): Result => {
-      // It may have waited for a load, markers or a producer ID. The retry is authorized again.
-      if (!request.isAllowed()) return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS;
       const result = request.plan(shard, operation, unusedId);
       hasWritten = operation.records.length > 0;
       isBlocked = canWait && result === ErrorCode.CONCURRENT_TRANSACTIONS;
@@ -365,6 +353,6 @@ export class Transactions extends CoordinatorRuntime<
       partitions.push({ topic: topic.name, partition });
     }
     // The partition leader checks its client again when it gets the response.
-    this.addPartitions(message, partitions, message.verifyOnly, () => true, respond, noMemoryCode);
+    this.addPartitions(message, partitions, message.verifyOnly, respond, noMemoryCode);
   }
 }

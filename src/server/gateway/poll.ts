@@ -282,7 +282,9 @@ export class Poll {
         } as const;
         const part =
           tryInline(task) ??
-          (await runOnWorker(task, this.#session.owner, () => this.#session.checkAccess()));
+          (await runOnWorker(task, this.#session.owner).finally(() =>
+            this.#session.authorize("Read", "Topic", this.#topic.name),
+          ));
         if (typeof part === "string" || !this.#memory.canHold(batch, part.batch)) {
           const [found, after] =
             typeof part === "string" ? [part, next] : [part.batch, part.next ?? next];

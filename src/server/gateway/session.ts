@@ -243,7 +243,7 @@ export class Session implements Endpoint, Cluster {
     if (!this.identity.isValid()) throw loginEnded();
   }
 
-  /** Call after a wait that the client can prolong. Like `checkLogin`, and also throws `forbidden`. */
+  /** Call before a read that has waited returns data. Like `checkLogin`, and also throws `forbidden`. */
   checkAccess(): void {
     this.checkLogin();
     const { version } = this.gateway.authorizer;
@@ -251,12 +251,6 @@ export class Session implements Endpoint, Cluster {
     for (const grant of this.#grants.values())
       if (!this.isAllowed(...grant)) this.authorize(...grant);
     this.#grantedVersion = version;
-  }
-
-  /** Call before a queued worker task starts. Like `checkAccess`, and also throws after a disconnect. */
-  checkTask(): void {
-    this.checkAccess();
-    if (this.socket?.isClosed) throw new Problem("busy", "the connection has closed. Retry.");
   }
 
   /** For listings. `name` is omitted for the cluster. */

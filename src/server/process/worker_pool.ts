@@ -60,7 +60,6 @@ interface Terminated {
 
 interface Job<Result> extends PromiseWithResolvers<Result> {
   readonly owner: string;
-  readonly authorize: (() => void) | undefined;
 }
 
 type Queued<Task, Result> = readonly [Task, Job<Result>];
@@ -123,13 +122,12 @@ export class WorkerPool<Task extends object, Result> {
 
   /**
    * Rejects with a `WorkerError`, a `WorkerBusyError` or the reason of `signal`. That removes the task from
-   * the queue, but does not stop a worker. `authorize` is called when the task leaves the queue, which can
-   * be hours later, and rejects the task by throwing.
+   * the queue, but does not stop a worker.
    */
-  run(task: Task, owner = "", signal?: AbortSignal, authorize?: () => void): Promise<Result> {
+  run(task: Task, owner = "", signal?: AbortSignal): Promise<Result> {
     if (signal?.aborted) return Promise.reject(signal.reason);
     const resolvers = Promise.withResolvers<Result>();
-    const job = { ...resolvers, owner, authorize };
+    const job = { ...resolvers, owner };
     const queued = [task, job] as const;
     this.#queue.add(owner, queued);
     this.#dispatch();
@@ -163,12 +161,6 @@ export class WorkerPool<Task extends object, Result> {
       if (next === undefined) return;
       this.#queue.take(next);
       const [queued, job] = next;
-      try {
-        job.authorize?.();
-      } catch (error) {
-        job.reject(error);
-        continue;
-      }
       const task = prepare?.(queued) ?? queued;
       member.running.set(++this.#lastId, job);
       member.worker.postMessage([this.#lastId, task, job.owner], transferList(task));

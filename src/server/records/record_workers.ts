@@ -55,12 +55,7 @@ function collectSchemas(task: QueuedTask): ScanTask | RenderTask {
 }
 
 /** Transfers `task.batches`. A request runs one task at a time, which bounds the queue. */
-async function run<Result>(
-  session: Session,
-  task: QueuedTask,
-  remedy: string,
-  authorize?: () => void,
-): Promise<Result> {
+async function run<Result>(session: Session, task: QueuedTask, remedy: string): Promise<Result> {
   const {
     owner,
     gateway: { budgets, memoryLimit },
@@ -82,12 +77,10 @@ async function run<Result>(
   // A page waits here after its poll has stopped, and rendering multiplies it.
   const bytes = gatewayRequestBytes + (task.kind === "render" ? 3 : 1) * task.batches.length;
   budgets.responses.charge(owner, bytes);
-  const check = (): void => {
-    session.checkTask();
-    authorize?.();
-  };
   try {
-    return (await pool.run(task, owner, undefined, check)) as Result; // proof: the worker ran that task
+    const result = await pool.run(task, owner);
+    session.checkAccess();
+    return result as Result; // proof: the worker ran that task
   } catch (error) {
     if (error instanceof WorkerBusyError)
       throw new Problem("busy", `${error.message}. Retry later.`);
@@ -157,19 +150,18 @@ export async function renderPage(
 ): Promise<Uint8Array<ArrayBuffer>> {
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
-  const authorize = (): void => authorizePage(session, page, subjects);
   const onWorker = (schemas: SchemaSelection | null) => {
     const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
     const { partitions } = page;
     const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
-    return run<RenderResult>(session, task, "Request fewer records, or another format.", authorize);
+    return run<RenderResult>(session, task, "Request fewer records, or another format.");
   };
   let result: RenderResult = await (!needsSchemas && admitInline(page, layout)
     ? render(recordsOf(page), layout, formats)
     : onWorker(null));
   while ("missing" in result)
     result = await onWorker(await selectSchemas(session, result.missing, subjects));
-  authorize();
+  authorizePage(session, page, subjects);
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   // Escapes and schemas make JSON larger than its records.
   if (result.body.length > session.gateway.budgets.responses.capacity)

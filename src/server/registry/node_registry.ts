@@ -58,8 +58,7 @@ export class NodeRegistry extends SchemaRegistry {
 
   /** The same registry, with its tasks charged to the session's owner. A task can outlast the login. */
   usedBy(session: Session): SchemaRegistry {
-    const authorize = (): void => session.checkTask();
-    const run = this.worker.runnerFor(session.owner, this.#advanceGeneration(), authorize);
+    const run = this.worker.runnerFor(session.owner, this.#advanceGeneration());
     return new SchemaRegistry(
       this.store,
       async (name, ...args) => {

@@ -37,8 +37,8 @@ export class SchemaWorker {
     });
   }
 
-  /** The reason of `signal` must be a `WorkerBusyError`. See `WorkerPool.run` for `authorize`. */
-  runnerFor(owner: string, signal?: AbortSignal, authorize?: () => void): RunTask {
+  /** The reason of `signal` must be a `WorkerBusyError`. */
+  runnerFor(owner: string, signal?: AbortSignal): RunTask {
     return async (name, ...args) => {
       if (this.#tasks.heldBy(owner) > 0 && !this.#tasks.canCharge(owner, 1))
         throw new RegistryError(
@@ -46,7 +46,7 @@ export class SchemaWorker {
           "Too many schemas are waiting to be parsed. Retry later.",
         );
       this.#tasks.charge(owner, 1);
-      const running = this.#pool.run({ name, args }, owner, signal, authorize);
+      const running = this.#pool.run({ name, args }, owner, signal);
       const outcome = await running.finally(() => this.#tasks.charge(owner, -1)).catch(outcomeOf);
       if (outcome.kind === "ok") return outcome.value as ReturnType<Tasks[typeof name]>; // proof: the worker ran that task
       throw new RegistryError(RegistryCode.invalidSchema, `Invalid schema: ${outcome.message}`);

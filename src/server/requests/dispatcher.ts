@@ -84,10 +84,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       this.producesInFlight -= 1;
       complete(result);
     };
-    const run = (): void =>
-      request.caller.identity?.isValid() === false
-        ? finish({ kind: "revoked" })
-        : this.#call(this.#connection, request, finish);
+    const run = (): void => this.#call(this.#connection, request, finish);
     if (this.#queue.push({ bytes, run }) === 1) this.resume();
   }
 

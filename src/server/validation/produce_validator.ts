@@ -101,10 +101,6 @@ const rejections = {
     message: "the client was not authorized when the request arrived",
   },
   // Every client retries this, and then finds that it must log in again.
-  revoked: {
-    code: ErrorCode.NOT_LEADER_OR_FOLLOWER,
-    message: "the client's login ended while the batch was waiting; log in again",
-  },
   unsafe: { code: ErrorCode.INVALID_TIMESTAMP, message: unsafeInt64Message },
   oversized: {
     code: ErrorCode.MESSAGE_TOO_LARGE,
@@ -351,15 +347,9 @@ export class ProduceValidator {
       );
       if (rejection !== null) validationResults.set(at, rejection);
     };
-    const checkLogin = (): void => {
-      if (call.identity?.isValid() === false) throw new Error("the login has ended");
-    };
-    let isRevoked = false;
     let budget = decompressedRequestBytesMax;
     for (const entry of entries) {
       if (entry.task === null) continue;
-      isRevoked ||= call.identity?.isValid() === false;
-      if (isRevoked) break;
       if (budget <= 0) {
         validationResults.set(entry.at, rejections["over-budget"]);
         continue;
@@ -368,11 +358,7 @@ export class ProduceValidator {
       const bytesMax = Math.min(entry.task.bytesMax, convertedBytesMax - bytes + batch.length);
       const task = { ...entry.task, batch, bytesMax };
       entry.task = task;
-      const result =
-        this.tryInline(task) ?? (await runOnWorker(task, owner, checkLogin).catch(() => null));
-      // A batch worker's failure ends the node, so only `checkLogin` rejects a task.
-      isRevoked = result === null;
-      if (result === null) break;
+      const result = this.tryInline(task) ?? (await runOnWorker(task, owner));
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       // A mirror's request has the batches of many producers, and one must not stop the others.
       if (!task.isMirrored)
@@ -392,8 +378,6 @@ export class ProduceValidator {
         // A new topic of that name has other configs than those that the batch was validated with.
         if (image.topicById(topic.id) === undefined) validationResults.set(at, rejections.deleted);
       }
-      if (isRevoked || call.identity?.isValid() === false)
-        for (const { at } of entries) validationResults.set(at, rejections.revoked);
       this.#submit(call, entries);
       submitted.resolve();
       if (tails.size === 0) this.#tails.delete(owner);

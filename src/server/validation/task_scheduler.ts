@@ -106,15 +106,12 @@ function createPool({ workersMax, shareBytes }: WorkerPlan): WorkerPool<BatchWor
 /**
  * `task.batch` must stay unchanged until the result arrives. A request submits one task at a time,
  * which bounds the queue and makes a request with many large batches take turns with the others.
- * See `WorkerPool.run` for `authorize`.
  */
 export async function runOnWorker<T extends BatchTask>(
   task: T,
   owner = nodeOwner,
-  authorize?: () => void,
 ): Promise<TaskResult<T>> {
-  const submit = (work: BatchWork) =>
-    pool.run(work, owner, undefined, authorize) as Promise<TaskResult<T>>; // proof: the worker ran that task
+  const submit = (work: BatchWork) => pool.run(work, owner) as Promise<TaskResult<T>>; // proof: the worker ran that task
   const recordsBytesMax = task.kind === "validate" ? plan.newBytesMax : plan.storedBytesMax;
   if (recordsBytesMax <= plan.shareBytes) return submit({ ...task, recordsBytesMax });
   const result = await submit(task);

@@ -1,4 +1,9 @@
 // Applies the rules of api_rules.ts to calls, and reports denials to the audit log.
+//
+// Every request is checked when it starts. A read that waits is checked again before it returns data:
+// `hasLostGrant` covers the APIs that can run twice, and Fetch, ShareFetch, JoinGroup and SyncGroup
+// repeat their own check. The listeners withhold the response if the login has ended. A write that
+// waits is not checked again, as in Kafka, except for metadata changes, which could restore access.
 
 import {
   type AclOperation,
@@ -148,46 +153,12 @@ export class Access {
     return denial;
   }
 
-  /** For a request that continues in later steps. The predicate is false once its login has ended. */
+  /** For a waiting read or admin change. The predicate is false once its login has ended. */
   watchLogin(call: Call): () => boolean {
     // A forwarded request has no identity, but its user's incarnation changes with a deletion.
     const userOf = () => this.#host.image.users.incarnationOf(call.principal.slice("User:".length));
     const user = userOf();
     return () => call.identity?.isValid() !== false && (user === undefined || userOf() === user);
-  }
-
-  /**
-   * Like `watchLogin`. The predicate is also false once the caller has lost what the request's rule
-   * requires, or its permission on one of `topics`.
-   */
-  watch(call: Call, topics: readonly { readonly name: string }[] = []): () => boolean {
-    const isLoggedIn = this.watchLogin(call);
-    const { image } = this.#host;
-    let allowedVersion = image.authorizer.version;
-    return () => {
-      if (!isLoggedIn()) return false;
-      const { isEnabled, version } = image.authorizer;
-      if (!isEnabled || version === allowedVersion) return true;
-      const required = this.ruleOf(call).requires?.(call.request, call.version) ?? [];
-      const actions = [
-        ...required,
-        ...topics.map(({ name }) => this.#actionOf(call, "Topic", name)),
-      ];
-      if (!actions.every((action) => this.isAllowed(call, action))) return false;
-      allowedVersion = version;
-      return true;
-    };
-  }
-
-  /** Repeats the checks of the request's rule on a group, whose ACLs may have changed. */
-  isGroupAllowed(call: Call, groupId: string): boolean {
-    if (!this.#host.image.authorizer.isEnabled) return true;
-    const actions = this.ruleOf(call).requires?.(call.request, call.version);
-    const denied = (actions ?? [this.#actionOf(call, "Group", groupId)]).find(
-      (action) => !this.isAllowed(call, action),
-    );
-    if (denied !== undefined) this.deny(call, denied);
-    return denied === undefined;
   }
 
   /** For a JoinGroup or SyncGroup request that has waited, and has kept only its group ID. */

@@ -159,7 +159,7 @@ export const apiRules: Rules = {
     each: { TransactionalId: "Describe", Topic: "Describe" },
     isRepeatable: true,
   },
-  ListTransactions: { each: { TransactionalId: "Describe" } },
+  ListTransactions: { each: { TransactionalId: "Describe" }, isRepeatable: true },
   ConsumerGroupHeartbeat: { requires: subscribe, changesGroup: true },
   ConsumerGroupDescribe: { each: { Group: "Describe", Topic: "Describe" }, isRepeatable: true },
   ListConfigResources: onCluster("DescribeConfigs"),

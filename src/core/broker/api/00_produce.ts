@@ -37,7 +37,7 @@ import {
   validateBatch,
   revalidateBatch,
 } from "../produce/batch_checks.ts";
-import { checkMirrorAccess, validateMirroredBatch } from "../produce/mirrored_checks.ts";
+import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 
 /** The first version that identifies topics by ID (KIP-516). */
@@ -180,23 +180,11 @@ function planPartition(
   const summary = summaries.slice(at, at + summaryStride);
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
-  const isLoggedIn = broker.access.watchLogin(pending.call);
-  const aclVersion = broker.image.authorizer.version;
   const resume = (code: number): void => {
     broker.budgets.replication.charge(owner, -copyBytes);
     if (pending.isComplete) return reserveSequenceOf(broker, pending, slot, summary, 0);
     result.errorCode = ErrorCode.NONE;
-    const denial =
-      broker.image.authorizer.version === aclVersion
-        ? null
-        : checkAccess(broker, pending.call, topic, transactionalId, isMirroredBatch(summary, 0));
-    if (denial !== null) {
-      reject(result, denial.code, null);
-    } else if (!isLoggedIn()) {
-      // Every client retries this, and then finds that it must log in again.
-      reject(result, ErrorCode.NOT_LEADER_OR_FOLLOWER, loggedOutMessage);
-      reserveSequenceOf(broker, pending, slot, summary, 0);
-    } else if (code === ErrorCode.NONE) {
+    if (code === ErrorCode.NONE) {
       appendBatch(broker, pending, topic, slot, result, batch, summary, 0);
     } else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER) {
       rejectNotLeader(broker, pending, slot, result);
@@ -219,27 +207,10 @@ function planPartition(
   );
 }
 
-function checkAccess(
-  { access }: Broker,
-  call: Call,
-  topic: Topic,
-  transactionalId: string | null,
-  isMirrored: boolean,
-) {
-  const denial =
-    transactionalId === null ? null : access.check(call, "TransactionalId", transactionalId);
-  return (
-    denial ??
-    access.check(call, "Topic", topic.name) ??
-    (isMirrored ? checkMirrorAccess(access, call) : null)
-  );
-}
-
 /** An estimate of what a waiting batch keeps of its request after a disconnect. */
 const waitingRequestBytes = 1024;
 
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
-const loggedOutMessage = "the client's login ended while the batch was waiting; log in again";
 const loadingMessage =
   "the client adds too many producers while the leader is loading the existing ones; retry";
 const backlogMessage =

@@ -53,7 +53,6 @@ function handle(broker: Broker, call: CommitCall): void {
       (shard, operation) => shard.commit(operation, fields),
       done,
       ownerOf(call),
-      call.identity,
     );
   };
   commitExisting(broker, call, call.version >= topicIdsSince, commit);

@@ -32,11 +32,8 @@ function handle(broker: Broker, call: JoinCall): void {
   const request = joinRequest(call);
   const waiter = waiterOf(broker, call);
   releaseRequest(call, { memberId: request.memberId, groupId: request.groupId });
-  const isAllowed = broker.access.watch(call);
   broker.groups.whenTopicExists((code) => {
     if (code !== ErrorCode.NONE) return waiter.deliver(code);
-    // The retry is authorized again.
-    if (!isAllowed()) return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
     broker.groups.run(
       request.groupId,
       waiter,

@@ -22,7 +22,6 @@ function handle(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>)
       broker.reply(call, { throttleTimeMs: 0, errorCode: result ?? code });
     },
     ownerOf(call),
-    call.identity,
   );
 }
 

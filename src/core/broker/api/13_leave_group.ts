@@ -47,7 +47,6 @@ function handle(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse
       broker.reply(call, { throttleTimeMs: 0, errorCode: groupCode, members: responses });
     },
     ownerOf(call),
-    call.identity,
   );
 }
 

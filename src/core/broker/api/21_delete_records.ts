@@ -67,10 +67,9 @@ function handle(broker: Broker, call: DeleteCall): void {
   }
   const jobs = [...jobsBySlot.values()];
   let pending = 1;
-  const isLoggedIn = broker.access.watchLogin(call);
   const finishOne = (): void => {
     pending -= 1;
-    if (pending === 0) trim(broker, call, jobs, isLoggedIn, 0);
+    if (pending === 0) trim(broker, call, jobs, 0);
   };
   for (const job of jobs) {
     if (job.slot < 0) continue;
@@ -120,15 +119,8 @@ function slotOf(job: Job): Slot {
  * Proposes the jobs from index `from` on, and then responds. A request can name every partition of the
  * cluster, which takes several commands. If one is rejected, the later jobs fail with its error.
  */
-function trim(
-  broker: Broker,
-  call: DeleteCall,
-  jobs: readonly Job[],
-  isLoggedIn: () => boolean,
-  from: number,
-): void {
+function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[], from: number): void {
   const { image, partitions } = broker;
-  const isRevoked = !isLoggedIn();
   const trims = [];
   let end = from;
   for (; end < jobs.length && trims.length < partitionsPerCommandMax; end += 1) {
@@ -139,9 +131,6 @@ function trim(
     const topic = image.slotTopic(slot);
     if (topic === undefined || topic !== job.topicMetadata)
       job.code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
-    // The client may have lost its access while the request waited for reads.
-    else if (isRevoked || broker.access.check(call, "Topic", topic.name) !== null)
-      job.code = ErrorCode.TOPIC_AUTHORIZATION_FAILED;
     else if (to > partitions.logStartOf(slot))
       trims.push({
         topic: topic.id,
@@ -163,7 +152,7 @@ function trim(
     return finish(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
   broker.clientProposals.propose(call, { kind: "trim", trims }, (outcome) => {
     if (outcome.kind === "rejected") finish(outcome.result.code);
-    else trim(broker, call, jobs, isLoggedIn, end);
+    else trim(broker, call, jobs, end);
   });
 }
 

@@ -46,7 +46,6 @@ function handle(broker: Broker, call: Call<InitProducerIdRequest, InitProducerId
           transaction?.producerEpoch ?? noEpoch,
         ),
       ownerOf(call),
-      broker.access.watch(call),
     );
   }
   broker.producerIds.allocate((id) => {

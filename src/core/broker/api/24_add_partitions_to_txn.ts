@@ -93,8 +93,7 @@ function add(broker: Broker, call: Call, entry: Entry, done: (result: Result) =>
   if (errors.some((code) => code !== ErrorCode.OPERATION_NOT_ATTEMPTED)) respond(errors);
   else {
     const producer = { ...entry, owner: ownerOf(call) };
-    const isAllowed = broker.access.watch(call, version < batchedSince ? entry.topics : []);
-    broker.transactions.addPartitions(producer, partitions, entry.verifyOnly, isAllowed, respond);
+    broker.transactions.addPartitions(producer, partitions, entry.verifyOnly, respond);
   }
 }
 

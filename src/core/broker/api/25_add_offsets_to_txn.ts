@@ -21,7 +21,6 @@ function handle(broker: Broker, call: Call<AddOffsetsToTxnRequest, AddOffsetsToT
       throttleTimeMs: 0,
       errorCode: downgradeFenced(code, version, producerFencedSince),
     });
-  const isAllowed = broker.access.watch(call);
   groups.whenTopicExists((code) => {
     const slot = groups.slotOf(request.groupId);
     if (slot === undefined) return reply(code);
@@ -31,7 +30,6 @@ function handle(broker: Broker, call: Call<AddOffsetsToTxnRequest, AddOffsetsToT
       (shard, operation) => shard.addPartitions(operation, request, [partition]),
       reply,
       ownerOf(call),
-      isAllowed,
     );
   });
 }

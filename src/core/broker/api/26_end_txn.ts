@@ -30,7 +30,6 @@ function handle(broker: Broker, call: Call<EndTxnRequest, EndTxnResponse>): void
         producerEpoch: transaction?.producerEpoch ?? none,
       }),
     ownerOf(call),
-    broker.access.watch(call),
   );
 }
 

@@ -20,7 +20,6 @@ const timeoutMs = 30_000;
 type Entry = WriteTxnMarkersRequest["markers"][number];
 
 function handle(broker: Broker, call: Call<WriteTxnMarkersRequest, WriteTxnMarkersResponse>): void {
-  const isAllowed = broker.access.watch(call);
   const inDoubt = new Set<object>();
   const pending = {
     deadline: broker.now + timeoutMs,
@@ -54,7 +53,7 @@ function handle(broker: Broker, call: Call<WriteTxnMarkersRequest, WriteTxnMarke
           errorCode: ErrorCode.REQUEST_TIMED_OUT,
         };
         remaining += 1;
-        write(broker, entry, name, partitionIndex, isAllowed, (code, isInDoubt) => {
+        write(broker, entry, name, partitionIndex, (code, isInDoubt) => {
           if (isInDoubt === true) inDoubt.add(result);
           result.errorCode = code;
           finishOne();
@@ -72,7 +71,6 @@ function write(
   entry: Entry,
   topic: string,
   partition: PartitionIndex,
-  isAllowed: () => boolean,
   done: (code: number, isInDoubt?: boolean) => void,
 ): void {
   const slot = broker.image.topicByName(topic)?.slotOf(partition);
@@ -82,7 +80,6 @@ function write(
   broker.transactions.markerWriter.write(
     slot,
     { ...entry, isCommit: entry.transactionResult },
-    isAllowed,
     done,
   );
 }

@@ -58,20 +58,13 @@ function handle(broker: Broker, call: Call<TxnOffsetCommitRequest, TxnOffsetComm
       producerEpoch,
       owner: ownerOf(call),
     };
-    const isLoggedIn = broker.access.watchLogin(call);
     broker.transactions.verifyGroup(groupId, producer, mode, (error) => {
       if (error !== ErrorCode.NONE) return done(downgrade(error), null);
-      // The client may have lost its access during the verification.
-      if (!isLoggedIn()) return done(ErrorCode.GROUP_AUTHORIZATION_FAILED, null);
-      if (!broker.access.admit(call)) return;
-      if (topics.some(({ name }) => broker.access.check(call, "Topic", name) !== null))
-        return done(ErrorCode.TOPIC_AUTHORIZATION_FAILED, null);
       broker.groups.execute(
         groupId,
         (shard, operation) => shard.commit(operation, commit).map((codes) => codes.map(downgrade)),
         (code, codes, inDoubt) => done(downgrade(code), codes, inDoubt),
         ownerOf(call),
-        call.identity,
       );
     });
   });

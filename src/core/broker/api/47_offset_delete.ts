@@ -59,7 +59,6 @@ function handle(broker: Broker, call: DeleteCall): void {
   let hasBegun = false;
   const change: GroupChange = {
     groupId,
-    topics: existing.filter(({ partitions }) => partitions.length > 0).map(({ name }) => name),
     step(shard, operation, countMax) {
       const taken: typeof existing = [];
       for (let room = countMax; room > 0 && next < existing.length; ) {

@@ -31,7 +31,6 @@ function handle(
   const states = new Set(stateFilters);
   const producerIds = new Set(producerIdFilters);
   const isVisible = (id: string): boolean => broker.access.isVisible(call, "TransactionalId", id);
-  const aclVersion = broker.image.authorizer.version;
   const reply = (errorCode: number, listings: readonly Listing[]): void => {
     const unknownStateFilters =
       errorCode === ErrorCode.NONE ? [...states.difference(knownStates)] : [];
@@ -39,11 +38,7 @@ function handle(
       throttleTimeMs: 0,
       errorCode,
       unknownStateFilters,
-      // The ACLs may have changed meanwhile, because a client can choose a slow pattern.
-      transactionStates:
-        broker.image.authorizer.version === aclVersion
-          ? listings
-          : listings.filter(({ transactionalId }) => isVisible(transactionalId)),
+      transactionStates: listings,
     });
   };
   broker.transactions.executeOnAll(

@@ -30,8 +30,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       return broker.reply(call, heartbeatError(ErrorCode.UNSUPPORTED_ASSIGNOR, message));
   }
   if (!request.subscribedTopicRegex) return execute(broker, call);
-  const isLoggedIn = broker.access.watchLogin(call);
-  const job = validateRegex(broker, call, request.subscribedTopicRegex, isLoggedIn);
+  const job = validateRegex(broker, call, request.subscribedTopicRegex);
   const reject = () =>
     broker.reply(call, heartbeatError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null));
   broker.groups.background.runRequest(
@@ -40,24 +39,10 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   );
 }
 
-/**
- * A long pattern takes several ticks, during which the caller may lose its access. The shard reports
- * an invalid pattern, in the order of Kafka's checks.
- */
-function* validateRegex(
-  broker: Broker,
-  call: Call<Request, Response>,
-  regex: string,
-  isLoggedIn: () => boolean,
-) {
+/** A long pattern takes several ticks. The shard reports an invalid one, in the order of Kafka's checks. */
+function* validateRegex(broker: Broker, call: Call<Request, Response>, regex: string) {
   const result = yield* filterByRegex(regex, []);
-  if (!isLoggedIn())
-    broker.reply(
-      call,
-      heartbeatError(ErrorCode.GROUP_AUTHORIZATION_FAILED, "The login has ended."),
-    );
-  else if (broker.access.admit(call))
-    execute(broker, call, typeof result === "string" ? result : undefined);
+  execute(broker, call, typeof result === "string" ? result : undefined);
 }
 
 function execute(broker: Broker, call: Call<Request, Response>, regexError?: string): void {

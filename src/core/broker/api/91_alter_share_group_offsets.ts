@@ -44,7 +44,6 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const remaining = [...offsets.values()];
   const change: GroupChange = {
     groupId,
-    topics: responses.filter(({ topicId }) => topicId !== noTopicId).map((each) => each.topicName),
     step({ shares }, operation, countMax) {
       const result = planReset(shares, operation, groupId, remaining.splice(0, countMax));
       return result === ErrorCode.NONE && remaining.length > 0 ? null : result;

@@ -39,7 +39,6 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   let responses: Response["responses"] | null = null;
   const change: GroupChange = {
     groupId,
-    topics: topics.filter(({ topicId }) => topicId !== noTopicId).map((each) => each.topicName),
     step({ shares }, operation, countMax) {
       const code = shares.checkEmpty(groupId);
       if (code !== ErrorCode.NONE) return code;

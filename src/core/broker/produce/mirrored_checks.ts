@@ -23,7 +23,7 @@ import { fail, failTooLarge, notMirroredMessage } from "./batch_checks.ts";
 import type { PartitionResult, PendingProduce } from "./pending_produce.ts";
 
 /** The records are not validated, so permissions on the topic are not enough. */
-export function checkMirrorAccess(access: Broker["access"], call: Call) {
+function checkMirrorAccess(access: Broker["access"], call: Call) {
   const replicate: Action = ["ClusterAction", "Cluster", clusterResource];
   return access.isAllowed(call, replicate) ? null : access.deny(call, replicate);
 }

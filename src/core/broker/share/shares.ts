@@ -112,22 +112,11 @@ export class Shares implements PartitionFeature {
     const changed = [...results.values()].filter(({ batches }) => batches.length > 0);
     const finishOne = countdown(changed.length + 1, () => done(results));
     let next = 0;
-    const { access, deferred } = this.#host;
-    const awaitTurn = (): void => {
-      const isLoggedIn = access.watchLogin(call);
-      // The last partition of a turn can be as large as all before it.
-      deferred.run(call, 2 * rangesPerTurnMax, () => {
-        if (!isLoggedIn() || !access.isGroupAllowed(call, session.group))
-          for (const result of changed.splice(next)) {
-            result.code = ErrorCode.GROUP_AUTHORIZATION_FAILED;
-            finishOne();
-          }
-        takeTurn();
-      });
-    };
     const takeTurn = (): void => {
       for (let ranges = 0; next < changed.length; next += 1) {
-        if (ranges >= rangesPerTurnMax) return awaitTurn();
+        // The last partition of a turn can be as large as all before it.
+        if (ranges >= rangesPerTurnMax)
+          return this.#host.deferred.run(call, 2 * rangesPerTurnMax, takeTurn);
         const result = elementAt(changed, next);
         ranges += this.#rangesOf(session.group, result);
         this.#acknowledge(call, session, result, (code, message = null) => {

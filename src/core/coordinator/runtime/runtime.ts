@@ -118,17 +118,10 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   /**
    * Runs `plan` on the key's shard. The waiter always completes exactly once. A request that can add
-   * state, rewrite it or return much of it passes its `sender`, which is charged for that. A client's
-   * request whose `sender` is not its call passes its `identity`, which may end during a load.
+   * state, rewrite it or return much of it passes its `sender`, which is charged for that.
    */
-  run(
-    key: string,
-    waiter: Reply,
-    plan: Plan<S, R, E>,
-    sender: Sender = null,
-    identity?: Call["identity"],
-  ): void {
-    const request = { waiter, plan, sender, key, identity };
+  run(key: string, waiter: Reply, plan: Plan<S, R, E>, sender: Sender = null): void {
+    const request = { waiter, plan, sender, key };
     const isCall = sender !== null && typeof sender !== "string";
     if (isCall && this.#host.pendingResults.bytesOf(sender) > immediateResultBytesMax)
       this.#postpone(sender, request);
@@ -169,20 +162,13 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
-  execute<T>(
-    key: string,
-    plan: Plan<S, R, E, T>,
-    done: Done<T>,
-    sender: Sender = null,
-    identity?: Call["identity"],
-  ): void {
+  execute<T>(key: string, plan: Plan<S, R, E, T>, done: Done<T>, sender: Sender = null): void {
     const waiter = new Waiter<T>(done);
     this.run(
       key,
       waiter,
       (shard, operation) => operation.reply(waiter, plan(shard, operation)),
       sender,
-      identity,
     );
   }
 

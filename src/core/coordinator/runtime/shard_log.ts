@@ -84,13 +84,6 @@ export interface ShardRequest<S, R, E extends ShardEvent> {
   readonly plan: Plan<S, R, E>;
   readonly sender: Sender;
   readonly key: string;
-  /** The client's login, if `sender` is not its call. */
-  readonly identity?: Call["identity"];
-}
-
-interface ParkedRequest<S, R, E extends ShardEvent> extends ShardRequest<S, R, E> {
-  /** Of the users and ACLs that have allowed it. */
-  readonly accessVersion: number;
 }
 
 /** How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). */
@@ -139,7 +132,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   /** Null unless the state is "loaded". */
   #shard: S | null = null;
   /** Requests that arrived during the load. Empty in the other states. */
-  #parked: ParkedRequest<S, R, E>[] = [];
+  #parked: ShardRequest<S, R, E>[] = [];
   /** The length of `#parked` by owner. */
   readonly #parkedCounts = new Map<string | null, number>();
   /** Every request that has no response yet. */
@@ -216,13 +209,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
     this.#parkedCounts.set(owner, count + 1);
     this.#waiting.add(waiter);
-    this.#parked.push({ ...request, accessVersion: this.#accessVersion });
+    this.#parked.push(request);
     if (this.#state === "closed") this.#load();
-  }
-
-  get #accessVersion(): number {
-    const { authorizer, users } = this.#host.image;
-    return authorizer.version + users.deletionCount;
   }
 
   #admit(shard: S, { waiter, plan, sender, key }: ShardRequest<S, R, E>, wasParked = false): void {
@@ -578,7 +566,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
    * These requests run in one step, outside the time slices of their owners. So each owner gets a
    * limited amount of work, and retries the rest.
    */
-  #resume(shard: S, parked: readonly ParkedRequest<S, R, E>[]): void {
+  #resume(shard: S, parked: readonly ShardRequest<S, R, E>[]): void {
     const visited = new Map<string | null, number>();
     let admitted: Call | undefined;
     for (const request of parked) {
@@ -586,12 +574,6 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       // An earlier request may have unloaded the shard, which already failed the rest.
       if (!this.#waiting.has(waiter) || this.#shard !== shard) continue;
       const [call, owner] = partsOf(sender);
-      const isLoggedOut = (call ?? request).identity?.isValid() === false;
-      // The retry is authorized again.
-      if (isLoggedOut || request.accessVersion !== this.#accessVersion) {
-        this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
-        continue;
-      }
       // `PendingResults` limits the further keys of one call.
       if (sender !== admitted) {
         const bytes = visited.get(owner) ?? 0;

@@ -38,10 +38,9 @@ export class MarkerWriter {
   }
 
   /** Writes an operator's marker. `done` receives NONE once it is committed, or an error code. */
-  write(slot: Slot, marker: VersionedMarker, isAllowed: () => boolean, done: OnDone): void {
+  write(slot: Slot, marker: VersionedMarker, done: OnDone): void {
     this.#host.partitions.transactions.whenReady(slot, (code) => {
       if (code !== ErrorCode.NONE) return done(code);
-      if (!isAllowed()) return done(ErrorCode.CLUSTER_AUTHORIZATION_FAILED);
       // A marker creates state for an unknown producer, and the client can name any id.
       if (this.#host.partitions.producers.admit(slot, marker.producerId, nodeOwner) !== null)
         return done(ErrorCode.POLICY_VIOLATION);

@@ -5,8 +5,6 @@ import type { ScramCredential, ScramUser } from "../../../contracts/access/sasl.
 const anyMechanism = 0;
 
 export class Users {
-  /** Increases when a user is deleted, or may have been. Local to this image. */
-  deletionCount = 0;
   readonly #byName = new Map<string, ScramUser>();
   /** Users that the loading snapshot has not mentioned yet. They can log in until it ends. */
   #unconfirmed = new Map<string, ScramUser>();
@@ -41,12 +39,10 @@ export class Users {
     if (credentials.length === 0) {
       this.#byName.delete(name);
       this.#incarnations.delete(name);
-      this.deletionCount += 1;
       return;
     }
     const isKept = (old: ScramCredential): boolean => credentials.some((each) => isSame(each, old));
     const isReplaced = !beforeSnapshot.every(isKept);
-    if (isReplaced) this.deletionCount += 1;
     const kept = isReplaced ? undefined : this.#incarnations.get(name);
     const incarnations: symbol[] = [];
     for (const code of [anyMechanism, ...credentials.map(({ mechanism }) => mechanism)])

@@ -354,7 +354,8 @@ export class Receive {
       const slice = first > batchBaseOffset(viewOf(batch), 0) ? gateway.nextSlice(owner) : null;
       if (slice !== null) await slice;
       const part =
-        tryInline(task) ?? (await runOnWorker(task, owner, () => this.#session.checkAccess()));
+        tryInline(task) ??
+        (await runOnWorker(task, owner).finally(() => this.#session.checkAccess()));
       if (typeof part === "string") return { found, end: first, failedEnd: end };
       if (!this.#memory.canHold(batch, part.batch))
         return { found, end: first, failedEnd: Math.min(end, part.next ?? end) };

@@ -72,7 +72,6 @@ async function abort(session: Session, transactionalId: string): Promise<void> {
       "transaction-not-ongoing",
       `transaction "${transactionalId}" is ${state}. If consumers are stuck, run "pyralog txn list --hanging".`,
     );
-  session.checkAccess();
   session.checkAuditBacklog();
   const { pendingAudits } = session.gateway;
   const auditInDoubt = () =>
