@@ -240,7 +240,7 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
 
 function remoteSettingsOf({ storage: { remote }, memory }: Config): RemoteSettings {
   return {
-    chunkBytes: Math.min(remote.chunk_size, Math.floor(memory.pools.background / 2)),
+    chunkBytes: Math.min(remote.chunk_size, Math.floor((memory.pools.background * 3) / 16)),
     manifests: manifestLimits,
     cacheBytes: memory.pools.remoteCache,
     uploadIntervalMs: remote.upload_interval_ms,

@@ -1,5 +1,6 @@
 // A scripted cluster with a compacted topic, for the tests of compaction.
 
+import type { Budget } from "../../src/limits/budget.ts";
 import { expect } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
@@ -148,4 +149,9 @@ export function settle(table: Table): void {
     table.wait(100);
   }
   table.wait(2000);
+}
+
+/** Keeps the pool from borrowing what `state` does not use. */
+export function forbidLoans(pool: Budget): void {
+  Object.defineProperty(pool, "limit", { get: () => pool.capacity });
 }

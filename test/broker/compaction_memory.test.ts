@@ -7,7 +7,14 @@ import { localEndOf, totalBytes } from "../../src/contracts/log/prefix.ts";
 import { metadataWeightsOf } from "../../src/core/metadata/metadata.ts";
 import { failedRead } from "../../src/core/partition/compaction/chunk_io.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import { fastCleaner, mediumValue, settle, slot, Table } from "./compaction_fixture.ts";
+import {
+  fastCleaner,
+  forbidLoans,
+  mediumValue,
+  settle,
+  slot,
+  Table,
+} from "./compaction_fixture.ts";
 import { startNode } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceBatch } from "./data_requests.ts";
 import { allRemote, Tiered } from "./tiered_fixture.ts";
@@ -51,7 +58,7 @@ test.each([
 ])("compaction: %d aborted transactions leave a key map of %d bytes", (count, expected) => {
   const cluster = startCluster(1, { "log.cleaner.backoff.ms": "100" });
   const node = cluster.node(1);
-  node.node.broker.budgets.background.capacity = 1_024_000;
+  node.node.broker.budgets.background.capacity = 1_638_400;
   const producer = new TestProducer(cluster, 2);
   for (let i = 0; i < count; i += 1)
     expect([producer.produce(), producer.end("abort")]).toEqual([0, 0]);
@@ -91,6 +98,7 @@ function startSideBySide(bytesPerSecond: number) {
   const { budgets, image } = node.node.broker;
   const pool = budgets.background;
   pool.capacity = 100_000;
+  forbidLoans(pool);
   /** Compacts up to `end`, and returns the most that the pool has held. */
   const compact = (end: number): number => {
     let peak = 0;
@@ -107,7 +115,7 @@ function startSideBySide(bytesPerSecond: number) {
   return { node, compact };
 }
 
-test("compaction: passes take turns to build or load the state of many producers", () => {
+test("compaction: passes wait for each other to build or load the state of many producers", () => {
   const { node, compact } = startSideBySide(1e6);
   const count = 4000;
   const write = (producerId: number, baseSequence: number): void => {
@@ -127,18 +135,18 @@ test("compaction: passes take turns to build or load the state of many producers
     expect(produceBatch(restarted, retry, { index })?.baseOffset).toBe(offset(count - 1));
 });
 
-test("compaction: passes take turns to hold a large batch", () => {
+test("compaction: passes wait for each other to hold a large batch", () => {
   const { node, compact } = startSideBySide(2e7);
   const batch = batchOf(["v".repeat(5e6)]);
   for (const index of [0, 1, 2]) expect(produceBatch(node, batch, { index })?.errorCode).toBe(0);
-  expect(compact(1)).toBeWithin(2 * batch.length, 3 * batch.length);
+  expect(compact(1)).toBeWithin(3 * batch.length, 4 * batch.length);
 });
 
 /** The snapshots of 12 uploaded partitions, of which the pool has room for two, wait for the cleaner. */
 function queueOffloads() {
   const log = new Tiered({ chunkBytes: 1e6 }).create({ "retention.ms": "-1" }, "t", 12);
   const { budgets, partitions } = log.leader.node.broker;
-  budgets.background.capacity = 20_000;
+  budgets.background.capacity = 32_000;
   for (let index = 0; index < 12; index += 1)
     for (let producerId = 0; producerId < 25; producerId += 1)
       produceBatch(log.leader, idempotentBatch(producerId), { index });

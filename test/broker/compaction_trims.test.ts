@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset } from "../../src/base/ids.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
-import { fastCleaner, settle, Table } from "./compaction_fixture.ts";
+import { fastCleaner, settle, Table, forbidLoans } from "./compaction_fixture.ts";
 import { batchOf, fetchPartition, produceBatch } from "./data_requests.ts";
 import { begin, slotOf, startCluster, TestProducer } from "./transaction_requests.ts";
 
@@ -65,6 +65,7 @@ test("compaction: a trim does not fail a pass that waits for memory", () => {
   const node = cluster.node(1);
   const { budgets, partitions } = node.node.broker;
   budgets.background.capacity = 100_000;
+  forbidLoans(budgets.background);
   configure(cluster, { "max.message.bytes": "8000000" });
   const large = batchOf(["v".repeat(5e6)]);
   for (const index of [0, 1])

@@ -293,7 +293,7 @@ describe("manifests: the upload of a compacted prefix", () => {
     expect(sizes).toEqual([2]);
   });
 
-  test("a large producer snapshot is charged when the last chunk stores it", () => {
+  test("a large producer snapshot is charged until the last chunk stores it", () => {
     const log = compacted();
     const { leader } = log;
     const { budgets, partitions } = leader.node.broker;
@@ -311,7 +311,7 @@ describe("manifests: the upload of a compacted prefix", () => {
     };
     upload(log);
     log.wait();
-    expect(isCharged).toEqual(range(0, count).map((i) => i === count - 1));
+    expect(isCharged).toEqual(range(0, count).map(() => true));
   });
 
   test("it lists every chunk before the upgrade is finalized", () => {

@@ -1,6 +1,7 @@
 // What a replay downloads, and how many uploads run at once. Sizes are an eighth of the defaults.
 
 import { describe, expect, test } from "bun:test";
+import { forbidLoans } from "./compaction_fixture.ts";
 import { Tiered } from "./tiered_fixture.ts";
 
 const kibibyte = 1024;
@@ -80,6 +81,7 @@ test("tiered storage: uploads run in parallel, up to the setting and the memory"
     const log = new Tiered({}, 1, { kafka }).create(untiered, "t", 16).fill(1, 100);
     const { leader } = log;
     leader.node.broker.budgets.background.capacity = capacity;
+    forbidLoans(leader.node.broker.budgets.background);
     const run = leader.runRemoteTask.bind(leader);
     let puts = 0;
     leader.runRemoteTask = (request, task) =>

@@ -9,10 +9,6 @@ import {
   lookupsPerOwnerMax,
   proposalsMax,
 } from "../../src/limits/limits.ts";
-import { run } from "../../src/base/steps.ts";
-import { ChunkIo, queuedChunkLookupsMax } from "../../src/core/partition/compaction/chunk_io.ts";
-import type { Environment } from "../../src/core/partition/environment.ts";
-import type { PeerChannel } from "../../src/core/partition/peer_channel.ts";
 import { gatewayApiKeys } from "../../src/core/node/node.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";
@@ -57,26 +53,6 @@ test("lookups: a flood waits on the leader, and a disconnect drops it", () => {
   expect(lookup).toHaveBeenCalledTimes(lookupsPerOwnerMax + 2);
   const found = { topics: [{ partitions: [{ errorCode: 0, offset: 0 }] }] };
   for (const call of [kept, other]) expect(node.responseTo(call)).toMatchObject(found);
-});
-
-test("lookups: a chunk replica queues a bounded number for each owner", () => {
-  const node = withTopic();
-  const { image } = node.node.broker;
-  const slot = image.topicByName("t")?.slotOf(0);
-  if (slot === undefined) throw new Error("partition not found");
-  const queued: number[] = [];
-  const effects = { runChunkTask: (request: number) => void queued.push(request) };
-  const env = { image, settings: node.node.broker.settings, effects } as unknown as Environment;
-  const io = new ChunkIo(env, {} as PeerChannel, () => () => {});
-  const chunk = { epoch: image.epochOf(slot), sequence: 0 };
-  const lookUp = (owner: string) =>
-    run(
-      io.read(env.settings.nodeId, slot, chunk, { kind: "timestamp", from: 0, value: 0, owner }),
-      () => {},
-    );
-  for (let i = 0; i < 2 * queuedChunkLookupsMax; i += 1) lookUp("flood");
-  lookUp("other");
-  expect(queued).toHaveLength(queuedChunkLookupsMax + 1);
 });
 
 test("lookups: only the owner that has used its share of the queue is rejected", () => {

@@ -1,7 +1,6 @@
 // Runs chunk tasks on this node's host, and chunk reads on any node.
 
 import { freeBuffer, noBytes } from "../../../base/arrays.ts";
-import { Budget } from "../../../limits/budget.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type {
   ChunkId,
@@ -22,17 +21,12 @@ export type ChunkRead = Pick<MessageOf<"chunk-response">, "status" | "bytes">;
 
 export const failedRead: ChunkRead = { status: "failed", bytes: noBytes };
 
-/** Per owner. The worker still has the lookups that have timed out on their leaders. */
-export const queuedChunkLookupsMax = 1024;
-
 /** Called before a local read. The result is called if the read finds the file corrupt or absent. */
 type LossReporter = (slot: Slot, chunk: ChunkId) => (because: string) => void;
 
 export class ChunkIo {
   /** Tasks on the host, completed by its inputs. */
   readonly local = new Callbacks<ChunkResult>();
-  /** Counts the lookups that wait for the worker, by owner. */
-  readonly #lookups = new Budget(Infinity);
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #lossReporter: LossReporter;
@@ -81,11 +75,7 @@ export class ChunkIo {
     const chunk = this.nameOf(slot, id);
     if (chunk === null) return failedRead;
     const reportLoss = this.#lossReporter(slot, id);
-    const owner = "value" in query ? (query.owner ?? chunk.topic) : null;
-    if (owner !== null && this.#lookups.heldBy(owner) >= queuedChunkLookupsMax) return failedRead;
-    if (owner !== null) this.#lookups.charge(owner, 1);
     const result = yield* this.run({ kind: "read", chunk, query });
-    if (owner !== null) this.#lookups.charge(owner, -1);
     if (result.kind !== "error") return { status: "ok", bytes: result.bytes };
     if (result.status !== "failed") reportLoss(result.message);
     else logPartition(this.#env, slot, "warn", "chunk-read-failed", { because: result.message });

@@ -3,7 +3,6 @@
 //
 //   cleaner.ts          decides when a partition is due, and which passes run
 //   pass.ts             writes the chunks, and commits them in steps
-//   pass_memory.ts      charges a pass to the cleaner's pool
 //   chunk_offers.ts     replicates the chunks before each commit
 //   chunk_replicas.ts   repairs and deletes chunk files, on every node
 //   prefix_reads.ts     reads them
@@ -11,8 +10,8 @@
 // Every log.cleaner.backoff.ms the cleaner visits the partitions that this node leads, one at a time.
 // A visit applies retention, and may turn into a pass. Passes run beside the visits and each other, as
 // many as their key maps allow, so a long pass delays only the passes that need a large map too.
-// A visit whose retention needs many reads becomes a scan. Scans also run beside the visits, and take
-// turns with one read each.
+// A visit whose retention needs many reads becomes a scan. Scans also run beside the visits, in round
+// robin with one read each.
 //
 // Invariants: chunks and tail cover every retained offset; replaying them gives the same table as
 // replaying the full log; a tombstone stays for delete.retention.ms plus the read lease after the
@@ -35,6 +34,7 @@ import { Throttle } from "../../replication/replication.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
+import { JobMemory } from "../job_memory.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import type { Reads } from "../reads/reads.ts";
@@ -51,9 +51,9 @@ import {
   Pass,
   type PassHost,
   type PassPlan,
+  readBytesOf,
   unreadableMessageOf,
 } from "./pass.ts";
-import { PassMemory, type PassTurn } from "./pass_memory.ts";
 import { retainedFrom } from "./retention.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
 import { expiredOf } from "./tombstones.ts";
@@ -96,13 +96,15 @@ interface Lane {
   readonly waiting: Set<Led>;
 }
 
-/** Passes with a small key map, and the share of the cleaner's memory that each gets. */
+/** Passes with a small key map, and the fraction of the memory for key maps that each gets. */
 const smallPassesMax = 4;
-const smallMapShare = 1 / 32;
-/** The rest of the pool is for batches, producer state, and the tables that a key map has outgrown. */
-const mapPoolShare = 0.75;
+const smallMapFraction = 1 / 32;
+/** The rest of the `background` pool is for batches, producer state, uploads and searches. */
+const mapPoolFraction = 15 / 32;
 /** The most that the producer snapshots of queued offloads take of the pool. */
-const offloadPoolShare = 1 / 8;
+const offloadPoolFraction = 5 / 64;
+/** A pass waits for memory only beyond this many times the size of a read. */
+const ordinaryReadCount = 4;
 const bytesPerKey = 30;
 /** A pass holds each aborted transaction of its range on the data thread and on the worker. */
 const bytesPerAborted = 256;
@@ -163,12 +165,10 @@ export class Cleaner implements PartitionFeature, PassHost {
   readonly #passes = new Map<Slot, Pass>();
   readonly #small: Lane = { running: new Set(), waiting: new Set() };
   readonly #large: Lane = { running: new Set(), waiting: new Set() };
-  /** The visits that have become scans, until they end or start a pass. One of them has the turn. */
+  /** The visits that have become scans, until they end or start a pass. One of them may read. */
   readonly #scans = new Set<Led>();
-  #scanTurn: Led | null = null;
-  readonly #scanTurnReleased = new Signal();
-  readonly #clientTurn: PassTurn = { holder: null };
-  readonly #internalTurn: PassTurn = { holder: null };
+  #readingScan: Led | null = null;
+  readonly #scanYielded = new Signal();
 
   constructor(env: Environment, peers: PeerChannel, logs: PartitionLogs) {
     this.env = env;
@@ -277,7 +277,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   offload(slot: Slot, { end, producers }: Offload): void {
     const led = this.#scheduler.led.get(slot);
     if (led === undefined) return;
-    const bytesMax = offloadPoolShare * this.env.budgets.background.capacity;
+    const bytesMax = offloadPoolFraction * this.env.budgets.background.capacity;
     const hasRoom = this.#offloadBytes + producers.length <= bytesMax;
     this.#setOffload(led, { end, producers: hasRoom ? new Uint8Array(producers) : null });
   }
@@ -358,8 +358,8 @@ export class Cleaner implements PartitionFeature, PassHost {
     const lane = [this.#large, this.#small].find(
       (each) => each.waiting.size > 0 && this.#hasCapacity(each),
     );
-    const isOffloadTurn = this.#lastJob === "visit" || (scheduler.queue.size === 0 && !lane);
-    const offloaded = isOffloadTurn ? scheduler.next(this.#offloads) : undefined;
+    const prefersOffload = this.#lastJob === "visit" || (scheduler.queue.size === 0 && !lane);
+    const offloaded = prefersOffload ? scheduler.next(this.#offloads) : undefined;
     if (offloaded?.offload) return this.#startOffload(offloaded, offloaded.offload);
     const waiting = lane && scheduler.next(lane.waiting);
     const visited = waiting ?? scheduler.next();
@@ -440,20 +440,20 @@ export class Cleaner implements PartitionFeature, PassHost {
       this.#scans.add(led);
       this.#startNextJob();
     }
-    this.#releaseScanTurn(led);
-    while (this.#scanTurn !== null) yield* this.#scanTurnReleased.wait();
-    this.#scanTurn = led;
+    this.#yieldScan(led);
+    while (this.#readingScan !== null) yield* this.#scanYielded.wait();
+    this.#readingScan = led;
     while (!this.throttle.hasCredit) yield* this.ticked.wait();
   }
 
-  #releaseScanTurn(led: Led): void {
-    if (this.#scanTurn !== led) return;
-    this.#scanTurn = null;
-    this.#scanTurnReleased.notify();
+  #yieldScan(led: Led): void {
+    if (this.#readingScan !== led) return;
+    this.#readingScan = null;
+    this.#scanYielded.notify();
   }
 
   *#endVisit(led: Led): Steps {
-    this.#releaseScanTurn(led);
+    this.#yieldScan(led);
     yield* this.#endPass(led);
     this.#scans.delete(led);
   }
@@ -462,21 +462,21 @@ export class Cleaner implements PartitionFeature, PassHost {
   *#runPass(led: Led, plan: PassPlan): Steps<JobError> {
     const { image, budgets, wall } = this.env;
     const { slot, topic, tail } = led;
-    const poolBytes = budgets.background.capacity * mapPoolShare;
+    const poolBytes = budgets.background.capacity * mapPoolFraction;
     const abortedBytes = plan.aborted.length * bytesPerAborted;
-    const mapBytesOf = (share: number): number =>
+    const mapBytesOf = (fraction: number): number =>
       Math.min(
-        share * image.configs.brokerNumber("log.cleaner.dedupe.buffer.size"),
-        Math.max((share * poolBytes) / 2, share * poolBytes - abortedBytes),
+        fraction * image.configs.brokerNumber("log.cleaner.dedupe.buffer.size"),
+        Math.max((fraction * poolBytes) / 2, fraction * poolBytes - abortedBytes),
       );
-    const smallBytes = mapBytesOf(smallMapShare);
-    const largeBytes = mapBytesOf((1 - smallPassesMax * smallMapShare) / this.#threads);
+    const smallBytes = mapBytesOf(smallMapFraction);
+    const largeBytes = mapBytesOf((1 - smallPassesMax * smallMapFraction) / this.#threads);
     const keyBytes = Math.max(0, plan.limit - dirtyStartOf(this.env, slot) + 1) * bytesPerKey;
     // A full map means more passes, which cost little while the prefix is small.
     const { chunks, isRemote } = image.prefixOf(slot);
     const isSmall = !isRemote && totalBytes(chunks) <= this.limits.chunkBytes;
     const prefersSmall = keyBytes <= smallBytes || (isSmall && !this.#hasCapacity(this.#large));
-    const hasFewAborted = abortedBytes <= (smallMapShare * poolBytes) / 2;
+    const hasFewAborted = abortedBytes <= (smallMapFraction * poolBytes) / 2;
     const lane = prefersSmall && (hasFewAborted || topic.internal) ? this.#small : this.#large;
     // The coordinators' topics must not wait behind the passes that a client causes.
     const isExtra = topic.internal && lane === this.#small && lane.running.size === smallPassesMax;
@@ -488,13 +488,12 @@ export class Cleaner implements PartitionFeature, PassHost {
     lane.running.add(slot);
     this.#scans.delete(led);
     const mapBytes = lane === this.#small ? smallBytes : largeBytes;
-    const memory = new PassMemory(
-      budgets.background,
-      topic.internal ? this.#internalTurn : this.#clientTurn,
-    );
-    memory.tryResize("keys", Math.ceil(Math.min(mapBytes, keyBytes)) + abortedBytes);
+    const memory = new JobMemory(budgets.background, {
+      fixedBytes: Math.ceil(Math.min(mapBytes, keyBytes)) + abortedBytes,
+      ordinaryBytes: ordinaryReadCount * readBytesOf(this.env),
+    });
     const pass = this.#beginPass(led, plan, memory);
-    this.#releaseScanTurn(led);
+    this.#yieldScan(led);
     this.#startNextJob();
     const isExtended = plan.limit > tail.start;
     const error = yield* pass.run(mapBytes);
@@ -527,7 +526,8 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (this.isCleaning(slot)) return null;
     const nothing = { configs: null, dirtyBytes: 0, expired: [], aborted: [], erasesFirst: false };
     // Only one runs at a time, and it must not wait for a pass while the disks fill up.
-    const memory = new PassMemory(this.env.budgets.background, { holder: null });
+    const sizes = { fixedBytes: 0, ordinaryBytes: Infinity };
+    const memory = new JobMemory(this.env.budgets.background, sizes);
     return yield* this.#beginPass(led, { slot, topic, limit: end, ...nothing }, memory).offload({
       end,
       producers,
@@ -545,7 +545,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     return read.message;
   }
 
-  #beginPass(led: Led, plan: PassPlan, memory: PassMemory): Pass {
+  #beginPass(led: Led, plan: PassPlan, memory: JobMemory): Pass {
     led.pass = new Pass(this, plan, memory, (draft, acks) => this.#commit(led, draft, acks));
     this.#passes.set(led.slot, led.pass);
     return led.pass;

@@ -57,10 +57,10 @@ import { ProducerTable } from "../producers/producers.ts";
 import type { ClusterClock } from "../retention/cluster_clock.ts";
 import type { Reads } from "../reads/reads.ts";
 import type { JobError } from "../scheduler.ts";
+import type { JobMemory } from "../job_memory.ts";
 import { absorbedCount, joinedCount } from "./chunk_joins.ts";
 import { ChunkOffers } from "./chunk_offers.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
-import { type PassMemory, type PassPart, readBytesMax } from "./pass_memory.ts";
 import { addTombstones, agesBelow } from "./tombstones.ts";
 
 /** What all passes of a node share. */
@@ -126,7 +126,7 @@ export class Pass {
   readonly #host: PassHost;
   readonly #id: number;
   readonly #commit: Commit;
-  readonly #memory: PassMemory;
+  readonly #memory: JobMemory;
   /** The local parts of the committed prefix, and of the one that the next step commits. */
   #parent: Prefix;
   #draft: Prefix;
@@ -154,7 +154,7 @@ export class Pass {
   #readBytes = 0;
   #committedReadBytes = 0;
 
-  constructor(host: PassHost, plan: PassPlan, memory: PassMemory, commit: Commit) {
+  constructor(host: PassHost, plan: PassPlan, memory: JobMemory, commit: Commit) {
     const { image } = host.env;
     this.#host = host;
     this.#id = host.chunks.nextId(plan.slot).sequence;
@@ -251,10 +251,11 @@ export class Pass {
   *#loadProducers(): Steps<JobError> {
     const { chunks, end } = this.#host.env.image.prefixOf(this.plan.slot);
     if (chunks.length === 0) return null;
-    const { status, bytes } = yield* this.#readCharged(
+    const { status, bytes } = yield* this.#memory.read(
       "producers",
       () => this.#host.reads.prefix.readProducers(this.plan.slot),
       (read) => read.bytes.byteLength,
+      this.#host.ticked,
     );
     const snapshotBytes = bytes.byteLength;
     const table = yield* ProducerTable.load(bytes, end, this.#host.ticked);
@@ -262,17 +263,6 @@ export class Pass {
     this.#producers = table;
     this.#snapshotBytes = snapshotBytes;
     return null;
-  }
-
-  /** The size is known only after a read. Without room, the pass drops the result and waits. */
-  *#readCharged<T>(part: PassPart, read: () => Steps<T>, sizeOf: (result: T) => number): Steps<T> {
-    for (;;) {
-      let result: T | null = yield* read();
-      const size = sizeOf(result);
-      if (this.#memory.tryResize(part, size)) return result;
-      result = null;
-      yield* this.#memory.resize(part, size, this.#host.ticked);
-    }
   }
 
   *#begin(mapBytesMax: number): Steps<JobError> {
@@ -555,18 +545,18 @@ export class Pass {
   /** Returns at least one batch, valid until the next wait, or an error message. */
   *#read(from: number, limit: number): Steps<ReadOutcome | string> {
     const { env, reads, stats, throttle, ticked } = this.#host;
-    const { configs } = env.image;
     for (;;) {
       while (!throttle.hasCredit) yield* ticked.wait();
       // The log may start inside the first batch.
       const start = Math.max(from, this.#logStart);
       if (start >= limit) return "the log changed during the pass";
-      const bytesMax = Math.min(readBytesMax, configs.brokerNumber("log.cleaner.io.buffer.size"));
+      const bytesMax = readBytesOf(env);
       const part = { slot: this.plan.slot, offset: offset(start), limit: offset(limit), bytesMax };
-      const read = yield* this.#readCharged(
+      const read = yield* this.#memory.read(
         "batches",
         () => reads.readOne(part),
         ({ records }) => records.byteLength,
+        ticked,
       );
       // Retention has overtaken the read, which may have waited long for memory.
       if (start < this.#logStart) continue;
@@ -630,6 +620,13 @@ export class Pass {
 
 function orInfinity(offsetOrNone: number): number {
   return offsetOrNone < 0 ? Infinity : offsetOrNone;
+}
+
+/** Caps log.cleaner.io.buffer.size, because each read passes through the data thread. */
+const readBytesMax = 4 * 1024 * 1024;
+
+export function readBytesOf({ image }: Environment): number {
+  return Math.min(readBytesMax, image.configs.brokerNumber("log.cleaner.io.buffer.size"));
 }
 
 export function unreadableMessageOf(baseOffset: number): string {

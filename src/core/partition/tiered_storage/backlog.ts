@@ -9,13 +9,10 @@ export class Backlog {
   since = Infinity;
   /** Offsets below this one are due, however few they are. */
   dueTo: number;
-  /** Batches below this offset may be large. Infinite from a large commit until the next `update`. */
-  largeBelow: number;
 
   constructor(highWatermark: number) {
     this.countedFrom = highWatermark;
     this.dueTo = highWatermark;
-    this.largeBelow = highWatermark;
   }
 
   append(bytes: number, now: number): void {
@@ -31,7 +28,6 @@ export class Backlog {
 
   /** Counts afresh if a trim or compaction has moved the remote end, by an unknown size. */
   update(remoteEnd: number, highWatermark: number, now: number): void {
-    if (this.largeBelow === Infinity) this.largeBelow = highWatermark;
     if (remoteEnd > this.countedFrom) {
       this.countedFrom = highWatermark;
       this.countedBytes = 0;

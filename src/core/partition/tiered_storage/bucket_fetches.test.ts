@@ -4,7 +4,7 @@ import { offset, slot } from "../../../base/ids.ts";
 import { waitFor } from "../../../base/steps.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import type { Environment } from "../environment.ts";
-import { BucketFetches, readsMax, searchesPerOwnerMax } from "./bucket_fetches.ts";
+import { BucketFetches, readsMax, searchBytes } from "./bucket_fetches.ts";
 
 const partitionCount = 1000;
 
@@ -15,7 +15,11 @@ function startConsumer(batchBytes = 69) {
   const env = {
     now: 0,
     settings: { remote: { cacheBytes } },
-    budgets: { remoteCache: new Budget(cacheBytes), responses: new Budget(cacheBytes) },
+    budgets: {
+      remoteCache: new Budget(cacheBytes),
+      responses: new Budget(cacheBytes),
+      background: new Budget(32 * searchBytes),
+    },
     image: { configs: { brokerNumber: () => 500 }, remoteLogOf: () => log, slotTopic: () => {} },
   };
   const pending: (() => void)[] = [];
@@ -68,7 +72,7 @@ test("bucket fetches: one result fills at most the response memory for each owne
   expect([served, pending, fetches.isUsing(slot(0))]).toEqual([["a", "a", "b"], [], false]);
 });
 
-test("bucket fetches: an owner has a limited number of searches, which other owners do not share", () => {
+test("bucket fetches: an owner searches only within its allowance of the background pool", () => {
   const { fetches, pending } = startConsumer(0);
   /** Ends the brief read without a batch. Returns whether a search follows. */
   const isSearched = (index: number, owner: string): boolean => {
@@ -85,9 +89,9 @@ test("bucket fetches: an owner has a limited number of searches, which other own
     pending.pop()?.();
     return pending.length > length;
   };
-  for (let i = 0; i < searchesPerOwnerMax; i += 1) expect(isSearched(i, "a")).toBe(true);
+  for (let i = 0; i < 24; i += 1) expect(isSearched(i, "a")).toBe(true);
   expect([isSearched(100, "a"), isSearched(101, "b")]).toEqual([false, true]);
-  pending.shift()?.();
+  for (const finish of pending.splice(0, 2)) finish();
   expect([isSearched(100, "a"), isSearched(102, "a")]).toEqual([true, false]);
 });
 

@@ -1,7 +1,7 @@
 // Admits the reads that clients make from the bucket, by the memory that their results need.
 //
-// Owners get equal shares for their fetches, and take turns if there is no room for even one read. A
-// fetch returns nothing for the partitions that do not fit its share. A read that finishes after its
+// Owners get equal allowances for their fetches, and wait in round robin if there is no room for a read. A
+// fetch returns nothing for the partitions that do not fit. A read that finishes after its
 // fetch has returned is kept for the next one, so a slow bucket does not make the node download twice.
 //
 // An aborted transaction can span thousands of chunks. A read that finds no batch in its first few
@@ -16,7 +16,6 @@
 // holds back further large results until this thread has received the earlier ones.
 
 import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
-import { Budget } from "../../../limits/budget.ts";
 import { FairQueue } from "../../../limits/fair_queue.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../limits/limits.ts";
@@ -64,8 +63,8 @@ interface BucketFetch extends BucketRequest {
 
 /** Bounds the number of tiny reads. */
 export const readsMax = 512;
-/** An owner's further searches return nothing, and its fetches start them again. */
-export const searchesPerOwnerMax = readsMax / 16;
+/** What a search takes of the `background` pool. Without room, a later fetch starts it again. */
+export const searchBytes = 256 * 1024;
 const overshootMax = 1.25;
 /** A kept result may make room for another read after the first time, and expires after the second. */
 const keepMs = { min: 3_000, max: 30_000 };
@@ -89,7 +88,6 @@ export class BucketFetches {
   readonly #lastBytes = new Map<Slot, number>();
   /** The bytes that each owner's fetches have received in the current event. */
   readonly #deliveredBytes = new Map<string, number>();
-  readonly #searches = new Budget(Infinity);
   #bytes = 0;
   #lastResponse = { connection: 0, at: 0 };
 
@@ -188,17 +186,17 @@ export class BucketFetches {
     else this.#fetchCounts.set(owner, count);
   }
 
-  /** Returns false if the fetch must wait. Its first read may exceed its share (KIP-74). */
+  /** Returns false if the fetch must wait. Its first read may exceed its allowance (KIP-74). */
   #admit(job: BucketFetch, canStart: boolean): boolean {
     const { parts, reads } = job;
-    const shareCount = this.#fetchCounts.size * (this.#fetchCounts.get(job.owner) ?? 1);
-    let share = Math.min(job.bytesMax, this.#sizes.fetchBytes / Math.max(2, shareCount));
-    const fits = (bytes: number): boolean => reads.size === 0 || bytes <= share;
+    const divisor = this.#fetchCounts.size * (this.#fetchCounts.get(job.owner) ?? 1);
+    let allowance = Math.min(job.bytesMax, this.#sizes.fetchBytes / Math.max(2, divisor));
+    const fits = (bytes: number): boolean => reads.size === 0 || bytes <= allowance;
     const join = (index: number, read: BucketRead): void => {
       reads.set(index, read);
       read.fetches.add(job);
       this.#kept.delete(read);
-      share -= read.bytes;
+      allowance -= read.bytes;
     };
     const unread: (readonly [number, ReadPart])[] = [];
     for (const [index, part] of parts.entries()) {
@@ -226,12 +224,15 @@ export class BucketFetches {
     const { part, owner } = read;
     const near = yield* this.#read(part, { owner, isBrief: true });
     if (near.status !== "ok" || near.records.byteLength > 0) return near;
-    if (this.#searches.heldBy(owner) >= searchesPerOwnerMax) return near;
-    this.#searches.charge(owner, 1);
+    const memory = this.#env.budgets.background.reserve(owner, searchBytes, () => {});
+    if (!memory.isGranted) {
+      memory.release();
+      return near;
+    }
     this.#resize(read, this.#readBytesMin);
     this.#admitWaiting();
     const found = yield* this.#read({ ...part, bytesMax: 1 }, { owner });
-    this.#searches.charge(owner, -1);
+    memory.release();
     return found;
   }
 

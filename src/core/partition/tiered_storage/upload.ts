@@ -19,6 +19,7 @@ import {
 import { BatchFilter } from "../../../wire/markers.ts";
 import { boundedMetadataLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
+import type { JobMemory } from "../job_memory.ts";
 import { replayRuns } from "../producers/producer_loader.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import { ProducerTable } from "../producers/producers.ts";
@@ -29,7 +30,6 @@ import type { ChunkReplicas } from "../compaction/chunk_replicas.ts";
 import { interrupted, type JobError } from "../scheduler.ts";
 import type { PartitionTransactions } from "../transactions/transactions.ts";
 import type { RemoteIo, RemoteRead } from "./remote_io.ts";
-import type { UploadMemory } from "./upload_memory.ts";
 
 /** What all uploads of a node share. */
 export interface UploadHost {
@@ -76,7 +76,7 @@ export class Upload {
   lastWritten: ChunkId | null = null;
   /** The size of the uploaded batches, and of the producer snapshot that was stored with them. */
   readonly totals = { batchBytes: 0, snapshotBytes: 0 };
-  readonly memory: UploadMemory;
+  readonly memory: JobMemory;
   readonly #host: UploadHost;
   readonly #slot: Slot;
   readonly #chunkBytes: number;
@@ -86,7 +86,7 @@ export class Upload {
   /** The estimated number of offsets between two parts of a read. */
   #stride = 0;
 
-  constructor(host: UploadHost, slot: Slot, chunkBytes: number, memory: UploadMemory) {
+  constructor(host: UploadHost, slot: Slot, chunkBytes: number, memory: JobMemory) {
     this.id = host.logs.chunks.nextId(slot).sequence;
     this.memory = memory;
     this.#host = host;
@@ -96,12 +96,11 @@ export class Upload {
 
   /**
    * Uploads one chunk of the tail, from the remote end toward `limit`, which is at or below the last
-   * stable offset. Batches below `largeBelow` may be large. Returns an error message or null.
+   * stable offset. Returns an error message or null.
    */
   *copyTail(
     from: number,
     limit: number,
-    largeBelow: number,
     onBatch: (end: number, bytes: number) => void,
   ): Steps<JobError> {
     const { env } = this.#host;
@@ -111,7 +110,6 @@ export class Upload {
     while (next < limit && this.#bytes < this.#chunkBytes) {
       const stable = yield* this.#stableRange(next);
       if (stable === null) return `the outcome of the transactions at offset ${next} is not known`;
-      if (next < largeBelow) yield* this.memory.takeTurn();
       const read = yield* this.#read(next, Math.min(limit, stable.to));
       // Compaction may have removed a tombstone whose older value is already uploaded.
       if (next < env.image.tailStartOf(this.#slot)) return interrupted;
@@ -125,7 +123,7 @@ export class Upload {
       this.#host.logs.producers.pruneReplayed(this.#slot, producers);
       const error = yield* this.#append(runs);
       if (error !== null) return error;
-      yield* this.memory.chargeProducers(producers.snapshotBytesMax);
+      yield* this.memory.resize("producers", producers.snapshotBytesMax, this.#host.ticked);
     }
     producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
     return yield* this.#put(next, producers.snapshot());
@@ -142,35 +140,33 @@ export class Upload {
       if (retained.length === 0 || current.chunks.length !== retained.length) return true;
       return current.chunks.some((chunk) => compareIds(chunk, version) > 0);
     };
-    // This finds an unreadable snapshot before the chunks are uploaded. Only a small one is kept.
-    let producers: Uint8Array | string | null = yield* this.#readSnapshot(isReplaced);
+    // Only the last chunk stores it, but an unreadable one must fail the upload before the first.
+    const producers = yield* this.#readSnapshot(isReplaced);
     if (typeof producers === "string") return producers;
-    if (this.memory.isLarge(producers.byteLength)) producers = null;
-    this.memory.releaseLarge();
     for (let next = 0; next < end; ) {
-      yield* this.memory.takeTurn();
       const read = yield* this.#read(Math.max(next, env.image.logStartOf(slot)), end);
       if (isReplaced()) return interrupted;
       if (typeof read === "string") return read;
       next = read.nextOffset;
       let error = yield* this.#append(read.runs);
-      if (error === null && next === end) {
-        producers ??= yield* this.#readSnapshot(isReplaced);
-        error = typeof producers === "string" ? producers : yield* this.#put(next, producers);
-      } else if (this.#bytes >= this.#chunkBytes) error ??= yield* this.#put(next, noBytes);
+      if (next === end) error ??= yield* this.#put(next, producers);
+      else if (this.#bytes >= this.#chunkBytes) error ??= yield* this.#put(next, noBytes);
       error ??= yield* this.#fold(fanout);
       if (error !== null) return error;
     }
     return null;
   }
 
-  /** Returns the prefix's producer snapshot, or an error message. It is charged until `releaseLarge`. */
+  /** Returns the prefix's producer snapshot, or an error message. */
   *#readSnapshot(isReplaced: () => boolean): Steps<Uint8Array | string> {
-    yield* this.memory.takeTurn();
-    const { status, bytes } = yield* this.#host.logs.reads.prefix.readProducers(this.#slot);
+    const { status, bytes } = yield* this.memory.read(
+      "producers",
+      () => this.#host.logs.reads.prefix.readProducers(this.#slot),
+      (read) => read.bytes.byteLength,
+      this.#host.ticked,
+    );
     if (isReplaced()) return interrupted;
     if (status !== "ok") return `the producer snapshot cannot be read (${status})`;
-    this.memory.chargeIfLarge(bytes.byteLength);
     return new Uint8Array(bytes);
   }
 
@@ -198,15 +194,19 @@ export class Upload {
     const { env, io, logs } = this.#host;
     const slot = this.#slot;
     if (at === env.image.logStartOf(slot)) return new ProducerTable();
-    const { status, bytes, message }: RemoteRead =
-      at === env.image.prefixOf(slot).end
-        ? yield* logs.reads.prefix.readProducers(slot)
-        : yield* io.read(slot, at - 1, { kind: "producers" });
+    const { status, bytes, message } = yield* this.memory.read<RemoteRead>(
+      "producers",
+      () =>
+        at === env.image.prefixOf(slot).end
+          ? logs.reads.prefix.readProducers(slot)
+          : io.read(slot, at - 1, { kind: "producers" }),
+      (read) => read.bytes.byteLength,
+      this.#host.ticked,
+    );
     // Like the leader itself, continue without a snapshot that every replica has lost.
     if (message === undefined && (status === "absent" || status === "corrupt"))
       return new ProducerTable();
     const snapshot = new Uint8Array(bytes);
-    yield* this.memory.chargeProducers(snapshot.byteLength);
     const table = yield* ProducerTable.load(snapshot, at, this.#host.ticked);
     return table ?? message ?? "the producer snapshot cannot be read";
   }
@@ -245,8 +245,12 @@ export class Upload {
     if (from >= limit) return interrupted;
     const parts = this.#planRead(from, limit);
     const bytesMax = parts.length * elementAt(parts, 0).bytesMax;
-    const outcomes = yield* waitFor<readonly ReadOutcome[]>((done) =>
-      logs.reads.read(parts, bytesMax, done),
+    const outcomes = yield* this.memory.read(
+      "batches",
+      () => waitFor<readonly ReadOutcome[]>((done) => logs.reads.read(parts, bytesMax, done)),
+      // Only the first batch of a part can exceed its limit.
+      (all) => Math.max(...all.map(({ records }) => records.byteLength)),
+      this.#host.ticked,
     );
     if (from < env.image.logStartOf(this.#slot)) return interrupted;
     const { records, status, nextOffset } = elementAt(outcomes, 0);
@@ -272,13 +276,12 @@ export class Upload {
 
   /** Starts all appends before it waits, while the runs are valid. */
   *#append(runs: readonly Uint8Array[]): Steps<JobError> {
-    const outcome = yield* waitFor<JobError>((done) => {
+    return yield* waitFor<JobError>((done) => {
       let pending = runs.length;
       let error: string | null = null;
       for (const batches of runs) {
         const isFirst = this.#bytes === 0;
         this.#bytes += batches.byteLength;
-        this.memory.chargeIfLarge(batches.byteLength);
         run(this.#host.io.run({ kind: "append", upload: this.id, isFirst, batches }), (result) => {
           if (result.kind === "error") error ??= result.message;
           pending -= 1;
@@ -286,8 +289,6 @@ export class Upload {
         });
       }
     });
-    this.memory.passTurn();
-    return outcome;
   }
 
   *#put(end: number, producers: Uint8Array): Steps<JobError> {
@@ -319,7 +320,6 @@ export class Upload {
     this.totals.snapshotBytes = producers.byteLength;
     this.#bytes = 0;
     io.stats.uploadedBytes += bytes;
-    this.memory.releaseLarge();
     return null;
   }
 }

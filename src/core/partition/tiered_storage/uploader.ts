@@ -19,13 +19,13 @@ import { run, Signal, type Steps } from "../../../base/steps.ts";
 import type { Cleaner } from "../compaction/cleaner.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
+import { JobMemory } from "../job_memory.ts";
 import { interrupted, type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import { Backlog } from "./backlog.ts";
 import { ManifestCursor } from "./manifest_cursor.ts";
 import type { RemoteIo } from "./remote_io.ts";
 import { expiredTo, localTime, recordTime } from "./retention.ts";
 import { foldTaskOf, Upload, type UploadHost } from "./upload.ts";
-import { ordinaryBytesMaxOf, UploadMemory, UploadTurn } from "./upload_memory.ts";
 
 type UploadedLogs = UploadHost["logs"] & {
   readonly cleaner: Cleaner;
@@ -73,6 +73,8 @@ const snapshotBytesPerRound = 256 * 1024;
 const chunkToSnapshotRatio = 4;
 /** Nor can it split a prefix into more chunks than this, because every pass uploads all of them. */
 const prefixChunksMax = 256;
+/** An upload waits for memory only if its reads and producers take this many times its chunk. */
+const ordinaryChunkCount = 2;
 
 export class Uploader implements PartitionFeature, UploadHost {
   readonly env: Environment;
@@ -80,7 +82,8 @@ export class Uploader implements PartitionFeature, UploadHost {
   readonly logs: UploadedLogs;
   readonly ticked = new Signal();
   readonly #scheduler: Scheduler<Tiered>;
-  readonly #turn = new UploadTurn();
+  /** The uploads that hold memory. */
+  #uploadCount = 0;
   #nextRoundAt = 0;
 
   constructor(env: Environment, io: RemoteIo, logs: UploadedLogs) {
@@ -140,7 +143,6 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (led === undefined) return;
     const missingBytes = (this.env.settings.remote?.chunkBytes ?? 0) - led.backlog.countedBytes;
     led.backlog.append(bytes, this.env.now);
-    if (bytes > ordinaryBytesMaxOf(this.env.budgets.background)) led.backlog.largeBelow = Infinity;
     // By the next round, a busy partition would be several chunks behind.
     if (missingBytes > 0 && bytes >= missingBytes) this.#scheduler.queue.add(led);
   }
@@ -158,9 +160,10 @@ export class Uploader implements PartitionFeature, UploadHost {
     scheduler.tick();
     if (scheduler.queue.size === 0) return;
     const jobsMax = image.configs.brokerNumber("remote.log.manager.copier.thread.pool.size");
-    // An upload is built in memory.
-    const { background: uploads } = this.env.budgets;
-    const hasMemory = () => uploads.used === 0 || uploads.canCharge(nodeOwner, settings.chunkBytes);
+    // An upload is built in memory. One can always run, because the disks fill up in the meantime.
+    const { background } = this.env.budgets;
+    const hasMemory = () =>
+      this.#uploadCount === 0 || background.canCharge(nodeOwner, settings.chunkBytes);
     while (scheduler.jobCount < jobsMax && hasMemory()) {
       const led = scheduler.next();
       if (led === undefined) return;
@@ -339,7 +342,11 @@ export class Uploader implements PartitionFeature, UploadHost {
   }
 
   #beginUpload(led: Led, chunkBytes: number, bytes: number): Upload {
-    const memory = new UploadMemory(this.env.budgets.background, this.#turn, bytes);
+    const memory = new JobMemory(this.env.budgets.background, {
+      fixedBytes: bytes,
+      ordinaryBytes: ordinaryChunkCount * chunkBytes,
+    });
+    this.#uploadCount += 1;
     led.running = new Upload(this, led.slot, chunkBytes, memory);
     return led.running;
   }
@@ -354,7 +361,10 @@ export class Uploader implements PartitionFeature, UploadHost {
     const upload = led.running;
     led.running = null;
     led.lastWritten = upload.lastWritten ?? led.lastWritten;
-    run(this.io.run({ kind: "discard", upload: upload.id }), () => upload.memory.release());
+    run(this.io.run({ kind: "discard", upload: upload.id }), () => {
+      upload.memory.release();
+      this.#uploadCount -= 1;
+    });
   }
 
   /** Removes the chunks from `from` on from the metadata, so that they are uploaded again. */
@@ -386,7 +396,7 @@ export class Uploader implements PartitionFeature, UploadHost {
       if (end > backlog.countedFrom) bytes += size;
     };
     const error =
-      (yield* upload.copyTail(from, limit, backlog.largeBelow, count)) ??
+      (yield* upload.copyTail(from, limit, count)) ??
       (yield* this.#commit(led, parent, { from, to: from, chunks: upload.chunks }));
     if (error !== null) return error;
     this.#onUploaded(led, upload, chunkBytes, startedAt);

@@ -37,8 +37,6 @@ const stateBytesMax = 4096;
 const followingMax = 8;
 /** The chunks that a brief read searches. */
 const briefChunksMax = 3;
-/** Shared fairly, because the core limits the lookups of each owner but not their sum. */
-const readsMax = 2048;
 /** A read needs whole blocks, so it may load this much more than it returns. */
 const slackBytes = 128 * 1024;
 
@@ -79,7 +77,6 @@ export class ObjectReads {
   readonly #memory: Budget;
   /** A lookup decompresses a batch, which holds up the whole thread. */
   readonly #lookups = createSemaphore(1);
-  readonly #readsInFlight = new Budget(readsMax);
   /** Reused by all queries of chunks, because this thread frees its garbage late. */
   #buffer: Uint8Array = noBytes;
 
@@ -95,19 +92,6 @@ export class ObjectReads {
     this.#memory = createSemaphore(rangeBytes);
   }
 
-  /** Returns verified bytes, which are valid until the next wait. */
-  *read(task: ReadTask): Steps<Uint8Array> {
-    const owner = ("value" in task.query ? task.query.owner : task.owner) ?? task.range.topic;
-    if (!this.#readsInFlight.canCharge(owner, 1))
-      throw new ChunkFailure("failed", "too many reads are waiting for storage.remote.url");
-    this.#readsInFlight.charge(owner, 1);
-    try {
-      return yield* this.#query(task);
-    } finally {
-      this.#readsInFlight.charge(owner, -1);
-    }
-  }
-
   /** The buffer is in no pool. This invalidates the last result, like a wait. */
   freeLargeBuffer(): void {
     if (this.#buffer.length <= this.#readBytesMax + slackBytes) return;
@@ -120,7 +104,8 @@ export class ObjectReads {
       this.#load(held, "index", () => decodeManifest(object, this.#copy(held, wholeOf(object)))),
     );
 
-  *#query(task: ReadTask): Steps<Uint8Array> {
+  /** Returns verified bytes, which are valid until the next wait. */
+  *read(task: ReadTask): Steps<Uint8Array> {
     const { range, query, skipsAborted, isBrief, owner = range.topic } = task;
     const entry = elementAt(range.chunks, 0);
     if ("value" in query) return yield* this.#lookUp(range, entry, query);
