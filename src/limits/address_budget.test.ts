@@ -35,7 +35,7 @@ test("address budget: an address gets its own share once another of its network 
   const budget = new AddressBudget(1000);
   const claims = Array.from({ length: 16 }, (_, i) => budget.claim(`10.1.0.${i}`, () => {}));
   for (const amount of [1, 2]) for (const claim of claims) claim.resize(amount);
-  expect(budget.ownerOf("10.1.1.1")).toBe("10.1.*");
+  expect(budget.addressGroupOf("10.1.1.1")).toBe("10.1.*");
   claims[0]?.resize(0);
-  expect(budget.ownerOf("10.1.1.1")).toBe("10.1.1.1");
+  expect(budget.addressGroupOf("10.1.1.1")).toBe("10.1.1.1");
 });

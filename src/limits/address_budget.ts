@@ -12,7 +12,7 @@ export class AddressBudget extends Budget {
   readonly #ownerCounts = new Map<string, number>();
 
   /** The owner of the address's next claim: the address itself, or its network, such as `10.1.*`. */
-  ownerOf(address: string): string {
+  addressGroupOf(address: string): string {
     const network = this.heldBy(address) > 0 ? undefined : networkPattern.exec(address)?.[0];
     if (network === undefined) return address;
     return (this.#ownerCounts.get(network) ?? 0) < ownersPerNetworkMax ? address : `${network}*`;
@@ -30,10 +30,10 @@ export class AddressBudget extends Budget {
   }
 
   override makeRoom(address: string, amount: number, margin?: number): boolean {
-    return super.makeRoom(this.ownerOf(address), amount, margin);
+    return super.makeRoom(this.addressGroupOf(address), amount, margin);
   }
 
   override claim(address: string, onEvict: () => void): Claim {
-    return super.claim(this.ownerOf(address), onEvict);
+    return super.claim(this.addressGroupOf(address), onEvict);
   }
 }

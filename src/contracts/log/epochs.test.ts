@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { epochRecord, ownerOf, type PartitionEpochs } from "./epochs.ts";
+import { epochRecord, epochContaining, type PartitionEpochs } from "./epochs.ts";
 
 test("epochs: a lookup among many epochs visits few of them", () => {
   // Epoch 2i has the offsets [10i, 10i + 10). Epoch 2000 is unsealed, and 2002 is recovering.
@@ -18,7 +18,7 @@ test("epochs: a lookup among many epochs visits few of them", () => {
   const partition = { epochs } as unknown as PartitionEpochs;
   const found = [0, 2, 3, 2000, 2002, 2004].map((epoch) => epochRecord(partition, epoch)?.start);
   expect(found).toEqual([undefined, 10, undefined, 10_000, -1, undefined] as never);
-  const owners = [9, 10, 19, 20, 9999, 20_000].map((at) => ownerOf(partition, at)?.epoch);
+  const owners = [9, 10, 19, 20, 9999, 20_000].map((at) => epochContaining(partition, at)?.epoch);
   expect(owners).toEqual([undefined, 2, 2, 4, 1998, 2000] as never);
   expect(readCount).toBeLessThan(500);
 });

@@ -148,7 +148,10 @@ export function epochRecord({ epochs }: PartitionEpochs, epoch: number): EpochRe
 }
 
 /** Returns the epoch whose range contains the offset. */
-export function ownerOf({ epochs }: PartitionEpochs, offset: number): EpochRecord | undefined {
+export function epochContaining(
+  { epochs }: PartitionEpochs,
+  offset: number,
+): EpochRecord | undefined {
   const record = lastUpTo(epochs, "start", offset);
   return record !== undefined && (record.end < 0 || offset < record.end) ? record : undefined;
 }

@@ -7,7 +7,7 @@
 import { assert } from "../../base/assert.ts";
 import type { ChunkId } from "../host/chunk_tasks.ts";
 import { copysetAt, replicasAt } from "./copyset.ts";
-import { ownerOf, type PartitionEpochs, reassignedPlacement } from "./epochs.ts";
+import { epochContaining, type PartitionEpochs, reassignedPlacement } from "./epochs.ts";
 import type { NodeId } from "../../base/ids.ts";
 
 /** Covers the offsets from the previous chunk's end. A missing offset was removed on purpose. */
@@ -111,7 +111,7 @@ export function totalBytes(chunks: readonly Chunk[]): number {
  */
 function placeChunk(epochs: PartitionEpochs, { end }: Chunk) {
   // The epochs of offsets that were once remote are gone.
-  const placement = (ownerOf(epochs, end - 1) ?? epochs.epochs[0])?.placement;
+  const placement = (epochContaining(epochs, end - 1) ?? epochs.epochs[0])?.placement;
   assert(placement !== undefined, "a partition has an epoch");
   const target = reassignedPlacement(epochs, placement);
   return {

@@ -12,7 +12,11 @@
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
-import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import {
+  type EpochRecord,
+  epochContaining,
+  type PartitionEpochs,
+} from "../../contracts/log/epochs.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -81,8 +85,8 @@ export class LogRebuilder {
   add(batch: Uint8Array): void {
     const view = viewOf(batch);
     const [base, epoch] = [batchBaseOffset(view, 0), batchLeaderEpoch(view, 0)];
-    const ownerEpoch = ownerOf(this.#epochs, base)?.epoch ?? 0;
-    if (base < this.end || epoch < Math.max(this.#highestEpoch, ownerEpoch)) return;
+    const assignedEpoch = epochContaining(this.#epochs, base)?.epoch ?? 0;
+    if (base < this.end || epoch < Math.max(this.#highestEpoch, assignedEpoch)) return;
     this.#highestEpoch = epoch;
     this.skipLost(base);
     const id = batchProducerId(view, 0);
@@ -125,7 +129,7 @@ export class LogRebuilder {
     if (to <= this.end) return;
     this.endTransactions(to);
     while (this.end < to) {
-      const epochEnd = this.#ownerOf(this.end).end;
+      const epochEnd = this.#epochContaining(this.end).end;
       const end = Math.min(to, this.end + offsetsPerBatchMax, epochEnd < 0 ? to : epochEnd);
       this.append(buildEmptyBatch(0, 0, end - this.end));
     }
@@ -155,7 +159,7 @@ export class LogRebuilder {
   /** Gives the batch the next offsets. */
   append(batch: Uint8Array): void {
     const view = viewOf(batch);
-    stampBatch(view, 0, this.end, this.#ownerOf(this.end).epoch);
+    stampBatch(view, 0, this.end, this.#epochContaining(this.end).epoch);
     this.end = batchEndOffset(view, 0);
     this.report.bytes += batch.byteLength;
     this.#output.push(batch);
@@ -169,9 +173,12 @@ export class LogRebuilder {
   }
 
   /** The epochs of compacted offsets may be gone. The oldest remaining one adopts them. */
-  #ownerOf(at: number): EpochRecord {
-    const owner = ownerOf(this.#epochs, Math.max(at, this.#epochs.epochs[0]?.start ?? 0));
-    assert(owner !== undefined, "a retained offset belongs to an epoch");
-    return owner;
+  #epochContaining(at: number): EpochRecord {
+    const containing = epochContaining(
+      this.#epochs,
+      Math.max(at, this.#epochs.epochs[0]?.start ?? 0),
+    );
+    assert(containing !== undefined, "a retained offset belongs to an epoch");
+    return containing;
   }
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { nodesetOf } from "../../contracts/log/copyset.ts";
-import { ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import { epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { leaderEpoch, noTopicId, nodeId, offset, partitionIndex } from "../../base/ids.ts";
 import { placementsKeptMin } from "../../limits/limits.ts";
@@ -249,7 +249,9 @@ describe("metadata: epochs of a partition", () => {
       kind: "commit-seals",
       seals: [{ ...seal, lossPossible: false, spares: [], sparesFrom: 0, writeQuorum: 0 }],
     });
-    const owners = [0, 9, 10, 24, 25, 99].map((at) => ownerOf(image.epochsOf(slot), at)?.epoch);
+    const owners = [0, 9, 10, 24, 25, 99].map(
+      (at) => epochContaining(image.epochsOf(slot), at)?.epoch,
+    );
     expect(owners).toEqual([1, 1, 2, 2, 3, 3] as never);
   });
 });

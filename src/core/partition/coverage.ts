@@ -10,7 +10,7 @@ import {
 import {
   type EpochRecord,
   epochRecord,
-  ownerOf,
+  epochContaining,
   type PartitionEpochs,
 } from "../../contracts/log/epochs.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -76,5 +76,5 @@ export function hasMoved(before: PartitionEpochs, after: PartitionEpochs): boole
  * metadata has not truncated such batches yet.
  */
 export function isOrphan(epochs: PartitionEpochs, view: DataView, at: number): boolean {
-  return ownerOf(epochs, batchBaseOffset(view, at))?.epoch !== batchLeaderEpoch(view, at);
+  return epochContaining(epochs, batchBaseOffset(view, at))?.epoch !== batchLeaderEpoch(view, at);
 }

@@ -12,7 +12,7 @@
 // replication window bounds the queue of a partition.
 
 import { assert } from "../../base/assert.ts";
-import { ownerOf } from "../../contracts/log/epochs.ts";
+import { epochContaining } from "../../contracts/log/epochs.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import { openWaitMsMax } from "../../limits/limits.ts";
 import type { Environment } from "./environment.ts";
@@ -62,9 +62,9 @@ export class DeposedAppends implements PartitionFeature {
     this.#waiting.delete(slot);
     const epochs = image.epochsOf(slot);
     for (const { base, waiter } of waiting.appends) {
-      const owner = ownerOf(epochs, base);
-      if (owner === undefined || owner.lossPossible) waiter.failed(slot);
-      else if (owner.epoch === waiting.epoch) waiter.committed();
+      const containing = epochContaining(epochs, base);
+      if (containing === undefined || containing.lossPossible) waiter.failed(slot);
+      else if (containing.epoch === waiting.epoch) waiter.committed();
       else waiter.discarded(slot);
     }
   }

@@ -1,5 +1,5 @@
 // Keeps the batches that arrive from leaders while the staging ring is full, so that they need not be
-// sent again (ADR 99). The leaders' send windows bound the backlog, and so does the `peers` pool. To
+// sent again (ADR 99). The leaders' send windows bound the backlog, and so does the `replication` pool. To
 // the replication protocol, this is only a delay in the network.
 
 import type { NodeId } from "../../base/ids.ts";
@@ -36,10 +36,10 @@ export class StoreBacklog {
     if (message.kind !== "store" && message.kind !== "window-probe") return false;
     const batchBytes = message.kind === "store" ? message.batch.byteLength : 0;
     if (this.#entries.length === 0 && !this.#mustWait(batchBytes)) return false;
-    const { replication: peers } = this.#env.budgets;
+    const { replication } = this.#env.budgets;
     const size = bytes.byteLength + entryOverheadBytes;
-    if (!peers.canCharge(ownerOf(from), size)) return true;
-    peers.charge(ownerOf(from), size);
+    if (!replication.canCharge(accountOf(from), size)) return true;
+    replication.charge(accountOf(from), size);
     this.#entries.push({ from, bytes: new Uint8Array(bytes), batchBytes });
     return true;
   }
@@ -51,7 +51,10 @@ export class StoreBacklog {
     let count = 0;
     for (const { from, bytes, batchBytes } of this.#entries) {
       if (this.#mustWait(batchBytes) || this.#disk.credit < creditMin) break;
-      this.#env.budgets.replication.charge(ownerOf(from), -(bytes.byteLength + entryOverheadBytes));
+      this.#env.budgets.replication.charge(
+        accountOf(from),
+        -(bytes.byteLength + entryOverheadBytes),
+      );
       deliver(from, bytes);
       count += 1;
     }
@@ -65,6 +68,7 @@ export class StoreBacklog {
   }
 }
 
-function ownerOf(node: NodeId): string {
+/** Each leader has its own allowance, so that one cannot crowd out the others. */
+function accountOf(node: NodeId): string {
   return `batches from node ${node}`;
 }

@@ -477,12 +477,14 @@ export class EpochRecovery {
   }
 
   /**
+   * Works on a window of the oldest batches that lack a write quorum, and ends the round if none does.
+   *
    * Each acknowledgment calls this to start the next batch. If it also repeated the others, their
    * duplicate acknowledgments would multiply the messages in every round trip.
    */
   private replicateTail(effects: ReplicationEffects, isRetry = false): void {
     let isDone = true;
-    let requested = 0;
+    let windowCount = 0;
     for (const batch of this.isUnclean ? [] : this.tail) {
       if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
       const isEnough = effects.hasSparesAndLimboGaps && batch.storedOn.size >= this.loweredQuorum;
@@ -493,17 +495,21 @@ export class EpochRecovery {
       if (isBlocked && isEnough) continue;
       isDone = false;
       // A blocked batch keeps its place in the window, or each retry would visit the whole tail.
-      if (requested === this.limits.repairsInFlightMax) break;
-      requested += 1;
+      if (windowCount === this.limits.repairsInFlightMax) break;
+      windowCount += 1;
       if (isBlocked || (batch.isInFlight && !isRetry)) continue;
-      batch.isInFlight = batch.replica !== null || requested === 1 || this.hasMemory;
-      if (!batch.isInFlight) continue;
-      if (batch.replica === null) this.requestBatch(batch, effects);
-      else {
+      if (batch.replica !== null) {
+        batch.isInFlight = true;
         this.replicate(batch, batch.replica, effects);
         // Its members may never store it, and a late batch of another recovery needs the memory.
         if (isRetry && !this.hasMemory) this.setReplica(batch, null);
+        continue;
       }
+      // The leader must read the batch first. Without memory it reads only the oldest one in the
+      // window, so that every recovery advances.
+      const isOldest = windowCount === 1;
+      batch.isInFlight = isOldest || this.hasMemory;
+      if (batch.isInFlight) this.requestBatch(batch, effects);
     }
     if (isDone) this.finishRound(effects);
   }

@@ -16,7 +16,7 @@ import {
   transferBytesPerMs,
 } from "../../limits/limits.ts";
 import { isReplicaAt } from "../../contracts/log/copyset.ts";
-import { epochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import { epochRecord, epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
@@ -94,8 +94,8 @@ export class MemberReads {
   ): number | null {
     const { slot, epoch, base, end, by } = message;
     const epochs = this.member.epochsOf(slot);
-    const owner = epochs === undefined ? undefined : ownerOf(epochs, base);
-    if (owner?.epoch !== epoch || end > owner.end || end <= base) {
+    const containing = epochs === undefined ? undefined : epochContaining(epochs, base);
+    if (containing?.epoch !== epoch || end > containing.end || end <= base) {
       effects.send(from, { kind: "batch-response", slot, epoch, base, by, replica: null });
       return null;
     }
@@ -215,11 +215,16 @@ export class MemberReads {
       effects.send(from, { kind: "read-response", request, slot, result });
       return;
     }
-    const owner = epochs === undefined ? undefined : ownerOf(epochs, at);
-    assert(owner !== undefined, "an offset below the high watermark has an owner");
-    const id = this.member.startRead({ ...read, kind: "read", epoch: owner.epoch, reservedBytes });
+    const containing = epochs === undefined ? undefined : epochContaining(epochs, at);
+    assert(containing !== undefined, "an offset below the high watermark has an epoch");
+    const id = this.member.startRead({
+      ...read,
+      kind: "read",
+      epoch: containing.epoch,
+      reservedBytes,
+    });
     this.reserve(from, reservedBytes);
-    const end = owner.end < 0 ? Number.MAX_SAFE_INTEGER : owner.end;
+    const end = containing.end < 0 ? Number.MAX_SAFE_INTEGER : containing.end;
     effects.readBatches(id, slot, at, offset(Math.min(end, committed)), message.bytesMax, "fetch");
   }
 
@@ -232,7 +237,7 @@ export class MemberReads {
     if (epochs === undefined) return { kind: "behind" };
     if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart };
     if (at >= committed) return { kind: "behind" };
-    return ownerOf(epochs, at) === undefined ? { kind: "unknown" } : null;
+    return epochContaining(epochs, at) === undefined ? { kind: "unknown" } : null;
   }
 
   onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {
@@ -271,8 +276,8 @@ export class MemberReads {
 
   /** A non-member may still have the offset, if its batch starts in the previous block. */
   private isInCopyset(epochs: PartitionEpochs, at: Offset): boolean {
-    const placement = ownerOf(epochs, at)?.placement;
-    assert(placement !== undefined, "an offset keeps an owner until it is trimmed");
+    const placement = epochContaining(epochs, at)?.placement;
+    assert(placement !== undefined, "an offset keeps an epoch until it is trimmed");
     return isReplicaAt(placement, at, this.node);
   }
 }

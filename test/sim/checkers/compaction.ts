@@ -1,7 +1,7 @@
 // Invariants of compaction: what readers of a compacted partition may see, and where its chunks are.
 
 import { copysetAt, replicasAt } from "../../../src/contracts/log/copyset.ts";
-import { ownerOf, reassignedPlacement } from "../../../src/contracts/log/epochs.ts";
+import { epochContaining, reassignedPlacement } from "../../../src/contracts/log/epochs.ts";
 import { localPartOf } from "../../../src/contracts/log/prefix.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import { ChunkReader } from "../../../src/server/background/chunks/chunk_format.ts";
@@ -150,7 +150,7 @@ function* chunksOf(cluster: Cluster, image = cluster.image) {
         // The oldest epoch stands for those that compaction has removed.
         const epochs = image.epochsOf(slot);
         const at = Math.max(end - 1, epochs.epochs[0]?.start ?? 0);
-        const owner = ownerOf(epochs, at) ?? fail(`${label} has no epoch`);
+        const owner = epochContaining(epochs, at) ?? fail(`${label} has no epoch`);
         const copyset = replicasAt(owner.placement, end - 1);
         const { width } = owner.placement.table;
         const missing = copyset.filter((id) => !cluster.node(id).drive.chunks.has(name));

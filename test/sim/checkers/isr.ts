@@ -2,7 +2,7 @@
 // once the batch is on its disk.
 
 import { copysetAt } from "../../../src/contracts/log/copyset.ts";
-import { type Gap, ownerOf } from "../../../src/contracts/log/epochs.ts";
+import { type Gap, epochContaining } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";
@@ -90,10 +90,10 @@ function* missingBatches(
   const holders = new Map<number, NodeId[]>();
   for (const { id, drive } of nodes)
     for (const { base, epoch } of drive.log.streams.get(`${topic.id}/${index}`)?.batches ?? [])
-      if (base >= epochs.logStart && base < limit && ownerOf(epochs, base)?.epoch === epoch)
+      if (base >= epochs.logStart && base < limit && epochContaining(epochs, base)?.epoch === epoch)
         holders.set(base, [...(holders.get(base) ?? []), id]);
   for (const [base, storedOn] of holders) {
-    const owner = ownerOf(epochs, base);
+    const owner = epochContaining(epochs, base);
     if (owner === undefined) continue;
     for (const node of copysetAt(owner.placement, base))
       if (!storedOn.includes(node))

@@ -6,7 +6,7 @@
 // R3  in the end, the log exceeds its limits by little
 
 import type { Slot } from "../../../src/base/ids.ts";
-import { ownerOf } from "../../../src/contracts/log/epochs.ts";
+import { epochContaining } from "../../../src/contracts/log/epochs.ts";
 import { ConfigResource } from "../../../src/core/metadata/metadata.ts";
 import { batchMaxTimestamp } from "../../../src/wire/batch.ts";
 import type { Observer } from "../cluster.ts";
@@ -104,7 +104,7 @@ export class RetentionModel implements Observer {
   #readLog(): Batch[] {
     const { image, nodes } = this.#scenario.cluster;
     const isInLog = ({ base, epoch }: { base: number; epoch: number }): boolean =>
-      base >= this.#epochs.logStart && ownerOf(this.#epochs, base)?.epoch === epoch;
+      base >= this.#epochs.logStart && epochContaining(this.#epochs, base)?.epoch === epoch;
     // The epochs of an offloaded prefix are merged.
     for (const batch of this.#batches.values())
       if (batch.base >= image.prefixOf(this.#slot).end && !isInLog(batch))

@@ -16,7 +16,7 @@ import {
   samePlacement,
 } from "../../../src/contracts/log/copyset.ts";
 import {
-  ownerOf,
+  epochContaining,
   type PartitionEpochs,
   reassignedPlacement,
 } from "../../../src/contracts/log/epochs.ts";
@@ -77,7 +77,7 @@ export function checkStriping(scenario: Scenario): Checker {
     });
     if (switched.length === 0 || image.uncleanElectionOf(slot) !== undefined) return;
     for (const [base, { storedOn }] of storedBatches(cluster, slot)) {
-      const owner = ownerOf(after, base);
+      const owner = epochContaining(after, base);
       if (owner === undefined || !switched.includes(owner)) continue;
       scenario.count("reassignedBatches");
       for (const node of copysetAt(owner.placement, base))
@@ -92,7 +92,7 @@ export function checkStriping(scenario: Scenario): Checker {
         scenario.count("droppedBatches");
         const slot = slotOfKey(cluster, key);
         const epochs = slot === undefined ? undefined : previous.get(slot);
-        const source = epochs === undefined ? undefined : ownerOf(epochs, base)?.placement;
+        const source = epochs === undefined ? undefined : epochContaining(epochs, base)?.placement;
         if (epochs === undefined || source === undefined || base < epochs.logStart) continue;
         const hasReported = epochs.reassignment?.caughtUp.includes(id) === true;
         const target = (hasReported ? reassignedPlacement(epochs, source) : null) ?? source;
@@ -153,7 +153,7 @@ function findUnowned(cluster: Cluster): string | null {
       if (slot === undefined) continue;
       const epochs = image.epochsOf(slot);
       for (const { base, epoch, position } of batches) {
-        const owner = ownerOf(epochs, base);
+        const owner = epochContaining(epochs, base);
         if (owner?.epoch !== epoch || base < epochs.logStart || position > drive.log.durable)
           continue;
         if (!isReplicaAt(owner.placement, base, id)) return `N7: node ${id} keeps ${key}@${base}`;
@@ -169,7 +169,7 @@ function storedBatches({ image, nodes }: Cluster, slot: Slot) {
   const batches = new Map<number, { readonly storedOn: NodeId[] }>();
   for (const { id, drive } of nodes)
     for (const { base, epoch } of drive.log.streams.get(key)?.batches ?? []) {
-      if (base < epochs.logStart || ownerOf(epochs, base)?.epoch !== epoch) continue;
+      if (base < epochs.logStart || epochContaining(epochs, base)?.epoch !== epoch) continue;
       const storedOn = [...(batches.get(base)?.storedOn ?? []), id];
       batches.set(base, { storedOn });
     }

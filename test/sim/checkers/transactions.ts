@@ -9,7 +9,7 @@
 import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
 import { viewOf } from "../../../src/base/arrays.ts";
 import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
-import { ownerOf } from "../../../src/contracts/log/epochs.ts";
+import { epochContaining } from "../../../src/contracts/log/epochs.ts";
 import type { Slot } from "../../../src/base/ids.ts";
 import {
   batchAttributes,
@@ -191,7 +191,7 @@ export class TransactionalLog {
       .flatMap(({ drive }) => drive.log.streams.get(key)?.batches ?? [])
       .filter(
         ({ base, epoch }) =>
-          base >= epochs.logStart && base < end && ownerOf(epochs, base)?.epoch === epoch,
+          base >= epochs.logStart && base < end && epochContaining(epochs, base)?.epoch === epoch,
       )
       .sort((a, b) => a.base - b.base);
     const open = new Map<number, number>();

@@ -16,7 +16,7 @@ import { memberAt, type Placement, copysetIndex } from "../../../src/contracts/l
 import {
   type EpochRecord,
   epochRecord,
-  ownerOf,
+  epochContaining,
   type PartitionEpochs,
 } from "../../../src/contracts/log/epochs.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot } from "../../../src/base/ids.ts";
@@ -509,7 +509,7 @@ export class Explorer implements Registry {
     const known = replicator.member.epochsOf(slot);
     if (known === undefined || second?.state !== "open") return;
     for (let at = second.start; at < replicator.member.highWatermarkOf(slot); at += 1) {
-      const owner = ownerOf(known, at);
+      const owner = epochContaining(known, at);
       if (owner?.epoch === 1 && store.find(slot, 1, at) !== undefined)
         throw new Error(`node ${node} exposes an orphan at ${at}`);
     }

@@ -20,7 +20,7 @@ export const diskBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/partition/store_backlog.ts",
-        "!peers.canCharge(ownerOf(from), size)",
+        "!replication.canCharge(accountOf(from), size)",
         "batchBytes > 0",
       ],
     ],

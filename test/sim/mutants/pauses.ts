@@ -17,14 +17,14 @@ export const pauseBugs: readonly ScriptedBug[] = [
   {
     name: "deposed-leader-ignores-end",
     description: "a deposed leader acknowledges a batch beyond the end of its epoch",
-    edits: [[appends, "owner.epoch === waiting.epoch", "true"]],
+    edits: [[appends, "containing.epoch === waiting.epoch", "true"]],
     test: [clusterTests, "its successor did not recover"],
     violation: /\+ +"errorCode": 0/,
   },
   {
     name: "deposed-leader-ignores-loss",
     description: "a deposed leader acknowledges a batch of an epoch that may have lost data",
-    edits: [[appends, "|| owner.lossPossible", ""]],
+    edits: [[appends, "|| containing.lossPossible", ""]],
     test: ["test/broker/deposed_appends.test.ts", "may have lost data"],
     violation: /Received: "committed discarded"/,
   },

@@ -252,7 +252,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         'if (outcome.kind === "ok")',
       ],
     ],
-    violation: /I10|has an owner/,
+    violation: /I10|has an epoch/,
   },
   {
     name: "retry-elsewhere",
@@ -343,7 +343,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         "return true;",
       ],
     ],
-    violation: /I12|I7|has an owner/,
+    violation: /I12|I7|has an epoch/,
   },
   {
     name: "recovering-is-learned",
@@ -355,7 +355,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         "return true;",
       ],
     ],
-    violation: /I12|I7|I6|has an owner/,
+    violation: /I12|I7|I6|has an epoch/,
     overrides: { assign: 80, metadataDelay: 60, metadataStall: 5 },
   },
   {
@@ -364,7 +364,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       ["src/core/replication/member_reads.ts", "isTrusted ? highWatermark : 0", "highWatermark"],
     ],
-    violation: /I12|I2|I6|I7|has an owner|I13|I20|stays|hole/,
+    violation: /I12|I2|I6|I7|has an epoch|I13|I20|stays|hole/,
   },
   {
     name: "resend-is-stored",

@@ -10,7 +10,7 @@
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import { copysetAt, isReplicaAt } from "../../../src/contracts/log/copyset.ts";
-import { epochRecord, ownerOf } from "../../../src/contracts/log/epochs.ts";
+import { epochRecord, epochContaining } from "../../../src/contracts/log/epochs.ts";
 import { batchBaseOffset, batchesOf, batchLeaderEpoch } from "../../../src/wire/batch.ts";
 import { buildBatch, readBatch } from "../../../src/wire/records.ts";
 import { isRejected } from "../../../src/wire/rejection.ts";
@@ -302,7 +302,7 @@ class UncleanModel {
     for (let offset = 0; offset < logEnd; offset += 1) {
       if (log.get(offset)) continue;
       scenario.count("uncleanSkips");
-      const epoch = ownerOf(image.epochsOf(slot), offset)?.epoch ?? 0;
+      const epoch = epochContaining(image.epochsOf(slot), offset)?.epoch ?? 0;
       const isLost = this.#elections.some(
         (each) =>
           each.epoch >= epoch &&
@@ -329,7 +329,7 @@ class UncleanModel {
     for (const node of nodes)
       for (const { epoch, base } of this.#batchesOn(node))
         if (
-          ownerOf(epochs, base)?.epoch !== epoch &&
+          epochContaining(epochs, base)?.epoch !== epoch &&
           base >= image.epochEnd(slot, epoch, image.targetStartOf(slot)).end
         )
           fail(`U5: node ${node.id} still stores offset ${base} of epoch ${epoch}`);

@@ -11,7 +11,11 @@ import type {
   RebalanceStatus,
 } from "../../../contracts/host/commands.ts";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
-import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../../contracts/log/epochs.ts";
+import {
+  type EpochRecord,
+  epochContaining,
+  type PartitionEpochs,
+} from "../../../contracts/log/epochs.ts";
 import type { NodeId, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
@@ -154,7 +158,7 @@ const handlers: {
     const epochs = broker.image.epochsOf(slot);
     // The epochs of remote offsets are gone.
     const epoch =
-      ownerOf(epochs, placementOffset) ??
+      epochContaining(epochs, placementOffset) ??
       (broker.partitions.reads.prefix.overlaps(slot, offset) ? epochs.epochs[0] : undefined);
     if (epoch === undefined) return broker.reply(call, null);
     const copyset = copysetAt(epoch.placement, placementOffset);

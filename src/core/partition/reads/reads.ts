@@ -9,7 +9,7 @@
 import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import { type Placement, replicaNodesOf, replicasAt } from "../../../contracts/log/copyset.ts";
-import { ownerOf } from "../../../contracts/log/epochs.ts";
+import { epochContaining } from "../../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -430,7 +430,7 @@ export class Reads implements PartitionFeature {
 
   /** Moves a consumer's position to `limit`. */
   #emptyBatchBelow(slot: Slot, limit: Offset): ReadOutcome {
-    const epoch = ownerOf(this.#env.image.epochsOf(slot), limit - 1)?.epoch ?? -1;
+    const epoch = epochContaining(this.#env.image.epochsOf(slot), limit - 1)?.epoch ?? -1;
     return { status: "ok", records: buildEmptyBatch(limit - 1, epoch), nextOffset: limit };
   }
 
@@ -441,19 +441,19 @@ export class Reads implements PartitionFeature {
     if (image.slotTopic(part.slot) === undefined) return done(empty("failed", part));
     if (part.offset < image.logStartOf(part.slot)) return done(empty("out-of-range", part));
     const epochs = image.epochsOf(part.slot);
-    const owner = ownerOf(epochs, part.offset);
-    const epoch = ownerOf(epochs, part.limit - 1)?.epoch;
-    if (owner === undefined || epoch === undefined) return done(empty("failed", part));
+    const first = epochContaining(epochs, part.offset);
+    const epoch = epochContaining(epochs, part.limit - 1)?.epoch;
+    if (first === undefined || epoch === undefined) return done(empty("failed", part));
     // An unclean election may have ended the epoch below the limit during the local read. A peer
     // would then take the limit for a high watermark of the next epoch.
     if (epochs.divergedTo !== undefined && part.limit > this.#highWatermarkOf(part.slot))
       return done(empty("failed", part));
-    const peers = [...withoutAbandoned(owner, this.#peersOf(owner.placement, part.offset))];
+    const peers = [...withoutAbandoned(first, this.#peersOf(first.placement, part.offset))];
     this.#tryInTurn(peers, part, epoch, (outcome) => {
       if (outcome.status !== "absent") return done(outcome);
       if (status !== "absent") return done(empty(status, part));
       if (hasMoved(epochs, image.epochsOf(part.slot))) return done(empty("failed", part));
-      const isUnclean = owner.abandoned !== undefined;
+      const isUnclean = first.abandoned !== undefined;
       if (isUnclean || !isSynced(this.#env, part.slot))
         return this.#skipLostRecords(part, isUnclean, done);
       this.#logMissing(part);

@@ -9,7 +9,11 @@ import { type NodeId, offset } from "../../../base/ids.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import type { ReadPart } from "../../../contracts/host/node_contract.ts";
 import { copysetCount, replicaNodesOf, replicasAt } from "../../../contracts/log/copyset.ts";
-import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../../contracts/log/epochs.ts";
+import {
+  type EpochRecord,
+  epochContaining,
+  type PartitionEpochs,
+} from "../../../contracts/log/epochs.ts";
 import {
   failedSpanPage,
   type Span,
@@ -127,11 +131,12 @@ class SpanCursor {
 
   /** Requires that `at` is below the limit. */
   *next(): Steps<LogPart> {
-    const owner = ownerOf(this.#epochs, this.at);
-    assert(owner !== undefined, "a committed offset has an epoch");
-    if (!this.#committed.has(this.at)) yield* this.#search(owner);
+    const containing = epochContaining(this.#epochs, this.at);
+    assert(containing !== undefined, "a committed offset has an epoch");
+    if (!this.#committed.has(this.at)) yield* this.#search(containing);
     const span = this.#committed.get(this.at);
-    const part: LogPart = span === undefined ? this.#gapIn(owner) : { kind: "stored", ...span };
+    const part: LogPart =
+      span === undefined ? this.#gapIn(containing) : { kind: "stored", ...span };
     assert(part.end > this.at, "a cursor advances");
     this.at = part.end;
     return part;
@@ -156,10 +161,10 @@ class SpanCursor {
 
   /** A replica with stale metadata still has the batches beyond the end of a sealed epoch. */
   #addIfCommitted(span: Span): void {
-    const owner = ownerOf(this.#epochs, span.start);
-    if (owner?.epoch !== span.epoch) return;
-    const hasOrphans = owner.end >= 0 && span.end > owner.end;
-    this.#committed.set(span.start, hasOrphans ? { ...span, end: owner.end, bytes: 0 } : span);
+    const containing = epochContaining(this.#epochs, span.start);
+    if (containing?.epoch !== span.epoch) return;
+    const hasOrphans = containing.end >= 0 && span.end > containing.end;
+    this.#committed.set(span.start, hasOrphans ? { ...span, end: containing.end, bytes: 0 } : span);
   }
 
   /** Older versions report no spans, so the leader reads what it does not store itself. */
@@ -181,13 +186,13 @@ class SpanCursor {
     return Math.min(next, spans.find(({ end }) => end > this.at)?.start ?? next);
   }
 
-  #gapIn(owner: EpochRecord): LogPart {
+  #gapIn(containing: EpochRecord): LogPart {
     const { slot, limit } = this.#walk;
-    const ends = withoutAbandoned(owner).map((node) => this.#absentTo(node));
+    const ends = withoutAbandoned(containing).map((node) => this.#absentTo(node));
     const known = ends.filter((end) => end > this.at);
     const isLost =
       known.length === ends.length && !hasMoved(this.#epochs, this.#env.image.epochsOf(slot));
-    const end = Math.min(limit, owner.end < 0 ? limit : owner.end, ...known);
+    const end = Math.min(limit, containing.end < 0 ? limit : containing.end, ...known);
     return { kind: isLost ? "lost" : "unknown", end };
   }
 }

@@ -313,7 +313,7 @@ export class Authenticator {
       this.#forget(key, entry);
       this.#forgetExpired();
       const eviction = new AbortController();
-      const address = this.#pending.ownerOf(attempt.clientAddress);
+      const address = this.#pending.addressGroupOf(attempt.clientAddress);
       const claim = { budget: this.#pending, address, amount: 1 };
       const inTurn: InTurn = (check) =>
         this.#hashes.run(address, eviction.signal, async () =>

@@ -137,7 +137,7 @@ export class GrpcListener {
         openingPieces -= 1;
         if (this.#piecesInTurn <= freePiecesPerTurn || openingPieces >= 0) return null;
         // A proxy sends the calls of many users, which must not wait behind those of the last one.
-        const queue = `frames of ${entry?.owner ?? logins.ownerOf(address)}`;
+        const queue = `frames of ${entry?.owner ?? logins.addressGroupOf(address)}`;
         return gateway.nextSlice(queue);
       },
       hold: (pool, onClose) => {

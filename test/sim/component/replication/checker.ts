@@ -7,7 +7,7 @@ import {
   positionOf,
   replicasAt,
 } from "../../../../src/contracts/log/copyset.ts";
-import { type EpochRecord, ownerOf } from "../../../../src/contracts/log/epochs.ts";
+import { type EpochRecord, epochContaining } from "../../../../src/contracts/log/epochs.ts";
 import type { PartitionEpochs } from "../../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../../src/base/ids.ts";
 import type {
@@ -290,7 +290,7 @@ export class Checker {
         `slot ${slot} offset ${at} is reported as trimmed, log start is ${model.logStart}`,
       );
     if (result.kind === "absent") {
-      const epoch = ownerOf(learned, at)?.epoch ?? 0;
+      const epoch = epochContaining(learned, at)?.epoch ?? 0;
       const losses = model.lost.get(keyOf(epoch, at)) ?? [];
       const stored = this.#nodes()[node]?.store.find(slot, epoch, at);
       const hasLost = stored === undefined && losses.some((loss) => loss.node === node);

@@ -9,7 +9,7 @@ import { assert } from "../../../../src/base/assert.ts";
 import { memberAt, copysetIndex } from "../../../../src/contracts/log/copyset.ts";
 import {
   type EpochRecord,
-  ownerOf,
+  epochContaining,
   type PartitionEpochs,
 } from "../../../../src/contracts/log/epochs.ts";
 import type { NodeId, Offset } from "../../../../src/base/ids.ts";
@@ -68,6 +68,6 @@ export function copysetReader(
   at: Offset,
   first: number,
 ): CopysetReader | null {
-  const owner = ownerOf(epochs, at);
+  const owner = epochContaining(epochs, at);
   return owner === undefined ? null : new CopysetReader(owner, at, first);
 }
