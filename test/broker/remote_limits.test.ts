@@ -3,6 +3,7 @@
 import { describe, expect, test } from "bun:test";
 import { keysPerPage } from "../sim/bucket.ts";
 import { batchOf, produceBatch, produceRequest } from "./data_requests.ts";
+import { forbidLoans } from "./compaction_fixture.ts";
 import { Tiered } from "./tiered_fixture.ts";
 
 const mebibyte = 1024 * 1024;
@@ -15,6 +16,7 @@ describe("tiered storage: limits", () => {
     const { leader } = log;
     const { background: uploads } = leader.node.broker.budgets;
     uploads.capacity = 6 * mebibyte;
+    forbidLoans(uploads);
     const run = leader.runRemoteTask.bind(leader);
     const puts: (() => void)[] = [];
     leader.runRemoteTask = (request, task) =>
@@ -48,6 +50,7 @@ describe("tiered storage: limits", () => {
     // The pool admits all three uploads, but has no room for a table.
     uploads.canCharge = () => true;
     uploads.capacity = 220_000;
+    forbidLoans(uploads);
     const run = leader.runRemoteTask.bind(leader);
     const puts: (() => void)[] = [];
     leader.runRemoteTask = (request, task) =>
