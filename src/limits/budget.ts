@@ -227,10 +227,12 @@ export class Budget {
   }
 
   #chargeReserved(owner: string, amount: number): void {
-    this.charge(owner, amount);
+    if (amount > 0) this.charge(owner, amount);
     this.#reserved += amount;
     const account = this.#accounts.get(owner);
     if (account !== undefined) account.reserved += amount;
+    // This calls `onRoom`, which may grant at once.
+    if (amount < 0) this.charge(owner, amount);
   }
 
   /**

@@ -137,7 +137,7 @@ test("object reads: the buffer of a large batch can be freed while other reads w
   expect(results.map(({ buffer }) => buffer.byteLength > 400_000)).toEqual([false, true]);
 });
 
-test("object reads: owners take turns to look up, with one lookup per turn of the event loop", () => {
+test("object reads: owners look up in round robin, with one lookup per turn of the event loop", () => {
   const object = start();
   for (const owner of [...Array<string>(count).fill("hostile"), "other"])
     object.read({ kind: "timestamp", from: 0, value: 1, owner });
