@@ -32,7 +32,8 @@ describe("tiered storage: limits", () => {
   });
 
   test("producer tables are charged, and built one at a time if they exceed the pool", () => {
-    const log = new Tiered(settings).create({ "segment.ms": "1" }, "t", 3);
+    const chunkBytes = 100_000;
+    const log = new Tiered({ ...settings, chunkBytes }).create({ "segment.ms": "1" }, "t", 3);
     const { leader, cluster } = log;
     const { background: uploads } = leader.node.broker.budgets;
     const write = (from: number, to: number): void => {
@@ -48,7 +49,7 @@ describe("tiered storage: limits", () => {
     };
     log.wait();
     // The pool admits all three uploads, but has no room for a table.
-    uploads.canCharge = () => true;
+    uploads.canCharge = (_, amount) => amount === chunkBytes;
     uploads.capacity = 220_000;
     forbidLoans(uploads);
     const run = leader.runRemoteTask.bind(leader);

@@ -113,6 +113,7 @@ export function fullStateErrorsOf({ parameters }: Scenario): number[] {
 }
 
 function findHeldMemory({ node, machine }: DataThread): string | null {
+  while (node.broker.fetches.sessions.evictUnused(Infinity));
   for (const [name, pool] of Object.entries(node.broker.budgets)) {
     pool.evictTo(0);
     if (pool.used > 0 || pool.waitingCount > 0)

@@ -170,7 +170,7 @@ export class FetchSessions {
     const owner = ownerOf(caller);
     const bytes = parts.reduce((sum, part) => sum + bytesOf(part), sessionBytes);
     if (parts.length > fetchSessionPartitionsMax) return null;
-    if (this.#sessions.size >= this.#slots && !this.#evictUnused(now)) return null;
+    if (this.#sessions.size >= this.#slots && !this.evictUnused(now)) return null;
     if (!this.#makeRoom(owner, bytes, now)) return null;
     let id = 0;
     while (id === 0 || this.#sessions.has(id)) id = this.#random.below(0x7fffffff);
@@ -209,11 +209,12 @@ export class FetchSessions {
   }
 
   #makeRoom(owner: string, bytes: number, now: number): boolean {
-    while (!this.#budget.canCharge(owner, bytes)) if (!this.#evictUnused(now)) return false;
+    while (!this.#budget.canCharge(owner, bytes)) if (!this.evictUnused(now)) return false;
     return true;
   }
 
-  #evictUnused(now: number): boolean {
+  /** Closes the least recently used session if it has been idle for long. Returns whether it did. */
+  evictUnused(now: number): boolean {
     const oldest = this.#sessions.values().next().value;
     if (oldest === undefined || now - oldest.lastUsed < fetchSessionIdleMs) return false;
     this.close(oldest.id);
