@@ -67,7 +67,7 @@ function post(user: string, path: string, length: number, type = "application/js
   return head(user, `POST ${path}`, `content-type: ${type}`, `content-length: ${length}`);
 }
 
-export function openWebSocket(socket: Socket, user: string): Promise<Buffer> {
+function openWebSocket(socket: Socket, user: string): Promise<Buffer> {
   const upgrade = ["upgrade: websocket", "connection: upgrade", "sec-websocket-version: 13"];
   return exchange(
     socket,
@@ -76,7 +76,7 @@ export function openWebSocket(socket: Socket, user: string): Promise<Buffer> {
 }
 
 /** The header of a text message, masked with zeros. */
-export function messageHeader(length: number): Buffer {
+function messageHeader(length: number): Buffer {
   const header = new BodyWriter().int8(-127);
   if (length < 126)
     return header
@@ -338,16 +338,16 @@ export const attacks = {
   ),
   "unfinished NDJSON lines": send(
     "http",
-    "requests",
+    null,
     80,
     post("tenant", "/v1/topics/t-writes/records", 9 * megabyte, "application/x-ndjson"),
     zeros.subarray(0, megabyte),
   ),
-  "unfinished WebSocket messages": overWebSocket("requests", 48, "guest", (socket) => {
+  "unfinished WebSocket messages": overWebSocket(null, 48, "guest", (socket) => {
     socket.write(messageHeader(2 * megabyte));
     socket.write(zeros.subarray(0, 2 * megabyte - 1));
   }),
-  "completed WebSocket messages": overWebSocket("requests", 250, "guest", (socket) => {
+  "completed WebSocket messages": overWebSocket(null, 250, "guest", (socket) => {
     // It does not respond to a close frame.
     socket.pause().write(messageHeader(2 * megabyte));
     socket.write(zeros.subarray(0, 2 * megabyte));

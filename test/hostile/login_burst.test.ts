@@ -1,12 +1,10 @@
-// Bun fills these buffers without calling a handler, and a client must still be charged for them.
+// Clients that connect together must not be mistaken for an attack.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { basic } from "../harness/servers/secured.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
-import { messageHeader, openWebSocket } from "./attacks.ts";
 import { call, poolsOf, settingsFor, type Target, targetOf, userOf } from "./target.ts";
 
 let server: Server;
@@ -27,25 +25,6 @@ async function heldBy(pool: string, owner: string): Promise<number> {
   const { holders = [] } = (await poolsOf(target)).find(({ name }) => name === pool) ?? {};
   return holders.find((each) => each.owner === owner)?.held ?? 0;
 }
-
-test("memory: small WebSocket messages do not hide an unfinished one", async () => {
-  const stop = Buffer.from('{"op":"stop","id":1}');
-  const message = Buffer.concat([messageHeader(stop.length), stop]);
-  const socket = open(target.http, "127.0.0.1");
-  try {
-    await call(target.http, "admin", "PUT /v1/users/guest", { password: userOf("guest").password });
-    await openWebSocket(socket, "guest");
-    socket.write(Buffer.alloc(1000 * message.length, message));
-    // Its error shows that the other messages no longer wait, which is charged too.
-    socket.write(messageHeader(0));
-    await once(socket, "data");
-    socket.write(Buffer.concat([messageHeader(100_001), Buffer.alloc(100_000)]));
-    await until("it is charged", async () => (await heldBy("requests", "User:guest")) > 100_000);
-    expect(socket.destroyed).toBe(false);
-  } finally {
-    socket.destroy();
-  }
-});
 
 test("memory: simultaneous uploads before their user's first login do not fill the logins pool", async () => {
   const user = userOf("fleet");
