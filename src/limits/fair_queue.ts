@@ -61,7 +61,13 @@ export class FairQueue<Owner, T extends object> {
   take(item: T): void {
     const line = this.#entries.get(item)?.line;
     this.cancel(item);
-    if (line !== undefined && this.#lines.delete(line.owner)) this.#lines.set(line.owner, line);
+    if (line !== undefined) this.moveToBack(line.owner);
+  }
+
+  /** Lets every other owner go first. */
+  moveToBack(owner: Owner): void {
+    const line = this.#lines.get(owner);
+    if (line !== undefined && this.#lines.delete(owner)) this.#lines.set(owner, line);
   }
 
   /** Removes the item if it is queued. Its owner keeps its place. */

@@ -113,8 +113,6 @@ export const inlineRenderBytesPerTurnMax = 32 * inlineRenderBytesMax;
 export const storedJsonValuesMax = 1_000_000;
 /** Record headers that one such read decodes; each becomes an object. */
 export const decodedHeadersMax = 100_000;
-/** Share groups per `__consumer_offsets` partition. Further groups get a retriable error. */
-export const groupsPerShardMax = 100_000;
 /** Member ids that a group has returned with MEMBER_ID_REQUIRED and that have not joined yet. */
 export const pendingMembersPerGroupMax = 10_000;
 /** Estimated memory of one group's members. A rebalance or a timeout visits all of them in one step. */
@@ -210,10 +208,6 @@ export const memberIdPrefixMax = 1024;
 assert((memberIdPrefixMax + 64) * 3 <= stringBytesMax, "a member id fits in a string");
 /** Requests waiting for a coordinator shard to load. Further ones get a retriable error. */
 export const coordinatorRequestsParkedMax = 10_000;
-/** Uncommitted batches of a coordinator. An owner beyond its share gets a retriable error. */
-export const coordinatorBacklogBytesMax = 16 * 1024 * 1024;
-/** Estimated results of coordinator requests that have no response yet, which owners share likewise. */
-export const coordinatorResultBytesMax = 32 * 1024 * 1024;
 /** Target size of a batch in a coordinator's topic. */
 export const coordinatorBatchBytes = 256 * 1024;
 /** One group metadata record, or the records of one OffsetCommit (1 MiB in Kafka). */
@@ -555,8 +549,6 @@ export const peerUnauthenticatedMax = 64;
 export const peerFrameBytesMax = batchBytesMax + 1024 * 1024;
 /** Acknowledgments, pings and cancellations of up to this size can use a send buffer's reserve. */
 export const peerSmallFrameBytesMax = 1024;
-/** Encoded size of a node's groups, and of its transactional ids, because a listing has no pages. */
-export const listingBytesMax = 64 * 1024 * 1024;
 /** Bytes queued for one peer. Further frames are dropped. */
 export const peerBacklogBytesMax = 128 * 1024 * 1024;
 /** Initial and maximum backoff for reconnecting to a peer. */
@@ -568,7 +560,6 @@ export const peerRequestsMax = 8192;
 export const peerPingsMissedMax = 4;
 
 assert(repairOffsetsMax * 24 < peerFrameBytesMax, "a digest must fit in a peer frame");
-assert(listingBytesMax < peerFrameBytesMax, "a listing must fit in a peer frame");
 assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a peer queue");
 
 /** A deferred Produce request up to this size needs a time slice again after it waited for the disk. */

@@ -3,10 +3,9 @@
 import { expect, test } from "bun:test";
 import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { slot } from "../../src/base/ids.ts";
 import type { GroupSettings } from "../../src/core/coordinator/coordinator.ts";
 import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
-import { BackgroundWork, type Job } from "../../src/core/coordinator/runtime/background_work.ts";
+import type { Job } from "../../src/limits/work_queue.ts";
 import { startNode } from "../sim/scripted.ts";
 import { create } from "./admin_requests.ts";
 import { heartbeatRequest, start } from "./consumer_group_requests.ts";
@@ -28,8 +27,9 @@ class JobShard {
     this.fixture = new ShardFixture({
       cluster: this.node.image,
       work: {
-        ...new BackgroundWork().ofShard(slot(0)),
-        start: (_, job) => {
+        hasJobs: () => false,
+        runJob: () => {},
+        deferJob: (_owner, _scope, job) => {
           this.jobs.push(job);
           return () => (this.jobs = this.jobs.filter((each) => each !== job));
         },

@@ -1,13 +1,12 @@
 // Creating a coordinator's topic and loading its shards, while other things happen.
 
 import { expect, test } from "bun:test";
-import type { DescribeGroupsResponse } from "../../proto/kafka/15_describe_groups.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { coordinatorRequestsParkedMax } from "../../src/limits/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { heartbeatRequest } from "./consumer_group_requests.ts";
-import { commit, commitRequest, joinAndSync, noRebalanceDelay, send } from "./group_requests.ts";
+import { commit, commitRequest, noRebalanceDelay, send } from "./group_requests.ts";
 import { begin, groupOffset, leaderOf, slotOf, startCluster } from "./transaction_requests.ts";
 
 const offsets = "__consumer_offsets";
@@ -117,44 +116,4 @@ test.each([
   broker.end();
   node.runUntilIdle();
   expect(beginFetch(node.powerCut())().errorCode).toBe(code);
-});
-
-test.each([
-  ["small", 0, 50],
-  ["large", 300_000, 1],
-])("coordinator loading: an owner resumes few requests at once (%s group)", (_, size, count) => {
-  const before = startCluster(1, noRebalanceDelay).node(1);
-  joinAndSync(before, { protocols: [{ name: "range", metadata: new Uint8Array(size) }] });
-  const node = before.powerCut();
-  node.heldReads = [];
-  // Each would parse all subscriptions, and neither write nor return anything.
-  const flood = Array.from({ length: 200 }, () =>
-    begin(node, "ConsumerGroupHeartbeat", 1, heartbeatRequest("m", 0)),
-  );
-  const groups = Array.from({ length: 200 }, (_, i) => `g${i}`);
-  const other = node.send("DescribeGroups", 5, { groups });
-  Object.assign(other, { principal: "User:other" });
-  node.runUntilIdle();
-  node.releaseReads();
-  const isRejected = ({ errorCode }: { errorCode: number }) =>
-    errorCode === ErrorCode.COORDINATOR_LOAD_IN_PROGRESS;
-  const served = flood.filter((poll) => !isRejected(poll()));
-  expect(served.length).toBeWithin(1, count + 1);
-  expect(node.responseTo<DescribeGroupsResponse>(other)?.groups.some(isRejected)).toBe(false);
-});
-
-test("coordinator loading: an owner that fills the limit does not keep another from waiting", () => {
-  const before = startCluster().node(1);
-  commit(before, 9, 1);
-  const node = before.powerCut();
-  node.heldReads = [];
-  const beat = { groupId: "g", generationId: 1, memberId: "m", groupInstanceId: null };
-  for (let i = 0; i < coordinatorRequestsParkedMax; i += 1) node.send("Heartbeat", 4, beat);
-  const other = node.send("OffsetFetch", 7, fetchRequest);
-  Object.assign(other, { principal: "User:other" });
-  node.runUntilIdle();
-  node.releaseReads();
-  expect(node.responseTo(other)).toMatchObject({
-    topics: [{ partitions: [{ committedOffset: 1 }] }],
-  });
 });

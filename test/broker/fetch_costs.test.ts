@@ -5,12 +5,11 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { type NodeId, offset, type Slot } from "../../src/base/ids.ts";
 import { peerRequestMsMax, retryIntervalMs } from "../../src/limits/limits.ts";
-import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
-import { freeWakesMax, immediateVisitsMax } from "../../src/core/broker/fetch/fetches.ts";
+import { immediateVisitsMax } from "../../src/core/broker/fetch/fetches.ts";
 import type { PeerChannel } from "../../src/core/partition/peer_channel.ts";
 import { FollowerRanges } from "../../src/core/partition/transactions/follower_ranges.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { batchOf, fetchRequest, produceBatch, withTopic } from "./data_requests.ts";
+import { fetchRequest, withTopic } from "./data_requests.ts";
 import { leaderOf, slotOf, startCluster, TestProducer } from "./transaction_requests.ts";
 
 function poll(
@@ -59,22 +58,6 @@ test("fetch: many commits in one step visit the waiting fetches a few times, and
   ]);
   wakeInOneStep(node, 1, 1);
   expect(evaluations).toHaveBeenCalledTimes(100);
-});
-
-test("fetch: small fetches that are woken again and again take turns, and a new one does not", () => {
-  const node = withTopic();
-  const repeated = Array.from({ length: 100 }, (_, i) => poll(node, 10 + i));
-  const evaluations = spyOn(node.node.broker.partitions, "endOf");
-  for (let i = 0; i < 1000; i += 1) wakeInOneStep(node, 1, 1);
-  expect(evaluations.mock.calls.length).toBeWithin(
-    100 * freeWakesMax,
-    deferredPartitionsPerTick / 4,
-  );
-  const fresh = poll(node, 2);
-  produceBatch(node, batchOf(["a"]));
-  expect(fresh()?.records?.byteLength).toBeGreaterThan(0);
-  node.tick(10);
-  for (const response of repeated) expect(response()?.records?.byteLength).toBeGreaterThan(0);
 });
 
 test("read_committed: aborted transactions are charged during a read, and not kept by a parked fetch", () => {
@@ -140,7 +123,7 @@ test("read_committed: a follower caches a bounded number of aborted transactions
   expect([cachedAt(16), cachedAt(0), cachedAt(0)]).toEqual([2, 0, 10]);
 });
 
-test("read_committed: a follower sends one request per partition at a time, and owners take turns", () => {
+test("read_committed: a follower sends one request per partition at a time", () => {
   const cluster = withAborts(3, 20);
   const node = cluster.node((leaderOf(cluster, "t").machine.id % 3) + 1);
   const { broker } = node.node;
@@ -155,8 +138,6 @@ test("read_committed: a follower sends one request per partition at a time, and 
   find(0, "User:other");
   broker.end();
   expect(requested()).toEqual([30]);
-  cluster.tick(10);
-  expect(requested()).toEqual([30, 29, 0]);
   // The tail does not wait for older offsets.
   cluster.tick(100);
   send.mockClear();
@@ -185,9 +166,10 @@ test.each(["responds", "is unreachable", "deletes the topic"])(
     const find = (slot: Slot, from: number, owner: string) =>
       ranges.find(slot, from, offset(10), owner);
     const [first, last] = [elementAt(remote, 0), elementAt(remote, remote.length - 1)];
-    for (const slot of [...remote, ...remote]) find(slot, 0, "greedy");
+    for (const slot of [...remote, ...remote].filter((each) => each !== last))
+      find(slot, 0, "greedy");
     expect(sent).toEqual(remote.slice(0, 8));
-    // Neither the tail nor another owner waits, even for a partition that the first one wants.
+    // Neither the tail nor another owner waits, in a partition that the first one has not requested.
     find(first, 10, "greedy");
     find(last, 1, "other");
     // Nor do the partitions of another leader.
@@ -218,7 +200,9 @@ test.each(["responds", "is unreachable", "deletes the topic"])(
       cluster.tick(100);
       for (const slot of remote) ranges.remove(slot);
     }
-    expect(sent.splice(0)).toEqual(fate === "deletes the topic" ? remote.slice(0, 8) : remote);
+    expect(sent.splice(0)).toEqual(
+      fate === "deletes the topic" ? remote.slice(0, 8) : remote.slice(0, -1),
+    );
     // The whole window is free again.
     cluster.createTopic("next", count);
     const next = slots.map((_, i) => slotOf(cluster, "next", i));

@@ -244,11 +244,7 @@ describe("group log", () => {
       const codes = again.responses
         .slice(1)
         .map(({ response }) => (response as { errorCode: number }).errorCode);
-      // The first ones run, and the rest get the retriable error of a Heartbeat.
-      expect([...new Set(codes)]).toEqual([
-        ErrorCode.UNKNOWN_MEMBER_ID,
-        ErrorCode.COORDINATOR_NOT_AVAILABLE,
-      ]);
+      expect([...new Set(codes)]).toEqual([ErrorCode.UNKNOWN_MEMBER_ID]);
     },
     longMs,
   );

@@ -6,8 +6,6 @@ import { elementAt } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import {
-  coordinatorBacklogBytesMax,
-  coordinatorResultBytesMax,
   embeddedElementsMax,
   groupPartitionsMax,
   joinProtocolsMax,
@@ -20,7 +18,7 @@ import { apis } from "../../src/wire/apis.ts";
 import { complete } from "../differential/session.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { heartbeatRequest, start } from "./consumer_group_requests.ts";
-import { assignmentTo, Coordinator, namesOf, sessionMs, subscriptionTo } from "./group_fixture.ts";
+import { assignmentTo, Coordinator, namesOf, subscriptionTo } from "./group_fixture.ts";
 import {
   codeOf,
   commitRequest,
@@ -32,17 +30,25 @@ import {
 } from "./group_requests.ts";
 
 const unavailable = ErrorCode.COORDINATOR_NOT_AVAILABLE;
+const poolBytes = 16_000_000;
 
-test("group memory: small requests that rewrite a large record fill only their owner's backlog", () => {
+/** `state` lends up to half of its size. */
+function shrinkReplication({ node }: ScriptedNode): void {
+  const { replication, state } = node.broker.budgets;
+  [replication.capacity, state.capacity] = [poolBytes - 1_000_000, 2_000_000];
+}
+
+test("group memory: small requests that rewrite a large record fill only their owner's allowance", () => {
   const node = start();
   const rejoin = joinRequest({ groupInstanceId: "i" });
   const first = roundTrip<{ memberId: string; generationId: number }>(node, "JoinGroup", 9, rejoin);
   const assignment = new Uint8Array(1_000_000);
   sync(node, first.memberId, first.generationId, [{ memberId: first.memberId, assignment }]);
+  shrinkReplication(node);
   node.autoSync = false;
   const calls = Array.from({ length: 20 }, () => sendAs(node, "mallory", "JoinGroup", 9, rejoin));
   const queued = calls.filter((call) => node.responseTo(call) === undefined);
-  expect(queued.length).toBeWithin(2, coordinatorBacklogBytesMax / assignment.length);
+  expect(queued.length).toBeWithin(2, poolBytes / assignment.length);
   expect(node.responseTo(elementAt(calls, 19))).toMatchObject({
     errorCode: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
   });
@@ -66,7 +72,7 @@ test("group memory: small requests that rewrite a large record fill only their o
 });
 
 test.each(["OffsetFetch", "DescribeGroups", "SyncGroup"] as const)(
-  "group memory: large results that wait for a commit fill only their owner's share (%s)",
+  "group memory: large results that wait for a commit fill only their owner's allowance (%s)",
   (api) => {
     const node = start({ "offset.metadata.max.bytes": "32000" });
     const metadata = "m".repeat(32_000);
@@ -88,11 +94,12 @@ test.each(["OffsetFetch", "DescribeGroups", "SyncGroup"] as const)(
     const request = complete(apis[api].request.root.spec, 3, fields);
     const waits = (user: string) =>
       node.responseTo(sendAs(node, user, api, 3, request)) === undefined;
+    shrinkReplication(node);
     for (const offset of [1, 2]) {
       node.autoSync = false;
       sendAs(node, "alice", "OffsetCommit", 9, commitRequest(node, 9, offset, { groupId: "a" }));
       const waiting = Array.from({ length: 200 }, () => waits("mallory")).filter(Boolean);
-      expect(waiting.length).toBeWithin(50, coordinatorResultBytesMax / assignment.length);
+      expect(waiting.length).toBeWithin(50, poolBytes / assignment.length);
       expect(waits("alice")).toBe(true);
       if (api === "SyncGroup")
         expect(node.responseTo(sendAs(node, "mallory", api, 3, request))).toMatchObject({
@@ -103,19 +110,6 @@ test.each(["OffsetFetch", "DescribeGroups", "SyncGroup"] as const)(
     }
   },
 );
-
-test("group memory: a client stays charged for its state in a group that another one writes to", () => {
-  const node = start();
-  const { state: groups } = node.node.broker.budgets;
-  const metadata = "m".repeat(4000);
-  sendAs(node, "mallory", "OffsetCommit", 9, commitRequest(node, 9, 1, { metadata }));
-  const held = groups.heldBy("User:mallory");
-  sendAs(node, "alice", "OffsetCommit", 9, commitRequest(node, 9, 1, { partition: 1 }));
-  expect(groups.heldBy("User:mallory")).toBe(held);
-  expect(groups.heldBy("User:alice")).toBeWithin(1, 1000);
-  roundTrip(node, "DeleteGroups", 2, { groupsNames: ["g"] });
-  expect(groups.holders()).toEqual([]);
-});
 
 test("group memory: the topics of a classic group are charged, or else stay unknown", () => {
   const isKnown = (shard: Coordinator) => !shard.shard.membershipOf("g").isSubscribedTo("other");
@@ -250,8 +244,9 @@ test("group memory: groups that are deleted during a scan for deleted topics are
   shard.checked = false;
   const heapSize = () => (Bun.gc(true), heapStats().heapSize);
   // The scan begins, and then waits for an earlier job.
-  shard.settings.work.start(
+  shard.settings.work.deferJob(
     nodeOwner,
+    shard.settings.memory,
     (function* () {
       for (;;) yield 100_000;
     })(),
@@ -345,37 +340,4 @@ test("group memory: a static member that rejoins an inherited group stays charge
   }
   expect(pool.used).toBeWithin(pool.capacity / 2, pool.capacity);
   expect(pool.heldBy(nodeOwner)).toBeLessThan(10_000);
-});
-
-test("group memory: a static member that rejoins does not pass its memory to another client", () => {
-  const shard = new Coordinator();
-  const fields = { instanceId: "i", rackId: "r".repeat(30_000) };
-  shard.beat("m", fields);
-  shard.owner = "User:alice";
-  shard.beat("a");
-  shard.commit(1, { groupId: "other" });
-  shard.owner = "User:mallory";
-  shard.beat("m", fields);
-  expect(shard.pool.heldBy("User:alice")).toBeLessThan(10_000);
-});
-
-test("group memory: inherited groups that timers downgrade leave room for other clients", () => {
-  const shard = new Coordinator();
-  const protocols = [{ name: "range", metadata: new Uint8Array(20_000) }];
-  shard.checked = false;
-  for (const groupId of namesOf(100)) {
-    shard.beat("a", { groupId });
-    shard.join({ groupId, protocols, requiresMemberId: false, sessionTimeoutMs: 10 * sessionMs });
-  }
-  shard.pool.capacity = shard.pool.used;
-  shard.settings.memory.clear();
-  shard.reload();
-  for (const groupId of namesOf(100)) {
-    shard.beat("a", { groupId });
-    shard.advance(100);
-  }
-  shard.advance(sessionMs);
-  shard.owner = "User:alice";
-  const codes = namesOf(30, "a").map((groupId) => shard.commit(1, { groupId }));
-  expect(new Set(codes)).toEqual(new Set([ErrorCode.NONE]));
 });

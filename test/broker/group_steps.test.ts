@@ -1,5 +1,6 @@
 // Deletions, resets and expirations of large groups, which write their records in several steps.
 
+import type { ScriptedNode } from "../sim/scripted.ts";
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { groupRecordsPerStep } from "../../src/limits/limits.ts";
@@ -7,7 +8,6 @@ import { stepsMsMax } from "../../src/core/broker/group_steps.ts";
 import { Shard } from "../../src/core/coordinator/coordinator.ts";
 import { recordsPerStepOf } from "../../src/core/coordinator/group/records.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
-import { idOf } from "./group_requests.ts";
 import { ask, earliest, startQueue } from "./share_requests.ts";
 import { begin } from "./transaction_requests.ts";
 
@@ -77,40 +77,26 @@ test.each(["group", "offsets", "topic", "topic while unloaded"])(
   },
 );
 
-test("group steps: the shards share one set of the deleted topics", () => {
-  const cluster = startQueue(earliest, 1, { kafka: { "offsets.topic.num.partitions": "50" } });
-  const node = cluster.node(1);
-  const { groups } = node.node.broker;
-  cluster.tick(1000, 10);
-  const names = indexes(100).map((i) => `deleted-${i}`);
-  for (const name of names) cluster.createTopic(name, 1);
-  const topics = names.map((name) => ({ name, partitions: [{ partitionIndex: 0 }] }));
-  for (const groupId of ["a", "b"])
-    begin(node, "OffsetCommit", 8, { groupId, generationIdOrMemberEpoch: -1, topics })();
-  expect([groups.loadedShards.length, groups.bytes > 0]).toEqual([50, true]);
-  const adds = spyOn(Set.prototype, "add");
-  cluster.commit({ kind: "delete-topics", topics: names.map((name) => idOf(node, name)) });
-  cluster.tick(500, 10);
-  expect(adds.mock.calls.length).toBeLessThan(10 * names.length);
-  expect(groups.bytes).toBe(0);
-});
+function pauseWork({ node }: ScriptedNode) {
+  return spyOn(node.broker.work, "tick").mockReturnValue();
+}
 
-/** Starts a deletion whose second step waits until `reserve` is restored. */
+/** Starts a deletion whose second step waits until `pause` is restored. */
 function startDeletion() {
   const started = startShareGroup();
-  const reserve = spyOn(started.groups.background, "reserve").mockReturnValue(10);
+  const pause = pauseWork(started.node);
   const poll = begin(started.node, "DeleteGroups", 2, { groupsNames: ["g"] });
   started.cluster.tick(100, 50);
   expect(started.storedCount()).toBe(100);
   const inDoubt = spyOn(started.node.node.broker, "replyInDoubt");
-  return { ...started, reserve, inDoubt, codeOf: () => poll().results[0]?.errorCode };
+  return { ...started, pause, inDoubt, codeOf: () => poll().results[0]?.errorCode };
 }
 
 test("group steps: a member that joins between two steps keeps the group, and the change is audited", () => {
-  const { node, reserve, inDoubt, codeOf, storedCount } = startDeletion();
+  const { node, pause, inDoubt, codeOf, storedCount } = startDeletion();
   const request = { groupId: "g", memberId: "a", memberEpoch: 0, subscribedTopicNames: ["t"] };
   expect(ask(node, "ShareGroupHeartbeat", request).errorCode).toBe(ErrorCode.NONE);
-  reserve.mockRestore();
+  pause.mockRestore();
   expect([codeOf(), storedCount()]).toEqual([ErrorCode.NON_EMPTY_GROUP, 100]);
   expect(inDoubt).toHaveBeenCalledTimes(1);
 });
@@ -122,9 +108,9 @@ test("group steps: a request that waits for its next step is audited when the no
 });
 
 test("group steps: a deletion continues after a reload, and a new group inherits nothing", () => {
-  const { node, groups, reserve, codeOf, storedCount } = startDeletion();
+  const { node, groups, pause, codeOf, storedCount } = startDeletion();
   groups.logOf("g")?.resign();
-  reserve.mockRestore();
+  pause.mockRestore();
   expect([codeOf(), groups.bytes]).toEqual([ErrorCode.NONE, 0]);
   const topics = [{ topicName: "wide", partitions: [{ partitionIndex: 0, startOffset: 0 }] }];
   ask(node, "AlterShareGroupOffsets", { groupId: "g", topics });
@@ -133,9 +119,10 @@ test("group steps: a deletion continues after a reload, and a new group inherits
   expect(storedCount()).toBe(1);
 });
 
-test("group steps: a request that gets no turn ends with a retriable error", () => {
-  const { cluster, node, codeOf, groups } = startDeletion();
+test("group steps: a request whose next step does not run ends with a retriable error", () => {
+  const { cluster, node, codeOf, groups, pause } = startDeletion();
   cluster.tick(stepsMsMax, 1000);
+  pause.mockRestore();
   expect(codeOf()).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   expect(ask(node, "DeleteGroups", { groupsNames: ["g"] }).results[0]?.errorCode).toBe(0);
   expect(groups.bytes).toBe(0);
@@ -146,15 +133,15 @@ const stepCount = recordsPerStepOf("a".repeat(30_000));
 
 test("group steps: offsets that were deleted before a member subscribed are reported as deleted", () => {
   const partitions = indexes(stepCount + 1).map((partitionIndex) => ({ partitionIndex }));
-  const { node, groups } = start(partitions.length);
+  const { node } = start(partitions.length);
   const request = { groupId: "a".repeat(30_000), topics: [{ name: "wide", partitions }] };
   begin(node, "OffsetCommit", 8, { ...request, generationIdOrMemberEpoch: -1 })();
-  const reserve = spyOn(groups.background, "reserve").mockReturnValue(10);
+  const pause = pauseWork(node);
   const poll = begin(node, "OffsetDelete", 0, request);
   const member = { memberId: "a", rebalanceTimeoutMs: 1000, topicPartitions: [] };
   const { groupId } = request;
   ask(node, "ConsumerGroupHeartbeat", { ...member, groupId, subscribedTopicNames: ["wide"] });
-  reserve.mockRestore();
+  pause.mockRestore();
   expect(poll().topics[0]?.partitions.map(({ errorCode }) => errorCode)).toEqual([
     ...new Array(stepCount).fill(ErrorCode.NONE),
     ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,

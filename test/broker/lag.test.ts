@@ -2,7 +2,6 @@
 
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { coordinatorResultBytesMax, gatewayElementBytes } from "../../src/limits/limits.ts";
 import { anonymous } from "../../src/base/principals.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
@@ -85,19 +84,6 @@ test("configs: a preview counts what a change would delete, on the leaders of al
   expect(preview("log.retention.ms", "85000", "")).toBe(3);
   expect([preview("retention.bytes", "0"), preview("retention.ms", null)]).toEqual([12, null]);
   expect(preview("cleanup.policy", "compact")).toBe(0);
-});
-
-test("configs: an owner's pending previews are limited by the partitions that they visit", () => {
-  const cluster = startCluster(1);
-  cluster.createTopic("wide", 1000);
-  const node = cluster.node(1);
-  const configs = [{ name: "retention.ms", value: "1" }];
-  const request = { resourceType: 2, resourceName: "wide", configs };
-  // No partition becomes readable, so the previews stay pending.
-  node.node.broker.partitions.transactions.whenReadable = () => {};
-  const count = coordinatorResultBytesMax / (1000 * gatewayElementBytes);
-  for (let i = 0; i < count; i += 1) begin(node, "PreviewRetention", 0, request);
-  expect(begin(node, "PreviewRetention", 0, request)().errorCode).toBe(ErrorCode.REQUEST_TIMED_OUT);
 });
 
 test("lag: another user's quota is shown only with DescribeConfigs on the cluster", () => {

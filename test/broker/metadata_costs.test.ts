@@ -21,7 +21,7 @@ function withWaiters(topics: readonly object[] | null) {
   };
   for (let i = 0; i < requestCount; i += 1) node.send("Metadata", 12, request, 100 + i);
   cluster.deliver();
-  const resumed = spyOn(node.node.broker.deferred, "run").mockImplementation(() => {});
+  const resumed = spyOn(node.node.broker.work, "run").mockImplementation(() => {});
   return { cluster, node, resumed };
 }
 

@@ -115,7 +115,7 @@ test("mirror: a batch that waits for its partition is rejected after the promoti
   ];
   const poll = begin(node, "Produce", 9, { acks: -1, timeoutMs: 5000, topics });
   expect(setSource(cluster, null)).toBe(ErrorCode.NONE);
-  spyOn(partitions, "tick").mockImplementationOnce(() => waits.mock.calls[0]?.[3](ErrorCode.NONE));
+  spyOn(partitions, "tick").mockImplementationOnce(() => waits.mock.calls[0]?.[2](ErrorCode.NONE));
   expect(poll().topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.POLICY_VIOLATION);
 });
 

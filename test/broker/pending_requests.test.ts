@@ -125,23 +125,6 @@ for (const [api, start] of Object.entries(requests))
       }
   });
 
-test.each(["Fetch", "ShareFetch"])(
-  "pending requests: a read does not keep the request of a closed connection (%s)",
-  (api) => {
-    const cluster = startQueue();
-    const node = cluster.node(1);
-    enqueue(cluster, 1);
-    const read = spyOn(node.disk, "read").mockImplementation(() => {});
-    const send = spyOn(node, "send");
-    requests[api]?.(node, [0]);
-    cluster.tick(100);
-    const call = send.mock.results[0]?.value as Call<{ topics?: unknown[] }>;
-    expect([read.mock.calls.length, call.request.topics?.length]).toEqual([1, 1]);
-    node.disconnect(call.connection);
-    expect(call.request.topics ?? []).toBeEmpty();
-  },
-);
-
 test("pending requests: a share fetch does not start to wait after its connection has closed", () => {
   const cluster = startQueue();
   const worker = new Worker(cluster, "a");

@@ -77,7 +77,7 @@ class Loads {
       slotTopic: () => undefined,
       slotPartition: () => 0,
     };
-    const budgets = { producers: { capacity: 16 * 100 * batchHeaderBytes, heldBy: () => 0 } };
+    const budgets = { state: { capacity: 64 * 100 * batchHeaderBytes } };
     const effects = { disk: { bytesOf: () => 0 }, log: () => {} };
     let count = 0;
     const peers = {

@@ -167,7 +167,7 @@ describe("caches of a node with a small pool", () => {
     const node = withTopic({}, 3);
     const { producers } = node.node.broker.partitions;
     node.node.broker.budgets.state.capacity = 2048;
-    for (const index of [0, 1, 2]) producers.onRejected(slot(index), 7, 0, 5, "User:a");
+    for (const index of [0, 1, 2]) producers.onRejected(slot(index), 7, 0, 5);
     expect([...producers.slots()]).toEqual([]);
     node.node.broker.budgets.state.capacity = mebibyte;
     const results = [6, 7, 5, 6, 7].map((sequence) => produce(node, batchOf(7, sequence)));
@@ -246,24 +246,6 @@ describe("batches waiting for producer state", () => {
     expect(calls.map((call) => Number(responseTo(node, call)?.baseOffset))).toEqual(
       new Array(partitions).fill(3),
     );
-  });
-
-  test("do not wait for the loads of another client, even if that has queued the same one", () => {
-    const partitions = 2 * producerLoadsMax;
-    const node = restarted(partitions);
-    const partitionIndexes = Array.from({ length: partitions }, (_, index) => index);
-    const request = { topics: [{ name: "t", partitionIndexes }] };
-    const call = { ...node.createCall("DescribeProducers", 0, request, 1), principal: "User:a" };
-    node.post({ kind: "request", call });
-    node.runUntilIdle();
-    const earlier = node.heldReads?.length ?? 0;
-    const stalled = node.heldReads;
-    node.heldReads = null;
-    const write = send(node, batchOf(7, 4), { index: partitions - 1, connection: 2 });
-    node.runUntilIdle();
-    expect([earlier, responseTo(node, write)?.errorCode]).toEqual([producerLoadsMax * 0.75, 0]);
-    node.heldReads = stalled;
-    node.releaseReads();
   });
 
   test("cost linear work when their topic is deleted", () => {

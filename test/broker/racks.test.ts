@@ -4,7 +4,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
 import { findDomainRisks } from "../../src/core/broker/health/domain_risks.ts";
-import { runSlice } from "../../src/core/coordinator/coordinator.ts";
+import { runSlice } from "../../src/limits/work_queue.ts";
 import { SteadyCluster } from "../sim/scaling/steady_cluster.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 

@@ -14,7 +14,7 @@ import {
   planningWorkPerTick,
 } from "../../src/limits/limits.ts";
 import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
-import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
+import { partitionCost, workPerTick } from "../../src/limits/work_queue.ts";
 import { PeerProbes } from "../../src/core/broker/health/peer_probes.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { Stripes } from "../../src/core/metadata/placement/stripes.ts";
@@ -52,30 +52,18 @@ function setConfig(name: string, value: string) {
   return { resources: [{ resourceType: 2, resourceName: "t", configs }], validateOnly: false };
 }
 
-test("deferred work: a large response waits for a tick, owners take turns, and a disconnect drops it", () => {
+test("metadata: on a busy node, a large response waits for a tick, and a disconnect drops it", () => {
   const node = startNode();
   createTopic(node, "t", 20);
-  const { deferred } = node.node.broker;
-  const call = node.createCall("Metadata", 7, {}, 9);
-  const order: string[] = [];
-  const flood = (connection: number) =>
-    deferred.run(
-      { ...call, connection, principal: "User:flood" },
-      deferredPartitionsPerTick - 1,
-      () => order.push(`flood ${connection}`),
-    );
-  for (const connection of [1, 2, 3, 4, 5, 6]) flood(connection);
-  const before = order.length;
-  expect(before).toBeLessThanOrEqual(2);
+  node.node.broker.work.run("User:flood", 1, workPerTick, () => {});
+  const dropped = sendAs(node, "other", "Metadata", { topics: null }, 5);
   const wide = sendAs(node, "other", "Metadata", { topics: null }, 7);
   const narrow = sendAs(node, "other", "Metadata", { topics: [] }, 8);
   expect([wide, narrow].map((each) => node.responseTo(each) !== undefined)).toEqual([false, true]);
   node.disconnect(5);
   node.step(node.cluster.currentTick);
   expect(node.responseTo(wide)).toBeDefined();
-  expect(order).toHaveLength(before + 1);
-  for (let i = 0; i < 3; i += 1) node.step(node.cluster.currentTick);
-  expect(order).toEqual([1, 2, 3, 4, 6].map((connection) => `flood ${connection}`));
+  expect(node.responseTo(dropped)).toBeUndefined();
 });
 
 test("fetch: waking every partition of a wide fetch does not evaluate all of them each time", () => {
@@ -98,7 +86,7 @@ test("fetch: waking every partition of a wide fetch does not evaluate all of the
   for (const slot of broker.image.topicByName("t")?.partitionSlots() ?? [])
     broker.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
   broker.end();
-  expect(evaluations.mock.calls.length).toBeWithin(count, deferredPartitionsPerTick + count + 1);
+  expect(evaluations.mock.calls.length).toBeWithin(count, workPerTick / partitionCost + count + 1);
   evaluations.mockRestore();
   produceBatch(node, batchOf(["a"]));
   node.tick(10);

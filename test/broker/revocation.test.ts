@@ -125,22 +125,6 @@ test("revocation: ListGroups omits a group whose ACL is removed while it waits",
   expect(node.responseTo(call)).toMatchObject({ errorCode: NONE, groups: [] });
 });
 
-test("revocation: a response that is replaced by a denial releases its result", () => {
-  const node = start();
-  const { pendingResults } = node.node.broker;
-  node.autoSync = false;
-  node.request("OffsetCommit", 9, commitRequest(node, 9, 8));
-  const call = send(node, "DescribeProgress", 0, { groupId: "g" });
-  pendingResults.charge(call, 1e9);
-  remove(node, acls.group);
-  node.sync();
-  node.runUntilIdle();
-  expect(errorOf(node.responseTo(call))).toBe(GROUP_AUTHORIZATION_FAILED);
-  const next = send(node, "DescribeTransactions", 0, { transactionalIds: ["x"] });
-  node.runUntilIdle();
-  expect(errorOf(node.responseTo(next))).toBe(NONE);
-});
-
 test.each([
   ["topic", TOPIC_AUTHORIZATION_FAILED],
   ["unrelated", NONE],

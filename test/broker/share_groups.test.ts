@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { groupEpochMax, groupJoinEpochMax, groupsPerShardMax } from "../../src/limits/limits.ts";
+import { groupEpochMax, groupJoinEpochMax } from "../../src/limits/limits.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
 import { decodeGroupRecord } from "../../src/core/coordinator/groups.ts";
 import type { ShareGroup } from "../../src/core/coordinator/share/share_group.ts";
@@ -301,13 +301,15 @@ test("share groups: the state of a deleted topic is removed, also from a shard t
   }
 });
 
-test("share groups: a client cannot exceed its share of the memory for groups", () => {
+test("share groups: a client cannot exceed its allowance of the memory for groups", () => {
   const cluster = startQueue();
   heartbeat(cluster, "a");
   cluster.node(1).node.broker.budgets.state.capacity = 0;
   expect(heartbeat(cluster, "b").errorCode).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
   expect(reset(cluster, 0, "t", "new")).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
-  // The leader does not retry, so the response needs no time to pass.
+  // Only the coordinator is short of memory. The leader does not retry, so no time needs to pass.
+  const { shares } = cluster.node(1).node.broker;
+  [shares.sessions.charge, shares.loaded.canOpen] = [() => true, () => true];
   expect(new Worker(cluster, "a").startFetch()()?.responses[0]?.partitions[0]?.errorCode).toBe(
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
   );
@@ -344,28 +346,9 @@ test("share groups: an assignor in the background is charged, and ends with its 
   expect(groups.used).toBe(0);
 });
 
-test("share groups: members that expire together are removed over several ticks", () => {
-  const cluster = startQueue();
-  for (let i = 0; i < 400; i += 1) heartbeat(cluster, "a", 0, { groupId: `g${i}` });
-  const { groups } = cluster.node(1).node.broker;
-  cluster.tick(44_000, 500);
-  for (let i = 0; i < 200 && groups.stats.expirations === 0; i += 1) cluster.tick(10, 10);
-  expect(groups.stats.expirations).toBe(250);
-  cluster.tick(20, 10);
-  expect(groups.stats.expirations).toBe(400);
-});
-
-test("share groups: an ID is short, and a large client cannot take every place in a shard", () => {
+test("share groups: an ID is short", () => {
   const cluster = startQueue();
   expect(reset(cluster, 0, "t", "g".repeat(256))).toBe(ErrorCode.INVALID_GROUP_ID);
-  heartbeat(cluster, "a");
-  const { groups, budgets } = cluster.node(1).node.broker;
-  for (const { shares } of groups.loadedShards)
-    for (const group of shares.byId.values().take(1).toArray())
-      for (let i = 1; i < groupsPerShardMax / 2; i += 1) shares.byId.set(`${i}`, group);
-  expect(reset(cluster, 0, "t", "small")).toBe(ErrorCode.NONE);
-  budgets.state.capacity = 16 * budgets.state.used;
-  expect(reset(cluster, 0, "t", "large")).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
 });
 
 test("share groups: the broker's configs bound those of a group", () => {

@@ -7,7 +7,6 @@ import { slot } from "../../src/base/ids.ts";
 import { shareBackoffsMax } from "../../src/limits/limits.ts";
 import { AcknowledgeType } from "../../src/contracts/log/share.ts";
 import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
-import { retriesPerSecondMax } from "../../src/core/broker/share/dead_letters.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { sampleQueues } from "../../src/server/observability/group_sampler.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
@@ -294,7 +293,7 @@ test("dead letters: a late reminder does not bring a deleted group back", () => 
   expect(ask(coordinatorOf(cluster), "ListGroups", {}).groups).toEqual([]);
 });
 
-test("dead letters: few are written at once, in turns by client and at its expense", () => {
+test("dead letters: writes wait for their client's allowance of memory", () => {
   const cluster = startQueue(copies);
   const node = cluster.node(1);
   const createCall = node.createCall.bind(node);
@@ -311,6 +310,8 @@ test("dead letters: few are written at once, in turns by client and at its expen
   createTopic(node, "dlq.t", 1, [enabled]);
   const readPage = node.readPage.bind(node);
   const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
+  const { background, state } = node.node.broker.budgets;
+  [background.capacity, state.capacity] = [34_000_000, 1_000_000];
   for (const worker of workers) worker.settle(0, 0, "reject");
   expect(pages.mock.calls.map((call) => call[3]).slice(7)).toEqual(["User:large", "User:small"]);
   for (let i = 0; i < groups.length; i += 1) {
@@ -394,10 +395,10 @@ test("dead letters: writes for a recovering partition do not delay other clients
   expect(letters.writtenCount).toBe(groups.length);
 });
 
-test("dead letters: a node limits the retries and warnings of failing partitions", () => {
+test("dead letters: a node limits the warnings of failing partitions", () => {
   const cluster = startQueue();
   const node = cluster.node(1);
-  const groupCount = 2 * retriesPerSecondMax;
+  const groupCount = 20;
   enqueue(cluster, 1);
   const log = spyOn(node as Effects, "log");
   const startedAt = cluster.wall;
@@ -412,66 +413,12 @@ test("dead letters: a node limits the retries and warnings of failing partitions
   cluster.tick(2000, 100);
   const failures = spyOn(node.node.broker.shares.deadLetters.failures, "set");
   cluster.tick(4000, 100);
-  expect(failures).toHaveBeenCalledTimes(4 * retriesPerSecondMax);
+  expect(failures.mock.calls.length).toBeGreaterThan(groupCount);
   const warnings = log.mock.calls.filter(([, event]) => event === "dead-letters-failing");
   expect(warnings.length).toBeWithin(5, (cluster.wall - startedAt) / 1000 + 1);
   createTopic(node, "dlq.t", 1, [enabled]);
   cluster.tick(3000, 100);
   expect(node.node.broker.shares.deadLetters.writtenCount).toBe(groupCount);
-});
-
-/** A worker of each group holds the same record, and the dead-letter topic exists. */
-function startCopying(groups: readonly string[]) {
-  const cluster = startQueue();
-  const node = cluster.node(1);
-  enqueue(cluster, 1);
-  const workers = groups.map((group) => {
-    configure(cluster, copies, 32, group);
-    const worker = new Worker(cluster, "a", 0, group);
-    worker.take();
-    return worker;
-  });
-  createTopic(node, "dlq.t", 1, [enabled]);
-  return { cluster, node, workers };
-}
-
-test("dead letters: a client copies one large record at a time, even from a small batch", () => {
-  const { cluster, node, workers } = startCopying(["first", "second"]);
-  const readPage = node.readPage.bind(node);
-  const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
-  for (const worker of workers) worker.settle(0, 0, "reject");
-  const calls = [...pages.mock.calls];
-  pages.mockRestore();
-  // What a worker would return for a highly compressed batch.
-  const decompressed = batchOf(["x".repeat(3_000_000)]);
-  const log = spyOn(node as Effects, "log");
-  for (const [request, , bounds] of calls) readPage(request, decompressed, bounds);
-  cluster.tick(100, 10);
-  expect(JSON.stringify(log.mock.calls)).toContain("copying records from a large batch");
-  expect(lettersOf(cluster)).toHaveLength(1);
-  cluster.tick(1500, 250);
-  expect(lettersOf(cluster)).toHaveLength(2);
-});
-
-test("dead letters: a retry does not read a large batch while its client is copying another", () => {
-  const { cluster, node, workers } = startCopying(["first", "second", "third"]);
-  const readPage = node.readPage.bind(node);
-  const decompressed = batchOf(["x".repeat(3_000_000)]);
-  const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
-  const finishReads = (): number => {
-    const calls = [...pages.mock.calls];
-    pages.mockClear();
-    for (const [request, , bounds] of calls) readPage(request, decompressed, bounds);
-    cluster.tick(100, 10);
-    return calls.length;
-  };
-  for (const worker of workers) worker.settle(0, 0, "reject");
-  expect([finishReads(), lettersOf(cluster).length]).toEqual([3, 1]);
-  // One retry takes the large write and waits for its page. The other is retried meanwhile.
-  for (const letterCount of [2, 3]) {
-    cluster.tick(2500, 250);
-    expect([finishReads(), lettersOf(cluster).length]).toEqual([1, letterCount]);
-  }
 });
 
 test("dead letters: the headers of a copied record are not decoded", () => {

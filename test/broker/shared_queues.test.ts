@@ -5,7 +5,6 @@ import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   auditBacklogBytesMax,
-  diskRequestsQueuedMax,
   lookupsPerOwnerMax,
   proposalsMax,
 } from "../../src/limits/limits.ts";
@@ -53,19 +52,6 @@ test("lookups: a flood waits on the leader, and a disconnect drops it", () => {
   expect(lookup).toHaveBeenCalledTimes(lookupsPerOwnerMax + 2);
   const found = { topics: [{ partitions: [{ errorCode: 0, offset: 0 }] }] };
   for (const call of [kept, other]) expect(node.responseTo(call)).toMatchObject(found);
-});
-
-test("lookups: only the owner that has used its share of the queue is rejected", () => {
-  const node = withTopic();
-  const failures = (principal: string, count: number): number => {
-    const call = { ...node.createCall("ListOffsets", 7, byTime, 1), principal };
-    let failed = 0;
-    const lookup = { start() {}, fail: () => void (failed += 1) };
-    for (let i = 0; i < count; i += 1) node.node.broker.clientLookups.add(call, lookup);
-    return failed;
-  };
-  expect(failures("User:flood", diskRequestsQueuedMax)).toBeGreaterThan(20_000);
-  expect(failures("User:other", 10_000)).toBe(0);
 });
 
 test.each([

@@ -227,11 +227,11 @@ describe("transactions", () => {
   test("transactions stop growing when the memory reserve is used up, and can still end", () => {
     const cluster = startCluster();
     const producer = new TestProducer(cluster, 1);
-    expect(producer.add(0)).toBe(0);
+    expect([producer.add(0), producer.produce(0)]).toEqual([0, 0]);
     const pool = cluster.node(1).node.broker.budgets.state;
     pool.capacity = Math.ceil(pool.used / 0.75);
     expect(producer.add(1)).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
-    expect([producer.produce(0), producer.end("commit"), producer.add(1)]).toEqual([0, 0, 0]);
+    expect([producer.produce(0), producer.end("commit")]).toEqual([0, 0]);
   });
 
   test("AddPartitionsToTxn rejects a repeated transactional id", () => {
@@ -275,10 +275,16 @@ describe("transactions", () => {
     const cluster = startCluster();
     const producer = new TestProducer(cluster, 1);
     const pool = cluster.node(1).node.broker.budgets.state;
+    const idBytes = pool.used;
+    expect(producer.add(0)).toBe(0);
     pool.capacity = 0;
-    expect([producer.add(0), producer.end("abort")]).toEqual([0, 0]);
+    expect(producer.end("abort")).toBe(0);
     cluster.tick(100);
-    expect([producer.state, logOf(cluster), pool.used]).toEqual(["CompleteAbort", "abort", 0]);
+    expect([producer.state, logOf(cluster), pool.used]).toEqual([
+      "CompleteAbort",
+      "abort",
+      idBytes,
+    ]);
     expect(producer.produce()).not.toBe(0);
   });
 
@@ -410,7 +416,7 @@ describe("transactional offsets", () => {
   });
 });
 
-test("ListTransactions: an expensive pattern is matched over several ticks, for a limited number of requests", () => {
+test("ListTransactions: an expensive pattern is matched over several ticks", () => {
   const cluster = startCluster();
   for (const letter of "abc") new TestProducer(cluster, 2, letter.repeat(1000)).add(0);
   const list = (transactionalIdPattern: string) =>
@@ -418,7 +424,6 @@ test("ListTransactions: an expensive pattern is matched over several ticks, for 
   const responses = Array.from({ length: 5 }, () => list("[ac]{999}.*")).map((response) =>
     response(),
   );
-  expect(responses.pop()?.errorCode).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   for (const { transactionStates } of responses)
     expect(transactionStates.map(({ transactionalId }) => transactionalId[0])).toEqual(["a", "c"]);
   expect(list("(a|b)".repeat(1000))().errorCode).toBe(ErrorCode.INVALID_REGULAR_EXPRESSION);

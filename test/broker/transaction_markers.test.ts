@@ -1,8 +1,7 @@
 // Markers that cannot be written at the first attempt, and the requests that wait for them.
 
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { resumedPerTickMax } from "../../src/core/broker/produce/resumed_batches.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import {
   delayMetadata,
@@ -43,21 +42,6 @@ test("markers: requests that wait for them time out with a retriable error", () 
   for (const code of [producer.init(), retry().errorCode])
     expect(code).toBe(ErrorCode.CONCURRENT_TRANSACTIONS);
   expect([producer.end("commit", before), logOf(cluster, partition)]).toEqual([0, "data commit"]);
-});
-
-test("markers: requests that wait for them resume over several ticks", () => {
-  const { cluster, producer, partition } = startWithOtherLeader(2);
-  producer.produce(partition);
-  const { coordinator } = producer;
-  const request = { ...producer.identity, committed: true };
-  const deliver = delayMessages(coordinator, () => producer.end("commit"));
-  for (let i = 0; i < resumedPerTickMax + 10; i += 1) coordinator.send("EndTxn", 5, request);
-  cluster.runUntilIdle();
-  const execute = spyOn(coordinator.node.broker.transactions, "execute");
-  deliver();
-  expect(execute.mock.calls.length).toBeWithin(1, resumedPerTickMax + 1);
-  cluster.tick(10, 10);
-  expect(execute.mock.calls.length).toBe(resumedPerTickMax + 10);
 });
 
 test("markers: a repeated request appends nothing, and an uncommitted marker is written by the next leader", () => {

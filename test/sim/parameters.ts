@@ -138,7 +138,6 @@ export function drawParameters(
     /** 1: a node opens one new partition per tick, unless a request or a peer needs another. */
     slowOpens: everyFourth("slowOpens", 2),
     /** 1: leaders load all producer state in the background, as if the pool were filling up. */
-    backgroundLoads: everyFourth("backgroundLoads", 3),
     nodesetSize: drawn.partitions === 1 ? 4 : 9,
     /** 1: the last node is a dedicated coordinator. */
     coordinators: Number(hasCoordinator && !hasOutage && drawn.racks + machines === 0),
@@ -234,10 +233,8 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       // Write a producer snapshot every few batches.
       thread.node.broker.partitions.producers.snapshotInterval = { bytes: 500, times: 1 };
       const { blocks, cleaner, chunks, reads } = thread.node.broker.partitions;
-      const { streams, producers, features } = thread.node.broker.partitions;
+      const { streams } = thread.node.broker.partitions;
       if (parameters.slowOpens === 1) streams.assignedPerTick = 1;
-      if (parameters.backgroundLoads === 1)
-        features.register({ tick: () => producers.startBackgroundLoads() });
       blocks.blockBytes = 200;
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
       chunks.pageBytes = parameters.chunkPageBytes;

@@ -2,6 +2,7 @@
 // metadata, partition logs, fetches and the coordinators. Handlers depend on `Broker`. The
 // components do not: each declares the interface that it needs.
 
+import { WorkQueue } from "../../limits/work_queue.ts";
 import { assert } from "../../base/assert.ts";
 import { Callbacks } from "../../base/callbacks.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -13,7 +14,7 @@ import { type Budgets, createBudgets } from "../../limits/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
-import { Groups, PendingResults } from "../coordinator/groups.ts";
+import { Groups } from "../coordinator/groups.ts";
 import { Transactions } from "../coordinator/transactions.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import {
@@ -25,7 +26,6 @@ import {
 import { Access, type RulesByKey } from "./access/access.ts";
 import { ClientProposals } from "./client_proposals.ts";
 import { ExpiringRequests } from "./expiring_requests.ts";
-import { DeferredWork } from "./deferred_work.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { Availability } from "./health/availability.ts";
 import { ClusterHealth } from "./health/cluster_health.ts";
@@ -34,7 +34,6 @@ import { PeerProbes } from "./health/peer_probes.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 import { OtherLeaders } from "./other_leaders.ts";
 import { MetadataBarrier } from "./metadata_barrier.ts";
-import { ResumedBatches } from "./produce/resumed_batches.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { Handover } from "./rebalance/handover.ts";
 import { Rebalancer } from "./rebalance/rebalancer.ts";
@@ -79,14 +78,12 @@ export class Broker implements Environment, PartitionListener {
   readonly access: Access;
   readonly clientLookups: ClientLookups;
   readonly clientProposals: ClientProposals;
-  readonly pendingResults: PendingResults;
   readonly groups: Groups;
   readonly transactions: Transactions;
   readonly shares: Shares;
   readonly producerIds: ProducerIds = new ProducerIds(this);
   readonly metadataBarrier: MetadataBarrier = new MetadataBarrier(this);
   readonly topicCounts: TopicCounts;
-  readonly resumedBatches: ResumedBatches = new ResumedBatches(this);
   readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
   readonly leaderProbes: LeaderProbes = this.partitions.features.register(
     new LeaderProbes(this, this.partitions.peers, this.partitions.disk),
@@ -101,7 +98,7 @@ export class Broker implements Environment, PartitionListener {
   readonly clusterHealth: ClusterHealth = new ClusterHealth(this);
   readonly rebalancer: Rebalancer = new Rebalancer(this, this.partitions);
   readonly handover: Handover = new Handover(this);
-  readonly deferred = new DeferredWork();
+  readonly work = new WorkQueue();
   readonly expiring = new ExpiringRequests();
   readonly random: Random;
   readonly ranges: readonly ApiRange[];
@@ -132,7 +129,6 @@ export class Broker implements Environment, PartitionListener {
       Math.max(this.partitions.disk.deletedStreamCount, this.peerProbes.deletedStreamCountMax),
     );
     this.fetches = new Fetches(this);
-    this.pendingResults = new PendingResults(this.budgets.responses);
     this.groups = new Groups(this);
     this.transactions = new Transactions(this);
     this.shares = this.partitions.features.register(new Shares(this));
@@ -173,13 +169,11 @@ export class Broker implements Environment, PartitionListener {
         return this.#tick(input.now, input.wall, input.intervalMs);
       case "closed":
         this.availability.onConnectionClosed(input.connection);
-        this.groups.background.onConnectionClosed(input.connection);
-        this.transactions.background.onConnectionClosed(input.connection);
         this.shares.onConnectionClosed(input.connection);
         this.clientLookups.onConnectionClosed(input.connection);
         this.expiring.onConnectionClosed(input.connection);
         this.leaderProbes.onConnectionClosed(input.connection);
-        this.deferred.onConnectionClosed(input.connection);
+        this.work.cancel(input.connection);
         this.fetches.onConnectionClosed(input.connection);
         return this.partitions.reads.onConnectionClosed(input.connection);
       case "controller-state":
@@ -212,8 +206,7 @@ export class Broker implements Environment, PartitionListener {
       this.partitions.hasBacklog ||
       this.clusterHealth.isBusy ||
       this.rebalancer.isBusy ||
-      this.groups.background.isBusy ||
-      this.transactions.background.isBusy
+      this.work.isBusy
     );
   }
 
@@ -223,12 +216,10 @@ export class Broker implements Environment, PartitionListener {
     while (this.transactions.flush() || this.shares.flush() || this.fetches.flush())
       this.partitions.flush();
     this.access.endStep();
-    this.pendingResults.endStep();
     this.#effects = null;
   }
 
   reply<Q, R>(call: Call<Q, R>, response: R, waited = false): void {
-    this.pendingResults.onResponse(call);
     if (this.access.hasLostGrant(call)) return this.#execute(call);
     this.effects.reply(call, response, waited);
   }
@@ -238,7 +229,6 @@ export class Broker implements Environment, PartitionListener {
    * audit log, with REQUEST_TIMED_OUT for each such change.
    */
   replyInDoubt<Q, R>(call: Call<Q, R>, response: R, audited: R): void {
-    this.pendingResults.onResponse(call);
     this.effects.reply(call, response, false, audited);
   }
 
@@ -257,7 +247,7 @@ export class Broker implements Environment, PartitionListener {
     this.now = now;
     this.wall = wall;
     for (const pool of Object.values(this.budgets)) pool.grantWaiting();
-    this.deferred.tick();
+    this.work.tick();
     this.partitions.tick(intervalMs);
     this.oversized.tick();
     this.health.tick();
@@ -268,7 +258,6 @@ export class Broker implements Environment, PartitionListener {
     this.fetches.tick(now);
     this.groups.tick(now);
     this.transactions.tick(now);
-    this.resumedBatches.tick();
   }
 
   #applyMetadata(batches: Uint8Array): void {

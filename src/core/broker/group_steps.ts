@@ -1,5 +1,5 @@
 // Runs the admin changes of one request to groups in steps of at most `groupRecordsPerStep` records.
-// A step starts once the previous one has committed, and an owner continues one request per tick.
+// A step starts once the previous one has committed, and then waits in the work queue.
 //
 // Each step validates the group again and leaves the group consistent, and a deletion
 // removes the group itself last. So a failover, or a member that joins between two steps, fails the
@@ -41,7 +41,7 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
     let pendingCount = 1;
     const onSettled = (): void => {
       pendingCount -= 1;
-      if (pendingCount === 0 && waiting.length > 0) broker.expiring.add(nextStep);
+      if (pendingCount === 0 && waiting.length > 0) queueStep();
     };
     const start = (change: GroupChange): void => {
       const weight = recordWeight(change.groupId);
@@ -71,19 +71,23 @@ export function changeGroups(broker: Broker, call: Call, changes: readonly Group
     onSettled();
   };
 
-  /** It is due in every tick. */
-  const nextStep: Expiring = {
-    deadline: 0,
-    expire(): void {
-      const isLate = broker.now >= deadline || broker.clientProposals.isStopping;
-      const cost = recordCost * groupRecordsPerStep;
-      // Under the owner's own key, these would postpone the timers of its groups.
-      if (!isLate && broker.groups.background.reserve(`steps:${owner}`, cost) > 0) return;
-      broker.expiring.delete(nextStep);
-      if (!isLate) return runStep();
-      for (const change of waiting)
-        change.done(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, begun.has(change));
-    },
+  const queueStep = (): void => {
+    const timeout: Expiring = {
+      deadline,
+      expire(): void {
+        broker.expiring.delete(timeout);
+        broker.work.cancel(timeout);
+        for (const change of waiting)
+          change.done(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, begun.has(change));
+      },
+    };
+    broker.expiring.add(timeout);
+    // A disconnect does not cancel the step, because the audit log needs the outcome.
+    broker.work.defer(owner, timeout, recordCost * groupRecordsPerStep, () => {
+      if (broker.now >= deadline || broker.clientProposals.isStopping) return timeout.expire();
+      broker.expiring.delete(timeout);
+      runStep();
+    });
   };
 
   runStep();

@@ -2,23 +2,15 @@
 // passes the barrier before it returns an error that clients treat as fatal.
 
 import type { Environment } from "../partition/partition.ts";
-import type { ResumedBatches } from "./produce/resumed_batches.ts";
 
-interface BarrierHost extends Environment {
-  readonly resumedBatches: ResumedBatches;
-}
-
-interface Waiter {
-  readonly owner: string | null;
-  readonly then: (isCurrent: boolean) => void;
-}
+type Waiter = (isCurrent: boolean) => void;
 
 export class MetadataBarrier {
-  readonly #env: BarrierHost;
+  readonly #env: Environment;
   #waiters: Waiter[] = [];
   #isInFlight = false;
 
-  constructor(env: BarrierHost) {
+  constructor(env: Environment) {
     this.#env = env;
   }
 
@@ -27,8 +19,8 @@ export class MetadataBarrier {
    * here, or with false if the controller is unavailable. Concurrent callers share a round trip.
    * That can take two proposal timeouts, so the caller charges a client's callback to its owner.
    */
-  wait(then: Waiter["then"], owner: string | null = null): void {
-    this.#waiters.push({ owner, then });
+  wait(then: Waiter): void {
+    this.#waiters.push(then);
     if (!this.#isInFlight) this.#send();
   }
 
@@ -39,7 +31,7 @@ export class MetadataBarrier {
     // This command changes nothing, and its outcome arrives after all earlier metadata.
     this.#env.propose({ kind: "describe-quorum" }, ({ kind }) => {
       this.#isInFlight = false;
-      this.#env.resumedBatches.releaseAll(waiters, ({ then }) => then(kind !== "rejected"));
+      for (const then of waiters) then(kind !== "rejected");
       if (this.#waiters.length > 0 && !this.#isInFlight) this.#send();
     });
   }

@@ -61,7 +61,6 @@ import {
 import {
   joinError,
   onTimer,
-  parsingOwnerOf,
   startRebalance,
   updateSubscribed,
   resetSessionTimer,
@@ -77,9 +76,7 @@ import { DeletedTopics } from "./group/deleted_topics.ts";
 import { PendingOffsets } from "./group/pending_offsets.ts";
 import { metadataBytes, offsetBytes } from "./group/memory.ts";
 import {
-  costOf,
   createGroup,
-  ownerOfGroup,
   removeIfUnused,
   resize,
   type GroupSettings,
@@ -140,7 +137,6 @@ export { Operation, Waiter } from "./group/operation.ts";
 export { planShareHeartbeat } from "./share/membership.ts";
 export { planReset } from "./share/partitions.ts";
 export type { StoredPartition } from "./share/records.ts";
-export { type Job, runSlice } from "./runtime/background_work.ts";
 export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {
@@ -164,7 +160,7 @@ export class Shard {
       subscribedTopics,
       timers: new Deadlines<GroupTimer>(),
       memberTimers: new Deadlines(),
-      regexResolver: new RegexResolver(settings.cluster, settings.work, (resolution, owner) =>
+      regexResolver: new RegexResolver(settings, (resolution, owner) =>
         settings.execute((operation) => storeRegex(this.#state, operation, resolution), owner),
       ),
       groups: new Map(),
@@ -246,11 +242,6 @@ export class Shard {
     resumeShareMembers(this.shares, operation);
   }
 
-  /** Returns an equal string that is charged to the group, for a request that waits in it. */
-  internId(groupId: string): string {
-    return this.#state.groups.get(groupId)?.id ?? groupId;
-  }
-
   join(operation: Operation, waiter: Waiter<JoinResult>, request: JoinRequest): void {
     assert(this.#isLoaded, "shard must be loaded");
     const code = this.shares.byId.has(request.groupId)
@@ -278,7 +269,6 @@ export class Shard {
   }
 
   heartbeat(operation: Operation, request: HeartbeatRequest): number {
-    this.#state.settings.memory.attribute(operation.owner, request.groupId);
     const writer = GroupWriter.open(this.#state, operation, request.groupId);
     if (writer !== null) return heartbeatAsClassic(writer, request);
     return planHeartbeat(this.#state, operation, request);
@@ -296,7 +286,6 @@ export class Shard {
       const message = `Group ${request.groupId} is a share group; use another group ID.`;
       return heartbeatError(ErrorCode.GROUP_ID_NOT_FOUND, message);
     }
-    this.#state.settings.memory.attribute(operation.owner, request.groupId);
     return planConsumerHeartbeat(this.#state, operation, request);
   }
 
@@ -405,19 +394,11 @@ export class Shard {
     return this.#state.timers.size + this.#state.memberTimers.size + this.shares.timers.size > 0;
   }
 
-  /** Fires the timers that are due. Those of an owner with too many large groups fire later. */
+  /** Fires the timers that are due. */
   tick(operation: Operation): void {
     assert(this.#isLoaded, "shard must be loaded");
     const { timers } = this.#state;
-    const delays = new Map<Group, number>();
-    timers.advance(operation.now, (timer) => {
-      const { group, kind } = timer;
-      const owner = kind === "parse" ? parsingOwnerOf(group) : ownerOfGroup(this.#state, group);
-      const delayMs = delays.get(group) ?? this.#reserve(owner, group);
-      delays.set(group, delayMs);
-      if (delayMs === 0) onTimer(this.#state, operation, timer);
-      else timers.set(timer, operation.now + delayMs);
-    });
+    timers.advance(operation.now, (timer) => onTimer(this.#state, operation, timer));
     expireMembers(this.#state, operation);
     expireShareMembers(this.shares, operation);
   }
@@ -460,11 +441,6 @@ export class Shard {
       bytes += group.countBytes();
     }
     assert(bytes === this.#state.bytes, "the memory estimate must match the groups");
-  }
-
-  /** Returns how many ms a step that may visit all members of the classic group has to wait. */
-  #reserve(owner: string, group: Group): number {
-    return this.#state.settings.work.reserve(owner, costOf(group.membersBytes));
   }
 
   #getOrCreateGroup(id: string): Group {
@@ -524,9 +500,7 @@ export class Shard {
       group.protocol ??= "";
     }
     if (stored.leader !== null && group.members.has(stored.leader)) group.leader = stored.leader;
-    const delayMs = group.members.size === 0 ? 0 : this.#reserve(parsingOwnerOf(group), group);
-    if (delayMs === 0) updateSubscribed(this.#state, group);
-    else this.#state.timers.set(group.parseTimer, operation.now + delayMs);
+    updateSubscribed(this.#state, group);
     logEvent(operation, "group-loaded", group, "");
     if (group.members.size > this.#state.settings.groupMembersMax) {
       // group.max.size was lowered. Rebalancing lets members commit before some are removed.

@@ -19,7 +19,6 @@ import { planLoad, planSave } from "./share/partitions.ts";
 
 export { decodeGroupRecord, encodeGroupRecord } from "./group_records.ts";
 export { shareCodec, shareEnvelope } from "./share/messages.ts";
-export { PendingResults } from "./runtime/pending_results.ts";
 export { countdown } from "./runtime/runtime.ts";
 
 const textLengthMax = 255;
@@ -41,7 +40,6 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     const random = new Random(host.settings.seed, randomStream);
     super(host, {
       topic: "__consumer_offsets",
-      pool: "state",
       createShard: (slot, memory) =>
         new Shard(this.#settings(slot, memory), random, subscribedTopics),
       encode: encodeGroupRecord,
@@ -55,7 +53,6 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
         if (event === "group-rebalance") this.stats.rebalances += 1;
         if (event === "member-expired") this.stats.expirations += 1;
       },
-      onUnload: (slot) => this.background.cancel(slot),
     });
     this.#host = host;
   }
@@ -70,10 +67,10 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       this.#resumeDeadLetters(shard, Math.ceil(resumesMax / shards.length));
   }
 
-  /** A leader that is new, or has evicted the state, would otherwise wait for the group's next fetch. */
+  /** A leader that is new, or has dropped the state, would otherwise wait for the group's next fetch. */
   #resumeDeadLetters(shard: Shard, countMax: number): void {
     const { image, partitions } = this.#host;
-    for (const { group, topicId, partition, stateId } of shard.shares.takeArchivingTurn(countMax)) {
+    for (const { group, topicId, partition, stateId } of shard.shares.takeArchiving(countMax)) {
       const slot = image.topicById(topicId)?.slotOf(partition);
       if (slot === undefined) continue;
       const message = {
@@ -153,7 +150,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       offsetsRetentionMs: configs.brokerNumber("offsets.retention.minutes") * 60_000,
       retentionCheckMs: configs.brokerNumber("offsets.retention.check.interval.ms"),
       recordBytesMax: groupMetadataBytesMax,
-      work: this.background.ofShard(slot),
+      work: this.#host.work,
       execute: (plan, owner) =>
         this.logAt(slot)?.runInternal((_, operation) => plan(operation), owner),
       cluster: this.#host.image,

@@ -12,10 +12,7 @@ import type { TransactionMessage } from "../../../proto/records/transaction_mess
 import { Deadlines } from "../../base/deadlines.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, ProducerId, Slot } from "../../base/ids.ts";
-import { waiterBytes } from "../../limits/limits.ts";
 import { isRejected } from "../../wire/rejection.ts";
-import { transactionOwnerLevel } from "../metadata/metadata.ts";
-import { hashOwner } from "../partition/partition.ts";
 import type { Groups } from "./groups.ts";
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
 import { coordinatorCode, type CoordinatorHost } from "./runtime/shard_log.ts";
@@ -40,7 +37,6 @@ import {
 } from "./transaction/shard.ts";
 import { noMemoryCode, Verifier } from "./transaction/verifier.ts";
 
-export type { Job } from "./runtime/background_work.ts";
 export {
   decodeTransactionRecord,
   encodeTransactionRecord,
@@ -50,15 +46,7 @@ export {
 
 interface TransactionsHost extends CoordinatorHost {
   readonly groups: Groups;
-  readonly producerIds: {
-    allocate(done: (id: ProducerId | null) => void, owner: string | null): void;
-  };
-  readonly metadataBarrier: {
-    wait(then: (isCurrent: boolean) => void, owner?: string | null): void;
-  };
-  readonly resumedBatches: {
-    releaseAll(requests: readonly Request[], resume: (request: Request) => void): void;
-  };
+  readonly producerIds: { allocate(done: (id: ProducerId | null) => void): void };
 }
 
 interface Request {
@@ -104,15 +92,10 @@ export class Transactions extends CoordinatorRuntime<
   constructor(host: TransactionsHost) {
     super(host, {
       topic: "__transaction_state",
-      pool: "state",
       createShard: (slot, memory) =>
         new TransactionShard({
           expirationMs: host.image.configs.brokerNumber("transactional.id.expiration.ms"),
           memory,
-          hashOwner: (owner) =>
-            host.image.featureLevel < transactionOwnerLevel
-              ? 0
-              : hashOwner(host.effects, owner) | 0,
           writeMarkers: (id, transaction, owner) =>
             this.#writeMarkers(slot, id, transaction, owner),
         }),
@@ -200,7 +183,7 @@ export class Transactions extends CoordinatorRuntime<
 
   /**
    * Like `verify`, for a group's shard. On NONE, an operation started by `then` runs at once. A new
-   * producer whose owner has no room in the `producers` pool gets COORDINATOR_NOT_AVAILABLE.
+   * producer whose owner has no room in the `state` pool gets COORDINATOR_NOT_AVAILABLE.
    */
   verifyGroup(
     groupId: string,
@@ -244,7 +227,6 @@ export class Transactions extends CoordinatorRuntime<
   override tick(now: number): void {
     super.tick(now);
     this.#order.tick(now);
-    this.#markerSender.tick();
     this.#blockedUntil.advance(now, (id) => this.#unblock(id));
   }
 
@@ -274,7 +256,7 @@ export class Transactions extends CoordinatorRuntime<
         return this.#host.producerIds.allocate((allocated) => {
           if (allocated === null) done(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null);
           else this.#attempt(request, allocated, canWait);
-        }, request.owner);
+        });
       }
       if (typeof result === "number")
         return this.#confirmLeadership(slot, request, () => done(result, null));
@@ -291,21 +273,13 @@ export class Transactions extends CoordinatorRuntime<
    * A deposed coordinator cannot commit records, but it can still read its old state. It would fence
    * a valid producer, or acknowledge EndTxn as a retry for the previous transaction.
    */
-  #confirmLeadership(slot: Slot, { id, owner, done }: Request, then: () => void): void {
-    const { budgets, image, metadataBarrier, partitions } = this.#host;
-    // The callback keeps the request after a disconnect. It has an account of its own, because the
-    // batches that wait for this result may have used up the owner's share.
-    const payer = `transactions of ${owner ?? "unknown clients"}`;
-    const bytes = 2 * waiterBytes + 2 * id.length;
-    if (!partitions.canRetain(null, bytes, payer))
-      return done(ErrorCode.COORDINATOR_NOT_AVAILABLE, null);
-    budgets.replication.charge(payer, bytes);
+  #confirmLeadership(slot: Slot, { done }: Request, then: () => void): void {
+    const { image, metadataBarrier } = this.#host;
     const epoch = image.epochOf(slot);
     metadataBarrier.wait((isCurrent) => {
-      budgets.replication.charge(payer, -bytes);
       if (isCurrent && image.epochOf(slot) === epoch) then();
       else done(ErrorCode.NOT_COORDINATOR, null);
-    }, owner);
+    });
   }
 
   #block(request: Request): void {
@@ -320,7 +294,7 @@ export class Transactions extends CoordinatorRuntime<
     const blocked = this.#blocked.get(id) ?? [];
     this.#blocked.delete(id);
     this.#blockedUntil.cancel(id);
-    this.#host.resumedBatches.releaseAll(blocked, (request) => this.#attempt(request, null, false));
+    for (const request of blocked) this.#attempt(request, null, false);
   }
 
   #writeMarkers(slot: Slot, id: string, transaction: Transaction, owner: string): void {

@@ -99,7 +99,6 @@ export {
   packedShareStateLevel,
   shareGroupLevel,
   stripingLevel,
-  transactionOwnerLevel,
 } from "./plan/plan_features.ts";
 export { findIdConflict, validateUnregister } from "./plan/plan_nodes.ts";
 export {

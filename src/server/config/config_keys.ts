@@ -406,10 +406,10 @@ export const configKeys = {
       { min: memoryLimitMin },
       "Memory that the node may use, in bytes or as text such as \"2GiB\". MB and GB are decimal, while MiB, GiB and the single letters M and G, in either case, are binary. The nodes of a machine divide it equally. Every pool and cache takes its size from it. Defaults to 75% of the container's limit, or half of the machine's memory, and is at least 512 MB per node.",
     ),
-    producer_state_size: optionalByteSize(
-      { min: 1_000_000 },
-      "The part of a node's memory_limit that holds the state of idempotent and transactional producers, in bytes or as text. Defaults to 8% of the pools. Raise it for jobs that use many producer IDs.",
-    ),
+    producer_state_size: {
+      ...optionalByteSize({ min: 1_000_000 }, "Accepted for compatibility, and has no effect."),
+      noEffectReason: "producers use the state pool, whose size follows server.memory_limit",
+    },
     advertised_addr: advertisedAddress(
       "Kafka address that clients receive in metadata. Defaults to bind_addr. If that is a wildcard, the node reports the address that the client connected to, and other nodes report the host of its peer_addr or its host name.",
     ),

@@ -50,25 +50,6 @@ export const clusterBugs: readonly PlantedBug[] = [
     overrides: { nodes: 1, faults: "crash", workloads: "" },
   },
   {
-    name: "background-load-skips-producers",
-    description: "a background load that skips a log without a snapshot counts as complete",
-    edits: [
-      [
-        "src/core/partition/producers/producer_loader.ts",
-        "!load.table.hasSnapshotProducers) this.#finish(load, false);",
-        "!load.table.hasSnapshotProducers) this.#finish(load, true);",
-      ],
-    ],
-    violation: /duplicate or reordered|as out of order/,
-    overrides: {
-      nodes: 1,
-      faults: "crash",
-      faultIntervalMs: 100,
-      workloads: "",
-      backgroundLoads: 1,
-    },
-  },
-  {
     name: "one-batch-per-producer",
     description: "the leader remembers one batch per producer although five can be in flight",
     edits: [["src/limits/limits.ts", "batchesPerProducerMax = 5", "batchesPerProducerMax = 1"]],

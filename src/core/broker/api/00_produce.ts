@@ -143,14 +143,14 @@ function planPartition(
   if (!isValid) {
     // The client retries this, for too few replicas, an unavailable registry or a lack of memory.
     if (result.errorCode === ErrorCode.NOT_ENOUGH_REPLICAS)
-      reserveSequenceOf(broker, pending, slot, summaries, at);
+      reserveSequenceOf(broker, slot, summaries, at);
     else if (result.errorCode === ErrorCode.MESSAGE_TOO_LARGE)
       broker.oversized.logRejection(slot, records?.byteLength ?? 0, result.errorMessage ?? "");
     return;
   }
   if (!broker.partitions.isLeader(slot)) {
     rejectNotLeader(broker, pending, slot, result);
-    return reserveSequenceOf(broker, pending, slot, summaries, at);
+    return reserveSequenceOf(broker, slot, summaries, at);
   }
   pending.bytes += records.byteLength + frameOverheadBytes;
   pending.isReplicated ||= !broker.partitions.isLocal(slot);
@@ -160,7 +160,7 @@ function planPartition(
   const { owner } = pending;
   const isReady =
     transactionalId === null
-      ? broker.resumedBatches.canAppend(slot, producerId >= 0, owner)
+      ? broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, producerId >= 0)
       : broker.transactionalBatches.canAppend(slot, transactionalId, producerId, producerEpoch);
   if (isReady) {
     return appendBatch(broker, pending, topic, slot, result, records, summaries, at);
@@ -171,7 +171,7 @@ function planPartition(
   const copyBytes = records.byteLength + requestElementBytes + idBytes + requestBytes;
   if (!broker.partitions.canRetain(null, copyBytes, owner)) {
     reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
-    return reserveSequenceOf(broker, pending, slot, summaries, at);
+    return reserveSequenceOf(broker, slot, summaries, at);
   }
   broker.budgets.replication.charge(owner, copyBytes);
   pending.hasWaited = true;
@@ -182,22 +182,21 @@ function planPartition(
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   const resume = (code: number): void => {
     broker.budgets.replication.charge(owner, -copyBytes);
-    if (pending.isComplete) return reserveSequenceOf(broker, pending, slot, summary, 0);
+    if (pending.isComplete) return reserveSequenceOf(broker, slot, summary, 0);
     result.errorCode = ErrorCode.NONE;
     if (code === ErrorCode.NONE) {
       appendBatch(broker, pending, topic, slot, result, batch, summary, 0);
     } else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER) {
       rejectNotLeader(broker, pending, slot, result);
-      reserveSequenceOf(broker, pending, slot, summary, 0);
+      reserveSequenceOf(broker, slot, summary, 0);
     } else {
       reject(result, ...admissionError(broker, code, pending.version));
-      if (retriableAdmissionErrors.includes(code))
-        reserveSequenceOf(broker, pending, slot, summary, 0);
+      if (retriableAdmissionErrors.includes(code)) reserveSequenceOf(broker, slot, summary, 0);
     }
     pending.completeBatch();
   };
   if (transactionalId === null)
-    return broker.resumedBatches.admit(slot, producerId >= 0, owner, resume);
+    return broker.partitions.producers.whenReady(slot, producerId >= 0, resume);
   const mode = pending.version >= addsPartitionSince ? "add" : "verify";
   broker.transactionalBatches.admit(
     slot,
@@ -211,8 +210,6 @@ function planPartition(
 const waitingRequestBytes = 1024;
 
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
-const loadingMessage =
-  "the client adds too many producers while the leader is loading the existing ones; retry";
 const backlogMessage =
   'too many batches of this client are waiting for replicas; check "pyralog health"';
 
@@ -274,14 +271,10 @@ function appendBatch(
     const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
     const sequence = f64At(summaries, at + BatchSummary.baseSequence);
     const startsAtZero = inTransaction && pending.version >= addsPartitionSince;
-    if (producers.isThrottled(pending.owner) && !table.has(producerId)) {
-      reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, loadingMessage);
-      return reserveSequenceOf(broker, pending, slot, summaries, at);
-    }
     const outcome = table.validate(producerId, epoch, sequence, count, startsAtZero);
     switch (outcome.kind) {
       case "append":
-        if (!producers.admitSequence(slot, producerId, epoch, sequence, pending.owner)) {
+        if (!producers.admitSequence(slot, producerId, epoch, sequence)) {
           const message = "an earlier batch of this producer must be retried first";
           return reject(result, ErrorCode.KAFKA_STORAGE_ERROR, storageMessage(broker, message));
         }
@@ -328,7 +321,7 @@ function appendBatch(
     );
   }
   if (!validateCapacity(broker, pending, slot, result, batch, count))
-    return reserveSequenceOf(broker, pending, slot, summaries, at);
+    return reserveSequenceOf(broker, slot, summaries, at);
   const overLimit =
     producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);
   if (overLimit !== null) return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
@@ -393,7 +386,7 @@ function awaitOriginal(
     return fail(result, quorumOfflineCode, quorumOfflineMessage);
   if (!chargeWaiter(broker, pending, result)) return false;
   waiter.markPending();
-  broker.resumedBatches.whenCommitted(slot, end, owner, {
+  broker.partitions.whenCommitted(slot, end, {
     committed() {
       broker.budgets.replication.charge(owner, -waiterBytes);
       waiter.committed();
@@ -431,16 +424,10 @@ function rejectIfStillLeader(
     if (isLeader) reject(result, code, message);
     else rejectNotLeader(broker, pending, slot, result);
     pending.completeBatch();
-  }, pending.owner);
+  });
 }
 
-function reserveSequenceOf(
-  broker: Broker,
-  pending: PendingProduce,
-  slot: Slot,
-  summaries: Float64Array,
-  at: number,
-): void {
+function reserveSequenceOf(broker: Broker, slot: Slot, summaries: Float64Array, at: number): void {
   const producerId = f64At(summaries, at + BatchSummary.producerId);
   const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
   reserveSequence(
@@ -449,7 +436,6 @@ function reserveSequenceOf(
     producerId,
     epoch,
     f64At(summaries, at + BatchSummary.baseSequence),
-    pending.owner,
   );
 }
 

@@ -8,6 +8,8 @@
 // INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (topic id before v12), UNKNOWN_TOPIC_ID, and those of
 // CreateTopics.
 
+import { ownerOf } from "../../../limits/memory_plan.ts";
+import { partitionCost } from "../../../limits/work_queue.ts";
 import type { MetadataRequest, MetadataResponse } from "../../../../proto/kafka/03_metadata.ts";
 import type { Outcome, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -126,9 +128,10 @@ function confirmLeaders(
       known = { version, leaders: otherLeaders.of(requestedTopics(broker, call)) };
     return known.leaders;
   };
-  broker.leaderProbes.confirm(call.connection, leaders, () =>
-    broker.deferred.run(call, partitionCountOf(broker, call), () => respond(broker, call, failed)),
-  );
+  broker.leaderProbes.confirm(call.connection, leaders, () => {
+    const cost = partitionCost * partitionCountOf(broker, call);
+    broker.work.run(ownerOf(call), call.connection, cost, () => respond(broker, call, failed));
+  });
 }
 
 /** The size of the response, where a topic counts as a partition too. */

@@ -199,7 +199,6 @@ function allOffsets(
   const { groupId } = group;
   const responses: TopicResponse[] = [];
   const all = shard.allCommitted(groupId);
-  broker.pendingResults.addScan(call, all.size);
   for (const [name, committed] of all) {
     if (!broker.access.isVisible(call, "Topic", name)) continue;
     const topicId = broker.image.topicByName(name)?.id ?? noTopicId;

@@ -10,7 +10,6 @@ import type {
 } from "../../../../proto/kafka/1022_preview_retention.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import { gatewayElementBytes } from "../../../limits/limits.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource, type Topic } from "../../metadata/metadata.ts";
@@ -28,8 +27,6 @@ type PreviewCall = Call<PreviewRetentionRequest, PreviewRetentionResponse>;
 
 function handle(broker: Broker, call: PreviewCall): void {
   if (!admit(broker, call)) return;
-  if (!broker.pendingResults.hasRoom(call, false))
-    return broker.reply(call, { errorCode: ErrorCode.REQUEST_TIMED_OUT, topics: [] });
   const statuses = broker.availability.statuses();
   const affected = changedTopics(broker, call.request).flatMap(({ topic, next }) => {
     const [before, limits] = [limitsOf(topic.configs), limitsOf(next)];
@@ -47,8 +44,6 @@ function handle(broker: Broker, call: PreviewCall): void {
   const targets = affected.flatMap(({ slots, ...change }) =>
     slots.map((slot) => ({ slot, ...change })),
   );
-  // The request names no partitions, so it has not been charged for them.
-  broker.pendingResults.charge(call, gatewayElementBytes * targets.length);
   surveyLogs(
     broker,
     call,

@@ -17,7 +17,6 @@ import {
   Waiter,
 } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { releaseRequest } from "../release_request.ts";
 import { truncateReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;
@@ -31,25 +30,17 @@ type JoinCall = Call<JoinGroupRequest, JoinGroupResponse>;
 function handle(broker: Broker, call: JoinCall): void {
   const request = joinRequest(call);
   const waiter = waiterOf(broker, call);
-  releaseRequest(call, { memberId: request.memberId, groupId: request.groupId });
   broker.groups.whenTopicExists((code) => {
     if (code !== ErrorCode.NONE) return waiter.deliver(code);
     broker.groups.run(
       request.groupId,
       waiter,
-      (shard, operation) => {
-        releaseRequest(call, {
-          memberId: request.memberId,
-          groupId: shard.internId(request.groupId),
-        });
-        shard.join(operation, waiter, request);
-      },
+      (shard, operation) => shard.join(operation, waiter, request),
       call,
     );
   });
 }
 
-/** A closure in `handle` would keep the request alive for as long as the member waits. */
 function waiterOf(broker: Broker, call: JoinCall): Waiter<JoinResult> {
   return new Waiter((code, result) => {
     if (result !== null && !broker.access.canReadGroup(call))

@@ -10,7 +10,6 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { releaseRequest } from "../release_request.ts";
 
 const protocolSince = 5;
 const noBytes = new Uint8Array(0);
@@ -28,19 +27,14 @@ function handle(broker: Broker, call: SyncCall): void {
   const waiter = waiterOf(broker, call);
   if (lacksProtocol(call.request, call.version))
     return waiter.deliver(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
-  releaseRequest(call, {});
   broker.groups.run(
     request.groupId,
     waiter,
-    (shard, operation) => {
-      releaseRequest(call, { groupId: shard.internId(request.groupId) });
-      shard.sync(operation, waiter, request);
-    },
+    (shard, operation) => shard.sync(operation, waiter, request),
     call,
   );
 }
 
-/** A closure in `handle` would keep the request alive for as long as the member waits. */
 function waiterOf(broker: Broker, call: SyncCall): Waiter<SyncResult> {
   return new Waiter((error, result) => {
     if (result !== null && !broker.access.canReadGroup(call))

@@ -16,10 +16,7 @@ function handle(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse
   const types = new Set(call.request.typesFilter.map((type) => type.toLowerCase()));
   broker.groups.executeOnAll(
     call,
-    (shard) => {
-      broker.pendingResults.addScan(call, shard.groupCount);
-      return shard.list(states).filter(({ type }) => types.size === 0 || types.has(type));
-    },
+    (shard) => shard.list(states).filter(({ type }) => types.size === 0 || types.has(type)),
     (errorCode, results) => {
       const visible = results
         .flat()

@@ -51,7 +51,7 @@ function handle(broker: Broker, call: Call<InitProducerIdRequest, InitProducerId
   broker.producerIds.allocate((id) => {
     if (id === null) return reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, none, noEpoch);
     reply(ErrorCode.NONE, id, 0);
-  }, ownerOf(call));
+  });
 }
 
 export const initProducerId = defineHandler("InitProducerId", handle);

@@ -1,15 +1,15 @@
 // DescribeProducers (61), v0: the producer state of partitions that this node leads (KIP-664). Unlike
 // in Kafka, followers keep none. A repeated partition is described once.
 //
-// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR,
-// REQUEST_TIMED_OUT (the client has too many results pending). Too many producers close the connection.
+// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR.
+// Too many producers close the connection.
 
 import type {
   DescribeProducersRequest,
   DescribeProducersResponse,
 } from "../../../../proto/kafka/61_describe_producers.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf, responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
+import { responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
@@ -20,18 +20,15 @@ function handle(
   broker: Broker,
   call: Call<DescribeProducersRequest, DescribeProducersResponse>,
 ): void {
-  const { pendingResults } = broker;
   const { transactions, producers } = broker.partitions;
   const topics: { name: string; partitions: PartitionResponse[] }[] = [];
   const seen = new PartitionSet();
   let pending = 1;
-  let hasWaited = false;
   let entriesLeft = responseEntriesMaxOf(broker.budgets);
   const finishOne = (): void => {
     pending -= 1;
     if (pending > 0) return;
     if (entriesLeft >= 0) return broker.reply(call, { throttleTimeMs: 0, topics });
-    pendingResults.onResponse(call);
     broker.effects.close(call.connection, "response larger than the limit");
   };
   for (const { name, partitionIndexes } of call.request.topics) {
@@ -41,12 +38,9 @@ function handle(
     const distinct = partitionIndexes.filter((index) => seen.add(name, index));
     for (const [i, partitionIndex] of distinct.entries()) {
       const slot = broker.image.topicByName(name)?.slotOf(partitionIndex);
-      const describe = (code: number): void => {
-        const isOver = code === ErrorCode.NONE && !pendingResults.hasRoom(call, hasWaited);
-        const errorCode = isOver ? ErrorCode.REQUEST_TIMED_OUT : code;
+      const describe = (errorCode: number): void => {
         const isOk = slot !== undefined && errorCode === ErrorCode.NONE;
         const activeProducers = isOk && entriesLeft >= 0 ? producers.tableOf(slot).describe() : [];
-        if (isOk) pendingResults.add(call, activeProducers);
         entriesLeft -= activeProducers.length;
         partitions[i] = { partitionIndex, errorCode, errorMessage: null, activeProducers };
         finishOne();
@@ -54,10 +48,9 @@ function handle(
       pending += 1;
       if (denial !== null) describe(denial.code);
       else if (slot === undefined) describe(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
-      else transactions.whenLoaded(slot, describe, ownerOf(call));
+      else transactions.whenLoaded(slot, describe);
     }
   }
-  hasWaited = true;
   finishOne();
 }
 

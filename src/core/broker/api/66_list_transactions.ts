@@ -4,6 +4,7 @@
 // Errors: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, INVALID_REGULAR_EXPRESSION
 // (malformed or too expensive).
 
+import type { Job } from "../../../limits/work_queue.ts";
 import type {
   ListTransactionsRequest,
   ListTransactionsResponse,
@@ -12,14 +13,11 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { filterByRegex } from "../../../text/regex.ts";
-import { type Job, transactionStates } from "../../coordinator/transactions.ts";
+import { transactionStates } from "../../coordinator/transactions.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 /** Kafka has two more states, which exist only during a transition. */
 const knownStates = new Set([...transactionStates, "Dead", "PrepareEpochFence"]);
-
-/** About the bytes of a listing that waits for a pattern. */
-const listingWeight = 64;
 
 type Listing = ListTransactionsResponse["transactionStates"][number];
 
@@ -44,7 +42,6 @@ function handle(
   broker.transactions.executeOnAll(
     call,
     (shard) => {
-      broker.pendingResults.addScan(call, shard.transactions.size);
       const listings: Listing[] = [];
       for (const [transactionalId, { state, producerId, startedAt }] of shard.transactions) {
         if (states.size > 0 && !states.has(state)) continue;
@@ -60,12 +57,7 @@ function handle(
       const listings = results.flat();
       if (!transactionalIdPattern) return reply(code, listings);
       const job = filterByPattern(listings, transactionalIdPattern, reply);
-      const reject = () => reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []);
-      const weight = listingWeight * listings.length;
-      broker.transactions.background.runRequest(
-        { client: ownerOf(call), connection: call.connection, weight, reject },
-        job,
-      );
+      broker.work.runJob(ownerOf(call), call.connection, job);
     },
   );
 }

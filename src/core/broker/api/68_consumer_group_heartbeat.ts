@@ -31,12 +31,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   }
   if (!request.subscribedTopicRegex) return execute(broker, call);
   const job = validateRegex(broker, call, request.subscribedTopicRegex);
-  const reject = () =>
-    broker.reply(call, heartbeatError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null));
-  broker.groups.background.runRequest(
-    { client: ownerOf(call), connection: call.connection, reject },
-    job,
-  );
+  broker.work.runJob(ownerOf(call), call.connection, job);
 }
 
 /** A long pattern takes several ticks. The shard reports an invalid one, in the order of Kafka's checks. */

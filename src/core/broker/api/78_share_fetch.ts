@@ -19,7 +19,6 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { ApiError } from "../access/access.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { releaseRequest } from "../release_request.ts";
 import type { FetchedPartition } from "../share/share_fetches.ts";
 import { partitionKey } from "../share/share_sessions.ts";
 import type { Acknowledged } from "../share/shares.ts";
@@ -104,7 +103,6 @@ function reject(broker: Broker, call: FetchCall, error: ApiError): void {
       broker.reply(call, response, true);
     },
   };
-  releaseRequest(call, {});
   broker.expiring.add(delayed);
 }
 

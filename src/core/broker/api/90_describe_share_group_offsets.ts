@@ -32,8 +32,8 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     broker.reply(call, { throttleTimeMs: 0, groups }),
   );
   let startedCount = 0;
-  /** Starts the next group, or fails it with `failure`. Returns the number of its partitions. */
-  const startNext = (failure?: number): number => {
+  /** Starts the next group. Returns the number of its partitions. */
+  const startNext = (): number => {
     const at = startedCount++;
     const [groupId, wanted] = elementAt(requested, at);
     const finish = (code: number, progress: readonly PartitionProgress[] | null): void => {
@@ -41,8 +41,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       groups[at] = { groupId, topics, ...groupErrorOf(groupId, code) };
       finishOne();
     };
-    const code =
-      failure ?? broker.access.check(call, "Group", groupId)?.code ?? checkGroupId(broker, groupId);
+    const code = broker.access.check(call, "Group", groupId)?.code ?? checkGroupId(broker, groupId);
     if (code === ErrorCode.NONE) return describeProgress(broker, call, groupId, finish);
     finish(code, null);
     return 0;
@@ -52,13 +51,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     while (startedCount < requested.length)
       yield surveyCost.group + surveyCost.partition * startNext();
   }
-  const reject = (): void => {
-    while (startedCount < requested.length) startNext(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
-  };
-  broker.groups.background.runRequest(
-    { client: ownerOf(call), connection: call.connection, reject },
-    startAll(),
-  );
+  broker.work.runJob(ownerOf(call), call.connection, startAll());
 }
 
 function topicsOf(

@@ -31,7 +31,6 @@ export class FetchJob {
   isWatching = false;
   /** Has been parked at least once. */
   hasWaited = false;
-  wakeCount = 0;
   /** The preferred read replica of each partition that is redirected (KIP-392). */
   preferred: Map<FetchPartition, NodeId> | null = null;
   /** What may be read of each transactional partition. Null while the fetch is parked. */

@@ -6,6 +6,7 @@
 // fetch holds none. A read_committed fetch stops at the last stable offset. An incremental fetch skips
 // the idle partitions of its session (fetch_sessions.ts).
 
+import { partitionCost, type WorkQueue } from "../../../limits/work_queue.ts";
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -32,9 +33,7 @@ import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
-import type { DeferredWork } from "../deferred_work.ts";
 import { type OversizedBatches, oversizedErrorCode } from "../oversized_batches.ts";
-import { releaseRequest } from "../release_request.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf } from "../api/leader_hints.ts";
 import type { MetadataChange } from "../../metadata/metadata.ts";
@@ -53,7 +52,7 @@ import { IsolationLevel } from "../../../wire/markers.ts";
 interface FetchHost extends Environment {
   readonly partitions: Partitions;
   readonly access: Access;
-  readonly deferred: DeferredWork;
+  readonly work: WorkQueue;
   readonly oversized: OversizedBatches;
   readonly random: Random;
   readonly topicCounts: TopicCounts;
@@ -68,8 +67,6 @@ const rackIdCharsMax = 255;
 
 /** Once a step has visited this many waiting fetches, its further wakes are merged by partition. */
 export const immediateVisitsMax = 1000;
-/** A small fetch that has been woken this often without completing counts as deferred work. */
-export const freeWakesMax = 8;
 
 /** The charge for an entry in a list of aborted transactions. The lists share the entries. */
 export const abortedEntryBytes = 16;
@@ -208,17 +205,15 @@ export class Fetches {
       this.#releaseAborted(job);
       // A read in flight keeps the job, for which nothing is charged any more.
       [job.ranges, job.preferred, job.session, job.parts] = [null, null, null, []];
-      releaseRequest(job.call, {});
     }
   }
 
   readonly #resume = (job: FetchJob): void => {
     const count = job.session?.active.size ?? job.parts.length;
     this.#unpark(job);
-    job.wakeCount += 1;
+    const { call } = job;
     const read = (): void => this.#read(job);
-    if (job.wakeCount <= freeWakesMax) this.#broker.deferred.run(job.call, count, read);
-    else this.#broker.deferred.runRepeated(job.call, count, read);
+    this.#broker.work.run(ownerOf(call), call.connection, partitionCost * count, read);
   };
 
   /**

@@ -20,7 +20,7 @@ import { type NodeId, none, type Slot } from "../../../base/ids.ts";
 import { metadataSnapshotBytesMax } from "../../../limits/limits.ts";
 import type { QuorumState } from "../../../contracts/host/node_contract.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
-import type { Job } from "../../coordinator/coordinator.ts";
+import type { Job } from "../../../limits/work_queue.ts";
 import {
   type ClusterImage,
   type LocalFaults,

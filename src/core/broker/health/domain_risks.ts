@@ -10,7 +10,7 @@ import { negativeQuorum, type Placement } from "../../../contracts/log/copyset.t
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import { type MemberId, type NodeId, none, type Slot } from "../../../base/ids.ts";
 import { pluralWithExample } from "../../../text/plural.ts";
-import type { Job } from "../../coordinator/coordinator.ts";
+import type { Job } from "../../../limits/work_queue.ts";
 import { type ClusterImage, minIsrOf, type Node } from "../../metadata/metadata.ts";
 import { visitPartitions } from "./survey.ts";
 

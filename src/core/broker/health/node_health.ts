@@ -31,9 +31,11 @@ const clockToleranceMs = 60_000;
 /** The disk is low if less than both of these is free. */
 const lowDisk = { ratio: 0.05, bytes: 2 * 1024 ** 3 };
 
-/** These pools do not drain by themselves. One owner alone cannot fill them this far. */
+/** These pools do not drain by themselves. */
 const longLivedPools = ["connections", "descriptors", "state"] as const;
 const fullPoolRatio = 0.85;
+/** An owner is near its allowance once it can grow by less than this part. Rejections begin at 1/8. */
+const lowRoomRatio = 1 / 3;
 /** The log has the others. */
 const oversizedReasonsMax = 10;
 
@@ -258,12 +260,18 @@ export class NodeHealth {
       );
     for (const name of longLivedPools) {
       const budget = this.#host.budgets[name];
-      if (budget.used < fullPoolRatio * budget.limit) continue;
+      const [largest] = budget.holders();
+      if (largest === undefined) continue;
+      const { owner, held } = largest;
+      const isFull = budget.used >= fullPoolRatio * budget.limit;
+      if (!isFull && budget.roomFor(owner) >= lowRoomRatio * held) continue;
       const limit = name === "descriptors" ? "the open file limit" : "server.memory_limit";
       yield reason(
         "pool-full",
         "degraded",
-        `the ${name} pool is nearly full; its largest holder is ${budget.holders()[0]?.owner}`,
+        isFull
+          ? `the ${name} pool is nearly full; its largest holder is ${owner}`
+          : `${owner} has nearly used up its allowance of the ${name} pool`,
         `find the cause with "pyralog health --memory", or raise ${limit}`,
       );
     }

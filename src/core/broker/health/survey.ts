@@ -2,7 +2,7 @@
 // the metadata may change, so the result describes each partition as of some time since the start.
 
 import { slot as slotOf, type Slot } from "../../../base/ids.ts";
-import { type Job, runSlice } from "../../coordinator/coordinator.ts";
+import { type Job, runSlice } from "../../../limits/work_queue.ts";
 import type { ClusterImage } from "../../metadata/metadata.ts";
 
 /** The job cost of one partition. A tick visits about 4,000. */

@@ -9,7 +9,6 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommitWaiter, SealWaiter } from "../../partition/partition.ts";
 import { isolatedProduceMsMax, creditRequiredMax } from "../../../limits/limits.ts";
 import type { Broker } from "../broker.ts";
-import { releaseRequest } from "../release_request.ts";
 import type { Expiring } from "../expiring_requests.ts";
 import { endpointsOf, hintOf } from "../api/leader_hints.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
@@ -169,8 +168,8 @@ export class PendingProduce implements Expiring {
 
   #release(): void {
     this.topics = [];
-    Object.assign(this.#call, unvalidated);
-    releaseRequest(this.#call, { ...this.request, transactionalId: null, topics: [] });
+    const request = { ...this.request, transactionalId: null, topics: [] };
+    Object.assign(this.#call, unvalidated, { request });
   }
 
   completeBatch(): void {
@@ -268,14 +267,7 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   }
 
   #reject(slot: Slot, code: number): void {
-    reserveSequence(
-      this.#broker,
-      slot,
-      this.#producerId,
-      this.#producerEpoch,
-      this.#baseSequence,
-      this.#pending.owner,
-    );
+    reserveSequence(this.#broker, slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
     if (this.#hasResult) return;
     clearOffsets(this.#result);
     rejectNotLeader(this.#broker, this.#pending, slot, this.#result);
@@ -317,8 +309,7 @@ export function reserveSequence(
   producerId: number,
   epoch: number,
   sequence: number,
-  owner: string,
 ): void {
   if (producerId < 0) return;
-  broker.partitions.producers.onRejected(slot, producerId, epoch, sequence, owner);
+  broker.partitions.producers.onRejected(slot, producerId, epoch, sequence);
 }

@@ -7,7 +7,6 @@ import type { Slot } from "../../../base/ids.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import type { ClusterImage, Topic } from "../../metadata/metadata.ts";
 import type { Partitions } from "../../partition/partition.ts";
-import type { ResumedBatches } from "./resumed_batches.ts";
 
 interface Producer {
   readonly transactionalId: string;
@@ -27,7 +26,6 @@ type Admission = [
 interface AdmissionHost {
   readonly image: ClusterImage;
   readonly partitions: Partitions;
-  readonly resumedBatches: ResumedBatches;
   readonly transactions: { verify(...admission: Admission): void };
 }
 
@@ -79,13 +77,8 @@ export class TransactionalBatches {
     while (queue.length > 0) {
       const verified: Verified = {};
       for (const admission of queue.splice(0)) {
-        const [, { owner }, , then] = admission;
-        let code = yield* this.#check(admission, topic, verified);
-        if (yield* this.#host.resumedBatches.awaitTurn(owner)) {
-          if (verified.last?.code === ErrorCode.NONE) verified.last = undefined;
-          code ||= yield* this.#check(admission, topic, verified);
-        }
-        then(code);
+        const [, , , then] = admission;
+        then(yield* this.#check(admission, topic, verified));
       }
     }
   }
@@ -102,7 +95,7 @@ export class TransactionalBatches {
     let code: number = ErrorCode.NONE;
     if (verified.last?.code !== ErrorCode.NONE || !transactions.isReady(slot)) {
       if (verified.last?.code === ErrorCode.NONE) verified.last = undefined;
-      code = yield* waitFor<number>((done) => transactions.whenReady(slot, done, producer.owner));
+      code = yield* waitFor<number>((done) => transactions.whenReady(slot, done));
     }
     code ||= transactions.checkEpoch(slot, producerId, epoch);
     if (code !== ErrorCode.NONE || transactions.hasOpenTransaction(slot, producerId, epoch))

@@ -2,6 +2,7 @@
 // sends their dead letters to the leader of the dead-letter partition, and finishes the records once those
 // are committed. It retries until then, so a failure can repeat a dead letter but never lose one.
 
+import type { Reservation } from "../../../limits/budget.ts";
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { viewOf } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
@@ -10,7 +11,6 @@ import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode, errorNameOf } from "../../../base/error_code.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { auditAutoCreation } from "../access/auto_creation.ts";
-import { FairQueue } from "../../../limits/fair_queue.ts";
 import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
 import { deadLettersPerBatchMax } from "../../../limits/limits.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
@@ -42,17 +42,10 @@ type Page = {
 
 const enableConfig = "errors.deadletterqueue.group.enable";
 const retryMs = 1000;
-/** A client can leave any number of partitions failing, so a node limits its retries and warnings. */
-export const retriesPerSecondMax = 250;
-const retryBurstMs = 250;
 const warningIntervalMs = 1000;
-/** Each write holds a few MiB, for a page of records and a batch of letters. */
-const writesMax = 12;
-/** A write can wait for seconds, so one owner must not have them all. */
-const writesPerOwnerMax = 8;
-/** An owner has one write at a time that copies records from a batch of more than this size. */
-const largeBatchBytes = 2 * 1024 * 1024;
-const largeWriteReason = "another partition of this client is copying records from a large batch";
+/** A write holds a page of records and a batch of letters, besides the batch that it copies from. */
+const writeBytes = 2 * 1024 * 1024;
+const writeCost = 2000;
 /** A batch of dead letters stops growing at this size. */
 const batchBytesTarget = 1024 * 1024;
 /** An upper bound on the framing of a batch with one record, and on the headers besides names and IDs. */
@@ -72,14 +65,10 @@ export class DeadLetters {
   readonly #host: ShareHost;
   /** The partitions with an attempt in progress or queued, or a retry pending. */
   readonly #active = new Set<LoadedPartition>();
-  readonly #queue = new FairQueue<string, LoadedPartition>();
-  readonly #writing = new Set<LoadedPartition>();
-  /** By owner. */
-  readonly #largeWrites = new Map<string, LoadedPartition>();
+  /** The memory of each write, in the `background` pool. A write starts once that is granted. */
+  readonly #writes = new Map<LoadedPartition, Reservation>();
   readonly #retries = new Deadlines<LoadedPartition>();
-  readonly #dueRetries = new FairQueue<string, LoadedPartition>();
-  /** In monotonic ms, when the next retry and the next warning are allowed. */
-  #retryAt = 0;
+  /** In monotonic ms, when the next warning is allowed. */
   #warnAt = 0;
 
   constructor(host: ShareHost) {
@@ -90,51 +79,41 @@ export class DeadLetters {
     if (loaded.state === null) this.failures.delete(loaded);
     if (loaded.isDropped) {
       this.#retries.cancel(loaded);
-      this.#dueRetries.cancel(loaded);
+      this.#endWrite(loaded);
       this.#active.delete(loaded);
     }
     if (!loaded.state?.archivingCount || this.#active.has(loaded)) return;
     this.#active.add(loaded);
-    this.#queue.add(loaded.owner, loaded);
-    this.#startWrites();
-  }
-
-  #startWrites(): void {
-    for (const [owner, loaded] of this.#queue.heads()) {
-      if (this.#writing.size >= writesMax) return;
-      const own = [...this.#writing].filter((each) => each.owner === owner);
-      if (own.length >= writesPerOwnerMax) continue;
-      this.#queue.take(loaded);
-      if (loaded.state === null) this.#active.delete(loaded);
-      else this.#startWrite(loaded, loaded.state);
-    }
+    const { budgets, image, work } = this.#host;
+    const { owner, rules, slot, state } = loaded;
+    const sourceBytes = rules.copiesRecords ? (image.slotTopic(slot)?.maxMessageBytes ?? 0) : 0;
+    const start = (): void => this.#startWrite(loaded, state);
+    const reservation = budgets.background.reserve(owner, writeBytes + sourceBytes, () =>
+      work.defer(owner, loaded, writeCost, start),
+    );
+    this.#writes.set(loaded, reservation);
+    if (reservation.isGranted) work.run(owner, loaded, writeCost, start);
   }
 
   #startWrite(loaded: LoadedPartition, state: SharePartition): void {
-    this.#writing.add(loaded);
+    // The partition may have been dropped in this step, before `onChange` has seen that.
+    if (loaded.isDropped) return;
     const onDone = (reason: string | null): void => {
-      this.#writing.delete(loaded);
-      if (this.#largeWrites.get(loaded.owner) === loaded) this.#largeWrites.delete(loaded.owner);
-      if (reason !== null) this.#onFailure(loaded, reason);
-      else {
-        this.failures.delete(loaded);
-        this.#resume(loaded);
-      }
-      this.#startWrites();
+      this.#endWrite(loaded);
+      if (reason !== null) return this.#onFailure(loaded, reason);
+      this.failures.delete(loaded);
+      this.#resume(loaded);
     };
     run(this.#write(loaded, state), onDone, () => (loaded.isDropped ? null : undefined));
   }
 
+  #endWrite(loaded: LoadedPartition): void {
+    this.#writes.get(loaded)?.release();
+    this.#writes.delete(loaded);
+  }
+
   tick(): void {
-    const { now } = this.#host;
-    this.#retries.advance(now, (loaded) => this.#dueRetries.add(loaded.owner, loaded));
-    this.#retryAt = Math.max(this.#retryAt, now - retryBurstMs);
-    for (const [, loaded] of this.#dueRetries.heads()) {
-      if (this.#retryAt >= now) return;
-      this.#retryAt += 1000 / retriesPerSecondMax;
-      this.#dueRetries.take(loaded);
-      this.#resume(loaded);
-    }
+    this.#retries.advance(this.#host.now, (loaded) => this.#resume(loaded));
   }
 
   /** Appends the dead letters of another leader to a partition of this node. */
@@ -173,7 +152,7 @@ export class DeadLetters {
       const { image } = this.#host;
       const index = image.slotPartition(loaded.slot) % topic.slots.length;
       const target = topic.slotOf(index);
-      // Waiting for the timeout would hold one of the writes that all owners share.
+      // Waiting for the timeout would hold memory that other writes need.
       if (target !== undefined && !isOnline(this.#host, image.leaderOf(target)))
         return `the leader of ${name}/${index} is offline; check "pyralog health"`;
       if (target !== undefined && image.epochStateOf(target) === "recovering")
@@ -275,9 +254,6 @@ export class DeadLetters {
   *#readPage(loaded: LoadedPartition, at: number): Steps<Page | string> {
     const { slot, owner } = loaded;
     const { partitions } = this.#host;
-    // A retry would read the same large batch again only to give it up.
-    const wasLarge = this.failures.get(loaded)?.reason === largeWriteReason;
-    if (wasLarge && !this.#canHold(loaded, Infinity)) return largeWriteReason;
     const limit = partitions.highWatermarkOf(slot);
     const { status, records } = yield* partitions.reads.readOne({
       slot,
@@ -292,24 +268,14 @@ export class DeadLetters {
     const [base, end] = [batchBaseOffset(view, 0), batchEndOffset(view, 0)];
     if (base > at) return { records: [], end: base };
     const isTransactional = (batchAttributes(view, 0) & Attribute.transactional) !== 0;
-    if (!this.#canHold(loaded, batchBytes(view, 0))) return largeWriteReason;
     const batch = new Uint8Array(records.subarray(0, batchBytes(view, 0)));
     const bounds = { from: at, countMax: deadLettersPerBatchMax, bytesMax: batchBytesTarget };
     const page = yield* waitFor<Uint8Array | null>((done) =>
       this.#host.effects.readPage(this.pages.add(done), batch, bounds, owner),
     );
-    // A small batch may decompress to a large record.
-    if (!this.#canHold(loaded, page?.byteLength ?? 0)) return largeWriteReason;
     const decoded = page === null ? [] : readBatch(page, 0, page.length, { skipsHeaders: true });
     if (isRejected(decoded) || page === null) return { records: [], end: at + 1 };
     return { records: decoded, end: (decoded.at(-1)?.offset ?? end - 1) + 1, isTransactional };
-  }
-
-  /** Takes the owner's one large write, if `bytes` needs it. */
-  #canHold(loaded: LoadedPartition, bytes: number): boolean {
-    if (bytes <= largeBatchBytes) return true;
-    if (!this.#largeWrites.has(loaded.owner)) this.#largeWrites.set(loaded.owner, loaded);
-    return this.#largeWrites.get(loaded.owner) === loaded;
   }
 
   #send(

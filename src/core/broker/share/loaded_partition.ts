@@ -26,20 +26,16 @@ type Response = Omit<ShareMessage<"share-state">, "kind" | "request">;
 type Header = Omit<ShareMessage<"share-load">, "kind">;
 
 const noConnection = -1;
+/** The cost of a load or save, including the coordinator's work if that is on this node. */
+const requestCost = 200;
+/** Before a request is sent again to a coordinator that is loading or busy. */
+const retryBackoffMs = 100;
 
 const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
   ErrorCode.COORDINATOR_NOT_AVAILABLE,
   ErrorCode.NOT_COORDINATOR,
 ]);
-
-/** Spreads an owner's requests to the coordinators over time. */
-export interface Pacing {
-  /** Monotonic ms. */
-  nextRetry(owner: string): number;
-  /** Calls `send` now or in a later tick, unless the partition is dropped first. */
-  inTurn(partition: LoadedPartition, send: () => void): void;
-}
 
 export class LoadedPartition {
   readonly group: string;
@@ -56,7 +52,6 @@ export class LoadedPartition {
   confirmingSince = -Infinity;
   readonly #host: ShareHost;
   readonly #onChange: (partition: LoadedPartition) => void;
-  readonly #pacing: Pacing;
   #rules: { readonly index: number; readonly value: ShareRules } | null = null;
   /** From the load. The epoch stays the same when this node bumps it. */
   #leaderEpoch = -1;
@@ -75,7 +70,6 @@ export class LoadedPartition {
     host: ShareHost,
     key: { readonly slot: Slot } & Omit<ShareMessage<"share-resume">, "kind">,
     onChange: (partition: LoadedPartition) => void,
-    pacing: Pacing,
   ) {
     this.#host = host;
     this.group = key.group;
@@ -84,7 +78,6 @@ export class LoadedPartition {
     this.#stateId = key.stateId;
     this.usedAt = host.now;
     this.#onChange = onChange;
-    this.#pacing = pacing;
   }
 
   get isDropped(): boolean {
@@ -166,6 +159,7 @@ export class LoadedPartition {
     const waiting = [...(this.#saving ?? []), ...this.#waiting];
     [this.dropCode, this.state, this.#saving, this.#waiting] = [code, null, null, new Set()];
     this.#endRequest();
+    this.#host.work.cancel(this);
     this.markChanged();
     for (const done of waiting) done(code);
   }
@@ -216,7 +210,7 @@ export class LoadedPartition {
     return end;
   }
 
-  /** Waits for the owner's turn. Other clients may wait for the load too, so a disconnect keeps it. */
+  /** Waits in the owner's window. Other clients may wait for the load too, so a disconnect keeps it. */
   #lookUp(
     time: number,
     from: Offset,
@@ -254,7 +248,7 @@ export class LoadedPartition {
 
   /** `done` is not called if the partition is dropped first. */
   #request(messageOf: (header: Header) => ShareMessage, done: (response: Response) => void): void {
-    this.#pacing.inTurn(this, () => this.#send(messageOf, done));
+    this.#host.work.run(this.owner, this, requestCost, () => this.#send(messageOf, done));
   }
 
   #send(messageOf: (header: Header) => ShareMessage, done: (response: Response) => void): void {
@@ -280,7 +274,7 @@ export class LoadedPartition {
         partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, messageOf(header)));
       },
       onResponse: (_, response: ShareMessage<"share-state">) => {
-        if (retriableCodes.has(response.code)) request.resendAt = this.#pacing.nextRetry(owner);
+        if (retriableCodes.has(response.code)) request.resendAt = this.#host.now + retryBackoffMs;
         else finish(response);
       },
       onFailure: () => finish({ code: ErrorCode.REQUEST_TIMED_OUT, stateId: "", state: null }),

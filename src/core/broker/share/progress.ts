@@ -60,7 +60,6 @@ export function describeProgress(
       return [...topics].flatMap(([topicId, partitions]) =>
         Array.from(partitions, ([partition, state]) => {
           count += 1;
-          host.pendingResults.addScan(call, state.runs.length + state.packedRuns.length);
           return { topicId, partition, stateOf: () => state };
         }),
       );

@@ -3,38 +3,30 @@
 // A fetch reads from the lowest available offset of its partitions, and completes as soon as it has
 // acquired anything. A partition has one read in flight per group, because a second would return the same
 // records. Whenever it may have records again, its waiting fetches run in arrival order.
-// On a busy node, the costly ones wait for their owner's turn (deferred_work.ts).
 //
-// A fetch opens its partitions over several ticks, and leaves out those that the node has no room for. If
-// it finds no records in the others, the session's next fetch starts at the first one that was left out.
+// Each time a fetch runs, it does one of three things: start a read, wait or complete. It leaves out the
+// partitions that its owner has no memory for.
 //
 // A fetch uses a partition's state only after the coordinator has confirmed it to that session. A group
 // is reset only while it has no members, so no session acquires from a state that was reset.
 
+import { partitionCost } from "../../../limits/work_queue.ts";
 import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
-import { Budget } from "../../../limits/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import {
-  abortedPerPartitionMax,
-  fetchBytesMax,
-  fetchWaitMsMax,
-  retryIntervalMs,
-} from "../../../limits/limits.ts";
+import { fetchBytesMax, fetchWaitMsMax, retryIntervalMs } from "../../../limits/limits.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode } from "../../../contracts/log/share.ts";
 import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import { Delivery } from "../../partition/partition.ts";
-import { abortedEntryBytes, freeWakesMax, unchargedAbortedMax } from "../fetch/fetches.ts";
 import { oversizedErrorCode } from "../oversized_batches.ts";
-import { releaseRequest } from "../release_request.ts";
 import { type Acquisition, acquireRead, type PlannedRead } from "./acquisition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
-import { locate, rangesPerTurnMax, type ShareHost } from "./share_host.ts";
+import { locate, type ShareHost } from "./share_host.ts";
 import type { SessionPartition, ShareSession } from "./share_sessions.ts";
 
 /** The outcome for one partition of the session. */
@@ -43,7 +35,7 @@ export interface FetchedPartition {
   code: number;
   message?: string;
   /** The error is that this node does not serve the partition to the client. */
-  isRefused: boolean;
+  isRejected: boolean;
   acquisition: Acquisition | null;
   /** How often this fetch has requested the partition's state. */
   attempts: number;
@@ -54,22 +46,21 @@ interface Job {
   readonly isLoggedIn: () => boolean;
   readonly session: ShareSession;
   readonly parts: readonly FetchedPartition[];
-  deadline: number;
+  readonly deadline: number;
   readonly bytesMax: number;
   readonly watched: Map<LoadedPartition, SessionPartition>;
   /** Null once it has been called. */
   done: ((parts: readonly FetchedPartition[], hasWaited: boolean) => void) | null;
   isReading: boolean;
-  /** It has been woken, and waits for its owner's turn. */
+  /** It has been woken, and waits in the work queue. */
   isQueued: boolean;
-  wakeCount: number;
   hasWaited: boolean;
   /** Bytes that must be committed before min_bytes can be reached. */
   missingBytes: number;
   /** The cost of its reads that found nothing to deliver. */
   skipCost: number;
   /** The size of its last read while there is no memory for that, and when it stops waiting for it. */
-  refusedBytes: number;
+  deniedBytes: number;
   readonly roomDeadline: number;
 }
 
@@ -100,12 +91,6 @@ const roomWaitMs = 5000;
  * A fetch completes empty once it has visited this many. A read counts as 100.
  */
 const skipCostMax = 200_000;
-/** Skipping this many aborted transactions counts like visiting a partition. */
-export const abortedPerPartition = 4;
-/** The same for the ranges of delivery state. */
-const rangesPerPartition = 100;
-/** Lists that wait for a read become old garbage, which stays long after their charge has ended. */
-const abortedBytesPerReadMax = abortedPerPartitionMax * abortedEntryBytes;
 
 export class ShareFetches {
   /** Records acquired since this node started, and how many of those were redeliveries. */
@@ -123,8 +108,6 @@ export class ShareFetches {
   /** The fetches that have seen all changes of this round of `onChange` calls. */
   readonly #advanced = new Set<Job>();
   readonly #reading = new Set<LoadedPartition>();
-  /** The part of `responses` that the aborted transactions of reads hold. */
-  readonly #aborted = new Budget(0);
   /** From each partition's last read. */
   readonly #bytesPerOffset = new WeakMap<LoadedPartition, number>();
   readonly #bytesMax: number;
@@ -142,11 +125,11 @@ export class ShareFetches {
   start(call: Call<ShareFetchRequest>, session: ShareSession, done: Job["done"]): void {
     const { maxWaitMs, maxBytes } = call.request;
     const parts = Array.from(session.partitions.values(), (source): FetchedPartition => {
-      return { source, code: ErrorCode.NONE, isRefused: false, acquisition: null, attempts: 0 };
+      return { source, code: ErrorCode.NONE, isRejected: false, acquisition: null, attempts: 0 };
     });
-    // The first partition can fill the response, so they take turns.
-    parts.push(...parts.splice(0, session.turn % Math.max(1, parts.length)));
-    session.turn += 1;
+    // The first partition can fill the response, so each fetch starts at the next one.
+    parts.push(...parts.splice(0, session.startIndex % Math.max(1, parts.length)));
+    session.startIndex += 1;
     const job: Job = {
       call,
       isLoggedIn: this.#host.access.watchLogin(call),
@@ -158,11 +141,10 @@ export class ShareFetches {
       done,
       isReading: false,
       isQueued: false,
-      wakeCount: 0,
       hasWaited: false,
       missingBytes: 0,
       skipCost: 0,
-      refusedBytes: 0,
+      deniedBytes: 0,
       roomDeadline: this.#host.now + roomWaitMs,
     };
     session.cancelFetch?.();
@@ -250,75 +232,45 @@ export class ShareFetches {
     return end - (state?.nextOffset(rules) ?? Infinity);
   }
 
-  /** Advances a fetch that has waited, now or in its owner's turn. */
+  /** Advances a fetch that has waited, now or in a later tick. */
   #resume(job: Job): void {
     if (job.done === null || job.isReading || job.isQueued) return;
     job.isQueued = true;
-    job.wakeCount += 1;
-    const { deferred } = this.#host;
-    const cost = this.#costOf(job);
-    const advance = (): void => {
+    const { call, parts } = job;
+    this.#host.work.run(ownerOf(call), call.connection, partitionCost * parts.length, () => {
       job.isQueued = false;
-      // The other partitions of a transaction commit after the one that woke the fetch.
-      deferred.charge(Math.max(0, this.#costOf(job) - cost));
       this.#advance(job);
-    };
-    if (job.wakeCount <= freeWakesMax) deferred.run(job.call, cost, advance);
-    else deferred.runRepeated(job.call, cost, advance);
-  }
-
-  /** Estimates the work of a read, in partitions. Each aborted transaction has an unread marker. */
-  #costOf({ parts, call }: Job): number {
-    const { transactions } = this.#host.partitions;
-    let abortedCount = 0;
-    let rangeCount = 0;
-    let wanted = Math.max(1, call.request.maxRecords);
-    for (const {
-      source: { loaded },
-    } of parts) {
-      if (!loaded?.state) continue;
-      rangeCount += loaded.state.rangeCount;
-      if (!loaded.rules.isReadCommitted) continue;
-      const { length } = transactions.recentlyAbortedOf(loaded.slot);
-      // Finding the next offset visits the ranges, which is the work that may have to wait.
-      if (loaded.state.rangeCount > rangesPerPartition) {
-        abortedCount += length;
-        continue;
-      }
-      const readable = Math.max(0, this.#readableCount(loaded));
-      abortedCount += Math.min(length, readable);
-      wanted -= readable;
-      // `#advance` stops planning here too.
-      if (wanted <= 0) break;
-    }
-    return (
-      parts.length +
-      Math.floor(abortedCount / abortedPerPartition + rangeCount / rangesPerPartition)
-    );
+    });
   }
 
   /** Starts a read, parks the fetch or completes it. `canRead` is false if a read just gave nothing. */
   #advance(job: Job, canRead = true): void {
     if (job.done === null || job.isReading) return;
     if (!this.#isAuthorized(job)) return this.#complete(job);
-    if (job.refusedBytes > 0 && !this.#reserve(job, job.refusedBytes)) return;
+    if (job.deniedBytes > 0 && !this.#reserve(job, job.deniedBytes)) return;
     const { maxRecords } = job.call.request;
+    const { reads, isPending } = this.#planReads(job, canRead ? Math.max(1, maxRecords) : 0);
+    if (reads.length > 0) return maxRecords > 0 ? this.#read(job, reads) : this.#complete(job);
+    const isOver = this.#host.now >= job.deadline && !isPending;
+    if (isOver || this.#mustReroute(job)) return this.#complete(job);
+    job.hasWaited = true;
+    this.#deadlines.set(job, job.deadline);
+  }
+
+  /**
+   * Opens and confirms the partitions, and plans reads for about `recordCount` records. `isPending` means
+   * that a confirmation or another fetch's read is in flight, so an empty response would be premature.
+   */
+  #planReads(job: Job, recordCount: number): { reads: Read[]; isPending: boolean } {
     const reads: Read[] = [];
-    /** A response without records would be premature. */
     let isPending = false;
-    let wanted = Math.max(1, maxRecords);
-    let abortedBytes = 0;
-    const admit = this.#loaded.admission(job.session.group, ownerOf(job.call));
-    let isOpening = false;
-    let firstLeftOut: FetchedPartition | null = null;
+    let wanted = recordCount;
     for (const part of job.parts) {
-      const loaded = this.#resolve(job, part, admit);
-      if (loaded === "later" && this.#host.now < job.roomDeadline) isOpening = true;
-      else if (typeof loaded === "string") firstLeftOut ??= part;
-      if (loaded === null || typeof loaded === "string") continue;
+      const loaded = this.#resolve(job, part);
+      if (loaded === null) continue;
       const { source } = part;
       const isBusy = this.#reading.has(loaded);
-      const planned = canRead && wanted > 0 && !isBusy ? this.#plan(job, loaded, wanted) : null;
+      const planned = wanted > 0 && !isBusy ? this.#plan(job, loaded, wanted) : null;
       if (source.confirmation === "none" && (planned !== null || !this.#canTrust(job, loaded)))
         this.#confirm(job, source, loaded);
       isPending ||= isBusy || source.confirmation === "pending";
@@ -329,46 +281,20 @@ export class ShareFetches {
         continue;
       }
       wanted -= planned.read.limit - planned.read.offset;
-      if (source.confirmation !== "done") continue;
-      const { length } = planned.aborted;
-      const bytes = length > unchargedAbortedMax ? length * abortedEntryBytes : 0;
-      if (this.#canHoldAborted(job, abortedBytes, bytes)) {
-        abortedBytes += bytes;
-        reads.push({ ...planned, part, loaded });
-      } else {
-        // The remaining partitions are left to the next read, so the fetch must not wait long.
-        wanted = 0;
-        job.deadline = Math.min(job.deadline, this.#host.now + retryIntervalMs);
-      }
+      if (source.confirmation === "done") reads.push({ ...planned, part, loaded });
     }
-    if (reads.length > 0)
-      return maxRecords > 0 ? this.#read(job, reads, abortedBytes) : this.#complete(job);
-    const isOver = this.#host.now >= job.deadline && !isPending && !isOpening;
-    // `start` has already advanced the turn by one.
-    if (isOver && firstLeftOut !== null) job.session.turn += job.parts.indexOf(firstLeftOut) - 1;
-    if (isOver || this.#mustReroute(job)) return this.#complete(job);
-    job.hasWaited = true;
-    this.#deadlines.set(job, isOpening ? this.#host.now + 1 : job.deadline);
+    return { reads, isPending };
   }
 
   /** Returns false if the fetch has no memory for `bytes` of records. It then waits, or has completed. */
   #reserve(job: Job, bytes: number): boolean {
     const { now } = this.#host;
-    job.refusedBytes = job.call.reserveRecords?.(bytes) === false ? bytes : 0;
-    if (job.refusedBytes === 0) return true;
+    job.deniedBytes = job.call.reserveRecords?.(bytes) === false ? bytes : 0;
+    if (job.deniedBytes === 0) return true;
     job.hasWaited = true;
     if (now >= job.roomDeadline) this.#complete(job);
     else this.#deadlines.set(job, now + retryIntervalMs);
     return false;
-  }
-
-  /** An owner's only list of aborted transactions always fits, so that its consumers make progress. */
-  #canHoldAborted({ call }: Job, heldBytes: number, bytes: number): boolean {
-    if (bytes === 0) return true;
-    if (heldBytes > 0 && heldBytes + bytes > abortedBytesPerReadMax) return false;
-    const owner = ownerOf(call);
-    if (heldBytes === 0 && this.#aborted.heldBy(owner) === 0) return true;
-    return this.#host.budgets.responses.canCharge(owner, heldBytes + bytes);
   }
 
   /**
@@ -390,20 +316,16 @@ export class ShareFetches {
   /** Whether the client has to change its request. Other errors wait, so that it does not spin. */
   #mustReroute({ parts }: Job): boolean {
     return (
-      parts.every(({ isRefused }) => isRefused) ||
-      parts.some(({ isRefused, code }) => isRefused && code === ErrorCode.NOT_LEADER_OR_FOLLOWER)
+      parts.every(({ isRejected }) => isRejected) ||
+      parts.some(({ isRejected, code }) => isRejected && code === ErrorCode.NOT_LEADER_OR_FOLLOWER)
     );
   }
 
-  /** Returns the partition's state, which may be loading, or why it is not open, or null after an error. */
-  #resolve(
-    job: Job,
-    part: FetchedPartition,
-    admit: ReturnType<LoadedPartitions["admission"]>,
-  ): LoadedPartition | "later" | "no-room" | null {
+  /** Returns the partition's state, which may be loading, or null after an error or without memory. */
+  #resolve(job: Job, part: FetchedPartition): LoadedPartition | null {
     const { source } = part;
     const { slot, code } = locate(this.#host, job.call, source);
-    if (code !== ErrorCode.NONE) [part.code, part.isRefused] = [code, true];
+    if (code !== ErrorCode.NONE) [part.code, part.isRejected] = [code, true];
     if (slot === undefined || part.code !== ErrorCode.NONE) return null;
     let { loaded } = source;
     if (loaded === null || loaded.isDropped) {
@@ -412,12 +334,11 @@ export class ShareFetches {
         return null;
       }
       source.loaded = null;
-      const admission = admit(slot, job.watched.size);
-      if (admission !== "now") return admission;
+      if (!this.#loaded.canOpen(job.session.group, slot, ownerOf(job.call))) return null;
       part.attempts += 1;
       loaded = this.#loaded.open(job.session.group, slot, ownerOf(job.call));
       [source.loaded, source.confirmation] = [loaded, "none"];
-      if (loaded.isDropped) return this.#resolve(job, part, admit);
+      if (loaded.isDropped) return this.#resolve(job, part);
     }
     loaded.usedAt = this.#host.now;
     if (!job.watched.has(loaded)) {
@@ -446,6 +367,8 @@ export class ShareFetches {
     const { partitions } = this.#host;
     const { state, rules, slot } = loaded;
     if (state === null) return null;
+    // Locks take memory, so the members must first acknowledge the records that they hold.
+    if (state.isMemoryShort && state.nextDeadline !== Infinity) return null;
     const logStart = partitions.logStartOf(slot);
     if (state.startOffset < logStart) {
       const wasDirty = state.isDirty;
@@ -472,15 +395,11 @@ export class ShareFetches {
     return { read, aborted: range.aborted, end: range.lastStable };
   }
 
-  #read(job: Job, reads: readonly Read[], abortedBytes: number): void {
-    const { responses } = this.#host.budgets;
-    const owner = ownerOf(job.call);
-    for (const budget of [responses, this.#aborted]) budget.charge(owner, abortedBytes);
+  #read(job: Job, reads: readonly Read[]): void {
     job.isReading = true;
     job.missingBytes = 0;
     for (const { loaded } of reads) this.#reading.add(loaded);
     const onRead = (outcomes: readonly ReadOutcome[]): void => {
-      for (const budget of [responses, this.#aborted]) budget.charge(owner, -abortedBytes);
       job.isReading = false;
       for (const { loaded } of reads) {
         this.#reading.delete(loaded);
@@ -522,7 +441,6 @@ export class ShareFetches {
     const isExact = shareAcquireMode === AcquireMode.recordLimit;
     const delivery = new Delivery(job.session.member, maxRecords, isExact);
     let room = job.bytesMax;
-    let ranges = 0;
     for (const [i, planned] of reads.entries()) {
       const { part, loaded, read } = planned;
       const { slot } = read;
@@ -536,8 +454,6 @@ export class ShareFetches {
           outcome.status === "corrupt" ? ErrorCode.CORRUPT_MESSAGE : ErrorCode.KAFKA_STORAGE_ERROR;
       // Only the first batch may exceed max_bytes (KIP-74).
       if (bytes === 0 || (bytes > room && delivery.count > 0)) continue;
-      if (ranges >= rangesPerTurnMax) continue;
-      ranges += loaded.state.rangeCount;
       this.#bytesPerOffset.set(loaded, bytesPerOffset(outcome));
       part.acquisition = acquireRead(loaded.state, planned, outcome, delivery, loaded.rules, now);
       if (part.acquisition.ranges.length > 0) {
@@ -576,9 +492,6 @@ export class ShareFetches {
       if (!this.#waiters.has(loaded)) removeFrom(this.#awaited, loaded.slot, loaded);
     }
     done?.(job.parts, job.hasWaited);
-    // The read keeps the job, for which nothing is charged any more.
-    if (job.isReading)
-      releaseRequest(job.call, { ...job.call.request, topics: [], forgottenTopicsData: [] });
   }
 }
 

@@ -1,13 +1,13 @@
 // What share groups need from the broker.
 
+import type { WorkQueue } from "../../../limits/work_queue.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import type { Groups, PendingResults } from "../../coordinator/groups.ts";
+import type { Groups } from "../../coordinator/groups.ts";
 import type { ClientLookups, Environment, Partitions } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
 import type { ClientProposals } from "../client_proposals.ts";
-import type { DeferredWork } from "../deferred_work.ts";
 import type { OversizedBatches } from "../oversized_batches.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 
@@ -18,17 +18,14 @@ export interface ShareHost extends Environment {
   readonly topicCounts: TopicCounts;
   readonly clientLookups: ClientLookups;
   readonly clientProposals: ClientProposals;
-  readonly deferred: DeferredWork;
+  readonly work: WorkQueue;
   readonly oversized: OversizedBatches;
-  readonly pendingResults: PendingResults;
 }
 
 /** A request to another node is sent again after this long, or at once if the leader changes. */
 export const resendMs = 1500;
 /** Long enough to hide a failover of the other node from the client. */
 export const timeoutMs = 5000;
-/** A request that has visited this many lock ranges at once leaves its other partitions for later. */
-export const rangesPerTurnMax = 10_000;
 
 /** Finds a partition of a request. The code is NONE if this node leads it and the caller may read it. */
 export function locate(

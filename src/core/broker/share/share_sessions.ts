@@ -1,7 +1,7 @@
 // Share sessions (KIP-932): the partitions that a member fetches from this node. A session lasts as
 // long as the connection that used it last, and the member's records are released when it ends.
 
-import { Budget, type Claim } from "../../../limits/budget.ts";
+import type { Holding } from "../../../limits/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
 import { fetchSessionPartitionsMax, unknownSessionPartitionsMax } from "../../../limits/limits.ts";
@@ -10,7 +10,7 @@ import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
-import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
+import { removeFrom } from "./loaded_partitions.ts";
 import type { ShareHost } from "./share_host.ts";
 
 const epochMax = 0x7fffffff;
@@ -46,7 +46,7 @@ export class ShareSession {
   readonly partitions = new Map<string, SessionPartition>();
   isClosed = false;
   /** The index of the partition that the next fetch starts at, modulo their number. */
-  turn = 0;
+  startIndex = 0;
   /** Partitions whose confirmation is in flight. */
   unconfirmedCount = 0;
   /** Set while a fetch is in progress. They complete it without records, or evaluate it again. */
@@ -80,35 +80,20 @@ export class ShareSession {
   }
 }
 
-interface Claims {
-  readonly place: Claim | undefined;
-  readonly memory: Claim;
-  /** The owner of `memory`. As in Kafka, any user who may read the group can continue a session. */
-  readonly owner: string;
-}
-
 export class ShareSessions {
   readonly #host: ShareHost;
-  readonly #loaded: LoadedPartitions;
   readonly #onEnd: (sessions: readonly ShareSession[]) => void;
   readonly #byKey = new Map<string, ShareSession>();
   readonly #byConnection = new Map<number, Set<ShareSession>>();
-  readonly #claims = new Map<ShareSession, Claims>();
-  /** The listeners also evict between steps, when no response can be sent. */
-  readonly #evicted: ShareSession[] = [];
-  /** Counts sessions, so that one user cannot keep the others out. */
-  readonly #places: Budget;
+  /** A session is charged to the client that opened it, although any reader of the group may use it. */
+  readonly #memory = new Map<ShareSession, Holding>();
+  readonly #sizeMax: number;
 
   /** `onEnd` releases the members' records. It is not called for a session that is replaced. */
-  constructor(
-    host: ShareHost,
-    loaded: LoadedPartitions,
-    onEnd: (sessions: readonly ShareSession[]) => void,
-  ) {
+  constructor(host: ShareHost, onEnd: (sessions: readonly ShareSession[]) => void) {
     this.#host = host;
-    this.#loaded = loaded;
     this.#onEnd = onEnd;
-    this.#places = new Budget(host.image.configs.brokerNumber("group.share.max.share.sessions"));
+    this.#sizeMax = host.image.configs.brokerNumber("group.share.max.share.sessions");
   }
 
   get size(): number {
@@ -125,10 +110,10 @@ export class ShareSessions {
     const session = this.#byKey.get(keyOf({ group, member }));
     if (epoch === ShareSessionEpoch.open) {
       const opened = new ShareSession(group, member, call.connection);
-      if (session === undefined) return this.#open(call, opened);
+      if (session === undefined) return this.#open(opened);
       this.#remove(session);
       opened.acquiredIn = session.acquiredIn;
-      return this.#open(call, opened);
+      return this.#open(opened);
     }
     if (session === undefined) return ErrorCode.SHARE_SESSION_NOT_FOUND;
     if (epoch === ShareSessionEpoch.close) return session;
@@ -146,24 +131,16 @@ export class ShareSessions {
   charge(call: Call, session: ShareSession): boolean {
     const { budgets, image } = this.#host;
     const [owner, { size }] = [ownerOf(call), session.partitions];
-    let claims = this.#claims.get(session);
-    if (claims?.owner !== owner) {
-      claims?.memory.resize(0);
-      const memory = budgets.responses.claim(owner, () => this.#evicted.push(session));
-      claims = { place: claims?.place, memory, owner };
-      this.#claims.set(session, claims);
-    }
-    const { memory } = claims;
+    const memory = this.#memory.get(session) ?? budgets.state.hold(owner);
+    this.#memory.set(session, memory);
     // A forgotten partition stays in `acquiredIn`.
     const entryCount = Math.max(size, session.acquiredIn.size);
     const bytes = sessionBytes + 4 * session.group.length + partitionBytes * entryCount;
     const growth = bytes - memory.amount;
-    const fits =
-      size <=
-        Math.min(fetchSessionPartitionsMax, image.partitionCount + unknownSessionPartitionsMax) &&
-      (growth <= 0 ||
-        this.#loaded.hasSessionRoom(owner, growth) ||
-        budgets.responses.makeRoom(owner, growth));
+    const hasRoom = budgets.state.canCharge(owner, growth);
+    if (!hasRoom) budgets.state.recordRejection(owner);
+    const sizeMax = image.partitionCount + unknownSessionPartitionsMax;
+    const fits = hasRoom && size <= Math.min(fetchSessionPartitionsMax, sizeMax);
     if (fits) memory.resize(bytes);
     else this.close([session]);
     return fits;
@@ -175,28 +152,14 @@ export class ShareSessions {
     this.#onEnd(open.filter(({ isTemporary }) => !isTemporary));
   }
 
-  /** Closes the sessions that have lost their memory or their place. */
-  flush(): void {
-    if (this.#evicted.length > 0) this.close(this.#evicted.splice(0));
-  }
-
   onConnectionClosed(connection: number): void {
     this.close(this.#byConnection.get(connection) ?? []);
   }
 
-  #open(call: Call, session: ShareSession): ShareSession | number {
-    const owner = ownerOf(call);
-    const places = this.#places;
-    const isFull = places.used >= places.capacity;
-    if (isFull && (places.holders()[0]?.held ?? 0) <= places.heldBy(owner) + 1)
-      return ErrorCode.SHARE_SESSION_LIMIT_REACHED;
-    const evict = (): void => void this.#evicted.push(session);
-    const place = places.claim(owner, evict);
-    const memory = this.#host.budgets.responses.claim(owner, evict);
-    this.#claims.set(session, { place, memory, owner });
+  #open(session: ShareSession): ShareSession | number {
+    if (this.size >= this.#sizeMax) return ErrorCode.SHARE_SESSION_LIMIT_REACHED;
     this.#byKey.set(keyOf(session), session);
     this.#attach(session);
-    place.resize(1);
     return session;
   }
 
@@ -207,9 +170,8 @@ export class ShareSessions {
 
   #remove(session: ShareSession): void {
     session.isClosed = true;
-    this.#claims.get(session)?.place?.resize(0);
-    this.#claims.get(session)?.memory.resize(0);
-    this.#claims.delete(session);
+    this.#memory.get(session)?.resize(0);
+    this.#memory.delete(session);
     if (!session.isTemporary) this.#byKey.delete(keyOf(session));
     removeFrom(this.#byConnection, session.connection, session);
     session.cancelFetch?.();

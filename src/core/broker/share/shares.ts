@@ -25,7 +25,7 @@ import type { LoadedPartition } from "./loaded_partition.ts";
 import { LoadedPartitions } from "./loaded_partitions.ts";
 import { onSurvey } from "./progress.ts";
 import { ShareFetches } from "./share_fetches.ts";
-import { locate, rangesPerTurnMax, type ShareHost } from "./share_host.ts";
+import { locate, type ShareHost } from "./share_host.ts";
 import { partitionKey, type ShareSession, ShareSessions } from "./share_sessions.ts";
 
 type AcknowledgeFields = Pick<
@@ -50,9 +50,6 @@ const stateErrors: Readonly<Record<number, string>> = {
   [ErrorCode.INVALID_REQUEST]: "The acknowledgment includes offsets that were never acquired.",
 };
 
-/** The ranges that sessions release when they end together. Their other locks expire. */
-const releasedRangesMax = 100_000;
-
 export class Shares implements PartitionFeature {
   readonly messages: NonNullable<PartitionFeature["messages"]> = {
     share: (from, { slot, body }) => this.#receive(from, slot, body),
@@ -71,7 +68,7 @@ export class Shares implements PartitionFeature {
   constructor(host: ShareHost) {
     this.#host = host;
     this.loaded = new LoadedPartitions(host);
-    this.sessions = new ShareSessions(host, this.loaded, (sessions) => this.#releaseAll(sessions));
+    this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.fetches = new ShareFetches(host, this.loaded);
     this.deadLetters = new DeadLetters(host);
   }
@@ -87,8 +84,8 @@ export class Shares implements PartitionFeature {
 
   /**
    * Applies the request's acknowledgments, and calls `done` once they are stored. The result has each
-   * partition of the request once, by `partitionKey`. Partitions beyond `rangesPerTurnMax` can wait for
-   * a later tick, and a disconnect drops them. A closing request then closes its session.
+   * partition of the request once, by `partitionKey`.
+   * A closing request then closes its session.
    */
   acknowledge(
     call: Call<AcknowledgeFields>,
@@ -111,34 +108,13 @@ export class Shares implements PartitionFeature {
       }
     const changed = [...results.values()].filter(({ batches }) => batches.length > 0);
     const finishOne = countdown(changed.length + 1, () => done(results));
-    let next = 0;
-    const takeTurn = (): void => {
-      for (let ranges = 0; next < changed.length; next += 1) {
-        // The last partition of a turn can be as large as all before it.
-        if (ranges >= rangesPerTurnMax)
-          return this.#host.deferred.run(call, 2 * rangesPerTurnMax, takeTurn);
-        const result = elementAt(changed, next);
-        ranges += this.#rangesOf(session.group, result);
-        this.#acknowledge(call, session, result, (code, message = null) => {
-          [result.code, result.message] = [code, message];
-          finishOne();
-        });
-      }
-      finishOne();
-      if (call.request.shareSessionEpoch === ShareSessionEpoch.close)
-        this.sessions.close([session]);
-    };
-    takeTurn();
-  }
-
-  /** The ranges that the partition has, and those that its acknowledgments can add. */
-  #rangesOf(group: string, { topicId, partition, batches }: Acknowledged): number {
-    const slot = this.#host.image.topicById(topicId)?.slotOf(partition);
-    const state = slot === undefined ? null : this.loaded.find(group, slot)?.state;
-    return batches.reduce(
-      (sum, each) => sum + each.acknowledgeTypes.length,
-      state?.rangeCount ?? 0,
-    );
+    for (const result of changed)
+      this.#acknowledge(call, session, result, (code, message = null) => {
+        [result.code, result.message] = [code, message];
+        finishOne();
+      });
+    finishOne();
+    if (call.request.shareSessionEpoch === ShareSessionEpoch.close) this.sessions.close([session]);
   }
 
   #acknowledge(
@@ -178,10 +154,7 @@ export class Shares implements PartitionFeature {
         if (loaded?.state?.inFlightCount)
           holders.set(loaded, (holders.get(loaded) ?? new Set<string>()).add(member));
       }
-    let ranges = 0;
     for (const [loaded, members] of holders) {
-      if (ranges > releasedRangesMax) return;
-      ranges += loaded.state?.rangeCount ?? 0;
       loaded.state?.releaseAll(members, loaded.rules, this.#host.now);
       loaded.markChanged();
     }
@@ -200,7 +173,6 @@ export class Shares implements PartitionFeature {
 
   /** Acts on this step's changes. Call it until it returns false. */
   flush(): boolean {
-    this.sessions.flush();
     const hasChanged = this.loaded.flush(this.#onChange);
     this.fetches.endRound();
     return hasChanged || this.fetches.flush();

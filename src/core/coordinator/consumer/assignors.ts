@@ -3,7 +3,7 @@
 import { countLeading, elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import type { Job } from "../runtime/background_work.ts";
+import type { Job } from "../../../limits/work_queue.ts";
 import { Assignment } from "./assignment.ts";
 
 export interface Subscriber {

@@ -3,7 +3,7 @@
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Operation } from "../group/operation.ts";
-import { costOf, ownerOfGroup, type ShardState } from "../group/state.ts";
+import { type ShardState } from "../group/state.ts";
 import { Assignment, type TopicPartitions } from "./assignment.ts";
 import {
   blankMetadata,
@@ -91,10 +91,7 @@ export function removeMembers(writer: GroupWriter, members: Iterable<ConsumerMem
   writer.write({ type: "targetEpoch", value: { epoch, timestamp: 0 } });
 }
 
-/**
- * Removes the members whose timers are due, with one epoch bump for each group. The groups of an
- * owner that has used its work for this tick wait.
- */
+/** Removes the members whose timers are due, with one epoch bump for each group. */
 export function expireMembers(state: ShardState, operation: Operation): void {
   const due = new Map<string, MemberTimer[]>();
   state.memberTimers.advance(operation.now, (timer) => {
@@ -105,12 +102,6 @@ export function expireMembers(state: ShardState, operation: Operation): void {
   for (const [groupId, timers] of due) {
     const writer = GroupWriter.open(state, operation, groupId);
     assert(writer !== null, "deleting a group cancels the timers of its members");
-    const owner = ownerOfGroup(state, writer.entry);
-    const delayMs = state.settings.work.reserve(owner, costOf(writer.group.bytes));
-    if (delayMs > 0) {
-      for (const timer of timers) state.memberTimers.set(timer, operation.now + delayMs);
-      continue;
-    }
     for (const { member, kind } of timers)
       writer.log("member-expired", `${member.id} exceeded its ${kind} timeout`);
     removeMembers(writer, new Set(timers.map(({ member }) => member)));

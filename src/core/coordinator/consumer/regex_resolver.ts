@@ -5,7 +5,8 @@ import { assert } from "../../../base/assert.ts";
 import { FairQueue } from "../../../limits/fair_queue.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { filterByRegex } from "../../../text/regex.ts";
-import type { Job, ShardWork } from "../runtime/background_work.ts";
+import type { Job } from "../../../limits/work_queue.ts";
+import type { GroupSettings } from "../group/state.ts";
 import type { ClusterView } from "./cluster_view.ts";
 import type { ConsumerGroup } from "./consumer_group.ts";
 
@@ -40,12 +41,12 @@ export class RegexResolver {
   readonly #cluster: ClusterView;
   /** By the owner of the groups' `regexCaller`. Each queue has one job. */
   readonly #queues = new Map<string, Queue>();
-  readonly #work: ShardWork;
+  readonly #start: (owner: string, job: Job) => void;
   readonly #store: Store;
 
-  constructor(cluster: ClusterView, work: ShardWork, store: Store) {
+  constructor({ cluster, work, memory }: GroupSettings, store: Store) {
     this.#cluster = cluster;
-    this.#work = work;
+    this.#start = (owner, job) => work.deferJob(owner, memory, job);
     this.#store = store;
   }
 
@@ -60,7 +61,7 @@ export class RegexResolver {
     if (waiting.groups.size === 0) queue.order.add(owner, waiting);
     waiting.groups.add(group);
     queue.byRegex.set(regex, waiting);
-    if (!this.#queues.has(owner)) this.#work.start(owner, this.#resolveNext(owner, queue));
+    if (!this.#queues.has(owner)) this.#start(owner, this.#resolveNext(owner, queue));
     this.#queues.set(owner, queue);
   }
 
@@ -96,7 +97,7 @@ export class RegexResolver {
       }
     }
     if (queue.order.size === 0) this.#queues.delete(owner);
-    else this.#work.start(owner, this.#resolveNext(owner, queue));
+    else this.#start(owner, this.#resolveNext(owner, queue));
   }
 
   *#match(regex: string): Job<string[]> {

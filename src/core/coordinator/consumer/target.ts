@@ -12,7 +12,7 @@ import type { Topic } from "../../metadata/metadata.ts";
 import { nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
 import { canGrow, costOf, ownerOfGroup, type ShardState } from "../group/state.ts";
-import { type Job, runSlice } from "../runtime/background_work.ts";
+import { type Job, runSlice } from "../../../limits/work_queue.ts";
 import { type Assignment, assignmentBytes } from "./assignment.ts";
 import type { Resolution } from "./regex_resolver.ts";
 import { assignRanges, assignUniformly, lookupCost, type Subscriber } from "./assignors.ts";
@@ -159,11 +159,15 @@ export function updateTarget(writer: GroupWriter): void {
       storeTargets(writer, slice.value, group.members.values(), Infinity);
     return;
   }
-  const { work } = state.settings;
+  const { work, memory } = state.settings;
   const owner = operation.owner ?? ownerOfGroup(state, writer.entry);
   // An owner without room still gets one job, or its largest group could never rebalance.
   if (work.hasJobs(owner) && !canStore(writer, true, workingBytes)) return;
-  const cancel = work.start(owner, finishInBackground(state, group, job, operation.owner));
+  const cancel = work.deferJob(
+    owner,
+    memory,
+    finishInBackground(state, group, job, operation.owner),
+  );
   writer.setAssignorRun({ groupBytes: group.bytes, workingBytes, cancel });
 }
 

@@ -7,7 +7,7 @@
 
 import { noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
 import { nodeOwner } from "../../../limits/memory_plan.ts";
-import type { Job } from "../runtime/background_work.ts";
+import type { Job } from "../../../limits/work_queue.ts";
 import type { ShareGroups } from "../share/share_groups.ts";
 import type { Operation } from "./operation.ts";
 import { type GroupRecord, recordCost, recordsPerStepOf, recordWeight } from "./records.ts";
@@ -45,7 +45,8 @@ export class DeletedTopics {
   /** Not for use in an operation, because the scan may begin at once. */
   startScan(topics: TopicSet): void {
     this.isScanning = true;
-    this.#state.settings.work.run(nodeOwner, this.#scan(topics));
+    const { work, memory } = this.#state.settings;
+    work.runJob(nodeOwner, memory, this.#scan(topics));
   }
 
   *#scan({ names, ids }: TopicSet): Job {

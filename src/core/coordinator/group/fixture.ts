@@ -3,7 +3,7 @@
 // `commitLog`.
 
 import { Random } from "../../../base/random.ts";
-import { none, noTopicId, offset as asOffset, partitionIndex, slot } from "../../../base/ids.ts";
+import { none, noTopicId, offset as asOffset, partitionIndex } from "../../../base/ids.ts";
 import {
   type CommitRequest,
   type GroupRecord,
@@ -18,7 +18,7 @@ import {
 } from "../coordinator.ts";
 import type { Reply } from "../runtime/state_machine.ts";
 import { Budget } from "../../../limits/budget.ts";
-import { BackgroundWork } from "../runtime/background_work.ts";
+import { WorkQueue } from "../../../limits/work_queue.ts";
 import { ShardMemory } from "../runtime/shard_memory.ts";
 
 const testSettings: Omit<GroupSettings, "memory" | "work" | "execute"> = {
@@ -74,7 +74,7 @@ export class PendingResult<A> {
 
 export class ShardFixture {
   readonly pool = new Budget(2 ** 40);
-  readonly background = new BackgroundWork();
+  readonly work = new WorkQueue();
   settings: GroupSettings;
   shard: Shard;
   now = 1_000_000;
@@ -102,7 +102,7 @@ export class ShardFixture {
     this.settings = {
       ...testSettings,
       memory: new ShardMemory(this.pool),
-      work: this.background.ofShard(slot(0)),
+      work: this.work,
       execute: (plan, owner) => this.run(plan, owner),
       ...settings,
     };
@@ -111,7 +111,7 @@ export class ShardFixture {
 
   /** Simulates a restart, which loses everything that is not in the log. */
   reload(): Shard {
-    this.background.cancel(slot(0));
+    this.work.cancel(this.settings.memory);
     const shard = this.replayed();
     this.shard = shard;
     this.run((operation) => shard.finishLoading(operation), null);
@@ -171,7 +171,7 @@ export class ShardFixture {
   tick(): void {
     this.run((operation) => this.shard.tick(operation), null);
     if (this.shard.sweepDue(this.now)) this.run((operation) => this.shard.sweep(operation), null);
-    this.background.tick();
+    this.work.tick();
   }
 
   join(request: Partial<JoinRequest> = {}): PendingResult<JoinResult> {

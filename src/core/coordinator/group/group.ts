@@ -83,9 +83,8 @@ export type GroupTimer =
   /** The rebalance timeout of the join phase, or a new group's initial delay. */
   | { readonly kind: "join"; readonly group: Group }
   /** The timeout for members to send SyncGroup. */
-  | { readonly kind: "sync"; readonly group: Group }
-  /** The parsing of a loaded group's subscriptions, if the load has postponed it. */
-  | { readonly kind: "parse"; readonly group: Group };
+  | { readonly kind: "sync"; readonly group: Group };
+/** The parsing of a loaded group's subscriptions, if the load has postponed it. */
 
 export interface MemberFields {
   readonly id: string;
@@ -211,7 +210,6 @@ export class Group {
   delayLeftMs = 0;
   readonly joinTimer: GroupTimer = { kind: "join", group: this };
   readonly syncTimer: GroupTimer = { kind: "sync", group: this };
-  readonly parseTimer: GroupTimer = { kind: "parse", group: this };
 
   /** A metadata record is planned and not applied yet. */
   storing = false;
@@ -224,13 +222,10 @@ export class Group {
   consumer: ConsumerGroup | null = null;
 
   readonly #onResize: (bytes: number) => void;
-  /** The charge for a protocol type, which ListGroups returns. */
-  readonly #typeBytes: typeof protocolBytes;
 
   /** The group reports changes in the memory of its soft state. */
-  constructor(id: string, onResize: (bytes: number) => void = () => {}, typeBytes = protocolBytes) {
+  constructor(id: string, onResize: (bytes: number) => void = () => {}) {
     this.id = id;
-    this.#typeBytes = typeBytes;
     this.#onResize = onResize;
   }
 
@@ -239,7 +234,7 @@ export class Group {
   }
 
   set protocolType(name: string | null) {
-    this.#onResize(this.#typeBytes(name) - this.#typeBytes(this.#protocolType));
+    this.#onResize(protocolBytes(name) - protocolBytes(this.#protocolType));
     this.#protocolType = name;
   }
 
@@ -278,12 +273,12 @@ export class Group {
     for (const memberId of this.pending.keys()) this.removePending(memberId);
   }
 
-  /** Recomputes the group's share of `ShardState.bytes`. */
+  /** Recomputes the group's part of `ShardState.bytes`. */
   countBytes(): number {
     let bytes = groupBytes(this.id) + metadataBytes(this.stored);
     if (this.consumer !== null) bytes += consumerTablesBytes + this.consumer.bytes;
     bytes += namesBytes(this.#subscribed);
-    bytes += this.#typeBytes(this.protocolType) + protocolBytes(this.protocol);
+    bytes += protocolBytes(this.protocolType) + protocolBytes(this.protocol);
     for (const member of this.members.values()) bytes += memberBytes(member);
     for (const memberId of this.pending.keys()) bytes += pendingBytes(memberId);
     for (const [topic, partitions] of this.offsets)
@@ -488,7 +483,6 @@ export class Group {
   cancelTimers(timers: Deadlines<GroupTimer>): void {
     timers.cancel(this.joinTimer);
     timers.cancel(this.syncTimer);
-    timers.cancel(this.parseTimer);
     for (const member of this.members.values()) timers.cancel(member.session);
     for (const pending of this.pending.values()) timers.cancel(pending);
   }

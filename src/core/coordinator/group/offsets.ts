@@ -106,8 +106,6 @@ export function planCommit(
     return codes.map((partitions) => partitions.fill(ErrorCode.COORDINATOR_NOT_AVAILABLE));
   for (const record of records) operation.records.push(record);
   operation.producer = request.producer ?? null;
-  // Many transactional commits can wait for one verification.
-  if (request.producer) operation.builtBytes = growth;
   return codes;
 }
 

@@ -290,35 +290,19 @@ export function onTimer(state: ShardState, operation: Operation, timer: GroupTim
     case "sync":
       onSyncTimeout(state, operation, group);
       break;
-    case "parse":
-      // Otherwise the end of the join phase does it.
-      if (group.state !== "PreparingRebalance") updateSubscribed(state, group);
-      break;
     default:
       assertNever(timer);
   }
   removeIfUnused(state, group);
 }
 
-/** The job cost of parsing an element. A name of four bytes counts as five, so its size says little. */
-const elementCost = 12;
-
-/** Loaded groups take turns of their own, so that they do not postpone each other's timeouts. */
-export function parsingOwnerOf(group: Group): string {
-  return group.writer ?? "loaded groups";
-}
-
 /** Without the memory for them, the topics stay unknown, so all offsets count as in use. */
 export function updateSubscribed(state: ShardState, group: Group): void {
-  const { memory, work } = state.settings;
+  const { memory } = state.settings;
   const elements = { left: embeddedElementsMax };
   const topics = subscribedTopicsOf(state, group, elements);
-  work.charge(parsingOwnerOf(group), elementCost * (embeddedElementsMax - elements.left));
   const growth = namesBytes(topics) - namesBytes(group.subscribed);
-  const hasRoom =
-    group.writer === null
-      ? growth <= 0 || memory.canInherit(growth)
-      : memory.admit(group.writer, group.id, growth, false);
+  const hasRoom = group.writer === null || memory.admit(group.writer, group.id, growth, false);
   group.setSubscribed(hasRoom ? topics : null);
 }
 

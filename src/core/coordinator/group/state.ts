@@ -1,11 +1,12 @@
 // The state that a shard's operations share: its groups, timers and settings.
 
-import type { ShardWork } from "../runtime/background_work.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
+import type { WorkQueue } from "../../../limits/work_queue.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import { type GroupTimer, Group } from "./group.ts";
 import type { ElementBudget } from "../../../wire/codec.ts";
-import { groupBytes, protocolBytes } from "./memory.ts";
+import { groupBytes } from "./memory.ts";
 import { type GroupMetadata, recordBytes } from "./records.ts";
 import type { PendingOffsets } from "./pending_offsets.ts";
 import type { Operation } from "./operation.ts";
@@ -32,7 +33,8 @@ export interface GroupSettings {
   readonly recordBytesMax: number;
   readonly memory: ShardMemory;
   readonly cluster: ClusterView;
-  readonly work: ShardWork;
+  /** The scope of the shard's jobs is `memory`, so they end when it is unloaded. */
+  readonly work: Pick<WorkQueue, "runJob" | "deferJob" | "hasJobs">;
   /** Runs an operation for a job, which must then yield or return, as the shard may be unloaded. */
   readonly execute: (plan: (operation: Operation) => void, owner: string | null) => void;
 }
@@ -66,14 +68,11 @@ export function resize(state: ShardState, id: string, bytes: number): void {
 }
 
 export function createGroup(state: ShardState, id: string): Group {
-  const group = new Group(
-    id,
-    (bytes) => resize(state, id, bytes),
-    (type) => protocolBytes(type) + state.settings.memory.surchargeOf(type ?? ""),
-  );
+  const group = new Group(id, (bytes) => resize(state, id, bytes));
   state.groups.set(id, group);
   resize(state, id, groupBytes(id));
-  group.writer = state.settings.memory.writerOf(id);
+  const owner = state.settings.memory.ownerOf(id);
+  group.writer = owner === nodeOwner ? null : owner;
   return group;
 }
 
@@ -91,7 +90,7 @@ export function canGrow(
   return true;
 }
 
-/** The owner whose turn the group's timers and jobs take. */
+/** The owner of the group's jobs. */
 export function ownerOfGroup(state: ShardState, group: Group): string {
   return group.writer ?? state.settings.memory.ownerOf(group.id);
 }

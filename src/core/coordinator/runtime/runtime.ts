@@ -9,12 +9,9 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { coordinatorSegmentBytes, coordinatorRequestsParkedMax } from "../../../limits/limits.ts";
-import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { internalTopicLayout } from "../../metadata/metadata.ts";
-import { Backlog } from "./backlog.ts";
-import { BackgroundWork, type Job } from "./background_work.ts";
-import { type CoordinatorHost, type Sender, ShardLog, type ShardRequest } from "./shard_log.ts";
+import { type CoordinatorHost, type Sender, ShardLog } from "./shard_log.ts";
 import {
   type CoordinatorSpec,
   type Done,
@@ -24,10 +21,6 @@ import {
   type StateMachine,
   Waiter,
 } from "./state_machine.ts";
-
-/** The results that a call computes before its further keys run as a job: about 30,000 offsets. */
-export const immediateResultBytesMax = 2 * 1024 * 1024;
-const resultBytesPerCost = 4;
 
 /** The partition that stores a key, from the absolute value of Java's String.hashCode. */
 export function shardOf(key: string, partitions: number): number {
@@ -39,27 +32,20 @@ export function shardOf(key: string, partitions: number): number {
 }
 
 export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends ShardEvent> {
-  /** A job belongs to the shard in a slot, or to a request. */
-  readonly background: BackgroundWork;
-  readonly #backlog: Backlog;
   readonly #host: CoordinatorHost;
   readonly #spec: CoordinatorSpec<S, R>;
   /** Indexed by partition. */
   readonly #logs: ShardLog<S, R, E>[] = [];
   /** Requests waiting for the topic to be created; null unless that is in progress. */
   #creating: ((code: number) => void)[] | null = null;
-  /** The keys that each call with large results has yet to run. */
-  readonly #postponed = new Map<Call, ShardRequest<S, R, E>[]>();
   /** A Produce request looks up its transactional ID, of up to 32 KB, for each partition. */
   #last = { key: "", partitions: 0, shard: 0 };
-  /** The shard that last had its turn to expire state. */
+  /** The shard that was last swept. */
   #sweptIndex = -1;
 
   constructor(host: CoordinatorHost, spec: CoordinatorSpec<S, R>) {
     this.#host = host;
     this.#spec = spec;
-    this.background = new BackgroundWork(host.budgets.requests.isPrivileged);
-    this.#backlog = new Backlog(host.budgets.replication);
   }
 
   get topic(): string {
@@ -68,7 +54,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   /** Estimated memory of the loaded shards. */
   get bytes(): number {
-    return this.#host.budgets[this.#spec.pool].used;
+    return this.#logs.reduce((sum, log) => sum + log.bytes, 0);
   }
 
   /** Creates the topic if needed, then calls `then` with NONE or COORDINATOR_NOT_AVAILABLE. */
@@ -121,44 +107,9 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
    * state, rewrite it or return much of it passes its `sender`, which is charged for that.
    */
   run(key: string, waiter: Reply, plan: Plan<S, R, E>, sender: Sender = null): void {
-    const request = { waiter, plan, sender, key };
-    const isCall = sender !== null && typeof sender !== "string";
-    if (isCall && this.#host.pendingResults.bytesOf(sender) > immediateResultBytesMax)
-      this.#postpone(sender, request);
-    else this.#runNow(request);
-  }
-
-  #runNow(request: ShardRequest<S, R, E>): void {
-    const log = this.logOf(request.key);
-    if (log?.isLeader) log.run(request);
-    else request.waiter.deliver(ErrorCode.NOT_COORDINATOR);
-  }
-
-  /**
-   * One call can name every key of the pool. Only repeatable calls name several, and their
-   * permissions are checked again before the response.
-   */
-  #postpone(call: Call, request: ShardRequest<S, R, E>): void {
-    const queue = this.#postponed.get(call) ?? [];
-    queue.push(request);
-    if (this.#postponed.has(call)) return;
-    this.#postponed.set(call, queue);
-    const reject = (): void => {
-      this.#postponed.delete(call);
-      for (const { waiter } of queue) waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
-    };
-    const requester = { client: ownerOf(call), connection: call.connection, reject };
-    this.background.runRequest(requester, this.#runPostponed(call, queue));
-  }
-
-  *#runPostponed(call: Call, queue: ShardRequest<S, R, E>[]): Job {
-    const { pendingResults } = this.#host;
-    for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
-      const before = pendingResults.bytesOf(call);
-      this.#runNow(next);
-      yield (pendingResults.bytesOf(call) - before) / resultBytesPerCost;
-    }
-    this.#postponed.delete(call);
+    const log = this.logOf(key);
+    if (log?.isLeader) log.run({ waiter, plan, sender, key });
+    else waiter.deliver(ErrorCode.NOT_COORDINATOR);
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
@@ -221,10 +172,9 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     }
     this.#sweep();
     if (!loading) next?.loadInBackground();
-    this.background.tick();
   }
 
-  /** Only one shard per tick writes tombstones, which cost far more than the scan. They take turns. */
+  /** Only one shard per tick writes tombstones, which cost far more than the scan. */
   #sweep(): void {
     const logs = this.#logs;
     for (let i = 0; i < logs.length; i += 1) {
@@ -267,7 +217,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     while (this.#logs.length < topic.slots.length) {
       const slot = topic.slotOf(this.#logs.length);
       assert(slot !== undefined, "a partition of the topic has a slot");
-      this.#logs.push(new ShardLog(this.#host, slot, this.#spec, this.#backlog));
+      this.#logs.push(new ShardLog(this.#host, slot, this.#spec));
     }
     return this.#logs;
   }

@@ -5,7 +5,12 @@
 // equals the log plus pending appends. Its responses wait until those are committed. Read-only
 // operations wait too, because they may have seen uncommitted state. If an append fails, the shard
 // is unloaded, waiting clients get a retriable error, and the next request loads it again.
+//
+// Uncommitted batches, and the results that wait for them, are charged to the `replication` pool. A
+// shard that has a backlog of them rejects the requests of an owner that has no room there.
 
+import type { WorkQueue } from "../../../limits/work_queue.ts";
+import type { Holding } from "../../../limits/budget.ts";
 import { buildBatch, type NewRecord, readBatch } from "../../../wire/records.ts";
 import { batchAttributes, batchBytes, batchProducerId } from "../../../wire/batch.ts";
 import { type Marker, readMarker } from "../../../wire/markers.ts";
@@ -18,8 +23,6 @@ import {
   coordinatorBatchBytes,
   coordinatorLoadBytes,
   coordinatorRequestsParkedMax,
-  listingBytesMax,
-  parkedBatchesMax,
 } from "../../../limits/limits.ts";
 import { nodeOwner, ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
@@ -33,13 +36,12 @@ import {
   ShardOperation,
   type StateMachine,
 } from "./state_machine.ts";
-import type { Backlog } from "./backlog.ts";
-import type { PendingResults } from "./pending_results.ts";
+import { sizeOf } from "../consumer/records.ts";
 import { ShardMemory } from "./shard_memory.ts";
 
 /** What a coordinator needs from its node: metadata, time and a partition log. */
 export interface CoordinatorHost extends Environment {
-  readonly pendingResults: PendingResults;
+  readonly work: WorkQueue;
   readonly partitions: Pick<
     Partitions,
     | "isLeader"
@@ -63,11 +65,13 @@ export interface CoordinatorHost extends Environment {
 
 /** An uncommitted batch and the responses that wait for it. */
 interface Append {
-  /** Null once it is staged. Until then it is charged to the replication pool here. */
+  /** Null once it is staged. */
   batch: Uint8Array | null;
   readonly owner: string;
-  /** What it counts for in the backlog. */
-  readonly backlogBytes: number;
+  /** For the batch, and for the results in `replies`. */
+  readonly holdings: Holding[];
+  /** What it adds to `#uncommittedBytes`. */
+  bytes: number;
   readonly count: number;
   readonly isTransactional: boolean;
   readonly replies: Reply[];
@@ -88,19 +92,10 @@ export interface ShardRequest<S, R, E extends ShardEvent> {
 
 /** How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). */
 const appendTimeoutMs = 5_000;
-/**
- * Uncommitted batches of one owner in a shard. With more than the partition accepts, the shard would
- * never be caught up, which the transactions of other owners need.
- */
-const batchesPerOwnerMax = parkedBatchesMax / 2;
-/**
- * The state that an owner's requests may visit when a load ends. Each counts with the whole state of its
- * key, and with a fixed amount for work such as the first slice of an assignor.
- */
-const resumedBytesMax = 256 * 1024;
-const resumedRequestBytes = 4096;
-/** An owner may park this many requests in a reserve, once other owners have reached the limit. */
-const parkedPerOwnerMin = resumedBytesMax / resumedRequestBytes;
+/** A shard with less than this uncommitted has no backlog, so a full pool does not stop heartbeats. */
+const backlogBytesMin = 64 * 1024;
+/** The bookkeeping and the waiting responses of a batch. */
+const batchOverheadBytes = 512;
 /** Backoff before a failed load is retried in the background. */
 const loadRetryMs = 5_000;
 
@@ -124,7 +119,6 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   readonly slot: Slot;
   readonly #spec: CoordinatorSpec<S, R>;
   readonly #memory: ShardMemory;
-  readonly #backlog: Backlog;
 
   #state: "closed" | "loading" | "loaded" = "closed";
   /** Raised by `#unload`, which invalidates the callbacks of earlier loads and appends. */
@@ -133,15 +127,13 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #shard: S | null = null;
   /** Requests that arrived during the load. Empty in the other states. */
   #parked: ShardRequest<S, R, E>[] = [];
-  /** The length of `#parked` by owner. */
-  readonly #parkedCounts = new Map<string | null, number>();
   /** Every request that has no response yet. */
   readonly #waiting = new Set<Reply>();
   /** In log order. The first `#staged` have been appended to the partition. */
   #appends: Append[] = [];
   #staged = 0;
-  /** The length of `#appends` by owner. */
-  readonly #appendCounts = new Map<string, number>();
+  /** The batches and results of `#appends`. */
+  #uncommittedBytes = 0;
   /** Since when the oldest unstaged batch has been waiting, in monotonic ms. */
   #blockedSince = 0;
   /** The first tick since the last commit that saw an uncommitted batch. Infinite if none has. */
@@ -155,17 +147,21 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #awaitsCommit = false;
   #retryAt = 0;
 
-  constructor(host: CoordinatorHost, slot: Slot, spec: CoordinatorSpec<S, R>, backlog: Backlog) {
-    this.#backlog = backlog;
+  constructor(host: CoordinatorHost, slot: Slot, spec: CoordinatorSpec<S, R>) {
     this.#host = host;
     this.slot = slot;
     this.#spec = spec;
-    this.#memory = new ShardMemory(host.budgets[spec.pool], listingBytesMax);
+    this.#memory = new ShardMemory(host.budgets.state);
   }
 
   /** Whether this node coordinates the shard, or will once the partition is open. */
   get isLeader(): boolean {
     return this.#host.partitions.isLeader(this.slot);
+  }
+
+  /** The estimated memory of the shard. */
+  get bytes(): number {
+    return this.#memory.bytes;
   }
 
   resign(): void {
@@ -203,30 +199,37 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       this.#waiting.add(waiter);
       return this.#admit(this.#shard, request);
     }
-    const [, owner] = partsOf(request.sender);
-    const count = this.#parkedCounts.get(owner) ?? 0;
-    if (this.#parked.length >= coordinatorRequestsParkedMax * (count < parkedPerOwnerMin ? 2 : 1))
+    if (this.#parked.length >= coordinatorRequestsParkedMax)
       return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
-    this.#parkedCounts.set(owner, count + 1);
     this.#waiting.add(waiter);
     this.#parked.push(request);
     if (this.#state === "closed") this.#load();
   }
 
-  #admit(shard: S, { waiter, plan, sender, key }: ShardRequest<S, R, E>, wasParked = false): void {
-    const { pendingResults } = this.#host;
+  #admit(shard: S, { waiter, plan, sender, key }: ShardRequest<S, R, E>): void {
     const [call, owner] = partsOf(sender);
-    const payer = owner ?? this.#memory.payerOf(key);
-    const hasRoom =
-      this.#backlog.hasRoom(payer) &&
-      (this.#appendCounts.get(payer) ?? 0) < batchesPerOwnerMax &&
-      (call === null || pendingResults.hasRoom(call, wasParked));
-    if (!hasRoom) return this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
-    const charged: Plan<S, R, E> = (_, operation) => {
-      plan(shard, operation);
-      if (call !== null) pendingResults.add(call, waiter.result);
-    };
-    this.#execute(shard, charged, owner, payer);
+    const payer = owner ?? this.#memory.ownerOf(key);
+    const { replication } = this.#host.budgets;
+    if (this.#uncommittedBytes > backlogBytesMin && !replication.canCharge(payer, 1)) {
+      replication.recordRejection(payer);
+      return this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    }
+    this.#execute(shard, plan, owner, payer);
+    const last = this.#appends.at(-1);
+    if (call !== null && last !== undefined) this.#charge(last, payer, sizeOf(waiter.result));
+  }
+
+  #charge(append: Append, owner: string, bytes: number): void {
+    const holding = this.#host.budgets.replication.hold(owner);
+    holding.resize(bytes);
+    append.holdings.push(holding);
+    append.bytes += bytes;
+    this.#uncommittedBytes += bytes;
+  }
+
+  #release({ holdings, bytes }: Append): void {
+    for (const holding of holdings) holding.resize(0);
+    this.#uncommittedBytes -= bytes;
   }
 
   /** Whether a background load may start. */
@@ -336,27 +339,26 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   /** Splits the records into batches and queues them. */
-  #append({ records, wall, producer, builtBytes }: ShardOperation<R, E>, owner: string): void {
+  #append({ records, wall, producer }: ShardOperation<R, E>, owner: string): void {
     const isTransactional = producer !== null;
     const options = isTransactional
       ? { ...producer, baseSequence: 0, attributes: Attribute.transactional }
       : {};
     let batch: NewRecord[] = [];
     let bytes = 0;
-    const close = (extraBytes = 0): void => {
+    const close = (): void => {
       const built = buildBatch(batch, options);
-      const backlogBytes = built.byteLength + extraBytes;
-      this.#backlog.add(owner, backlogBytes);
-      this.#countAppends(owner, 1);
-      this.#host.budgets.replication.charge(owner, built.byteLength);
-      this.#appends.push({
+      const append: Append = {
         batch: built,
         owner,
-        backlogBytes,
+        holdings: [],
+        bytes: 0,
         count: batch.length,
         isTransactional,
         replies: [],
-      });
+      };
+      this.#appends.push(append);
+      this.#charge(append, owner, built.byteLength + batchOverheadBytes);
       batch = [];
       bytes = 0;
     };
@@ -367,13 +369,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       batch.push(encoded);
       bytes += size;
     }
-    if (batch.length > 0) close(builtBytes);
-  }
-
-  #countAppends(owner: string, delta: 1 | -1): void {
-    const count = (this.#appendCounts.get(owner) ?? 0) + delta;
-    if (count === 0) this.#appendCounts.delete(owner);
-    else this.#appendCounts.set(owner, count);
+    if (batch.length > 0) close();
   }
 
   /** Appends as many queued batches as the partition accepts. */
@@ -381,13 +377,15 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     while (this.#staged < this.#appends.length) {
       const next = this.#appends[this.#staged];
       assert(next !== undefined && next.batch !== null, "an unstaged batch is queued");
-      const { batch, count, owner, backlogBytes } = next;
-      const { partitions, budgets } = this.#host;
+      const { batch, count, owner } = next;
+      const { partitions } = this.#host;
       if (partitions.checkAppend(this.slot, batch.byteLength) !== ErrorCode.NONE)
         return this.#onBlocked();
       next.batch = null;
-      budgets.replication.charge(owner, -batch.byteLength);
-      const waiter = this.#waiterOf(owner, backlogBytes);
+      const waiter = {
+        committed: this.#untilUnloaded(() => this.#onCommitted()),
+        failed: this.#untilUnloaded(() => this.resign()),
+      };
       if (next.isTransactional)
         partitions.transactions.append(this.slot, batch, count, waiter, owner);
       else partitions.append(this.slot, batch, count, -1, waiter, count, owner);
@@ -395,18 +393,6 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       this.#blockedSince = this.#host.now;
     }
     this.#blockedSince = this.#host.now;
-  }
-
-  /** The partition keeps a staged batch even after an unload, so it stays in the backlog. */
-  #waiterOf(owner: string, bytes: number) {
-    const settle = (then: () => void) => () => {
-      this.#backlog.remove(owner, bytes);
-      then();
-    };
-    return {
-      committed: settle(this.#untilUnloaded(() => this.#onCommitted())),
-      failed: settle(this.#untilUnloaded(() => this.resign())),
-    };
   }
 
   /** Backpressure clears by itself, but a full disk does not. */
@@ -428,7 +414,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     assert(this.#staged > 0, "only a staged batch commits");
     const done = this.#appends.shift();
     assert(done !== undefined, "a committed batch was queued");
-    this.#countAppends(done.owner, -1);
+    this.#release(done);
     this.#staged -= 1;
     this.#waitingSince = Infinity;
     for (const reply of done.replies) this.#complete(reply, ErrorCode.NONE);
@@ -443,21 +429,16 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#state = "closed";
     this.#shard = null;
     this.#memory.clear();
-    for (const { batch, owner, backlogBytes } of this.#appends) {
-      if (batch === null) continue;
-      this.#backlog.remove(owner, backlogBytes);
-      this.#host.budgets.replication.charge(owner, -batch.byteLength);
-    }
+    for (const append of this.#appends) this.#release(append);
     this.#appends = [];
-    this.#appendCounts.clear();
     this.#staged = 0;
     this.#waitingSince = Infinity;
     this.#awaitsCommit = false;
     this.#parked = [];
-    this.#parkedCounts.clear();
     this.#retryAt = this.#host.now + loadRetryMs;
     const waiting = [...this.#waiting];
     this.#waiting.clear();
+    this.#host.work.cancel(this.#memory);
     this.#spec.onUnload?.(this.slot);
     for (const waiter of waiting) waiter.deliver(coordinatorCode(code));
   }
@@ -558,34 +539,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#execute(shard, (_, operation) => shard.finishLoading(operation));
     const parked = this.#parked;
     this.#parked = [];
-    this.#parkedCounts.clear();
-    this.#resume(shard, parked);
-  }
-
-  /**
-   * These requests run in one step, outside the time slices of their owners. So each owner gets a
-   * limited amount of work, and retries the rest.
-   */
-  #resume(shard: S, parked: readonly ShardRequest<S, R, E>[]): void {
-    const visited = new Map<string | null, number>();
-    let admitted: Call | undefined;
-    for (const request of parked) {
-      const { waiter, sender, key } = request;
-      // An earlier request may have unloaded the shard, which already failed the rest.
-      if (!this.#waiting.has(waiter) || this.#shard !== shard) continue;
-      const [call, owner] = partsOf(sender);
-      // `PendingResults` limits the further keys of one call.
-      if (sender !== admitted) {
-        const bytes = visited.get(owner) ?? 0;
-        if (bytes >= resumedBytesMax) {
-          this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
-          continue;
-        }
-        visited.set(owner, bytes + resumedRequestBytes + this.#memory.bytesOf(key));
-        admitted = call ?? undefined;
-      }
-      this.#admit(shard, request, true);
-    }
+    // An earlier request may have unloaded the shard, which already failed the rest.
+    for (const request of parked) if (this.#shard === shard) this.#admit(shard, request);
   }
 }
 

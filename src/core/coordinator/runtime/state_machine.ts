@@ -5,7 +5,6 @@ import type { Slot } from "../../../base/ids.ts";
 import type { Marker } from "../../../wire/markers.ts";
 import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
 import type { DecodeRejection } from "../../../wire/rejection.ts";
-import type { PoolName } from "../../../limits/memory_plan.ts";
 import type { ShardMemory } from "./shard_memory.ts";
 
 /** A response that is held back until the log is committed. */
@@ -79,11 +78,6 @@ export class ShardOperation<R, E extends ShardEvent> {
   producer: Producer | null = null;
   /** Who is charged for the memory that the operation adds. Null for the coordinator itself. */
   owner: string | null = null;
-  /**
-   * The memory of state that takes far longer to build than its records suggest. It counts toward the
-   * owner's backlog, which is the only limit on requests that resume together, outside the time slices.
-   */
-  builtBytes = 0;
 
   constructor(now: number, wall: number) {
     this.now = now;
@@ -115,7 +109,6 @@ export interface StateMachine<R, E extends ShardEvent> {
 
 export interface CoordinatorSpec<S, R> {
   readonly topic: "__consumer_offsets" | "__transaction_state";
-  readonly pool: PoolName;
   createShard(slot: Slot, memory: ShardMemory): S;
   /** `wall` is the record's timestamp in Unix ms. */
   encode(record: R, wall: number): NewRecord;

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { noTopicId as topicId } from "../../../base/ids.ts";
-import { runSlice } from "../runtime/background_work.ts";
+import { runSlice } from "../../../limits/work_queue.ts";
 import { assign } from "./assignor.ts";
 import type { ShareMember } from "./records.ts";
 

@@ -5,7 +5,7 @@
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import { lookupCost, placementCost } from "../consumer/assignors.ts";
-import type { Job } from "../runtime/background_work.ts";
+import type { Job } from "../../../limits/work_queue.ts";
 import type { ShareMember } from "./records.ts";
 
 type Assignment = ShareMember["assignment"];

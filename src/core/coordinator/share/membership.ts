@@ -18,8 +18,6 @@ import { updateTarget } from "./target.ts";
 
 /** The heartbeat interval of a member that waits for the assignor. */
 const waitingIntervalMs = 500;
-/** The job cost of two records and two log lines. */
-const expirationCost = 400;
 
 export interface ShareHeartbeat extends ShareGroupHeartbeatRequest {
   readonly clientId: string;
@@ -160,12 +158,8 @@ export function resumeShareMembers(groups: ShareGroups, operation: Operation): v
       resetSessionTimer(groups, operation, group, memberId);
 }
 
-/** The members of an owner that has used its work for this tick wait. */
 export function expireShareMembers(groups: ShareGroups, operation: Operation): void {
-  const { work, memory } = groups.state.settings;
   groups.timers.advance(operation.now, (timer) => {
-    const delayMs = work.reserve(memory.ownerOf(timer.group.id), expirationCost);
-    if (delayMs > 0) return groups.timers.set(timer, operation.now + delayMs);
     const reason = `${timer.memberId} exceeded its session timeout`;
     groups.log(operation, "member-expired", timer.group, reason);
     removeMember(groups, operation, timer);

@@ -10,7 +10,7 @@
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import { groupEpochMax, groupRecordsPerStep, groupsPerShardMax } from "../../../limits/limits.ts";
+import { groupEpochMax, groupRecordsPerStep } from "../../../limits/limits.ts";
 import { isArchiving, runsOf } from "../../../contracts/log/share.ts";
 import { withTopicNames } from "../consumer/cluster_view.ts";
 import { Assignment } from "../consumer/assignment.ts";
@@ -24,7 +24,7 @@ export class ShareGroups {
   readonly state: ShardState;
   readonly byId = new Map<string, ShareGroup>();
   readonly timers = new Deadlines<SessionTimer>();
-  /** The partitions whose stored state has unwritten dead letters, in the order of their next turn. */
+  /** The partitions whose stored state has unwritten dead letters, least recently taken first. */
   readonly #archiving = new Map<StoredPartition, PartitionKey>();
 
   constructor(state: ShardState) {
@@ -53,13 +53,13 @@ export class ShareGroups {
   }
 
   /** Returns partitions with unwritten dead letters. Successive calls go through all of them. */
-  takeArchivingTurn(countMax: number): (PartitionKey & { readonly stateId: string })[] {
-    const turn = this.#archiving.entries().take(countMax).toArray();
-    for (const [stored, key] of turn) {
+  takeArchiving(countMax: number): (PartitionKey & { readonly stateId: string })[] {
+    const taken = this.#archiving.entries().take(countMax).toArray();
+    for (const [stored, key] of taken) {
       this.#archiving.delete(stored);
       this.#archiving.set(stored, key);
     }
-    return turn.map(([{ stateId }, key]) => ({ ...key, stateId }));
+    return taken.map(([{ stateId }, key]) => ({ ...key, stateId }));
   }
 
   get hasArchiving(): boolean {
@@ -86,9 +86,7 @@ export class ShareGroups {
     }
     if (groups.has(id) || pendingOffsets.hasGroup(id)) return ErrorCode.GROUP_ID_NOT_FOUND;
     const hasRoom = canGrow(this.state, operation, id, bytes + groupBytes(id));
-    // Share groups never expire, so one client must not take every place.
-    const countMax = groupsPerShardMax / (settings.memory.isLarge(operation.owner) ? 2 : 1);
-    if (!hasRoom || this.byId.size >= countMax) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
+    if (!hasRoom) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     this.write(operation, { kind: "share-group", group: id, value: { epoch: 1 } });
     return this.open(operation, id, 0);
   }

@@ -6,7 +6,7 @@ import { lookupCost, placementCost } from "../consumer/assignors.ts";
 import type { ClusterView } from "../consumer/cluster_view.ts";
 import { sizeOf } from "../consumer/records.ts";
 import type { Operation } from "../group/operation.ts";
-import { type Job, runSlice } from "../runtime/background_work.ts";
+import { type Job, runSlice } from "../../../limits/work_queue.ts";
 import { assign, type SubscribedTopic } from "./assignor.ts";
 import type { ShareGroup, Target } from "./share_group.ts";
 import type { ShareGroups } from "./share_groups.ts";
@@ -33,7 +33,11 @@ export function updateTarget(groups: ShareGroups, operation: Operation, group: S
   const bytes = sliceBytes + group.bytes;
   // An owner without room still gets one job, or its largest group could never be assigned.
   if (!groups.canGrow(operation, group, settings.work.hasJobs(owner) ? bytes : 0)) return;
-  const cancel = settings.work.start(owner, finishInBackground(groups, group, job));
+  const cancel = settings.work.deferJob(
+    owner,
+    settings.memory,
+    finishInBackground(groups, group, job),
+  );
   group.assignorRun = { bytes, cancel };
   groups.resize(group, bytes);
 }

@@ -1,17 +1,18 @@
 // The coordinator's side of the second phase: sends a prepared transaction's markers until each is
 // committed or its topic is deleted. One request carries the due markers for one leader.
 //
-// A marker in flight takes far more memory and time than its transaction is charged for. So each
-// owner has a window, which its transactions enter in order, and a large one over several ticks.
+// A marker in flight takes far more memory than its transaction is charged for, so a delivery first
+// waits for room in the `replication` pool. A transactional ID has one prepared transaction at a time,
+// so the order in which deliveries start does not matter.
 
+import type { Reservation } from "../../../limits/budget.ts";
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
-import { isOnline, logPartition, type PeerRequest } from "../../partition/partition.ts";
+import { logPartition, type PeerRequest } from "../../partition/partition.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
 import type { Transaction } from "./records.ts";
-import type { TopicPartition } from "./shard.ts";
 
 interface Target {
   readonly slot: Slot;
@@ -27,36 +28,19 @@ interface Delivery {
   readonly shard: Slot;
   readonly request: PeerRequest;
   readonly message: Omit<TransactionMessage<"marker-request">, "partitions">;
-  /** The markers that have started and are not committed. */
+  /** The markers that are not committed. */
   readonly remaining: Map<Slot, Target>;
-  /** The partitions that wait for room in the window, or null once all have started. */
-  unstarted: Iterator<TopicPartition> | null;
   readonly done: () => void;
 }
 
-/** The markers that an owner may start in one tick. Their leader appends them in one step. */
-const markersPerTickMax = 500;
-/** The owners divide a window of one marker for this many bytes of the `replication` pool. */
-const poolBytesPerMarker = 4096;
-/** An owner's uncommitted markers, including those for offline leaders, which are outside its window. */
-const startedMarkersMax = 50_000;
-
-/** The markers of one owner. */
-interface Pace {
-  /** How many more it may start before the next tick. */
-  room: number;
-  /** The delivery that used up the room before all its markers had started. */
-  partial: Delivery | null;
-  waiting: Prepared[];
-  /** Until the tick after they end. */
-  readonly deliveries: Set<Delivery>;
-}
-
-type Prepared = [shard: Slot, transaction: Transaction, owner: string, done: () => void];
+/** Estimates for one marker, including its append if this node leads the partition. */
+const markerBytes = 1024;
+const markerCost = 200;
 
 export class MarkerSender {
   readonly #host: CoordinatorHost;
-  readonly #owners = new Map<string, Pace>();
+  /** The memory of each delivery that has not ended, and its shard. It is also its scope of work. */
+  readonly #reservations = new Map<Reservation, Slot>();
 
   constructor(host: CoordinatorHost) {
     this.#host = host;
@@ -64,74 +48,40 @@ export class MarkerSender {
 
   /** Transactions that wait for markers. */
   get count(): number {
-    const started = this.#host.partitions.peers.requests.countOf("marker-response");
-    return this.#owners.values().reduce((sum, { waiting }) => sum + waiting.length, started);
+    return this.#reservations.size;
   }
 
   /** The Prepare record must be committed. Calls `done` unless the shard is canceled first. */
-  start(...prepared: Prepared): void {
-    const [shard, transaction, owner, done] = prepared;
-    const pace: Pace = this.#owners.get(owner) ?? {
-      room: markersPerTickMax,
-      partial: null,
-      waiting: [],
-      deliveries: new Set(),
-    };
-    this.#owners.set(owner, pace);
-    if (pace.room <= 0) return void pace.waiting.push(prepared);
-    const delivery = this.#open(shard, transaction, done);
-    pace.deliveries.add(delivery);
-    this.#startMarkers(pace, delivery);
+  start(shard: Slot, transaction: Transaction, owner: string, done: () => void): void {
+    const { budgets, work } = this.#host;
+    // The delivery itself counts as one more marker.
+    const count = transaction.partitions.values().reduce((sum, { size }) => sum + size, 1);
+    const deliver = (): void =>
+      this.#deliver(shard, transaction, () => {
+        this.#end(reservation);
+        done();
+      });
+    const reservation: Reservation = budgets.replication.reserve(owner, markerBytes * count, () =>
+      work.defer(owner, reservation, markerCost * count, deliver),
+    );
+    this.#reservations.set(reservation, shard);
+    if (reservation.isGranted) work.run(owner, reservation, markerCost * count, deliver);
   }
 
-  tick(): void {
-    for (const [owner, pace] of this.#owners) {
-      for (const each of pace.deliveries) if (isDone(each)) pace.deliveries.delete(each);
-      if (pace.waiting.length + pace.deliveries.size === 0) this.#owners.delete(owner);
-      pace.room = this.#roomOf(pace);
-      if (pace.room > 0 && pace.partial !== null) this.#startMarkers(pace, pace.partial);
-      while (pace.room > 0) {
-        const next = pace.waiting.shift();
-        if (next === undefined) break;
-        this.start(...next);
-      }
-    }
+  /** The shard was unloaded. Its next load starts the deliveries again. */
+  cancel(shard: Slot): void {
+    for (const [reservation, each] of this.#reservations)
+      if (each === shard) this.#end(reservation);
+    this.#host.partitions.peers.requests.cancel(shard, "marker-response");
   }
 
-  #roomOf({ deliveries }: Pace): number {
-    const { budgets, image } = this.#host;
-    let started = 0;
-    let inFlight = 0;
-    for (const { remaining } of deliveries) {
-      started += remaining.size;
-      for (const slot of remaining.keys())
-        if (isOnline(this.#host, image.leaderOf(slot))) inFlight += 1;
-    }
-    const share = budgets.replication.capacity / poolBytesPerMarker / (this.#owners.size || 1);
-    const window = Math.max(markersPerTickMax, Math.floor(share));
-    return Math.min(markersPerTickMax, window - inFlight, startedMarkersMax - started);
+  #end(reservation: Reservation): void {
+    this.#reservations.delete(reservation);
+    this.#host.work.cancel(reservation);
+    reservation.release();
   }
 
-  /** Finding the end of the partitions takes room too, so a transaction without any is paced. */
-  #startMarkers(pace: Pace, delivery: Delivery): void {
-    for (; pace.room > 0 && delivery.unstarted !== null; pace.room -= 1) {
-      const next = delivery.unstarted.next();
-      if (next.done === true) delivery.unstarted = null;
-      else this.#addTarget(delivery, next.value);
-    }
-    pace.partial = delivery.unstarted === null ? null : delivery;
-    delivery.request.send();
-  }
-
-  #addTarget({ remaining }: Delivery, { topic: name, partition }: TopicPartition): void {
-    const topic = this.#host.image.topicByName(name);
-    const slot = topic?.slotOf(partition);
-    // A coordinator adds only partitions that it knows, so an unknown one has been deleted.
-    if (topic === undefined || slot === undefined) return;
-    remaining.set(slot, { slot, topicId: topic.id, partition, leaderEpoch: none, retryAt: 0 });
-  }
-
-  #open(shard: Slot, transaction: Transaction, done: () => void): Delivery {
+  #deliver(shard: Slot, transaction: Transaction, done: () => void): void {
     const { partitions, settings } = this.#host;
     const request = partitions.peers.requests.open({
       slot: shard,
@@ -153,26 +103,23 @@ export class MarkerSender {
       isCommit: transaction.state === "PrepareCommit",
       transactionVersion: transaction.version,
     };
-    const unstarted = partitionsOf(transaction);
-    const delivery: Delivery = {
-      shard,
-      request,
-      message,
-      remaining: new Map(),
-      unstarted,
-      done,
-    };
-    return delivery;
+    const remaining = this.#targetsOf(transaction);
+    const delivery: Delivery = { shard, request, message, remaining, done };
+    request.send();
   }
 
-  /** The shard was unloaded. Its next load starts the deliveries again. */
-  cancel(shard: Slot): void {
-    for (const pace of this.#owners.values()) {
-      if (pace.partial?.shard === shard) pace.partial = null;
-      pace.waiting = pace.waiting.filter(([each]) => each !== shard);
-      for (const each of pace.deliveries) if (each.shard === shard) pace.deliveries.delete(each);
+  #targetsOf({ partitions }: Transaction): Map<Slot, Target> {
+    const targets = new Map<Slot, Target>();
+    for (const [name, indexes] of partitions) {
+      const topic = this.#host.image.topicByName(name);
+      for (const partition of indexes) {
+        const slot = topic?.slotOf(partition);
+        // A coordinator adds only partitions that it knows, so an unknown one has been deleted.
+        if (topic === undefined || slot === undefined) continue;
+        targets.set(slot, { slot, topicId: topic.id, partition, leaderEpoch: none, retryAt: 0 });
+      }
     }
-    this.#host.partitions.peers.requests.cancel(shard, "marker-response");
+    return targets;
   }
 
   #onResponse(delivery: Delivery, response: TransactionMessage<"marker-response">): void {
@@ -216,17 +163,8 @@ export class MarkerSender {
   }
 
   #finishIfDone(delivery: Delivery): void {
-    if (!isDone(delivery)) return;
+    if (delivery.remaining.size > 0) return;
     delivery.request.end();
     delivery.done();
   }
-}
-
-function isDone({ remaining, unstarted }: Delivery): boolean {
-  return remaining.size === 0 && unstarted === null;
-}
-
-function* partitionsOf({ partitions }: Transaction): Iterator<TopicPartition> {
-  for (const [topic, indexes] of partitions)
-    for (const partition of indexes) yield { topic, partition };
 }

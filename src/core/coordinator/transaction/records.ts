@@ -37,8 +37,6 @@ export interface Transaction {
   readonly updatedAt: number;
   /** 2 if the last transaction ended with an epoch bump (KIP-890), otherwise 0. */
   readonly version: number;
-  /** Tells the clients of loaded transactions apart. 0 if the client is unknown. */
-  readonly ownerHash: number;
 }
 
 export interface TransactionRecord {
@@ -49,11 +47,9 @@ export interface TransactionRecord {
 
 /**
  * Kafka's value has no field for the last epoch, so a retry after a failover would be fenced. A
- * header keeps the value readable by Kafka's tools.
+ * header keeps the value readable by Kafka's tools. Other headers are ignored.
  */
 const lastEpochHeader = "lastProducerEpoch";
-/** An int32, which is omitted if it is 0. */
-const ownerHeader = "ownerHash";
 
 /** The memory of a transactional id without partitions. */
 export function idBytes(id: string): number {
@@ -107,12 +103,6 @@ export function encodeTransactionRecord(
   });
   const lastEpoch = Uint8Array.of(value.lastProducerEpoch >> 8, value.lastProducerEpoch);
   const headers = [{ key: lastEpochHeader, value: lastEpoch }];
-  const { ownerHash: hash } = value;
-  if (hash !== 0)
-    headers.push({
-      key: ownerHeader,
-      value: Uint8Array.of(hash >> 24, hash >> 16, hash >> 8, hash),
-    });
   return { key, value: bytes, timestamp, headers };
 }
 
@@ -127,7 +117,6 @@ export function decodeTransactionRecord(record: StoredRecord): TransactionRecord
   const state = transactionStates[stored.transactionStatus];
   if (state === undefined || stored.producerId === none) return rejection("version");
   const lastEpoch = record.headers.find((header) => header.key === lastEpochHeader)?.value;
-  const owner = record.headers.find((header) => header.key === ownerHeader)?.value;
   const value: Transaction = {
     state,
     producerId: stored.producerId,
@@ -144,7 +133,6 @@ export function decodeTransactionRecord(record: StoredRecord): TransactionRecord
     startedAt: stored.transactionStartTimestampMs,
     updatedAt: stored.transactionLastUpdateTimestampMs,
     version: stored.clientTransactionVersion,
-    ownerHash: owner?.byteLength === 4 ? viewOf(owner).getInt32(0) : 0,
   };
   return { id: key.transactionalId, value };
 }

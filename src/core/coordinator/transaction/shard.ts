@@ -56,8 +56,6 @@ interface ShardHost {
   /** Kafka: transactional.id.expiration.ms. */
   readonly expirationMs: number;
   readonly memory: ShardMemory;
-  /** Returns the `ownerHash` of a record, or 0 below the feature level that allows one. */
-  readonly hashOwner?: (owner: string) => number;
   /** Called once a Prepare record is committed. The host calls `complete` when it is done. */
   writeMarkers(id: string, transaction: Transaction, owner: string): void;
 }
@@ -66,8 +64,6 @@ const epochMax = 0x7fff;
 /** Kafka's default for transaction.remove.expired.transaction.cleanup.interval.ms. */
 const sweepIntervalMsMax = 3_600_000;
 const sweepIdsPerTick = 1000;
-/** A client can make all its transactions time out at once. This is about 1,000 small ones. */
-const timeoutBytesPerTick = 256 * 1024;
 const rejectionLogIntervalMs = 1000;
 const noPartitions: Transaction["partitions"] = new Map();
 
@@ -220,7 +216,6 @@ export class TransactionShard {
       partitions: noPartitions,
       startedAt: none,
       version: 0,
-      ownerHash: 0,
     });
   }
 
@@ -262,7 +257,6 @@ export class TransactionShard {
     }
     if (!this.#host.memory.admit(operation.owner, id, growth, false))
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
-    operation.builtBytes = transactionBytes(id, current) - idBytes(id);
     const partitions = new Map(current.partitions);
     for (const { topic, ids } of missing)
       partitions.set(topic, new Set([...(partitions.get(topic) ?? []), ...ids]));
@@ -326,13 +320,9 @@ export class TransactionShard {
   }
 
   tick(operation: Operation): void {
-    let bytes = 0;
     this.#timeouts.advance(operation.now, (id) => {
       const current = this.#transactions.get(id);
       assert(current?.state === "Ongoing", "only an ongoing transaction has a timer");
-      const ticks = Math.floor(bytes / timeoutBytesPerTick);
-      bytes += transactionBytes(id, current);
-      if (ticks > 0) return this.#timeouts.set(id, operation.now + 10 * ticks);
       const remedy = `the transaction was aborted after ${current.timeoutMs} ms; if its producer is alive, raise transaction.timeout.ms`;
       operation.events.push({ event: "transaction-timed-out", transactionalId: id, remedy });
       this.#prepare(operation, id, current, "PrepareAbort", true);
@@ -388,11 +378,7 @@ export class TransactionShard {
   }
 
   #writeMarkers(operation: Operation, id: string, transaction: Transaction): void {
-    // Inherited IDs all belong to the node, so one client's markers would delay those of the others.
-    const owner =
-      operation.owner ??
-      this.#host.memory.writerOf(id) ??
-      `inherited from ${transaction.ownerHash}`;
+    const owner = operation.owner ?? this.#host.memory.ownerOf(id);
     operation.afterCommit.push(() => this.#host.writeMarkers(id, transaction, owner));
   }
 
@@ -407,9 +393,7 @@ export class TransactionShard {
   }
 
   #store(operation: Operation, id: string, fields: Omit<Transaction, "updatedAt">): Transaction {
-    const { owner, wall } = operation;
-    const ownerHash = owner === null ? fields.ownerHash : (this.#host.hashOwner?.(owner) ?? 0);
-    const value = { ...fields, ownerHash, updatedAt: wall };
+    const value = { ...fields, updatedAt: operation.wall };
     assertTransition(this.#transactions.get(id), value);
     assert(
       this.#timeouts.has(id) === (value.state === "Ongoing"),

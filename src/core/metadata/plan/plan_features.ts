@@ -54,8 +54,6 @@ export const machineLevel = 3;
 export const stripingLevel = 3;
 /** From this level, leaders have send windows and members acknowledge ranges (ADR 99). */
 export const sendWindowLevel = 3;
-/** From this level, a record of `__transaction_state` has a header with a hash of its owner. */
-export const transactionOwnerLevel = 3;
 /** From this level, a deletion that a full disk cannot log leaves a mark, which 0.2.0 would take for a trim. */
 export const deletionMarkLevel = 3;
 /** From this level, replicas report spans, and the metadata has each node's deleting defaults (ADR 115). */

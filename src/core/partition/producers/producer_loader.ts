@@ -6,11 +6,10 @@
 // Compacted batches are never replayed: the last chunk has the state at the end of the prefix.
 // Headers that cover every offset need no quorum, because no other replica could add one (ADR 60).
 //
-// A replica that is ahead of the replay is paused while the pages of all loads exceed a shared bound.
+// A replica that is ahead of the replay is paused while the pages of all loads exceed one bound.
 // A replica that the replay has reached needs no room, so no load waits for another load's pages.
 
 import { elementAt, viewOf } from "../../../base/arrays.ts";
-import type { Budget } from "../../../limits/budget.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { copysetAt } from "../../../contracts/log/copyset.ts";
 import type { EpochRecord, PartitionEpochs } from "../../../contracts/log/epochs.ts";
@@ -49,7 +48,6 @@ import type { PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { PeerRequest } from "../peer_requests.ts";
 import { type ProducerStateSource, readFailed } from "./producer_state_source.ts";
-import { rowBytes } from "./producer_rows.ts";
 import { ProducerTable } from "./producers.ts";
 import { readMarker } from "../../../wire/markers.ts";
 
@@ -72,7 +70,6 @@ interface Load {
   readonly request: PeerRequest;
   readonly limit: Offset;
   readonly needsHeaders: boolean;
-  readonly isOptional: () => boolean;
   /** When the load began. */
   readonly epochs: PartitionEpochs;
   readonly done: (load: Load | null) => void;
@@ -87,8 +84,6 @@ interface Load {
   appliedCount: number;
   /** The size of the `pages` of all replicas. */
   pageBytes: number;
-  /** The bytes in `table` of producers that have only a marker. They are charged when the load ends. */
-  markerBytes: number;
   replayedTo: number;
   /** The snapshot and the received headers cover every retained offset below this one. */
   contiguousTo: number;
@@ -101,10 +96,10 @@ interface Load {
   readonly headers: Map<number, DataView>;
 }
 
-/** The aborted transactions of all running loads take at most about a quarter of the pool's size. */
-const poolBytesPerLoadedAborted = 512;
-/** The pages of all loads may take this part of the pool's size. Parsed, they are three times larger. */
-const pageShare = 1 / 16;
+/** The running loads keep one aborted transaction for this many bytes of the `state` pool's size. */
+const poolBytesPerLoadedAborted = 2048;
+/** They keep one byte of pages for this many. Parsed, a page is three times larger. */
+const poolBytesPerPageByte = 64;
 /** The headers that one step applies, for all loads. A page has about half as many. */
 export const headersPerStepMax = 32_768;
 /** Moving this many entries of a table's index takes about as long as applying a header. */
@@ -118,7 +113,7 @@ export class ProducerLoader implements PartitionFeature {
   readonly #loads = new Map<Slot, Load>();
   /** The reassignment, by metadata index, for which the newest snapshot was last pulled. */
   readonly #pulled = new Map<Slot, number>();
-  /** The loads that have a backlog, in the order of their next turn. */
+  /** The loads that have a backlog, least recently served first. */
   readonly #backlogged = new Set<Load>();
   /** What is left of `headersPerStepMax`. A tick or a page renews it. */
   #headersLeft = headersPerStepMax;
@@ -144,16 +139,10 @@ export class ProducerLoader implements PartitionFeature {
   /**
    * Loads the state after all batches below `limit`. Unless the load is canceled, `done` runs in a
    * later step, with null if I/O errors or offline replicas prevent a read quorum, or if a marker may
-   * be missing. Waits for an unreachable replica until it is fenced. While `isOptional`, it also ends
-   * with null if the snapshot has no producers, because the replay could read the whole log for nothing.
+   * be missing. Waits for an unreachable replica until it is fenced.
    */
-  load(
-    slot: Slot,
-    limit: Offset,
-    done: (table: ProducerTable | null) => void,
-    isOptional?: () => boolean,
-  ): void {
-    this.#start(slot, limit, true, (load) => done(load?.table ?? null), isOptional);
+  load(slot: Slot, limit: Offset, done: (table: ProducerTable | null) => void): void {
+    this.#start(slot, limit, true, (load) => done(load?.table ?? null));
   }
 
   /**
@@ -170,13 +159,7 @@ export class ProducerLoader implements PartitionFeature {
     return false;
   }
 
-  #start(
-    slot: Slot,
-    limit: Offset,
-    needsHeaders: boolean,
-    done: Load["done"],
-    isOptional = () => false,
-  ): void {
+  #start(slot: Slot, limit: Offset, needsHeaders: boolean, done: Load["done"]): void {
     this.cancel(slot);
     const load: Load = {
       slot,
@@ -189,7 +172,6 @@ export class ProducerLoader implements PartitionFeature {
       }),
       limit,
       needsHeaders,
-      isOptional,
       epochs: this.#env.image.epochsOf(slot),
       done,
       phase: "snapshot",
@@ -198,7 +180,6 @@ export class ProducerLoader implements PartitionFeature {
       backlog: [],
       appliedCount: 0,
       pageBytes: 0,
-      markerBytes: 0,
       replayedTo: 0,
       contiguousTo: 0,
       ranges: [],
@@ -276,7 +257,7 @@ export class ProducerLoader implements PartitionFeature {
   }
 
   #hasRoom(): boolean {
-    let room = this.#env.budgets.state.capacity * pageShare;
+    let room = this.#env.budgets.state.capacity / poolBytesPerPageByte;
     for (const { pageBytes } of this.#loads.values()) room -= pageBytes;
     return room > 0;
   }
@@ -371,7 +352,6 @@ export class ProducerLoader implements PartitionFeature {
     if (load.phase === "prefix" || load.phase === "backlog") return [];
     if (load.phase === "snapshot") return this.#advanceSnapshot(load);
     if (this.#prefix.overlaps(load.slot, load.replayedTo)) this.#loadPrefix(load);
-    else if (load.isOptional() && !load.table.hasSnapshotProducers) this.#finish(load, false);
     else return this.#advanceHeaders(load);
     return [];
   }
@@ -530,8 +510,6 @@ export class ProducerLoader implements PartitionFeature {
   /** Later ticks apply what this step has no time for. */
   #applyBacklog(load: Load): void {
     const { table, backlog } = load;
-    let markerRoom = markerRoomOf(this.#env.budgets.state);
-    for (const { markerBytes } of this.#loads.values()) markerRoom -= markerBytes;
     for (; load.appliedCount < backlog.length && this.#headersLeft > 0; load.appliedCount += 1) {
       const header = elementAt(backlog, load.appliedCount);
       this.#headersLeft -= 1;
@@ -540,13 +518,6 @@ export class ProducerLoader implements PartitionFeature {
         continue;
       }
       table.bytesSinceSnapshot += batchBytes(header, 0);
-      const isMarker = (batchAttributes(header, 0) & Attribute.control) !== 0;
-      // The previous leader may have had no room for this producer either.
-      if (isMarker && !table.has(batchProducerId(header, 0))) {
-        if (markerRoom <= 0) continue;
-        markerRoom -= rowBytes;
-        load.markerBytes += rowBytes;
-      }
       const { movedCount } = table;
       replayHeader(load.table, header, this.#env.wall);
       this.#headersLeft -= (table.movedCount - movedCount) / movesPerHeader;
@@ -558,7 +529,7 @@ export class ProducerLoader implements PartitionFeature {
     load.appliedCount = 0;
   }
 
-  /** A load keeps its equal share, or what the others have left. `AbortScans` finds the rest. */
+  /** A load keeps an equal part, or what the others have left. `AbortScans` finds the rest. */
   #pruneAborted(load: Load): void {
     if (load.table.abortedCount === 0) return;
     const total = this.#env.budgets.state.capacity / poolBytesPerLoadedAborted;
@@ -575,7 +546,7 @@ export class ProducerLoader implements PartitionFeature {
       return;
     }
     if (needsHeaders && hasMoved(load.epochs, this.#env.image.epochsOf(slot)))
-      return this.#start(slot, limit, needsHeaders, done, load.isOptional);
+      return this.#start(slot, limit, needsHeaders, done);
     this.cancel(slot);
     done(isOk ? load : null);
   }
@@ -598,7 +569,7 @@ function endAttempt({ attempts, replicas }: Load, node: NodeId): void {
   replicas.delete(node);
 }
 
-/** Earlier attempts count, or slow uncertain replicas could start over in turns forever. */
+/** Earlier attempts count, or slow uncertain replicas could keep starting over. */
 function reachedBy({ replicas }: Load, node: NodeId): number {
   const progress = replicas.get(node);
   return progress === undefined ? -1 : Math.max(progress.next, progress.pages.at(-1)?.end ?? 0);
@@ -620,14 +591,6 @@ function countPages(load: Load): void {
   }
 }
 
-/** Holds the producers that a partition knows only from a marker, in at most this part of the pool. */
-export const markerOwner = "transaction markers";
-const markerShare = 1 / 16;
-
-export function markerRoomOf(producers: Budget): number {
-  return producers.capacity * markerShare - producers.heldBy(markerOwner);
-}
-
 /**
  * A producer that expires too early may write a duplicate. Only LogAppendTime shows when the producer
  * was last active; a CreateTime may be years old, so such a batch counts as written now.
@@ -645,7 +608,7 @@ export function replayHeader(
       new Uint8Array(header.buffer, header.byteOffset, header.byteLength),
       0,
     );
-    if (marker !== null) return table.recordMarker(marker, base, timestamp, wall, markerOwner);
+    if (marker !== null) return table.recordMarker(marker, base, timestamp, wall);
     table.transactions.recordBatch(batchProducerId(header, 0), base, wall);
   }
   const isAppendTime = (batchAttributes(header, 0) & Attribute.logAppendTime) !== 0;

@@ -1,27 +1,21 @@
 // Producer state of the partitions that this node leads. It is loaded for the first idempotent batch,
 // so startup reads no log, and saved in periodic snapshots, so a load reads little (ADR 14).
 //
-// A producer is charged to the client that wrote its first batch. Neither one client nor one topic
-// can use up the pool (ADR 81). State that is not loaded is not charged, so once clients hold much, the
-// leader loads its other partitions in the background. Otherwise each restart would renew their shares.
+// A producer is charged to the client that wrote its first batch, and a loaded one to the node. A load
+// is never rejected for lack of memory.
 //
 // No batch overtakes another. During a load, idempotent batches wait, and so does every batch that
 // arrives after one. All are released in arrival order within one step.
-//
-// Owners take turns to start loads, and share the running ones like a pool. A load that no known client
-// waits for has its topic as owner.
 
 import { ensureCapacity, u8At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { Budget } from "../../../limits/budget.ts";
+import { Budget, type Reservation } from "../../../limits/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { FairQueue } from "../../../limits/fair_queue.ts";
 import {
   keyedProducerIdMin,
   type LeaderEpoch,
   type Offset,
   type Slot,
-  slot as slotOf,
   type TopicId,
 } from "../../../base/ids.ts";
 import {
@@ -32,10 +26,9 @@ import {
   producerSnapshotIntervalBytes,
   producerSnapshotIntervalRatio,
 } from "../../../limits/limits.ts";
-import { nodeOwner } from "../../../limits/memory_plan.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
-import { markerOwner, type ProducerLoader } from "./producer_loader.ts";
+import type { ProducerLoader } from "./producer_loader.ts";
 import { cellBytes, rowBytes } from "./producer_rows.ts";
 import { ProducerTable } from "./producers.ts";
 import { clientBackoffMsMax, RejectedBatches } from "./rejected_batches.ts";
@@ -57,24 +50,12 @@ interface Waiter {
   readonly then: (code: number) => void;
 }
 
-/** A load's place in the queue of one owner. */
-interface Turn {
-  readonly slot: Slot;
-  readonly load: Load;
-}
-
 interface Load {
   readonly waiters: Waiter[];
-  /** Until the load starts, by owner. The first turn to come up starts it. */
-  readonly turns: Map<string, Turn>;
-  /** The owner that the running load counts against, or null while it is queued. */
-  startedBy: string | null;
-  /** True until something needs the state. Such a load may end without it, which affects no client. */
-  isBackground: boolean;
+  /** Its place among the `producerLoadsMax` running loads. It starts once that is granted. */
+  readonly place: Reservation;
 }
 
-/** A load with this many turns gets more only for waiting batches, which are charged. */
-const preloadTurnsMax = 4;
 /** Kafka's default for producer.id.expiration.check.interval.ms. */
 const expiryIntervalMsMax = 600_000;
 /** Producers that the expiry visits per tick. A table counts as 100 more. */
@@ -84,26 +65,24 @@ const expiriesPerTick = 50_000;
  * within this part of producer.id.expiration.ms. Otherwise a restart would revive expired producers.
  */
 const snapshotDelayRatio = 1 / 24;
-/** A topic takes no new producers once a client's room is below this part of the topic's state. */
+/**
+ * A topic takes no new producers once a client's room is below this part of the topic's state. A job
+ * that leaks producers then leaves room for the same client's other topics and groups.
+ */
 const topicReserve = 1 / 16;
-/** Aborted transactions are an uncharged cache, which takes about a quarter of the pool's size. */
-const poolBytesPerAborted = 256;
+/** Aborted transactions are an uncharged cache, which takes about a sixteenth of the pool's size. */
+const poolBytesPerAborted = 1024;
 /** A smaller table is not worth pruning. */
 const replayedProducersMin = 1000;
 /** Once the number of tables has grown by this factor, all are cut to their new `abortedMax`. */
 const tableGrowthMax = 1.25;
-const backgroundOwner = "background loads";
-/** The other concurrent loads remain for clients and failovers. */
-const backgroundLoadsMax = producerLoadsMax / 4;
-/** Background loads delay new producers for at most this long, well within delivery.timeout.ms. */
-const backgroundWaitMsMax = 30_000;
 
 export class ProducerStates implements PartitionFeature {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
   snapshotInterval = { bytes: producerSnapshotIntervalBytes, times: producerSnapshotIntervalRatio };
   /** Unexpired producers. Tests lower it. */
   limits = { partition: producersPerPartitionMax };
-  /** The memory of the tables. */
+  /** The memory of each topic's tables. */
   readonly #topicBytes = new Map<TopicId, number>();
   readonly #rejected: RejectedBatches;
   readonly #env: Environment;
@@ -113,19 +92,14 @@ export class ProducerStates implements PartitionFeature {
   #isLoaded = new Uint8Array(0);
   /** Only loaded partitions have a table. */
   readonly #tables = new Map<Slot, ProducerTable>();
-  /** No table has more aborted transactions than its share among this many tables. */
+  /** No table has more aborted transactions than `abortedMax` was with this many tables. */
   #prunedTableCount = 0;
   /** Running and queued loads. */
   readonly #loads = new Map<Slot, Load>();
-  readonly #queue = new FairQueue<string, Turn>();
-  /** Counts the loads that the loader works on. */
+  /** Counts running loads by topic, so that a topic with unreachable replicas cannot take them all. */
   readonly #running = new Budget(producerLoadsMax);
   /** When a failed load may be retried. */
   readonly #retryAt = new Map<Slot, number>();
-  /** Led partitions for which no load has ended yet, so they may have uncharged producers. */
-  readonly #uncounted = new Set<Slot>();
-  /** Set while those load in the background, with what large owners have added meanwhile. */
-  #background: { readonly startedAt: number; addedBytes: number } | null = null;
   #expireAt = 0;
   /** The tables that the running expiry has not visited yet. */
   #expiring: Iterator<[Slot, ProducerTable]> | null = null;
@@ -142,14 +116,6 @@ export class ProducerStates implements PartitionFeature {
     this.#rejected.onSlotsAdded(count);
   }
 
-  /** Clients can write to some partitions before the others have opened. */
-  onNodeRegistered(): void {
-    for (let index = 0; index < this.#env.image.slotCount; index += 1) {
-      const slot = slotOf(index);
-      if (this.#logs.isLeader(slot) && !this.isLoaded(slot)) this.#uncounted.add(slot);
-    }
-  }
-
   isLoaded(slot: Slot): boolean {
     return u8At(this.#isLoaded, slot) === 1;
   }
@@ -162,30 +128,29 @@ export class ProducerStates implements PartitionFeature {
   }
 
   /**
-   * Calls `then` with NONE once the partition is open and it is this batch's turn. Fails like
+   * Calls `then` with NONE once the partition is open and no earlier batch waits. Fails like
    * `Partitions.whenOpen`, or with KAFKA_STORAGE_ERROR if producer state cannot be loaded.
    */
-  whenReady(slot: Slot, isIdempotent: boolean, owner: string, then: Waiter["then"]): void {
+  whenReady(slot: Slot, isIdempotent: boolean, then: Waiter["then"]): void {
     this.#logs.whenOpen(slot, (code) => {
       if (code !== ErrorCode.NONE || this.isReady(slot, isIdempotent)) return then(code);
       const { now } = this.#env;
       if (now < (this.#retryAt.get(slot) ?? now)) return then(ErrorCode.KAFKA_STORAGE_ERROR);
-      this.#load(slot, owner).waiters.push({ isIdempotent, then });
+      this.#load(slot).waiters.push({ isIdempotent, then });
     });
   }
 
   /** Loads an open partition's state without delaying batches. Returns false after a recent failure. */
-  preload(slot: Slot, owner?: string): boolean {
-    const turnCount = this.#loads.get(slot)?.turns.size ?? 0;
-    if (this.isLoaded(slot) || turnCount >= preloadTurnsMax) return true;
-    if (!this.#loads.has(slot) && this.#env.now < (this.#retryAt.get(slot) ?? 0)) return false;
-    this.#load(slot, owner);
+  preload(slot: Slot): boolean {
+    if (this.isLoaded(slot)) return true;
+    if (this.#env.now < (this.#retryAt.get(slot) ?? 0)) return false;
+    this.#load(slot);
     return true;
   }
 
   /** The partitions whose state is being loaded, or has just failed to load. */
   *blockedSlots(): Iterable<Slot> {
-    for (const [slot, { isBackground }] of this.#loads) if (!isBackground) yield slot;
+    yield* this.#loads.keys();
     // A failed load blocks until its clients have had time to retry.
     for (const [slot, retryAt] of this.#retryAt)
       if (this.#env.now < retryAt + clientBackoffMsMax) yield slot;
@@ -193,8 +158,8 @@ export class ProducerStates implements PartitionFeature {
 
   /** The aborted transactions that each partition may index. `AbortScans` finds the others. */
   get abortedMax(): number {
-    const share = this.#env.budgets.state.capacity / poolBytesPerAborted / this.#tables.size;
-    return Math.min(abortedPerPartitionMax, Math.max(1, Math.floor(share)));
+    const count = this.#env.budgets.state.capacity / poolBytesPerAborted / this.#tables.size;
+    return Math.min(abortedPerPartitionMax, Math.max(1, Math.floor(count)));
   }
 
   /** The partitions that have a table. */
@@ -257,103 +222,51 @@ export class ProducerStates implements PartitionFeature {
   admit(slot: Slot, producerId: number, owner: string): string | null {
     const table = this.tableOf(slot);
     if (table.has(producerId)) return null;
-    const { image, budgets, wall } = this.#env;
-    const topic = image.slotTopic(slot);
-    // Every user commits offsets to the same topic, so only a client's own producers count there.
-    const isShared = topic?.internal === true;
-    const topicBytes = topic === undefined || isShared ? 0 : (this.#topicBytes.get(topic.id) ?? 0);
-    const reserve = topicReserve * topicBytes;
-    // The last eighth of a partition is for the clients that have not filled it.
-    const free = this.limits.partition - table.count;
-    const isFull =
-      (free <= 0 && !isShared) || (free <= this.limits.partition / 8 && table.isDominatedBy(owner));
-    if (!isFull && budgets.state.canCharge(owner, rowBytes + cellBytes + reserve)) {
-      this.#onAdmitted(table, owner);
-      return null;
-    }
+    const { budgets, now, wall } = this.#env;
+    const isFull = this.#isFullFor(owner, slot, table);
+    const bytes = rowBytes + cellBytes + topicReserve * this.#topicBytesOf(slot);
+    if (!isFull && budgets.state.canCharge(owner, bytes)) return null;
     if (producerId >= keyedProducerIdMin && table.evictKey(wall)) {
       // A load would restore every key since the last snapshot, including the evicted ones.
-      table.snapshotDueAt = Math.min(table.snapshotDueAt, this.#env.now);
+      table.snapshotDueAt = Math.min(table.snapshotDueAt, now);
       return null;
     }
-    // A marker is appended anyway.
-    if (!isFull && owner !== markerOwner) budgets.state.recordRejection(owner);
     const remedy = "reuse producers or lower producer.id.expiration.ms";
-    return isFull
-      ? `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`
-      : `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.producer_state_size`;
+    if (isFull)
+      return `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`;
+    budgets.state.recordRejection(owner);
+    return `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.memory_limit`;
   }
 
-  /** Clients may add as much as a full pool would allow them before inherited state matters. */
-  #onAdmitted(table: ProducerTable, owner: string): void {
-    const pool = this.#env.budgets.state;
-    const isLarge = this.#isLarge(owner);
-    if (!isLarge && pool.used - pool.heldBy(nodeOwner) <= pool.capacity / 4) return;
-    // The next leader's background load needs a snapshot, so one must follow this append.
-    if (!table.hasSnapshotProducers) table.bytesSinceSnapshot = Infinity;
-    this.startBackgroundLoads();
-    if (isLarge && this.#background !== null) this.#background.addedBytes += rowBytes + cellBytes;
+  /** The last eighth of a partition's limit is for the clients that have not filled it. */
+  #isFullFor(owner: string, slot: Slot, table: ProducerTable): boolean {
+    const free = this.limits.partition - table.count;
+    if (free > this.limits.partition / 8) return false;
+    // Every user commits offsets to the same topic, so only a client's own producers count there.
+    const isInternal = this.#env.image.slotTopic(slot)?.internal === true;
+    return (free <= 0 && !isInternal) || table.isDominatedBy(owner);
   }
 
-  /** Has the next ticks load the partitions that may have uncharged producers. Simulations call it. */
-  startBackgroundLoads(): void {
-    if (this.#uncounted.size > 0) this.#background ??= { startedAt: this.#env.now, addedBytes: 0 };
-  }
-
-  #isLarge(owner: string): boolean {
-    const pool = this.#env.budgets.state;
-    return (
-      owner !== nodeOwner && owner !== markerOwner && pool.heldBy(owner) > pool.smallHoldingMax
-    );
-  }
-
-  /** Whether the owner must retry a new producer, because it could outrun the background loads. */
-  isThrottled(owner: string): boolean {
-    return (
-      this.#background !== null &&
-      this.#background.addedBytes > this.#env.budgets.state.smallHoldingMax &&
-      this.#env.now < this.#background.startedAt + backgroundWaitMsMax &&
-      this.#isLarge(owner)
-    );
-  }
-
-  #loadInBackground(startedAt: number): void {
-    const isOverdue = this.#env.now >= startedAt + backgroundWaitMsMax;
-    let room = backgroundLoadsMax;
-    for (const slot of this.#uncounted) {
-      if (room === 0) return;
-      if (this.#logs.isOpen(slot)) {
-        const load = this.#loads.get(slot) ?? this.#load(slot, backgroundOwner);
-        if (load.isBackground) room -= 1;
-      } else if (isOverdue || !this.#logs.isLeader(slot)) {
-        // These loads must end, or later ones would throttle no client. Opening adds the slot again.
-        this.#uncounted.delete(slot);
-      }
-    }
-    if (this.#uncounted.size === 0) this.#background = null;
+  #topicBytesOf(slot: Slot): number {
+    const topic = this.#env.image.slotTopic(slot);
+    return topic === undefined || topic.internal ? 0 : (this.#topicBytes.get(topic.id) ?? 0);
   }
 
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
-  onRejected(slot: Slot, producerId: number, epoch: number, sequence: number, owner: string): void {
+  onRejected(slot: Slot, producerId: number, epoch: number, sequence: number): void {
     // The partitions of a deleted topic reject their pending batches.
     if (this.#env.image.slotTopic(slot) === undefined) return;
-    this.#rejected.record(slot, producerId, epoch, sequence, this.#env.wall, owner);
+    this.#rejected.record(slot, producerId, epoch, sequence, this.#env.wall);
   }
 
   /**
    * Returns false if a batch with a valid sequence must be rejected, because it may overtake the retry
    * of an earlier one. Requires `isLoaded`.
    */
-  admitSequence(
-    slot: Slot,
-    producerId: number,
-    epoch: number,
-    sequence: number,
-    owner: string,
-  ): boolean {
+  admitSequence(slot: Slot, producerId: number, epoch: number, sequence: number): boolean {
     if (!this.#rejected.mayOvertake(slot, producerId, epoch, sequence)) return true;
     if (this.tableOf(slot).hasBatches(producerId)) return true;
-    this.#rejected.recordOvertaking(slot, producerId, epoch, sequence, this.#env.wall, owner);
+    this.#rejected.recordOvertaking(slot, producerId, epoch, sequence, this.#env.wall);
     return false;
   }
 
@@ -375,7 +288,6 @@ export class ProducerStates implements PartitionFeature {
   #writeSnapshot(slot: Slot, table: ProducerTable): void {
     table.bytesSinceSnapshot = 0;
     table.snapshotDueAt = Infinity;
-    table.hasSnapshotProducers = table.count > 0;
     const [at, state] = [this.#logs.endOf(slot), table.snapshot()];
     const committed = (): void =>
       this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state);
@@ -391,13 +303,10 @@ export class ProducerStates implements PartitionFeature {
     const preload = this.#logs.hasStoredProducers(slot) || this.#env.image.isTransactional(slot);
     if (this.#logs.endOf(slot) === 0) this.#isLoaded[slot] = 1;
     else if (preload && this.#running.used < producerLoadsMax / 2) this.#load(slot);
-    if (this.isLoaded(slot)) this.#uncounted.delete(slot);
-    else this.#uncounted.add(slot);
   }
 
   onLeadershipLost(slot: Slot, code: number): void {
     this.#isLoaded[slot] = 0;
-    this.#uncounted.delete(slot);
     this.#retryAt.delete(slot);
     this.#removeTable(slot);
     this.#loader.cancel(slot);
@@ -414,7 +323,7 @@ export class ProducerStates implements PartitionFeature {
 
   tick(): void {
     const { now } = this.#env;
-    if (this.#background !== null) this.#loadInBackground(this.#background.startedAt);
+    this.#running.grantWaiting();
     if (this.#expiring === null) {
       if (now < this.#expireAt) return;
       const intervalMs = Math.max(1000, this.#expirationMs * snapshotDelayRatio);
@@ -451,57 +360,32 @@ export class ProducerStates implements PartitionFeature {
     table.expire(this.#env.wall - this.#expirationMs);
   }
 
-  #load(slot: Slot, owner: string = this.#env.image.slotTopic(slot)?.id ?? nodeOwner): Load {
-    const load: Load = this.#loads.get(slot) ?? {
-      waiters: [],
-      turns: new Map(),
-      startedBy: null,
-      isBackground: true,
-    };
-    load.isBackground &&= owner === backgroundOwner;
+  /** Returns the partition's load, which it queues if there is none. */
+  #load(slot: Slot): Load {
+    const known = this.#loads.get(slot);
+    if (known !== undefined) return known;
+    const topic = this.#env.image.slotTopic(slot)?.id ?? "";
+    const load = { waiters: [], place: this.#running.reserve(topic, 1, () => this.#start(slot)) };
     this.#loads.set(slot, load);
-    if (load.startedBy !== null || load.turns.has(owner)) return load;
-    const turn = { slot, load };
-    load.turns.set(owner, turn);
-    this.#queue.add(owner, turn);
     this.#retryAt.delete(slot);
-    this.#startLoads();
+    if (load.place.isGranted) this.#start(slot);
     return load;
   }
 
-  #dequeue({ turns }: Load): void {
-    for (const turn of turns.values()) this.#queue.cancel(turn);
-    turns.clear();
+  #start(slot: Slot): void {
+    // The partitions of a deleted topic are closed one by one.
+    if (this.#env.image.slotTopic(slot) === undefined) return;
+    this.#loader.load(slot, this.#logs.endOf(slot), (table) => {
+      this.#onLoaded(slot, table);
+      this.#logs.transactions.onChange(slot);
+    });
   }
 
-  #startLoads(): void {
-    for (const [owner, turn] of this.#queue.heads()) {
-      if (!this.#running.canCharge(owner, 1)) {
-        // No owner has more room than one without a running load.
-        if (this.#running.heldBy(owner) === 0) return;
-        continue;
-      }
-      const { slot, load } = turn;
-      this.#queue.take(turn);
-      this.#dequeue(load);
-      // The partitions of a deleted topic are closed one by one.
-      if (this.#env.image.slotTopic(slot) === undefined) continue;
-      load.startedBy = owner;
-      this.#running.charge(owner, 1);
-      const done = (table: ProducerTable | null): void => {
-        this.#onLoaded(slot, table, load);
-        this.#logs.transactions.onChange(slot);
-      };
-      this.#loader.load(slot, this.#logs.endOf(slot), done, () => load.isBackground);
-    }
-  }
-
-  #onLoaded(slot: Slot, table: ProducerTable | null, { isBackground }: Load): void {
-    assert(typeof this.#loads.get(slot)?.startedBy === "string", "only a running load completes");
+  #onLoaded(slot: Slot, table: ProducerTable | null): void {
+    assert(this.#loads.get(slot)?.place.isGranted === true, "only a running load completes");
     assert(!this.isLoaded(slot), "producer state is loaded once per leadership");
-    this.#uncounted.delete(slot);
     if (table === null) {
-      if (!isBackground) this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
+      this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
       return this.#release(slot, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE);
     }
     this.#expire(slot, table);
@@ -509,8 +393,6 @@ export class ProducerStates implements PartitionFeature {
     if (table.bytesSinceSnapshot > 0) table.snapshotDueAt = this.#env.now;
     this.#rejected.deleteIf(slot, (producerId) => table.hasBatches(producerId));
     if (!table.isEmpty) this.#addTable(slot, table);
-    // Every producer has expired, so later background loads can skip this log.
-    else if (isBackground) this.#writeSnapshot(slot, table);
     this.#isLoaded[slot] = 1;
     this.#release(slot, ErrorCode.NONE, ErrorCode.NONE);
   }
@@ -521,9 +403,8 @@ export class ProducerStates implements PartitionFeature {
     for (const { isIdempotent, then } of load.waiters)
       then(isIdempotent ? idempotentCode : plainCode);
     this.#loads.delete(slot);
-    this.#dequeue(load);
-    if (load.startedBy === null) return;
-    this.#running.charge(load.startedBy, -1);
-    this.#startLoads();
+    load.place.release();
+    // Granting visits every topic that waits, so it is left to ticks while most places are taken.
+    if (this.#running.used < producerLoadsMax / 2) this.#running.grantWaiting();
   }
 }

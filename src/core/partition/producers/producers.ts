@@ -100,8 +100,6 @@ export class ProducerTable {
   bytesSinceSnapshot = 0;
   /** The monotonic ms by which those bytes get a snapshot, however few they are. */
   snapshotDueAt = Infinity;
-  /** Whether the snapshot that was last read or written has any producer. */
-  hasSnapshotProducers = false;
 
   #transactions: TransactionIndex | null = null;
 
@@ -500,7 +498,6 @@ export class ProducerTable {
     }
     if (starts.length < count || at > state.byteLength) return null;
     const table = new ProducerTable();
-    table.hasSnapshotProducers = count > 0;
     const idAt = (start: number): number => view.getFloat64(start, true);
     // Keyed producers are stored by age, and inserting them in that order would take quadratic time.
     for (const start of starts.toSorted((a, b) => idAt(a) - idAt(b))) {

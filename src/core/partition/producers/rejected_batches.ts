@@ -4,55 +4,58 @@
 // flight must not be appended first, or the retry would be out of order forever. Rejections are kept
 // in memory only: after a restart, clients resend in order.
 //
-// The node keeps a bounded number, and the owner with the most loses its oldest. That partition then
-// rejects an unknown producer until it has an entry, unless it starts at sequence 0:
+// The node keeps a bounded number, and evicts the oldest. That partition then rejects an unknown
+// producer until it has an entry, unless it starts at sequence 0:
 //
 //   1. Batch 5 is rejected, and its entry is evicted.
 //   2. Batch 6 was in flight. It has no entry, so it is rejected and recorded, and batch 7 waits for it.
 //   3. The client resends in order. Batch 5 is not after batch 6, so the leader appends it.
 
 import { ensureCapacity, f64At } from "../../../base/arrays.ts";
-import { Budget, type Claim } from "../../../limits/budget.ts";
+import { FairQueue } from "../../../limits/fair_queue.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { rejectedBatchesMax } from "../../../limits/limits.ts";
 import { isSequenceAfter } from "./producers.ts";
 
 /** A producer's earliest rejected batch that has not been retried successfully. */
 interface RejectedBatch {
+  readonly slot: Slot;
+  readonly producerId: number;
   readonly epoch: number;
   readonly sequence: number;
   /** Unix ms. */
   readonly wall: number;
-  readonly claim: Claim;
 }
 
-/** An entry takes up to about 1 KB, so all of them take about half of the pool's size. */
-const poolBytesPerEntry = 2048;
+/** An entry takes up to about 500 bytes, so all of them take about a sixteenth of the pool's size. */
+const poolBytesPerEntry = 8192;
 /** A client has retried a rejected request after this long. */
 export const clientBackoffMsMax = 3000;
 
 export class RejectedBatches {
   readonly #poolBytes: () => number;
-  /** Counts entries. They are not in the pool, where they would keep their owner from adding producers. */
-  readonly #entries = new Budget(0);
+  /** Oldest first. They are not charged, because they would keep a client from adding producers. */
+  readonly #entries = new FairQueue<null, RejectedBatch>();
   /** By producer id. No map is empty. */
   readonly #bySlot = new Map<Slot, Map<number, RejectedBatch>>();
   /** The newest `wall` of each partition's evicted entries, or 0. */
   #evictedWall = new Float64Array(0);
   /** Entries from before this Unix ms have expired. */
   #expiredBefore = 0;
-  /** Unix ms of the last rejection. */
-  #wall = 0;
-  /** Owners that have lost an entry before its retry was due, and the Unix ms until which they wait. */
-  readonly #crowdedUntil = new Map<string, number>();
+  /** Set to a Unix ms in the future when an entry is evicted before its retry is due. */
+  #crowdedUntil = 0;
 
-  /** The size of the `producers` pool determines the number of entries. */
+  /** The size of the `state` pool determines the number of entries. */
   constructor(poolBytes: () => number) {
     this.#poolBytes = poolBytes;
   }
 
   get size(): number {
-    return this.#entries.used;
+    return this.#entries.size;
+  }
+
+  get #sizeMax(): number {
+    return Math.min(rejectedBatchesMax, Math.ceil(this.#poolBytes() / poolBytesPerEntry));
   }
 
   onSlotsAdded(count: number): void {
@@ -78,46 +81,38 @@ export class RejectedBatches {
     epoch: number,
     sequence: number,
     wall: number,
-    owner: string,
   ): void {
     if (this.#bySlot.get(slot)?.get(producerId)?.epoch === epoch) return;
-    const isFull = this.#entries.used >= this.#entries.capacity;
-    if (isFull && wall < (this.#crowdedUntil.get(owner) ?? 0)) this.#evictedWall[slot] = wall;
-    else this.record(slot, producerId, epoch, sequence, wall, owner);
+    const isFull = this.size >= this.#sizeMax;
+    if (isFull && wall < this.#crowdedUntil) this.#evictedWall[slot] = wall;
+    else this.record(slot, producerId, epoch, sequence, wall);
   }
 
   /** Records a rejection, keeping the producer's earliest sequence. */
-  record(
-    slot: Slot,
-    producerId: number,
-    epoch: number,
-    sequence: number,
-    wall: number,
-    owner: string,
-  ): void {
+  record(slot: Slot, producerId: number, epoch: number, sequence: number, wall: number): void {
     const known = this.#bySlot.get(slot)?.get(producerId);
     // Rejections can happen in any order.
     const isLater = known?.epoch === epoch && isSequenceAfter(known.sequence, sequence);
     this.delete(slot, producerId);
-    this.#wall = wall;
-    const claim = this.#entries.claim(owner, () => {
-      if (this.#wall < wall + clientBackoffMsMax)
-        this.#crowdedUntil.set(owner, this.#wall + clientBackoffMsMax);
-      this.#evictedWall[slot] = Math.max(f64At(this.#evictedWall, slot), wall);
-      this.delete(slot, producerId);
-    });
+    const batch = { slot, producerId, epoch, sequence: isLater ? known.sequence : sequence, wall };
     const batches = this.#bySlot.get(slot) ?? new Map<number, RejectedBatch>();
-    this.#bySlot.set(slot, batches);
-    batches.set(producerId, { epoch, sequence: isLater ? known.sequence : sequence, wall, claim });
-    const affordable = Math.ceil(this.#poolBytes() / poolBytesPerEntry);
-    this.#entries.capacity = Math.min(rejectedBatchesMax, affordable);
-    claim.resize(1);
+    this.#bySlot.set(slot, batches.set(producerId, batch));
+    this.#entries.add(null, batch);
+    const oldest = this.#entries.first;
+    if (oldest !== undefined && this.size > this.#sizeMax) this.#evict(oldest, wall);
+  }
+
+  #evict({ slot, producerId, wall }: RejectedBatch, now: number): void {
+    if (now < wall + clientBackoffMsMax) this.#crowdedUntil = now + clientBackoffMsMax;
+    this.#evictedWall[slot] = Math.max(f64At(this.#evictedWall, slot), wall);
+    this.delete(slot, producerId);
   }
 
   delete(slot: Slot, producerId: number): void {
     const batches = this.#bySlot.get(slot);
-    if (batches === undefined) return;
-    batches.get(producerId)?.claim.resize(0);
+    const batch = batches?.get(producerId);
+    if (batches === undefined || batch === undefined) return;
+    this.#entries.cancel(batch);
     batches.delete(producerId);
     if (batches.size === 0) this.#bySlot.delete(slot);
   }
@@ -136,7 +131,7 @@ export class RejectedBatches {
   /** Forgets the rejections from before `wall`. */
   expire(wall: number): void {
     this.#expiredBefore = wall;
-    this.#crowdedUntil.clear();
+    this.#crowdedUntil = 0;
     for (const slot of this.#bySlot.keys()) this.deleteIf(slot, (_, at) => at < wall);
   }
 }

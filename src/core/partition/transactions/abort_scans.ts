@@ -1,7 +1,7 @@
 // Finds aborted transactions that the leader's index has evicted, by reading the log ahead of the
 // consumer. A scan can start at any offset: a batch's outcome is the next marker of its producer.
 //
-// A scan that holds its share of open and aborted transactions is *full*. It only follows the open
+// A scan that holds its limit of open and aborted transactions is *full*. It only follows the open
 // ones to their markers, and the consumer continues with a new scan.
 
 import { viewOf } from "../../../base/arrays.ts";
@@ -44,8 +44,8 @@ interface Scan {
 
 type Origin = Pick<Scan, "slot" | "owner">;
 
-/** A full scan takes about 250 KB, which is not charged, so the scans stay below half of the pool. */
-const poolBytesPerScan = 500_000;
+/** A full scan takes about 250 KB, which is not charged. All take at most an eighth of the pool's size. */
+const poolBytesPerScan = 2_000_000;
 
 export class AbortScans {
   /** Transactions per index, scans per node, and bytes per read. Simulations lower them. */

@@ -2,15 +2,14 @@
 // it requests stable ranges from the leader. A range stays true unless an unclean election
 // truncates the log, so a late response is otherwise harmless.
 //
-// A response can list thousands of aborted transactions, so a partition has one request in flight for
-// its tail and one for older offsets, and the owners of its fetches take turns. The two are separate
-// because the leader does not respond while it scans for old aborted transactions.
+// A partition has at most two requests: one for its *tail*, which starts at the last stable offset, and
+// one for *older* offsets, which the leader may have to scan its log for. Nothing queues behind them.
+// When one ends, the waiting fetches run again, and the first that still lacks its range requests it.
 //
-// The tail gets each aborted transaction once, but a client can request older offsets again and again,
-// in any number of partitions. Those requests first wait for room in their owner's window.
+// A response for older offsets can list thousands of aborted transactions, so an owner has only a few
+// of those requests in flight to each leader.
 
 import { elementAt } from "../../../base/arrays.ts";
-import { FairQueue } from "../../../limits/fair_queue.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { followerFetchIdleMs, peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";
 import { ClientLookups, lookupWeightMax } from "../reads/client_lookups.ts";
@@ -19,24 +18,21 @@ import type { Environment } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { overlapping, type StableRange } from "./transaction_index.ts";
 
+type Part = "tail" | "older";
+
 interface Request {
   readonly from: number;
   readonly owner: string;
+  readonly leader: NodeId;
+  /** Infinity while it waits for room in its owner's window. */
+  sentAt: number;
   /**
-   * Until then, it keeps its place in the window and is resent. If it waited for the owner's other
-   * partitions instead, their scans would evict the one that it has started on the leader.
+   * It is resent until then. If it made way for the owner's other partitions instead, their scans would
+   * evict the one that it has started on the leader.
    */
-  readonly resendUntil: number;
-  /** Must be called once, when the request has ended or is dropped. */
-  readonly end: () => void;
-}
-
-interface Lane {
-  request: (Request & { readonly leader: NodeId; readonly sentAt: number }) | null;
-  /** The requests that wait only for this lane, by owner. */
-  readonly queued: FairQueue<string, Request>;
-  /** The start offsets of each owner's requests that have not ended. No list is empty. */
-  readonly pending: Map<string, readonly number[]>;
+  resendUntil: number;
+  /** Frees its room in the window. */
+  release: (() => void) | null;
 }
 
 interface Followed {
@@ -44,8 +40,8 @@ interface Followed {
   readonly target: number;
   /** Oldest first. */
   readonly ranges: StableRange[];
-  readonly tail: Lane;
-  readonly older: Lane;
+  tail: Request | null;
+  older: Request | null;
   /** The highest values that a leader has reported, or -1. */
   lastStable: number;
   highWatermark: number;
@@ -53,12 +49,11 @@ interface Followed {
   readAt: number;
 }
 
+const parts = ["tail", "older"] as const;
 /** A partition needs one for each consumer position. */
 const rangesPerPartitionMax = 8;
-/** In one lane. A waiting fetch that finds no room tries again after the next response. */
-const pendingPerOwnerMax = 8;
-/** The node caches one aborted transaction for this many bytes of the `producers` pool's size. */
-const poolBytesPerAborted = 256;
+/** The node caches one aborted transaction for this many bytes of the `state` pool's size. */
+const poolBytesPerAborted = 1024;
 
 export class FollowerRanges {
   readonly #env: Environment;
@@ -92,71 +87,52 @@ export class FollowerRanges {
     const isStale = now - followed.receivedAt >= retryIntervalMs;
     if (isStale || (range === undefined && mayHaveMore)) {
       const tailStart = followed.lastStable < 0 ? highWatermark : followed.lastStable;
-      const lane = from >= tailStart ? followed.tail : followed.older;
-      if (lane.request?.from !== from) this.#enqueue(slot, followed, lane, from, owner);
-      this.#requestNext(slot, followed, lane);
+      this.#request(slot, followed, from >= tailStart ? "tail" : "older", from, owner);
     }
     const lastStable = this.lastStableOf(slot, highWatermark);
     const to = Math.min(range?.to ?? from, lastStable);
     return { from, to, lastStable, aborted: overlapping(range?.aborted ?? [], from, to) };
   }
 
-  #enqueue(slot: Slot, followed: Followed, lane: Lane, from: number, owner: string): void {
-    const { pending } = lane;
-    const offsets = pending.get(owner) ?? [];
-    if (offsets.includes(from) || offsets.length >= pendingPerOwnerMax) return;
-    pending.set(owner, [...offsets, from]);
-    const forget = (): void => {
-      const others = pending.get(owner)?.filter((each) => each !== from) ?? [];
-      if (others.length > 0) pending.set(owner, others);
-      else pending.delete(owner);
-    };
-    if (lane === followed.tail)
-      return lane.queued.add(owner, { from, owner, resendUntil: 0, end: forget });
+  #request(slot: Slot, followed: Followed, part: Part, from: number, owner: string): void {
     const leader = this.#env.image.leaderOf(slot);
+    // A request to a former leader does not delay this one.
+    if (followed[part]?.leader === leader) return;
+    endRequest(followed, part);
+    const request: Request = {
+      from,
+      owner,
+      leader,
+      sentAt: Infinity,
+      resendUntil: 0,
+      release: null,
+    };
+    followed[part] = request;
+    if (part === "tail") return this.#send(slot, request);
     const windows = this.#windows.get(leader) ?? new ClientLookups(this.#env);
     this.#windows.set(leader, windows);
-    // The fetches of all the owner's connections share a request, so none of them cancels it.
+    // The request serves the fetches of all connections, so none of them cancels it.
     windows.addFor(owner, 0, {
       weight: lookupWeightMax,
-      fail: forget,
+      fail: () => {
+        if (followed.older === request) followed.older = null;
+      },
       start: (release) => {
-        if (this.#followed.get(slot) !== followed) return release();
-        const end = (): void => {
-          forget();
-          release();
-        };
-        lane.queued.add(owner, { from, owner, resendUntil: this.#env.now + peerRequestMsMax, end });
-        this.#requestNext(slot, followed, lane);
+        if (followed.older !== request) return release();
+        request.release = release;
+        request.resendUntil = this.#env.now + peerRequestMsMax;
+        this.#send(slot, request);
       },
     });
   }
 
-  /** Ending a request can start another one in any lane, including this one. */
-  #requestNext(slot: Slot, followed: Followed, lane: Lane): void {
-    const { now, image } = this.#env;
+  #send(slot: Slot, request: Request): void {
+    const { effects, image, now } = this.#env;
+    request.sentAt = now;
     // The partitions of a deleted topic are removed one after another.
     if (image.slotTopic(slot) === undefined) return;
-    const leader = image.leaderOf(slot);
-    const isStale = now - followed.receivedAt >= retryIntervalMs;
-    // A request to a former leader does not delay the next one.
-    if (lane.queued.size > 0 && lane.request?.leader !== leader) endRequest(lane);
-    while (lane.request === null) {
-      const next = lane.queued.first;
-      if (next === undefined) return;
-      lane.queued.take(next);
-      if (!isStale && rangeAt(followed, next.from) !== undefined) next.end();
-      else {
-        lane.request = { ...next, leader, sentAt: now };
-        const ownerHash = hashOwner(this.#env.effects, next.owner);
-        this.#peers.send(leader, {
-          kind: "stable-request",
-          slot,
-          from: offset(next.from),
-          ownerHash,
-        });
-      }
-    }
+    const [from, ownerHash] = [offset(request.from), hashOwner(effects, request.owner)];
+    this.#peers.send(image.leaderOf(slot), { kind: "stable-request", slot, from, ownerHash });
   }
 
   remove(slot: Slot): void {
@@ -164,12 +140,7 @@ export class FollowerRanges {
     if (followed === undefined) return;
     this.#followed.delete(slot);
     for (const range of followed.ranges) this.#release(range);
-    const { older } = followed;
-    endRequest(older);
-    for (const [, request] of older.queued.heads()) {
-      older.queued.take(request);
-      request.end();
-    }
+    for (const part of parts) endRequest(followed, part);
   }
 
   /** The new range always stays, because a fetch is waiting for it. */
@@ -207,8 +178,8 @@ export class FollowerRanges {
     const followed = {
       target: this.#env.image.targetOf(slot),
       ranges: [],
-      tail: createLane(),
-      older: createLane(),
+      tail: null,
+      older: null,
       lastStable: -1,
       highWatermark: -1,
       receivedAt: -Infinity,
@@ -229,10 +200,7 @@ export class FollowerRanges {
     followed.highWatermark = Math.max(followed.highWatermark, highWatermark);
     followed.receivedAt = this.#env.now;
     if (from < to) this.#add(followed, range);
-    for (const lane of [followed.tail, followed.older]) {
-      if (lane.request?.from === from) endRequest(lane);
-      this.#requestNext(slot, followed, lane);
-    }
+    for (const part of parts) if (followed[part]?.from === from) endRequest(followed, part);
     this.#wake(slot);
   }
 
@@ -244,27 +212,21 @@ export class FollowerRanges {
         this.remove(slot);
         continue;
       }
-      for (const lane of [followed.tail, followed.older]) {
-        const { request } = lane;
+      for (const part of parts) {
+        const request = followed[part];
         if (request === null || now - request.sentAt < retryIntervalMs) continue;
-        lane.request = null;
-        if (now < request.resendUntil) lane.queued.add(request.owner, request);
-        else request.end();
-        this.#requestNext(slot, followed, lane);
+        if (now < request.resendUntil) this.#send(slot, request);
+        else endRequest(followed, part);
         this.#wake(slot);
       }
     }
   }
 }
 
-function createLane(): Lane {
-  return { request: null, queued: new FairQueue(), pending: new Map() };
-}
-
-function endRequest(lane: Lane): void {
-  const { request } = lane;
-  lane.request = null;
-  request?.end();
+function endRequest(followed: Followed, part: Part): void {
+  const request = followed[part];
+  followed[part] = null;
+  request?.release?.();
 }
 
 function rangeAt({ ranges }: Followed, at: number): StableRange | undefined {

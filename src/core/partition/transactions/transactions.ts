@@ -24,7 +24,7 @@ import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
-import { markerOwner, markerRoomOf, replayHeader } from "../producers/producer_loader.ts";
+import { replayHeader } from "../producers/producer_loader.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import { AbortScans, type ScannedLogs } from "./abort_scans.ts";
 import { FollowerRanges } from "./follower_ranges.ts";
@@ -53,8 +53,6 @@ interface PartitionLogs extends ScannedLogs {
 interface Waiter {
   readonly deadline: number;
   readonly isWrite: boolean;
-  /** The client whose turn the load takes, if it is known. */
-  readonly owner: string | undefined;
   readonly then: OnReady;
 }
 
@@ -111,13 +109,13 @@ export class PartitionTransactions implements PartitionFeature {
    * Calls `then` with NONE once `isReady`, synchronously if possible and otherwise in arrival order.
    * Fails like `Partitions.whenOpen`, also if the bump or the load fails or takes too long.
    */
-  whenReady(slot: Slot, then: OnReady, owner?: string): void {
-    this.#wait(slot, true, then, owner);
+  whenReady(slot: Slot, then: OnReady): void {
+    this.#wait(slot, true, then);
   }
 
   /** Like `whenReady`, but does not make the partition transactional. */
-  whenLoaded(slot: Slot, then: OnReady, owner?: string): void {
-    this.#wait(slot, false, then, owner);
+  whenLoaded(slot: Slot, then: OnReady): void {
+    this.#wait(slot, false, then);
   }
 
   /** Like `whenReady`, until the partition is open and `lastStableOf` is known. */
@@ -129,13 +127,11 @@ export class PartitionTransactions implements PartitionFeature {
     });
   }
 
-  #wait(slot: Slot, isWrite: boolean, then: OnReady, owner: string | undefined): void {
+  #wait(slot: Slot, isWrite: boolean, then: OnReady): void {
     if (this.isReady(slot) && !this.#waiters.has(slot)) return then(ErrorCode.NONE);
     this.#logs.whenOpen(slot, (code) => {
       if (code !== ErrorCode.NONE) return then(code);
-      const waiter = { deadline: this.#env.now + openWaitMsMax, isWrite, owner, then };
-      // Only the first waiter is prepared, and its owner may have a long queue of loads.
-      if (this.#waiters.has(slot)) this.#logs.producers.preload(slot, owner);
+      const waiter = { deadline: this.#env.now + openWaitMsMax, isWrite, then };
       const waiters = this.#waiters.get(slot);
       if (waiters !== undefined) return void waiters.push(waiter);
       this.#waiters.set(slot, [waiter]);
@@ -156,12 +152,12 @@ export class PartitionTransactions implements PartitionFeature {
   }
 
   /** Starts what the waiter needs. Returns its result, or null if it must keep waiting. */
-  #prepare(slot: Slot, { deadline, isWrite, owner }: Waiter): number | null {
+  #prepare(slot: Slot, { deadline, isWrite }: Waiter): number | null {
     const { image, now } = this.#env;
     const { producers } = this.#logs;
     if (image.slotTopic(slot) === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
     if (!this.#logs.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
-    if (!producers.preload(slot, owner)) return ErrorCode.KAFKA_STORAGE_ERROR;
+    if (!producers.preload(slot)) return ErrorCode.KAFKA_STORAGE_ERROR;
     if (isWrite && !image.isTransactional(slot)) this.#logs.makeTransactional(slot);
     else if (producers.isLoaded(slot)) return ErrorCode.NONE;
     return now < deadline ? null : ErrorCode.NOT_LEADER_OR_FOLLOWER;
@@ -243,7 +239,7 @@ export class PartitionTransactions implements PartitionFeature {
     waiter: AppendWaiter,
     owner?: string,
   ): Offset {
-    const { budgets, image, wall } = this.#env;
+    const { image, wall } = this.#env;
     const { producers } = this.#logs;
     const index = this.#indexOf(slot);
     const publisher: AppendWaiter = {
@@ -263,9 +259,8 @@ export class PartitionTransactions implements PartitionFeature {
     // producer counts as expired, and only its coordinator rejects a late batch.
     const table = producers.tableOf(slot);
     const producerId = batchProducerId(view, 0);
-    const hasRoom = markerRoomOf(budgets.state) > 0;
     const isKnown = !isMarker || table.has(producerId);
-    if (isKnown || (hasRoom && producers.admit(slot, producerId, markerOwner) === null))
+    if (isKnown || producers.admit(slot, producerId, nodeOwner) === null)
       replayHeader(table, view, wall, base, owner);
     index.prune(image.tailStartOf(slot), Math.min(this.scans.limits.aborted, producers.abortedMax));
     producers.onAppended(slot, batch.byteLength);
@@ -285,8 +280,8 @@ export class PartitionTransactions implements PartitionFeature {
   /**
    * Returns how far a read_committed reader at offset `at` may read and what it must skip. The range
    * may end before the LSO; `target` says how much the caller wants. Returns null while the leader is
-   * loading or scanning, and wakes waiting fetches afterward. Owners share the scans, and on a
-   * follower take turns to request the range from the leader. Source: KIP-98.
+   * loading or scanning, and wakes waiting fetches afterward. A follower requests the range from
+   * the leader. Source: KIP-98.
    */
   stableRange(slot: Slot, at: number, target?: number, owner = nodeOwner): StableRange | null {
     const from = Math.max(at, this.#startOf(slot));
