@@ -139,7 +139,7 @@ test("read_committed: a follower sends one request per partition at a time", () 
   broker.end();
   expect(requested()).toEqual([30]);
   // The tail does not wait for older offsets.
-  cluster.tick(100);
+  cluster.tick(110);
   send.mockClear();
   broker.begin(node);
   for (const from of [1, 2, 40]) find(from, "User:other");

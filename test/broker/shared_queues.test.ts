@@ -3,11 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import {
-  auditBacklogBytesMax,
-  lookupsPerOwnerMax,
-  proposalsMax,
-} from "../../src/limits/limits.ts";
+import { auditBacklogBytesMax, lookupsPerOwnerMax, proposalsMax } from "../../src/limits/limits.ts";
 import { gatewayApiKeys } from "../../src/core/node/node.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";

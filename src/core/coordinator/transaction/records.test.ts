@@ -15,7 +15,6 @@ const value: Transaction = {
   startedAt: none,
   updatedAt: 5,
   version: 2,
-  ownerHash: -0x12345678,
 };
 const record = encodeTransactionRecord({ id: "tx", value }, 0);
 
@@ -24,12 +23,17 @@ function decode(changes: Partial<NewRecord>) {
   return decodeTransactionRecord(stored);
 }
 
-test("transaction records: the last epoch and the owner are stored in headers, which Kafka does not write", () => {
+test("transaction records: the last epoch is stored in a header, which Kafka does not write", () => {
   expect(decode({})).toEqual({ id: "tx", value });
   expect(decode({ headers: [] })).toEqual({
     id: "tx",
-    value: { ...value, lastProducerEpoch: none, ownerHash: 0 },
+    value: { ...value, lastProducerEpoch: none },
   });
+});
+
+test("transaction records: the owner header that version 0.3.0 writes is ignored", () => {
+  const headers = [...(record.headers ?? []), { key: "ownerHash", value: new Uint8Array(4) }];
+  expect(decode({ headers })).toEqual({ id: "tx", value });
 });
 
 /** After the version, producer id, epoch and timeout. */
