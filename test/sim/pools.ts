@@ -90,6 +90,11 @@ export function* checkIdlePools(scenario: Scenario): Task {
     ),
   );
 
+  // A share session lasts as long as its connection.
+  for (const thread of threads())
+    for (const index of thread.connections.keys())
+      thread.step({ kind: "closed", connection: index + 1 });
+
   // The other checkers do not expect the internal topics to disappear.
   cluster.observers.length = 0;
   while (cluster.image.partitionCount > 0) {
