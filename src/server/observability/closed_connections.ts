@@ -28,6 +28,7 @@ const remedies = new Map([
   ["too many streams", "close unused streams, or raise server.memory_limit"],
   ["connection rate exceeded", "reuse connections, or raise the connection_creation_rate quota"],
   ["producer_byte_rate exceeded", "make the client respect throttling, or raise its quota"],
+  ["login memory exhausted", "clients can reconnect; if this lasts, raise server.memory_limit"],
   ["request memory exhausted", addMemory],
   ["response memory exhausted", addMemory],
   ["response not read in time", "find out why the client has stopped reading"],

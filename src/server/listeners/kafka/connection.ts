@@ -439,12 +439,12 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const elementsMax = elementsMaxOf(this.#host.node.broker);
     const elements = { left: elementsMax };
     const request = decodeRequest(api, version, body, from, to, elements);
-    if (isRejected(request))
+    if (isRejected(request) && request.reason === "elements")
       return this.close(
-        request.reason === "elements"
-          ? `too many elements in a ${api.name} request`
-          : `malformed ${api.name} request: ${request.reason}`,
+        `too many elements in a ${api.name} request`,
+        "name fewer topics, partitions or groups at once, or raise server.memory_limit",
       );
+    if (isRejected(request)) return this.close(`malformed ${api.name} request: ${request.reason}`);
     const order = this.#nextRequest;
     const reservation = this.#startRequest(api.key, end - start);
     // Strings are copied from the body, but batches are not.
