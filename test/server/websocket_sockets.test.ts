@@ -29,7 +29,7 @@ test("websocket: a flood closes its socket only after the produce in flight has 
   using produce = spyOn(Session.prototype, "produce").mockReturnValue(appended.promise);
   const session = new Session(gateway, caller);
   const connection = new Connection(session);
-  const [terminate, close, sendText] = [mock(), mock(), mock((_: string) => 1)];
+  const [terminate, close, sendText] = [mock(), mock(), mock(() => 1)];
   connection.onOpen({ terminate, close, sendText, raw: {} });
   const message = Buffer.from('{"op":"produce","id":1,"topic":"narrow","record":{"value":1}}');
   connection.onMessage(message);

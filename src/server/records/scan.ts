@@ -68,7 +68,7 @@ export interface ScanResult {
   readonly missing: readonly SchemaId[];
 }
 
-/** A task ends after this long, so that searches take turns and notice a cancellation. */
+/** A task ends after this long, so that searches alternate and notice a cancellation. */
 const sliceMs = 50;
 const missingMax = 256;
 const bothParts = ["key", "value"] as const;

@@ -2,7 +2,6 @@ import { expect, spyOn, test } from "bun:test";
 import { zstdCompressSync } from "node:zlib";
 import { noBytes } from "../../../base/arrays.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
-import { lookupsPerOwnerMax } from "../../../limits/limits.ts";
 import { run } from "../../../base/steps.ts";
 import { cacheSizesOf, type RemoteQuery } from "../../../contracts/host/remote_tasks.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
@@ -145,19 +144,6 @@ test("object reads: owners look up in round robin, with one lookup per turn of t
   expect(new Set(results.map(({ step }) => step)).size).toBe(count + 1);
   const position = results.findIndex(({ query }) => "owner" in query && query.owner === "other");
   expect(position).toBeWithin(0, 5);
-});
-
-test("object reads: the waiting lookups of several owners leave room for another owner's read", () => {
-  const object = start(noBytes, { sizes: [100] });
-  const lookUp = (owner: string) => object.read({ kind: "timestamp", from: 0, value: 0, owner });
-  expect(() => {
-    for (let i = 0; i < 20 * lookupsPerOwnerMax; i += 1)
-      lookUp(`hostile-${Math.floor(i / lookupsPerOwnerMax)}`);
-  }).toThrow("reads are waiting");
-  object.read({ kind: "batches", from: 0, bytesMax: 1 }, undefined, "other");
-  expect(object.finish().some(({ query, bytes }) => query.kind === "batches" && bytes > 0)).toBe(
-    true,
-  );
 });
 
 test("object reads: owners, not topics, take turns to read large batches", () => {

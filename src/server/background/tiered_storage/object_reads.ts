@@ -6,7 +6,7 @@
 // keeps its memory while it waits for the thread, so other owners must not have to wait for all of those.
 
 import { elementAt, ensureCapacity, freeBuffer, noBytes, viewOf } from "../../../base/arrays.ts";
-import { Budget, type Reservation } from "../../../limits/budget.ts";
+import type { Budget, Reservation } from "../../../limits/budget.ts";
 import { decompressedBatchBytesMax } from "../../../limits/limits.ts";
 import type { Steps } from "../../../base/steps.ts";
 import {
@@ -188,7 +188,10 @@ export class ObjectReads {
   }
 
   *#reserve(held: Hold, bytes: number): Steps {
-    held.reservation = yield* reserveInSteps(this.#memory, held.owner, bytes);
+    // Another owner's small queries would never leave room for the whole of a large one.
+    const firstBytes = Math.min(bytes, Math.ceil(this.#rangeBytes / 4));
+    held.reservation = yield* reserveInSteps(this.#memory, held.owner, firstBytes);
+    held.reservation.grow(bytes - firstBytes);
     held.reservedBytes = bytes;
     // Even cached bytes take time to copy and verify.
     yield* this.#bucket.pause();
