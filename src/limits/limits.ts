@@ -71,13 +71,14 @@ export const receiveTimeoutMs = 30_000;
 export const unauthenticatedRequestBytesMax = 32 * 1024;
 /** Connections of all listeners that have not logged in, unless descriptors or memory are short. */
 export const unauthenticatedConnectionsMax = 4096;
-/** Password and token checks in progress, which the addresses share. */
-export const loginsPendingMax = 256;
 /** Entries of a table that has a number for each client or group, such as the buckets of quotas. */
 export const trackedKeysMax = 100_000;
-/** Failed logins from one address: for one user, and for all users together. */
-export const loginFailuresPerUser = { burst: 10, perSecond: 1 } as const;
-export const loginFailuresPerAddress = { burst: 200, perSecond: 20 } as const;
+/** Failed logins from one address, for one user and for all together. Further logins wait. */
+export const loginFailuresPerSecond = { user: 1, address: 20 } as const;
+/** An address without failures saves up those rates for this long. */
+export const loginFailureBurstMs = 10_000;
+/** How long a login waits for its check. It is below the login deadline and the clients' timeouts. */
+export const loginWaitMsMax = 20_000;
 /** Addresses, and users at an address, whose failed logins are tracked. */
 export const loginFailureKeysMax = 10_000;
 /** Kafka's connection.failed.authentication.delay.ms. */

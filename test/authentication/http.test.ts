@@ -186,14 +186,19 @@ test("authentication: a user that deletes itself gets the response", async () =>
   expect((await call("DELETE /v1/users/ops", basic(ops))).status).toBe(204);
 });
 
-test("authentication: guessing gets 429 and does not lock out other users", async () => {
-  const guesses = Array.from({ length: 60 }, (_, i) =>
-    call("GET /v1/whoami", basic({ username: "root", password: `${i}` })),
-  );
-  expect(new Set((await Promise.all(guesses)).map(({ status }) => status))).toEqual(
-    new Set([401, 429]),
-  );
+test("authentication: guesses wait, and neither lock out the right password nor delay other users", async () => {
+  const user = await createUser(node, "guessed");
+  let rejectedCount = 0;
+  const guesses = Array.from({ length: 13 }, async (_, i) => {
+    const { status } = await call("GET /v1/whoami", basic({ ...user, password: `${i}` }));
+    rejectedCount += 1;
+    return status;
+  });
+  await until("the first guesses have failed", () => rejectedCount >= 11);
+  const right = call("GET /v1/whoami", basic(user));
   expect((await call("GET /v1/whoami", basic(admin))).status).toBe(200);
+  expect(new Set(await Promise.all(guesses))).toEqual(new Set([401]));
+  expect((await right).status).toBe(200);
 });
 
 test("authentication: forged tokens are rejected, and their URLs are not fetched (CVE-2025-27817)", async () => {

@@ -119,7 +119,7 @@ export class Listeners {
           principalSource: security.tls.principal,
           startSasl: (clientAddress) => sasl && new SaslSession(sasl, clientAddress),
           onCertificateRejected: (clientAddress, reason) =>
-            void this.#authenticator.conclude(
+            void this.#authenticator.record(
               { clientAddress, mechanism: "mTLS", user: "" },
               { kind: "rejected", reason },
             ),

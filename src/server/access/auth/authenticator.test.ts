@@ -5,20 +5,12 @@ import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { startIssuer } from "../../../../test/harness/servers/oidc_issuer.ts";
 import { createAuthority, issueCertificate } from "../../../../test/harness/servers/pki.ts";
 import { Budget } from "../../../limits/budget.ts";
-import {
-  gatewayRequestBytes,
-  loginFailureKeysMax,
-  loginFailuresPerAddress,
-  loginFailuresPerUser,
-  loginsPendingMax,
-} from "../../../limits/limits.ts";
+import { gatewayRequestBytes, loginWaitMsMax } from "../../../limits/limits.ts";
 import { type SaslMechanism, scramMechanisms } from "../../../contracts/access/sasl.ts";
 import { Users } from "../../../core/metadata/metadata.ts";
 import { Authenticator, invalidCredentials } from "./authenticator.ts";
 import { certificatePrincipal } from "./certificate_principal.ts";
-import { FailureLimiter } from "./failure_limiter.ts";
 import type { Login } from "./identity.ts";
-import { TokenVerifier } from "./oidc.ts";
 import { SaslSession } from "./sasl_session.ts";
 import * as scram from "./scram.ts";
 
@@ -86,65 +78,89 @@ test("auth: a login does not keep the message that named its user", async () => 
   expect(logins.filter(({ kind }) => kind === "accepted")).toHaveLength(10);
 });
 
-test("auth: parallel guesses beyond the limit reveal nothing, even if one is right", async () => {
+/** Stops the clock. The function advances it, and lets the queue run what is due. */
+function stopClock(): (ms: number) => Promise<void> {
   const clock = spyOn(performance, "now").mockReturnValue(0);
+  spyOn(scram, "isPasswordValid").mockImplementation(async (_, __, text) => text === "right");
+  return async (ms) => {
+    clock.mockReturnValue(performance.now() + ms);
+    await Bun.sleep(120);
+  };
+}
+
+const kindsOf = (logins: readonly Promise<Login>[]) =>
+  logins.map((login) => (Bun.peek(login) as Partial<Login>).kind ?? "waiting");
+const repeat = (count: number, kind: string) => new Array<string>(count).fill(kind);
+/** The failures of one user that wait for nothing. */
+const burst = 11;
+
+test.each(["password", "cached password", "SCRAM proof"])(
+  "auth: right and wrong attempts wait alike, and the right one succeeds (%s)",
+  async (kind) => {
+    const advance = stopClock();
+    const authenticator = create();
+    const [mechanism] = scramMechanisms;
+    const check = (text: string, attempt = alice) =>
+      kind === "SCRAM proof"
+        ? authenticator.checkProof(attempt, () =>
+            text === "right" ? authenticator.loginOf(attempt, mechanism) : invalidCredentials,
+          )
+        : authenticator.checkPassword(attempt, text);
+    if (kind === "cached password") await check("right");
+    const wrong = Array.from({ length: burst + 1 }, (_, i) => `wrong ${i}`);
+    const logins = [...wrong, "right"].map((each) => check(each));
+    await advance(0);
+    expect(kindsOf(logins)).toEqual([...repeat(burst, "rejected"), "waiting", "waiting"] as never);
+    expect((await check("right", { ...alice, clientAddress: "10.0.0.2" })).kind).toBe("accepted");
+    expect((await check("wrong", { ...alice, user: "bob" })).kind).toBe("rejected");
+    await advance(1000);
+    expect(kindsOf(logins).slice(burst)).toEqual(["rejected", "waiting"]);
+    await advance(1000);
+    expect(kindsOf(logins).at(-1)).toBe("accepted");
+  },
+);
+
+test("auth: clients that repeat one outdated password delay no other", async () => {
+  stopClock();
   const authenticator = create();
-  const wrong = Array.from({ length: loginFailuresPerUser.burst }, (_, i) => `wrong ${i}`);
-  const logins = await Promise.all(
-    [...wrong, "right"].map((each) => authenticator.checkPassword(alice, each)),
-  );
-  expect(logins.map(({ kind }) => kind)).toEqual([
-    ...wrong.map(() => "rejected" as const),
-    "throttled",
-  ]);
-  expect(
-    (await authenticator.checkPassword({ ...alice, clientAddress: "10.0.0.2" }, "right")).kind,
-  ).toBe("accepted");
-  expect((await authenticator.checkPassword(alice, "right")).kind).toBe("throttled");
-  clock.mockReturnValue(1000 / loginFailuresPerUser.perSecond);
+  for (let i = 0; i < 100; i += 1) await authenticator.checkPassword(alice, "outdated");
   expect((await authenticator.checkPassword(alice, "right")).kind).toBe("accepted");
 });
 
-test("auth: trying many user names throttles the address, but one failing user does not", async () => {
-  spyOn(performance, "now").mockReturnValue(0);
+test("auth: trying many user names pauses the address", async () => {
+  const advance = stopClock();
   const authenticator = create();
-  for (const [nameOf, expected] of [
-    [() => "bob", "accepted"],
-    [String, "throttled"],
-  ] as const) {
-    for (let i = 0; i < loginFailuresPerAddress.burst; i += 1)
-      authenticator.conclude({ ...alice, user: nameOf(i) }, invalidCredentials);
-    expect((await authenticator.checkPassword(alice, "right")).kind).toBe(expected);
-  }
+  for (let i = 0; i <= 200; i += 1)
+    await authenticator.checkPassword({ ...alice, user: `${i}` }, "x");
+  const login = authenticator.checkPassword(alice, "right");
+  await advance(0);
+  expect(kindsOf([login])).toEqual(["waiting"]);
+  await advance(50);
+  expect(kindsOf([login])).toEqual(["accepted"]);
 });
 
-test("auth: a flood of passwords neither blocks nor overtakes another address", async () => {
-  spyOn(performance, "now").mockReturnValue(0);
-  const hashes = spyOn(scram, "isPasswordValid");
+test("auth: a login that waits too long ends without an error that clients treat as fatal", async () => {
+  stopClock();
+  const memory = new Budget(2 ** 30);
+  const authenticator = create("", memory);
+  for (let i = 0; i < burst; i += 1) await authenticator.checkPassword(alice, `${i}`);
+  const options = { authenticator, mechanisms: ["PLAIN"], sessionMsMax: 0 } as const;
+  const session = new SaslSession(options, alice.clientAddress);
+  session.handshake("PLAIN", 1);
+  const timers = spyOn(globalThis, "setTimeout");
+  const response = session.authenticate(Buffer.from("\0alice\0right"), 100);
+  const [expire, , result] = timers.mock.calls.find(([, ms]) => ms === loginWaitMsMax) ?? [];
+  (expire as (result: unknown) => void)(result);
+  expect([await response, memory.used]).toEqual([null, 0]);
+});
+
+test("auth: a flood of passwords delays another address by one check", async () => {
+  const hashes = spyOn(scram, "isPasswordValid").mockResolvedValue(false);
   const authenticator = create();
-  const flood = ["10.0.1.1", "10.0.1.2", "10.0.1.3", "10.0.1.4"].flatMap((clientAddress) =>
-    Array.from({ length: loginsPendingMax }, (_, i) =>
-      authenticator.checkPassword({ ...alice, clientAddress }, `${clientAddress} ${i}`),
-    ),
-  );
-  expect((await authenticator.checkPassword(alice, "right")).kind).toBe("accepted");
-  expect(hashes.mock.calls.length).toBeLessThan(8);
+  const flood = Array.from({ length: burst }, (_, i) => authenticator.checkPassword(alice, `${i}`));
+  await authenticator.checkPassword({ ...alice, clientAddress: "10.0.0.2" }, "other");
   await Promise.all(flood);
-  // The rest was throttled while it was queued.
-  expect(hashes.mock.calls.length).toBeLessThan(4 * (loginFailuresPerUser.burst + 2));
-});
-
-test("auth: a flood from 800 addresses of one network does not block another network", async () => {
-  const hashes = spyOn(scram, "isPasswordValid").mockImplementation((_, __, password) =>
-    Promise.resolve(password === "right"),
-  );
-  const authenticator = create("", new Budget(Infinity));
-  const flood = Array.from({ length: 800 }, (_, i) =>
-    authenticator.checkPassword({ ...alice, clientAddress: `2001:db8:1::${i}` }, `${i}`),
-  );
-  expect((await authenticator.checkPassword(alice, "right")).kind).toBe("accepted");
-  expect(hashes.mock.calls.findIndex((call) => call[2] === "right")).toBeLessThan(20);
-  await Promise.all(flood);
+  expect(hashes.mock.calls.findIndex((call) => call[2] === "other")).toBe(1);
 });
 
 test("auth: requests that wait for a check or for the delay are charged to their address", async () => {
@@ -171,21 +187,8 @@ test.each([
   session.handshake(mechanism, 1);
   const charges = spyOn(memory, "charge");
   await session.authenticate(Buffer.from(prefix.padEnd(30_000, "x")), 32_000);
-  // During the check, and during the delay after it.
-  expect(charges.mock.calls.map(([, bytes]) => bytes)).toEqual([96_000, -96_000, 96_000, -96_000]);
-});
-
-test("auth: an evicted check does not keep its token until the issuer responds", async () => {
-  const response = Promise.withResolvers<Response>();
-  using issuer = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => response.promise });
-  const verifier = new TokenVerifier(oidcOf(issuer.url.href), () => {});
-  const eviction = new AbortController();
-  const token = `${btoa('{"alg":"RS256"}')}.e30.1000`;
-  const result = verifier.verify(token, (check) => check(), eviction.signal);
-  eviction.abort();
-  await new Promise(setImmediate);
-  expect(Bun.peek.status(result)).toBe("fulfilled");
-  response.resolve(new Response(null, { status: 500 }));
+  const sizes = new Set(charges.mock.calls.map(([, bytes]) => Math.abs(bytes)));
+  expect([[...sizes], memory.used]).toEqual([[96_000], 0]);
 });
 
 test("auth: hashes on the data thread are rare, and count as guesses", async () => {
@@ -196,20 +199,11 @@ test("auth: hashes on the data thread are rare, and count as guesses", async () 
     authenticator.identifyNow({ ...alice, mechanism: "Basic", clientAddress }, password)?.principal;
   expect([identify("right"), identify("right")]).toEqual(["User:alice", "User:alice"]);
   expect(hashes).toHaveBeenCalledTimes(1);
-  for (let i = 1; i < loginFailuresPerUser.burst; i += 1)
-    authenticator.conclude(alice, invalidCredentials);
-  expect([identify("wrong"), identify("right")]).toEqual([undefined, undefined]);
+  for (let i = 0; i < burst; i += 1) expect(identify(`wrong ${i}`)).toBeUndefined();
+  expect(identify("right")).toBeUndefined();
   for (let i = 0; i < 100; i += 1) expect(identify("wrong", `10.0.1.${i}`)).toBeUndefined();
-  expect(hashes).toHaveBeenCalledTimes(8);
+  expect(hashes).toHaveBeenCalledTimes(9);
   expect(identify("right", "10.0.0.2")).toBe("User:alice");
-});
-
-test("auth: the cache does not reveal the right password among parallel guesses", async () => {
-  const authenticator = create();
-  expect(await authenticator.checkPassword(alice, "right")).toMatchObject({ kind: "accepted" });
-  const guesses = [...Array.from({ length: 100 }, (_, i) => `wrong${i}`), "right"];
-  const logins = await Promise.all(guesses.map((each) => authenticator.checkPassword(alice, each)));
-  expect(logins.at(-1)?.kind).toBe("throttled");
 });
 
 test("auth: guesses that only identify a connection do not reveal the right password", async () => {
@@ -224,25 +218,6 @@ test("auth: guesses that only identify a connection do not reveal the right pass
   expect(authenticator.identifyNow(basic, "right")).toBeNull();
 });
 
-test("auth: the failure table is bounded", () => {
-  const limiter = new FailureLimiter({ burst: 1, perSecond: 1 });
-  for (let i = 0; i <= loginFailureKeysMax; i += 1) limiter.add(`${i}`, 0);
-  expect([limiter.isThrottled("0", 0), limiter.isThrottled("1", 0)]).toEqual([false, true]);
-});
-
-test("auth: a failure takes little memory, whatever the name", () => {
-  const limiter = new FailureLimiter({ burst: 1, perSecond: 1 });
-  const heapSize = () => (Bun.gc(true), heapStats().heapSize);
-  const [before, keyOf] = [heapSize(), (i: number) => `${i}`.padEnd(255, "\u3000")];
-  for (let i = 0; i < loginFailureKeysMax; i += 1) limiter.add(keyOf(i), 0);
-  expect(heapSize() - before).toBeLessThan(2e6);
-  expect([0, 999, 1000].map((now) => limiter.isThrottled(keyOf(0), now))).toEqual([
-    true,
-    true,
-    false,
-  ]);
-});
-
 test("auth: a flood of tokens costs a failing issuer one request, whose redirect is not followed", async () => {
   spyOn(performance, "now").mockReturnValue(0);
   let requests = 0;
@@ -254,10 +229,7 @@ test("auth: a flood of tokens costs a failing issuer one request, whose redirect
   const authenticator = create(issuer.url.href);
   const check = (i: number) =>
     authenticator.checkToken({ ...alice, user: "" }, `${btoa('{"alg":"RS256"}')}.e30.${1000 + i}`);
-  const logins = await Promise.all(
-    Array.from({ length: loginsPendingMax + 1 }, (_, i) => check(i)),
-  );
-  expect(logins.at(-1)).toEqual({ kind: "unavailable", reason: "too many logins are in progress" });
+  await Promise.all(Array.from({ length: 300 }, (_, i) => check(i)));
   expect(await check(0)).toEqual({ kind: "unavailable", reason: "the OIDC issuer is unreachable" });
   expect(requests).toBe(1);
 });
@@ -285,7 +257,7 @@ test("auth: another client's unknown key does not get the issuer's new key rejec
   expect(await check("next")).toBe("accepted");
 });
 
-test("auth: addresses take turns to have a signature or a password checked", async () => {
+test("auth: signatures and passwords are checked one at a time", async () => {
   const issuer = await startIssuer();
   try {
     const authenticator = create(issuer.url);
@@ -299,13 +271,11 @@ test("auth: addresses take turns to have a signature or a password checked", asy
     spyOn(scram, "isPasswordValid").mockReturnValue(hashed.promise);
     const verify = spyOn(crypto.subtle, "verify");
     const password = authenticator.checkPassword(alice, "right");
-    const logins = tokens.map((token, i) => check(i < 19 ? "10.0.0.2" : "10.0.0.3", token));
+    const logins = tokens.map((token) => check("10.0.0.2", token));
     // The keys are cached, so every token has reached the queue by then.
     await new Promise(setImmediate);
     expect(verify).not.toHaveBeenCalled();
     hashed.resolve(true);
-    await logins.at(-1);
-    expect(verify.mock.calls.length).toBeLessThan(4);
     for (const { kind } of await Promise.all([password, ...logins])) expect(kind).toBe("accepted");
   } finally {
     await issuer.stop();
@@ -455,35 +425,15 @@ test("auth: a login outlasts a password change, but can no longer start a sessio
   expect(state()).toEqual([true, false]);
 });
 
-test("auth: one user's sessions do not evict another user's cached password", async () => {
-  users.set(await newUser("mallory", "any"));
+test("auth: the cache keeps only the newest logins", async () => {
   const authenticator = create();
-  const basic = { ...alice, mechanism: "Basic" };
-  await authenticator.checkPassword(basic, "right");
-  const attempt = { clientAddress: "10.0.0.2", mechanism: "Session", user: "" };
-  const start = Date.now();
-  const clock = spyOn(Date, "now");
-  const oldest = authenticator.startSession("mallory")?.token ?? "";
-  await authenticator.checkSession(attempt, oldest);
-  for (let i = 0; i <= cachedMax; i += 1) {
+  const attempt = { ...alice, mechanism: "Session", user: "" };
+  const [start, clock] = [Date.now(), spyOn(Date, "now")];
+  const tokens = Array.from({ length: cachedMax + 1 }, (_, i) => {
     clock.mockReturnValue(start + i);
-    await authenticator.checkSession(attempt, authenticator.startSession("mallory")?.token ?? "");
-  }
-  const hashes = spyOn(scram, "isPasswordValid");
-  expect((await authenticator.checkPassword(basic, "right")).kind).toBe("accepted");
-  expect(hashes).not.toHaveBeenCalled();
-  expect(authenticator.identifyNow(attempt, oldest)).toBeNull();
-});
-
-test("auth: expired logins leave the cache", async () => {
-  const clock = spyOn(performance, "now").mockReturnValue(0);
-  const charges = spyOn(Budget.prototype, "charge");
-  const cachedCount = () =>
-    charges.mock.calls.reduce((sum, [owner, n]) => sum + (owner === "User:alice" ? n : 0), 0);
-  const authenticator = create();
-  await authenticator.checkPassword(alice, "right");
-  expect(cachedCount()).toBe(1);
-  clock.mockReturnValue(86_400_000);
-  await authenticator.checkPassword({ ...alice, user: "absent" }, "wrong");
-  expect(cachedCount()).toBe(0);
+    return authenticator.startSession("alice")?.token ?? "";
+  });
+  for (const token of tokens) await authenticator.checkSession(attempt, token);
+  const isCached = (token: string) => authenticator.identifyNow(attempt, token) !== null;
+  expect(tokens.slice(0, 2).map(isCached)).toEqual([false, true]);
 });

@@ -1,17 +1,14 @@
-// Checks passwords and tokens for all listeners, and limits what a client can cost before it has
-// logged in. Every attempt ends in `conclude`, which applies the failure limits.
+// Checks passwords and tokens for all listeners. An attempt that is not in the cache waits in the
+// `LoginQueue`, and is charged to its address in the `logins` pool meanwhile.
 
 import { createHmac, randomBytes } from "node:crypto";
-import { AddressBudget } from "../../../limits/address_budget.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { Budget, type Claim } from "../../../limits/budget.ts";
+import type { Budget } from "../../../limits/budget.ts";
 import {
   gatewayRequestBytes,
   loginFailureDelayMs,
-  loginFailuresPerAddress,
-  loginFailuresPerUser,
-  loginsPendingMax,
+  loginWaitMsMax,
   userNameCharsMax,
 } from "../../../limits/limits.ts";
 import type { SingleSignOn } from "../../../contracts/access/console_login.ts";
@@ -25,9 +22,9 @@ import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { copyOf } from "../../../text/abbreviate.ts";
 import type { OidcConfig } from "../../config/security.ts";
 import type { Log } from "../../observability/log.ts";
-import { FailureLimiter } from "./failure_limiter.ts";
-import { HashQueue } from "./hash_queue.ts";
+import { RateLimiter } from "../quotas/rate_limiter.ts";
 import { expiringIdentity, type Identity, type Login, type LoginFailure } from "./identity.ts";
+import { type Guess, LoginQueue } from "./login_queue.ts";
 import type { TokenVerifier } from "./oidc.ts";
 import { decoyCredential, isPasswordValid, isPasswordValidSync } from "./scram.ts";
 import { claimsOf, isSignedWith, sessionLifetimeMs, signSession } from "./session_token.ts";
@@ -43,8 +40,8 @@ export interface LoginAttempt {
 
 type WaitingRequest = Pick<LoginAttempt, "clientAddress" | "requestBytes">;
 
-/** Runs an expensive check when the client's address has its turn. */
-type InTurn = <T>(check: () => Promise<T>) => Promise<T | LoginFailure>;
+type KeyedGuess = Guess & { readonly key: string };
+type Check = () => Login | Promise<Login>;
 
 export interface AuthenticatorOptions {
   readonly users: Pick<ClusterImage["users"], "get" | "incarnationOf">;
@@ -67,42 +64,32 @@ export const invalidCredentials: LoginFailure = {
   kind: "rejected",
   reason: "invalid user name or password",
 };
-const throttled: LoginFailure = { kind: "throttled", reason: "too many failed logins" };
+const expired: LoginFailure = { kind: "rejected", reason: "the credentials have expired" };
+const throttled: LoginFailure = {
+  kind: "throttled",
+  reason:
+    "too many logins from this address have failed; correct the credentials of its other clients",
+};
 const overloaded: LoginFailure = { kind: "unavailable", reason: "too many logins are in progress" };
 /** Bounds how long a token works after the issuer has withdrawn its signing key. */
 const cacheMs = 60_000;
-/** Of all clients together. Each holds the data thread for a few milliseconds. */
-const immediateHashes = { burst: 8, perSecond: 4 } as const;
+/** For `identifyNow`, of all clients together. Each holds the data thread for a few milliseconds. */
+const immediateHashes = { burstMs: 2000, perSecond: 4 } as const;
 
 interface CachedLogin {
-  /** A promise while the check is pending. */
-  login: Login | Promise<Login>;
+  readonly identity: Identity;
   /** The user's state when the check began. A new password invalidates the entry. */
   readonly user: unknown;
   readonly until: number;
-  /** Its place in the cache, once the login has been accepted. */
-  place?: Claim;
 }
 
 export class Authenticator {
   readonly #options: AuthenticatorOptions;
-  readonly #byAddress = new FailureLimiter(loginFailuresPerAddress);
-  /** By address and user, so that one misconfigured client does not lock out its whole host. */
-  readonly #byUser = new FailureLimiter(loginFailuresPerUser);
-  /** Pending and successful checks by keyed hash, because HTTP repeats them with every request. */
+  readonly #queue = new LoginQueue();
+  /** Accepted logins by keyed hash, oldest first, because HTTP repeats them with every request. */
   readonly #cache = new Map<string, CachedLogin>();
-  /** By principal, so that one user's tokens cannot evict the passwords of the others. */
-  readonly #cachePlaces: Budget;
-  #sweepAt = 0;
   readonly #cacheKey = randomBytes(32);
-  /** Counts the checks in progress by address. */
-  readonly #pending = new AddressBudget(loginsPendingMax);
-  readonly #hashes = new HashQueue();
-  /** Counts the named attempts that were not in the cache, by address and user. See `#isGuessing`. */
-  readonly #cacheMisses = new FailureLimiter(loginFailuresPerUser);
-  /** The credentials that were counted there in the last second. A repetition is not another guess. */
-  readonly #missedKeys = new FailureLimiter({ burst: 1, perSecond: 1 });
-  readonly #immediateHashes = new FailureLimiter(immediateHashes);
+  readonly #immediateHashes = new RateLimiter(immediateHashes.burstMs, () => performance.now());
   /**
    * The credentials that plain passwords are checked against. Kafka's tools change one mechanism at a
    * time, so that of a disabled one may have an old password.
@@ -112,7 +99,6 @@ export class Authenticator {
 
   constructor(options: AuthenticatorOptions) {
     this.#options = options;
-    this.#cachePlaces = new Budget(options.cachedMax);
     const enabled = scramMechanisms.filter(({ name }) => options.mechanisms.includes(name));
     this.#passwordMechanisms = enabled.length > 0 ? enabled : scramMechanisms;
   }
@@ -131,7 +117,7 @@ export class Authenticator {
     return users.get(name)?.credentials.find((each) => each.mechanism === mechanism.code) ?? decoy;
   }
 
-  /** The login of a user that has proved its password. Pass it to `conclude`. */
+  /** The login of a user that has proved its password. */
   loginOf(attempt: LoginAttempt, { code }: ScramMechanism): Extract<Login, { kind: "accepted" }> {
     // The name is a slice of the client's message, which has its password or a nonce of 2 KB.
     const [user, mechanism] = [copyOf(attempt.user), attempt.mechanism];
@@ -146,20 +132,24 @@ export class Authenticator {
     };
   }
 
+  /** Runs the check of a SCRAM proof once the queue allows it. */
+  async checkProof(attempt: LoginAttempt, check: () => Login): Promise<Login> {
+    const guess = { clientAddress: attempt.clientAddress, subject: attempt.user, key: null };
+    return this.record(attempt, (await this.#enqueue(attempt, guess, check)) ?? overloaded);
+  }
+
   /** Checks a plain password against the user's SCRAM credential. */
   checkPassword(attempt: LoginAttempt, password: string): Promise<Login> {
-    return this.#check(attempt, password, (inTurn) =>
-      inTurn(async () => {
-        const mechanism = this.#mechanismOf(attempt.user);
-        const credential = this.credentialOf(attempt.user, mechanism);
-        // The user may be replaced while the password is being hashed.
-        const identity = this.#passwordIdentity(attempt, mechanism, credential.storedKey);
-        const isValid = await isPasswordValid(mechanism, credential, password);
-        return isValid && identity.isPasswordCurrent()
-          ? { kind: "accepted", identity }
-          : invalidCredentials;
-      }),
-    );
+    return this.#check(attempt, this.#guessOf(attempt, password), async () => {
+      const mechanism = this.#mechanismOf(attempt.user);
+      const credential = this.credentialOf(attempt.user, mechanism);
+      // The user may be replaced while the password is being hashed.
+      const identity = this.#passwordIdentity(attempt, mechanism, credential.storedKey);
+      const isValid = await isPasswordValid(mechanism, credential, password);
+      return isValid && identity.isPasswordCurrent()
+        ? { kind: "accepted", identity }
+        : invalidCredentials;
+    });
   }
 
   #mechanismOf(user: string): ScramMechanism {
@@ -177,34 +167,30 @@ export class Authenticator {
    * would return only after this turn of the event loop had read the whole burst of requests.
    */
   identifyNow(attempt: LoginAttempt, secret: string): Identity | null {
-    const key = this.#keyOf(attempt, secret);
-    if (this.#isThrottled(attempt, attempt.user || key) || this.#isGuessing(attempt)) return null;
-    const now = performance.now();
-    const user = this.#options.users.get(attempt.user);
-    const entry = this.#cache.get(key);
-    const cached = entry?.user === user && now <= (entry?.until ?? 0) ? entry?.login : undefined;
-    if (cached !== undefined && !(cached instanceof Promise))
-      return cached.kind === "accepted" && cached.identity.isValid() ? cached.identity : null;
-    if (cached === undefined) this.#countMiss(attempt, key);
-    if (attempt.mechanism !== "Basic" || this.#immediateHashes.isThrottled("", now)) return null;
-    this.#immediateHashes.add("", now);
-    const mechanism = this.#mechanismOf(attempt.user);
-    const credential = this.credentialOf(attempt.user, mechanism);
-    if (!isPasswordValidSync(mechanism, credential, secret)) {
-      // The request may be evicted before its own check counts the guess.
-      this.conclude(attempt, invalidCredentials, attempt.user || key);
-      return null;
-    }
-    const identity = this.#passwordIdentity(attempt, mechanism, credential.storedKey);
-    const login = { kind: "accepted", identity } as const;
-    this.#forget(key, entry);
-    this.#remember(key, Promise.resolve(login), user, Infinity).login = login;
+    const guess = this.#guessOf(attempt, secret);
+    if (!this.#queue.isClear(guess)) return null;
+    const cached = this.#findCached(attempt, guess.key);
+    if (cached !== null || attempt.mechanism !== "Basic") return cached;
+    const identity = this.#hashNow(attempt, secret);
+    // The request may be evicted before its own check counts the guess, and a right one would not be.
+    if (identity === null) this.#queue.countFailure(guess);
+    else this.#remember(attempt, guess.key, identity, this.#options.users.get(attempt.user));
     return identity;
   }
 
-  #keyOf({ mechanism, user }: LoginAttempt, secret: string): string {
+  #hashNow(attempt: LoginAttempt, password: string): Identity | null {
+    if (this.#immediateHashes.delayMs("") > 0) return null;
+    this.#immediateHashes.charge("", 1, immediateHashes.perSecond);
+    const mechanism = this.#mechanismOf(attempt.user);
+    const credential = this.credentialOf(attempt.user, mechanism);
+    if (!isPasswordValidSync(mechanism, credential, password)) return null;
+    return this.#passwordIdentity(attempt, mechanism, credential.storedKey);
+  }
+
+  #guessOf({ clientAddress, mechanism, user }: LoginAttempt, secret: string) {
     const text = JSON.stringify([mechanism, user, secret]);
-    return createHmac("sha256", this.#cacheKey).update(text).digest("base64");
+    const key = createHmac("sha256", this.#cacheKey).update(text).digest("base64");
+    return { clientAddress, subject: user || key, key };
   }
 
   /** A closure inside `checkPassword` would keep the password alive. */
@@ -218,9 +204,16 @@ export class Authenticator {
   }
 
   /** Checks a JWT. If the attempt names a user, the token must belong to that user. */
-  checkToken(attempt: LoginAttempt, token: string): Promise<Login> {
-    return this.#check(attempt, token, async (inTurn, eviction) => {
-      const result = await (await this.#verifier()).verify(token, inTurn, eviction);
+  async checkToken(attempt: LoginAttempt, token: string): Promise<Login> {
+    const guess = this.#guessOf(attempt, token);
+    const cached = this.#skipQueue(attempt, guess);
+    if (cached !== null) return cached;
+    const verifier = await this.#verifier();
+    // Outside the queue, so that a slow issuer delays no other login.
+    const key = await this.#wait(attempt, verifier.findKey(token));
+    if (key === null) return this.record(attempt, overloaded);
+    return this.#check(attempt, guess, async () => {
+      const result = "kind" in key ? key : await verifier.verify(token, key);
       if (result.kind !== "verified") return result;
       const { user, expiresAt } = result;
       if (attempt.user !== "" && attempt.user !== user)
@@ -258,7 +251,7 @@ export class Authenticator {
   }
 
   checkSession(attempt: LoginAttempt, token: string): Promise<Login> {
-    return this.#check(attempt, token, () => {
+    return this.#check(attempt, this.#guessOf(attempt, token), () => {
       const { users } = this.#options;
       const { user, expiresAt } = claimsOf(token);
       const credentials = users.get(user)?.credentials;
@@ -267,9 +260,9 @@ export class Authenticator {
       const key = this.#sessionKeys.find((each) =>
         isSignedWith(token, credentials ?? decoys, each),
       );
-      if (key === undefined || credentials === undefined)
-        return Promise.resolve({ kind: "rejected", reason: "the session has ended" });
-      return Promise.resolve(this.#sessionLogin(user, expiresAt, credentials, key));
+      if (key === undefined || credentials === undefined || expiresAt <= Date.now())
+        return { kind: "rejected", reason: "the session has ended" };
+      return this.#sessionLogin(user, expiresAt, credentials, key);
     });
   }
 
@@ -289,104 +282,58 @@ export class Authenticator {
     return { kind: "accepted", identity };
   }
 
-  async #check(
-    attempt: LoginAttempt,
-    secret: string,
-    verify: (inTurn: InTurn, eviction: AbortSignal) => Promise<Login>,
-  ): Promise<Login> {
-    const key = this.#keyOf(attempt, secret);
-    // A token has no claimed user. Its failures count against the token, not against other tokens.
-    const subject = attempt.user || key;
-    if (this.#isThrottled(attempt, subject)) return this.conclude(attempt, throttled);
-    const user = this.#options.users.get(attempt.user);
-    let entry = this.#cache.get(key);
-    const isGuessing = this.#isGuessing(attempt);
-    if (
-      entry === undefined ||
-      entry.user !== user ||
-      entry.until < performance.now() ||
-      (isGuessing && !(entry.login instanceof Promise))
-    ) {
-      if (!isGuessing) this.#countMiss(attempt, key);
-      if (!this.#pending.makeRoom(attempt.clientAddress, 1))
-        return this.conclude(attempt, overloaded);
-      this.#forget(key, entry);
-      this.#forgetExpired();
-      const eviction = new AbortController();
-      const address = this.#pending.addressGroupOf(attempt.clientAddress);
-      const claim = { budget: this.#pending, address, amount: 1 };
-      const inTurn: InTurn = (check) =>
-        this.#hashes.run(address, eviction.signal, async () =>
-          // The attempts before this one may have failed in the meantime.
-          this.#isThrottled(attempt, subject) ? throttled : check(),
-        );
-      const login = holdUntil(verify(inTurn, eviction.signal), claim, () => eviction.abort());
-      // A password is not hashed again, because the requests that wait for that can be evicted.
-      const until = attempt.mechanism === "Basic" ? Infinity : performance.now() + cacheMs;
-      entry = this.#remember(key, login, user, until);
+  #skipQueue(attempt: LoginAttempt, guess: KeyedGuess): Login | null {
+    const identity = this.#queue.isClear(guess) ? this.#findCached(attempt, guess.key) : null;
+    return identity && this.record(attempt, { kind: "accepted", identity });
+  }
+
+  async #check(attempt: LoginAttempt, guess: KeyedGuess, verify: Check): Promise<Login> {
+    const cached = this.#skipQueue(attempt, guess);
+    if (cached !== null) return cached;
+    const wasClear = this.#queue.isClear(guess);
+    const login = await this.#enqueue(attempt, guess, async () => {
+      const identity = this.#findCached(attempt, guess.key);
+      if (identity !== null) return { kind: "accepted", identity };
+      const user = this.#options.users.get(attempt.user);
+      const checked = await verify();
+      if (checked.kind !== "accepted") return checked;
+      if (!checked.identity.isValid()) return expired;
+      this.#remember(attempt, guess.key, checked.identity, user);
+      return checked;
+    });
+    // Even without a check, the client has learned that its credentials are not in the cache.
+    if (login === null && wasClear) this.#queue.countFailure(guess);
+    return this.record(attempt, login ?? overloaded);
+  }
+
+  /** Resolves to null if the attempt is evicted from the `logins` pool. */
+  async #enqueue(attempt: LoginAttempt, guess: Guess, check: Check): Promise<Login | null> {
+    const { login, cancel } = this.#queue.add(guess, check);
+    const { promise, resolve, reject } = Promise.withResolvers<Login>();
+    const timer = setTimeout(resolve, loginWaitMsMax, throttled);
+    login.then(resolve, reject);
+    try {
+      return await this.#wait(attempt, promise);
+    } finally {
+      clearTimeout(timer);
+      cancel();
     }
-    let login =
-      entry.login instanceof Promise
-        ? ((await this.#wait(attempt, entry.login)) ?? overloaded)
-        : entry.login;
-    if (login.kind === "accepted" && !login.identity.isValid()) {
-      login = { kind: "rejected", reason: "the credentials have expired" };
-      this.#forget(key, entry);
-    }
-    return this.conclude(attempt, login, subject);
   }
 
-  /**
-   * A guess that waits for its hash or is evicted has not failed. A quick response from the cache would
-   * therefore reveal the right one among any number of them.
-   */
-  #isGuessing(attempt: LoginAttempt): boolean {
-    const key = userKey(attempt, attempt.user);
-    return attempt.user !== "" && this.#cacheMisses.isThrottled(key, performance.now());
+  #findCached(attempt: LoginAttempt, key: string): Identity | null {
+    const entry = this.#cache.get(key);
+    if (entry === undefined || entry.user !== this.#options.users.get(attempt.user)) return null;
+    return performance.now() <= entry.until && entry.identity.isValid() ? entry.identity : null;
   }
 
-  #countMiss(attempt: LoginAttempt, key: string): void {
-    const now = performance.now();
-    if (attempt.user === "" || this.#missedKeys.isThrottled(key, now)) return;
-    this.#missedKeys.add(key, now);
-    this.#cacheMisses.add(userKey(attempt, attempt.user), now);
-  }
-
-  /** Closures inside `#check` would keep the secret alive, which a client can pad. */
-  #remember(
-    key: string,
-    login: Promise<Login | null>,
-    user: CachedLogin["user"],
-    until: number,
-  ): CachedLogin {
-    const entry: CachedLogin = {
-      login: login.then((result) => {
-        if (result?.kind !== "accepted") this.#forget(key, entry);
-        else if (this.#cache.get(key) === entry) {
-          const evict = (): void => this.#forget(key, entry);
-          entry.place = this.#cachePlaces.claim(result.identity.principal, evict);
-          entry.place.resize(1);
-        }
-        return (entry.login = result ?? overloaded);
-      }),
-      user,
-      until,
-    };
-    this.#cache.set(key, entry);
-    return entry;
-  }
-
-  /** Otherwise the users that have left would fill the cache, and those with two logins would lose one. */
-  #forgetExpired(): void {
-    const now = performance.now();
-    if (now < this.#sweepAt) return;
-    this.#sweepAt = now + cacheMs;
-    for (const [key, entry] of this.#cache) if (entry.until < now) this.#forget(key, entry);
-  }
-
-  #forget(key: string, entry: CachedLogin | undefined): void {
-    entry?.place?.resize(0);
-    if (this.#cache.get(key) === entry) this.#cache.delete(key);
+  #remember({ mechanism }: LoginAttempt, key: string, identity: Identity, user: unknown): void {
+    // A password is not hashed again, because the requests that wait for that can be evicted.
+    const until = mechanism === "Basic" ? Infinity : performance.now() + cacheMs;
+    this.#cache.delete(key);
+    this.#cache.set(key, { identity, user, until });
+    if (this.#cache.size <= this.#options.cachedMax) return;
+    const [oldest = key] = this.#cache.keys();
+    this.#cache.delete(oldest);
   }
 
   /** Delays the response to a failed login, unless the waiting requests need too much memory. */
@@ -400,26 +347,10 @@ export class Authenticator {
     return holdUntil(event, { budget: this.#options.memory, address: clientAddress, amount });
   }
 
-  /**
-   * Records an attempt and returns what the client may learn about it. The limits apply after the
-   * check as well as before it, or a client could evade them by guessing in parallel.
-   */
-  conclude(attempt: LoginAttempt, checked: Login, subject = attempt.user): Login {
-    const login = this.#isThrottled(attempt, subject) ? throttled : checked;
-    if (login.kind === "rejected") {
-      this.#byAddress.add(attempt.clientAddress, performance.now());
-      this.#byUser.add(userKey(attempt, subject), performance.now());
-    }
+  /** Reports the result of an attempt to the metrics and the audit log, and returns it. */
+  record(attempt: LoginAttempt, login: Login): Login {
     this.#options.onLogin({ ...attempt, user: attempt.user.slice(0, userNameCharsMax) }, login);
     return login;
-  }
-
-  #isThrottled(attempt: LoginAttempt, subject: string): boolean {
-    const now = performance.now();
-    return (
-      this.#byAddress.isThrottled(attempt.clientAddress, now) ||
-      this.#byUser.isThrottled(userKey(attempt, subject), now)
-    );
   }
 }
 
@@ -432,18 +363,10 @@ function tokenLogin(user: string, mechanism: string, expiresAt: number): Login {
 export function holdUntil<T>(
   event: Promise<T>,
   { budget, address, amount }: { budget: Budget; address: string; amount: number },
-  onEvict?: () => void,
 ): Promise<T | null> {
   const { promise, resolve, reject } = Promise.withResolvers<T | null>();
-  const claim = budget.claim(address, () => {
-    onEvict?.();
-    resolve(null);
-  });
+  const claim = budget.claim(address, () => resolve(null));
   claim.resize(amount);
   event.finally(() => claim.resize(0)).then(resolve, reject);
   return promise;
-}
-
-function userKey({ clientAddress }: LoginAttempt, subject: string): string {
-  return `${clientAddress} ${subject.slice(0, userNameCharsMax)}`;
 }

@@ -35,7 +35,7 @@ export function expiringIdentity(
 export interface LoginFailure {
   /**
    * - `rejected`: the credentials are wrong.
-   * - `throttled`: the client has failed too often, whether or not these credentials are right.
+   * - `throttled`: they were not checked in time, because their address has failed too often.
    * - `unavailable`: the credentials cannot be checked at the moment.
    */
   readonly kind: "rejected" | "throttled" | "unavailable";

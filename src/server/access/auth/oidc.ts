@@ -36,32 +36,18 @@ export class TokenVerifier {
     this.#onIssuerError = onIssuerError;
   }
 
-  /**
-   * `inTurn` schedules the check of the signature, which runs on Bun's thread pool. The key is found
-   * before that, so that a slow issuer does not delay other logins. `signal` ends the wait for the key,
-   * which frees the token.
-   */
-  async verify(
-    token: string,
-    inTurn: (check: () => Promise<VerifiedToken>) => Promise<VerifiedToken>,
-    signal: AbortSignal,
-  ): Promise<VerifiedToken> {
-    // The header is parsed before the signature is checked.
-    const header = Buffer.from(token.split(".", 1)[0] ?? "", "base64url");
-    if (header.length > headerBytesMax) return invalid("it is not a JWT signed by the issuer");
+  /** Finds the token's signing key. It does not keep the token while it waits for the issuer. */
+  findKey(token: string): Promise<CryptoKey | LoginFailure> {
     try {
-      const key = await new Promise<CryptoKey>((resolve, reject) => {
-        signal.throwIfAborted();
-        signal.addEventListener("abort", reject);
-        this.#findKey(keyNameOf(token)).then(resolve, reject);
-      });
-      return await inTurn(() => this.#check(token, key));
+      return this.#findKey(keyNameOf(token)).catch(failureOf);
     } catch (error) {
-      if (error instanceof IssuerError) return { kind: "unavailable", reason: error.message };
-      if (error instanceof errors.JWTExpired) return invalid("it has expired");
-      if (error instanceof errors.JWTClaimValidationFailed) return invalid(error.message);
-      return invalid("it is not a JWT signed by the issuer");
+      return Promise.resolve(failureOf(error));
     }
+  }
+
+  /** Checks the signature on Bun's thread pool, and then the claims. */
+  verify(token: string, key: CryptoKey): Promise<VerifiedToken> {
+    return this.#check(token, key).catch(failureOf);
   }
 
   async #check(token: string, key: CryptoKey): Promise<VerifiedToken> {
@@ -154,6 +140,9 @@ type KeyName = Readonly<{ alg: string; kid?: string }>;
 
 /** Throws for a token that is not a JWT, which therefore causes no request to the issuer. */
 function keyNameOf(token: string): KeyName {
+  const [header = ""] = token.split(".", 1);
+  if (Buffer.byteLength(header, "base64url") > headerBytesMax)
+    throw new Error("the header is too long");
   const { alg, kid } = decodeProtectedHeader(token);
   if (!isShortString(alg) || !(kid === undefined || isShortString(kid)))
     throw new errors.JWSInvalid("the header names no key");
@@ -188,4 +177,11 @@ async function download(url: string): Promise<unknown> {
 
 function invalid(cause: string): LoginFailure {
   return { kind: "rejected", reason: `invalid token: ${cause}` };
+}
+
+function failureOf(error: unknown): LoginFailure {
+  if (error instanceof IssuerError) return { kind: "unavailable", reason: error.message };
+  if (error instanceof errors.JWTExpired) return invalid("it has expired");
+  if (error instanceof errors.JWTClaimValidationFailed) return invalid(error.message);
+  return invalid("it is not a JWT signed by the issuer");
 }

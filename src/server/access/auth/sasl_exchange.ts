@@ -36,7 +36,7 @@ function done(login: Login, message = ""): SaslStep {
 
 function malformed(authenticator: Authenticator, attempt: LoginAttempt): SaslStep {
   const reason = `malformed ${attempt.mechanism} message, or an authorization ID of another user`;
-  return done(authenticator.conclude(attempt, { kind: "rejected", reason }));
+  return done(authenticator.record(attempt, { kind: "rejected", reason }));
 }
 
 /** Source: RFC 5802. */
@@ -52,13 +52,13 @@ function scram(
     // Looked up in both rounds, because the password may change in between.
     const credential = () => authenticator.credentialOf(first.user, mechanism);
     const challenge = new ScramChallenge(mechanism, first, credential());
-    const next: SaslExchange = async (clientFinal) => {
-      const serverFinal = challenge.verify(clientFinal, credential());
-      if (serverFinal === null) return done(authenticator.conclude(attempt, invalidCredentials));
-      return done(
-        authenticator.conclude(attempt, authenticator.loginOf(attempt, mechanism)),
-        serverFinal,
-      );
+    const next: SaslExchange = async (clientFinal, requestBytes) => {
+      let serverFinal = "";
+      const login = await authenticator.checkProof({ ...attempt, requestBytes }, () => {
+        serverFinal = challenge.verify(clientFinal, credential()) ?? "";
+        return serverFinal === "" ? invalidCredentials : authenticator.loginOf(attempt, mechanism);
+      });
+      return done(login, serverFinal);
     };
     return { kind: "challenge", message: challenge.serverFirst, next };
   };

@@ -65,7 +65,7 @@ export class SaslSession {
 
   #recordViolation(reason: string): string {
     const attempt = { clientAddress: this.#clientAddress, mechanism: "none", user: "" };
-    this.#options.authenticator.conclude(attempt, { kind: "rejected", reason });
+    this.#options.authenticator.record(attempt, { kind: "rejected", reason });
     return reason;
   }
 
@@ -111,7 +111,7 @@ export class SaslSession {
       clientAddress: this.#clientAddress,
       requestBytes,
     });
-    if (login.kind === "unavailable") return null;
+    if (login.kind !== "rejected") return null;
     return {
       errorCode: ErrorCode.SASL_AUTHENTICATION_FAILED,
       errorMessage: `Authentication failed: ${login.reason}`,
