@@ -115,11 +115,11 @@ const digestsByVersion = new WeakMap<SchemaVersion, Digests>();
 export class SchemaRegistry {
   readonly store: RegistryStore;
   readonly run: RunTask;
-  readonly nextTurn: () => Promise<void>;
+  readonly nextSlice: () => Promise<void>;
 
-  /** All readers that shared a sync would resume at once, so each then waits for `nextTurn`. */
-  constructor(log: SchemaLog | RegistryStore, run: RunTask, nextTurn = () => Promise.resolve()) {
-    this.nextTurn = nextTurn;
+  /** All readers that shared a sync would resume at once, so each then waits for `nextSlice`. */
+  constructor(log: SchemaLog | RegistryStore, run: RunTask, nextSlice = () => Promise.resolve()) {
+    this.nextSlice = nextSlice;
     this.store = log instanceof RegistryStore ? log : new RegistryStore(log);
     this.run = run;
   }
@@ -127,7 +127,7 @@ export class SchemaRegistry {
   /** Returns a state with every write that any node acknowledged before this call. */
   async current(): Promise<RegistryState> {
     await this.store.sync();
-    await this.nextTurn();
+    await this.nextSlice();
     return this.store.state;
   }
 
@@ -282,7 +282,7 @@ export class SchemaRegistry {
     const source = await unlessInvalid(async () => state.sourceOf(stored));
     if (source === null) {
       candidate.unresolved.add(stored);
-      await this.nextTurn();
+      await this.nextSlice();
       return null;
     }
     const digests = await this.run("digest", source);
@@ -408,8 +408,8 @@ export class SchemaRegistry {
     const [holder] = state.versionsWithId(id);
     if (holder !== undefined && !(await this.#isSame(state, candidate, holder)))
       throw notPermitted(`ID ${id} already belongs to a different schema.`);
-    const [owner] = state.versionsWithId(candidate.guid ?? "");
-    if (owner !== undefined && !(await this.#isSame(state, candidate, owner)))
+    const [named] = state.versionsWithId(candidate.guid ?? "");
+    if (named !== undefined && !(await this.#isSame(state, candidate, named)))
       throw notPermitted(`GUID ${candidate.guid} already belongs to a different schema.`);
     const previous = state.findVersion(candidate.subject, version, true);
     if (previous !== undefined && previous.id !== id)

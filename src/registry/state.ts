@@ -81,6 +81,13 @@ export class RegistryState {
     }
   }
 
+  /** Returns the change with the string that other versions already hold, if its text equals theirs. */
+  internText(change: Change): Change {
+    if (change.kind !== "schema" || change.value === null) return change;
+    const [twin = change.value] = this.#byText.at(change.value.schema);
+    return { ...change, value: { ...change.value, schema: twin.schema } };
+  }
+
   #replace(key: string, version: SchemaVersion | null): void {
     const previous = this.#versions.get(key);
     if (previous !== undefined) this.#updateIndexes(previous, false);
@@ -198,7 +205,7 @@ export class RegistryState {
 
   /**
    * Returns any version with the ID that `isMatch` accepts. Earlier results are tried first, because
-   * one user can register a common schema under thousands of subjects that no other user may read.
+   * a common schema can have thousands of subjects, of which a client may read only one.
    */
   findWithId(
     id: SchemaId,

@@ -30,8 +30,6 @@ export interface LogSnapshot {
   /** A change means that the log must be read again from its start. */
   readonly identity: string;
   readonly lineage: Lineage;
-  /** How long the log keeps a tombstone. */
-  readonly deleteRetentionMs: number;
   /** Not below the end of any append that was acknowledged before `open` was called. */
   readonly end: number;
   /** Reads the next records from `offset` and returns the offset after them. */
@@ -49,7 +47,7 @@ export interface SchemaLog {
 /** The client of a write whose result is a `T`. */
 export interface Writer<T> {
   readonly owner: string;
-  /** Throws if the client may no longer make the change. Called before each plan and append. */
+  /** Throws if the client may no longer make the change. Called once, after its earlier writes. */
   authorize(): void;
   /** Called if the change has committed, and for each append that has failed but may still commit. */
   record(result: T, isCommitted: boolean): void;
@@ -60,18 +58,12 @@ export interface Writer<T> {
 const nodeWriter: Writer<unknown> = { owner: nodeOwner, authorize() {}, record() {} };
 
 const writeTimeoutMs = 30_000;
-const queuedWritesMax = 1024;
 const conflictsBeforeNoop = 2;
 /** How long writes wait after a no-op, whose node may have failed since. */
 const priorityMsMax = 2000;
 /** How long a write keeps its priority while its plan waits. An ordinary comparison takes less. */
 const priorityPlanMsMax = 200;
 const backoffMsMax = 20;
-/**
- * A replaced record is no longer charged, but every load reads it until compaction has removed it. So
- * the owner's next write waits for the time that the replaced entries take at this rate.
- */
-const replaced = { bytesPerMs: 1024, pauseMsMax: 5000 };
 
 export class RegistryStore {
   /** May be stale. Call `sync` first to see every acknowledged write. */
@@ -86,18 +78,12 @@ export class RegistryStore {
   #lastWrite: Promise<unknown> = Promise.resolve();
   /** By owner: settles when its last write has ended. */
   readonly #lastWriteOf = new Map<string, Promise<unknown>>();
-  readonly #queuedWrites = new Budget(queuedWritesMax);
   readonly #holdings: Holdings;
 
   /** The contents are charged to `memory`. */
   constructor(log: SchemaLog, memory = new Budget(Number.MAX_SAFE_INTEGER)) {
     this.#log = log;
     this.#holdings = new Holdings(memory);
-  }
-
-  /** The total size of the versions and settings that have been replaced or deleted. */
-  get releasedBytes(): number {
-    return this.#holdings.releasedBytes;
   }
 
   /** Callers share the next read. The one in progress may have started before their request. */
@@ -115,7 +101,6 @@ export class RegistryStore {
     const log = await this.#log.open();
     const state = log.identity === this.#identity ? this.state : new RegistryState();
     if (state !== this.state) this.#holdings.clear();
-    this.#holdings.expireTombstones(log.deleteRetentionMs);
     while (state.end < log.end) {
       const { records, next } = await log.read(state.end);
       let skippedCount = 0;
@@ -124,8 +109,9 @@ export class RegistryStore {
         this.#updatePriority(change?.kind === "noop" ? record.timestamp : undefined);
         if (change === null) skippedCount += 1;
         else {
-          state.apply(change);
-          this.#holdings.apply(change);
+          const interned = state.internText(change);
+          state.apply(interned);
+          this.#holdings.apply(interned);
         }
       }
       state.end = next;
@@ -172,9 +158,9 @@ export class RegistryStore {
   /**
    * Commits the changes of `plan`, which runs again after each conflict. After an append with an
    * unknown outcome, only an idempotent plan runs again; otherwise the write fails with `timedOut`.
-   * An owner has only one write in the shared queue, so the owners take turns. A plan that has to
+   * An owner has only one write in the shared queue, so the owners alternate. A plan that has to
    * wait leaves the queue and then runs again, so it must remember what it has waited for. A write
-   * also leaves it after a conflict, because a client can make its own writes lose.
+   * also leaves it after a conflict. A queued write is bounded by the memory of its request.
    */
   async write<T>(
     plan: Planner<T>,
@@ -182,17 +168,10 @@ export class RegistryStore {
     writer: Writer<T> = nodeWriter,
   ): Promise<T> {
     const { owner } = writer;
-    if (this.#queuedWrites.heldBy(owner) > 0 && !this.#queuedWrites.canCharge(owner, 1))
-      throw new RegistryError(RegistryCode.busy, "Too many writes are queued. Retry later.");
-    this.#queuedWrites.charge(owner, 1);
-    const cost = { replacedBytes: 0 };
     const done = (this.#lastWriteOf.get(owner) ?? Promise.resolve()).then(() =>
-      this.#commit(plan, isIdempotent, writer, cost),
+      this.#commit(plan, isIdempotent, writer),
     );
-    const ended = Promise.allSettled([done]).then(async () => {
-      this.#queuedWrites.charge(owner, -1);
-      const pauseMs = Math.min(cost.replacedBytes / replaced.bytesPerMs, replaced.pauseMsMax);
-      if (pauseMs > 0) await Bun.sleep(pauseMs);
+    const ended = Promise.allSettled([done]).then(() => {
       if (this.#lastWriteOf.get(owner) === ended) this.#lastWriteOf.delete(owner);
     });
     this.#lastWriteOf.set(owner, ended);
@@ -211,12 +190,8 @@ export class RegistryStore {
     return resolve;
   }
 
-  async #commit<T>(
-    plan: Planner<T>,
-    isIdempotent: boolean,
-    writer: Writer<T>,
-    cost: { replacedBytes: number },
-  ): Promise<T> {
+  async #commit<T>(plan: Planner<T>, isIdempotent: boolean, writer: Writer<T>): Promise<T> {
+    writer.authorize();
     const startMs = Date.now();
     let deadline = performance.now() + writeTimeoutMs;
     let leaveQueue = await this.#enqueue();
@@ -240,7 +215,6 @@ export class RegistryStore {
     writer.pendingAudits?.add(recordInDoubt);
     try {
       while (performance.now() < deadline) {
-        writer.authorize();
         const log = await this.sync();
         const { state } = this;
         const { end } = state;
@@ -262,7 +236,6 @@ export class RegistryStore {
             await requeueAfter(this.#awaitChange(end));
             continue;
           }
-          writer.authorize();
           if (needsPriority && startMs < this.#priorityStartMs) {
             needsPriority = false;
             hasAppendedNoop = true;
@@ -270,7 +243,7 @@ export class RegistryStore {
             continue;
           }
           const records = recordsOf(changes, state, log.lineage);
-          cost.replacedBytes = this.#holdings.admit(writer.owner, changes);
+          this.#holdings.admit(writer.owner, changes);
           appending = planned;
           outcome = await log.append(records, end).catch((error: unknown) => {
             // After any other error, the leader may have appended before it lost its role or quorum.

@@ -170,15 +170,10 @@ test("registry: Kafka clients are served while a task runs into its time limit",
   expect((await encode(source("AVRO", '"int"'), "1")).status).toBe(200);
 });
 
-test("registry: the worker has a memory limit and a bounded queue", async () => {
-  const worker = new SchemaWorker({ growthBytesMax: 16e6, taskMsMax: 60_000, queuedMax: 1 });
-  const results = await Promise.allSettled(
-    [0, 1].map(() => worker.runnerFor("a")("encode", exponential, ["1"], null)),
-  );
-  expect(results.map((each) => each.status === "rejected" && each.reason.message)).toEqual([
-    expect.stringContaining("bytes of memory"),
-    expect.stringContaining("Too many"),
-  ]);
+test("registry: the worker has a memory limit", async () => {
+  const worker = new SchemaWorker({ growthBytesMax: 16e6, taskMsMax: 60_000 });
+  const failure = await worker.runnerFor("a")("encode", exponential, ["1"], null).catch(String);
+  expect(failure).toContain("bytes of memory");
 });
 
 test("registry: a task gets less memory when the node is close to its limit", async () => {

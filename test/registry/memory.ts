@@ -30,14 +30,12 @@ export class MemoryLog implements SchemaLog {
   /** False plants a bug. */
   checksEnd = true;
   losesResponses = false;
-  deleteRetentionMs = 86_400_000;
   #appends = 0;
 
   async open(): Promise<LogSnapshot> {
     return {
       identity: "memory",
       lineage: this.lineage,
-      deleteRetentionMs: this.deleteRetentionMs,
       end: this.records.length,
       read: async (offset) => ({ records: this.records.slice(offset), next: this.records.length }),
       append: async (records, expectedEnd) => {

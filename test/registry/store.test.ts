@@ -194,7 +194,7 @@ test("registry: a flood of writes delays another owner by one, and ends with its
   );
   await registry.setConfig("b", { normalize: true }, writerOf("bob", audit));
   const reasons = (await flood).map((each) => each.status === "rejected" && each.reason.message);
-  expect([...new Set(reasons)]).toEqual([false, "revoked", expect.stringContaining("Too many")]);
+  expect([...new Set(reasons)]).toEqual([false, "revoked"]);
   expect(audit).toEqual(["eve true", "bob true"]);
 });
 
@@ -349,7 +349,7 @@ test("registry: an append with an unknown outcome is recorded although the next 
   ]);
 });
 
-test("registry: an owner's schemas and settings stop at its share, and stored ones always load", async () => {
+test("registry: an owner's schemas and settings stop at its allowance, and stored ones always load", async () => {
   const [log, memory] = [new MemoryLog(), new Budget(100_000)];
   const registry = new SchemaRegistry(new RegistryStore(log, memory), run);
   const add = (owner: string, i: number, size = 10_000) => {
@@ -357,7 +357,7 @@ test("registry: an owner's schemas and settings stop at its share, and stored on
     return registry.register(requestOf(owner, schema), writerOf(owner));
   };
   for (const i of [1, 2, 3]) await add("eve", i);
-  expect(await add("eve", 4).catch(String)).toContain("eve has used its share");
+  expect(await add("eve", 4).catch(String)).toContain("no memory for more schemas of eve");
   expect(memory).toMatchObject({ rejections: 1, lastRejected: "eve" });
   const settings = Array.from({ length: 10 }, (_, i) =>
     registry.setMode(`${i}`.repeat(1000), "IMPORT", false, writerOf("eve")),
@@ -373,73 +373,18 @@ test("registry: an owner's schemas and settings stop at its share, and stored on
   await add("eve", 4);
 });
 
-test("registry: an owner cannot exceed its share by replacing its versions through another node", async () => {
-  const [log, memory] = [new MemoryLog(), new Budget(200_000)];
-  const a = new SchemaRegistry(new RegistryStore(log, new Budget(memory.capacity)), run);
-  const b = new SchemaRegistry(new RegistryStore(log, memory), run);
-  const move = async () => {
-    for (let i = 0; i < 120; i += 1) {
-      const request = requestOf(`s${i}`, source("AVRO", '"int"'));
-      await a.register(request, writerOf("eve"));
-      await a.deleteSubject(request.subject, false, writerOf("eve"));
-      await b.register(request, writerOf("eve"));
-    }
-  };
-  using _ = spyOn(Bun, "sleep").mockResolvedValue();
-  expect(await move().catch(String)).toContain("eve has used its share");
-  expect(memory.used).toBeLessThan(memory.capacity);
-});
-
-test("registry: tombstones count against an owner that deletes through another node", async () => {
-  const log = new MemoryLog();
-  const a = new SchemaRegistry(new RegistryStore(log, new Budget(4000)), run);
-  const b = new SchemaRegistry(log, run);
-  const churn = async () => {
-    for (let i = 0; i < 100; i += 1) {
-      await a.setMode(`s${i}`, "READONLY", false, writerOf("eve"));
-      await b.setMode(`s${i}`, null, false, writerOf("eve"));
-    }
-  };
-  expect(await churn().catch(String)).toContain("eve has deleted too many");
-});
-
-test("registry: an owner that keeps deleting cannot add until its tombstones expire", async () => {
-  const log = new MemoryLog();
-  const registry = new SchemaRegistry(new RegistryStore(log, new Budget(4000)), run);
-  const setMode = (owner: string, subject: string, mode: "READONLY" | null) =>
-    registry.setMode(subject, mode, false, writerOf(owner));
-  await setMode("eve", "kept", "READONLY");
-  const churn = async () => {
-    for (let i = 0; i < 100; i += 1) {
-      await setMode("eve", `s${i}`, "READONLY");
-      await setMode("eve", `s${i}`, null);
-    }
-  };
-  expect(await churn().catch(String)).toContain("eve has deleted too many");
-  expect(log.records.filter(({ value }) => value === null)).toHaveLength(22);
-  await setMode("eve", "kept", null);
-  await setMode("bob", "b", "READONLY");
-  log.deleteRetentionMs = 0;
-  await setMode("eve", "again", "READONLY");
-});
-
-test("registry: deleting a large version delays the next write of its owner only", async () => {
-  const registry = new SchemaRegistry(new MemoryLog(), run);
-  const schema = source("AVRO", { ...record("a", {}), doc: "".padEnd(900_000) });
-  await registry.register(requestOf("s", schema), writerOf("eve"));
-  const pause = Promise.withResolvers<void>();
-  using sleep = spyOn(Bun, "sleep").mockReturnValue(pause.promise);
-  await registry.deleteSubject("s", false, writerOf("eve"));
-  await registry.deleteSubject("s", true, writerOf("eve"));
-  const next = registry.setMode("s", "IMPORT", false, writerOf("eve"));
-  await registry.setMode("t", "IMPORT", false, writerOf("bob"));
-  await registry.register(requestOf("u", schema), writerOf("bob"));
-  expect([Bun.peek.status(next), sleep.mock.calls]).toEqual([
-    "pending",
-    [[expect.closeTo(1760, -1)]],
-  ]);
-  pause.resolve();
-  await next;
+test("registry: a schema under many subjects is charged once, until its last version is deleted", async () => {
+  const memory = new Budget(1_000_000);
+  const registry = new SchemaRegistry(new RegistryStore(new MemoryLog(), memory), run);
+  const schema = source("AVRO", { ...record("a", {}), doc: "".padEnd(100_000) });
+  const subjects = Array.from({ length: 20 }, (_, i) => `s${i}`);
+  for (const subject of subjects)
+    await registry.register(requestOf(subject, schema), writerOf("eve"));
+  for (const subject of subjects) {
+    expect(memory.heldBy("eve")).toBeWithin(200_000, 300_000);
+    for (const isPermanent of [false, true]) await registry.deleteSubject(subject, isPermanent);
+  }
+  expect(memory.used).toBe(0);
 });
 
 test("registry: a write that waits for a worker delays no other, and compares only once", async () => {

@@ -80,19 +80,6 @@ test("registry: a repeated lookup by ID does not visit another user's subjects",
   session.release();
 });
 
-test("registry: readers that share a sync resume in separate turns", async () => {
-  const registry = await registryOf(writer);
-  let turn = 0;
-  const count = (): void => {
-    turn += 1;
-    counter = setImmediate(count);
-  };
-  let counter = setImmediate(count);
-  const turns = await Promise.all([1, 2, 3].map(() => registry.current().then(() => turn)));
-  clearImmediate(counter);
-  expect(new Set(turns).size).toBe(3);
-});
-
 test("registry: a request whose ACL is removed during a task fails", async () => {
   const session = new Session(gateway, caller);
   session.authorize("Describe", "Subject", "s-value");
@@ -132,35 +119,6 @@ test.each([
   expect(chargedBytes).toBeGreaterThan(10_000 * gatewayElementBytes);
 });
 
-test("registry: a waiting task fails once many schemas have been deleted", async () => {
-  const { state: schemas } = gateway.budgets;
-  const { capacity } = schemas;
-  const old = await registryOf(writer);
-  const digest = ({ run } = old) =>
-    run("digest", { schemaType: "JSON", text: "{}", dependencies: [] });
-  const replaceSetting = async () => {
-    for (const compatibilityLevel of ["NONE", "FULL"] as const)
-      await old.setConfig("replaced", { compatibilityLevel });
-  };
-  const startGeneration = () => {
-    schemas.capacity = 1;
-    const registry = loadedRegistry(gateway)?.usedBy(writer);
-    schemas.capacity = capacity;
-    return registry;
-  };
-  await replaceSetting();
-  const recent = startGeneration();
-  await replaceSetting();
-  const waiting = [digest(recent), digest(), digest(recent)];
-  startGeneration();
-  expect(await Promise.allSettled([...waiting, digest()])).toMatchObject([
-    { status: "fulfilled" },
-    { reason: { status: 503 } },
-    { status: "fulfilled" },
-    { reason: { status: 503 } },
-  ]);
-});
-
 test("gateway: the schemas of a page are collected only when its task starts", async () => {
   const registered = await post("/registry/subjects/lazy/versions", { schema: '"int"' });
   const { id } = (await registered.json()) as { id: number };
@@ -175,6 +133,16 @@ test("gateway: the schemas of a page are collected only when its task starts", a
   expect(sourceOf.mock.calls.length).toBeWithin(1, 20);
   for (const line of await Promise.all(renderings))
     expect(Buffer.from(line).toString()).toContain('"value":1');
+});
+
+test("registry: 200 clients of one user register at once", async () => {
+  const responses = Array.from({ length: 200 }, (_, i) =>
+    post(`/registry/subjects/fleet-${i}/versions`, {
+      schema: JSON.stringify({ type: "fixed", name: "F", size: i + 1 }),
+    }),
+  );
+  const statuses = (await Promise.all(responses)).map(({ status }) => status);
+  expect(new Set(statuses)).toEqual(new Set([200]));
 });
 
 test("registry: a write is rejected while the audit log is behind on its user", async () => {

@@ -2,7 +2,6 @@
 // and for writes, which the node appends as itself after they have waited in a queue.
 
 import { ErrorCode } from "../../base/error_code.ts";
-import type { AclOperation } from "../../contracts/access/acls.ts";
 import type { SchemaId } from "../../contracts/log/schema_frame.ts";
 import type { SchemaVersion } from "../../registry/contract.ts";
 import type { RegistryState, Writer } from "../../registry/registry.ts";
@@ -23,10 +22,9 @@ export function findReadable(
   );
 }
 
-/** `requires` has operations on subjects, or on the cluster for null. `api` names the audit line. */
+/** The route has authorized the write. `api` names the audit line. */
 export function writerOf<T>(
   session: Session,
-  requires: readonly (readonly [AclOperation, string | null])[],
   api: string,
   detailsOf: (result: T) => object,
 ): Writer<T> {
@@ -34,11 +32,7 @@ export function writerOf<T>(
     owner: session.owner,
     pendingAudits: session.gateway.pendingAudits,
     authorize() {
-      for (const [operation, subject] of requires)
-        if (subject === null) session.authorize(operation, "Cluster");
-        else session.authorize(operation, "Subject", subject);
-      // Covers the subjects that a schema references.
-      session.checkAccess();
+      session.checkLogin();
       session.checkAuditBacklog();
     },
     record: (result, isCommitted) =>

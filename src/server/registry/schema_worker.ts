@@ -1,7 +1,7 @@
 // Runs schema tasks in a Worker, and terminates it if a task exceeds a limit. An owner runs one task at
-// a time, and a second Worker starts if another owner would have to wait for it.
+// a time, and a second Worker starts if another owner would have to wait for it. A request runs one task at
+// a time, so the memory of requests bounds the queue.
 
-import { Budget } from "../../limits/budget.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { Outcome, RunTask, Tasks } from "../../registry/formats/tasks.ts";
 import { WorkerBusyError, WorkerError, WorkerPool } from "../process/worker_pool.ts";
@@ -16,18 +16,15 @@ const defaultLimits = {
   growthBytesMax: 256 * 1024 * 1024,
   memoryLimit: Number.POSITIVE_INFINITY,
   idleMsMax: 60_000,
-  queuedMax: 1024,
 };
 
 export class SchemaWorker {
   /** Tasks that exceeded a limit. */
   terminations = 0;
-  readonly #tasks: Budget;
   readonly #pool: WorkerPool<SchemaTask, Outcome<unknown>>;
 
   constructor(overrides: Partial<typeof defaultLimits> = {}) {
     const limits = { ...defaultLimits, ...overrides };
-    this.#tasks = new Budget(limits.queuedMax);
     this.#pool = new WorkerPool("schema", {
       limits,
       setup: limits.memoryLimit,
@@ -37,17 +34,9 @@ export class SchemaWorker {
     });
   }
 
-  /** The reason of `signal` must be a `WorkerBusyError`. */
-  runnerFor(owner: string, signal?: AbortSignal): RunTask {
+  runnerFor(owner: string): RunTask {
     return async (name, ...args) => {
-      if (this.#tasks.heldBy(owner) > 0 && !this.#tasks.canCharge(owner, 1))
-        throw new RegistryError(
-          RegistryCode.busy,
-          "Too many schemas are waiting to be parsed. Retry later.",
-        );
-      this.#tasks.charge(owner, 1);
-      const running = this.#pool.run({ name, args }, owner, signal);
-      const outcome = await running.finally(() => this.#tasks.charge(owner, -1)).catch(outcomeOf);
+      const outcome = await this.#pool.run({ name, args }, owner).catch(outcomeOf);
       if (outcome.kind === "ok") return outcome.value as ReturnType<Tasks[typeof name]>; // proof: the worker ran that task
       throw new RegistryError(RegistryCode.invalidSchema, `Invalid schema: ${outcome.message}`);
     };

@@ -120,7 +120,7 @@ export async function decodeFramed(
       if (!(error instanceof RegistryError) || error.status >= 500) throw error;
       for (const { index } of group) results[index] = { ...label, error: error.message };
       // A schema whose references cannot be collected fails without a wait for the worker.
-      await registry.nextTurn();
+      await registry.nextSlice();
     }
   }
   return results;

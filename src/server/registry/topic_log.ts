@@ -48,7 +48,6 @@ export class TopicLog implements SchemaLog {
       return {
         identity: "",
         lineage,
-        deleteRetentionMs: 0,
         end: 0,
         read: async () => ({ records: [], next: 0 }),
         append: () => this.#create(),
@@ -60,7 +59,6 @@ export class TopicLog implements SchemaLog {
     return {
       identity: `${topic.id}/${this.#gapCount}`,
       lineage,
-      deleteRetentionMs: topic.configs.deleteRetentionMs,
       end,
       read: (from) => this.#read(topic, from),
       append: (records, expectedEnd) => this.#append(topic, records, expectedEnd),

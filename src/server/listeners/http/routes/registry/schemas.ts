@@ -96,13 +96,17 @@ export function lookupRoute(gateway: Gateway) {
         if (query.format !== undefined)
           return respond(session, JSON.stringify(bodyOf(version)), init);
       }
+      // The subjects of one schema share a body.
+      const [first = version] =
+        loadedRegistry(gateway)?.store.state.versionsWithId(version.id) ?? [];
+      if (guidOf(first) === guidOf(version)) version = first;
       let body = bodies.get(version);
       if (body === undefined) {
         body = Buffer.from(JSON.stringify(bodyOf(version)));
         bodies.set(version, body);
       }
       if (body.length <= chunkBytes) return respondShared(body, init);
-      // An unread response keeps the body after a deletion has released it from the `schemas` pool.
+      // An unread response keeps the body after a deletion has released it from the `state` pool.
       return respond(sessionOf(gateway, request, server), body, init);
     },
     { ...documented("Get a schema by ID", schemaView), query: formatQuery },

@@ -61,7 +61,7 @@ async function getConfig(session: Session, subject: string | null, canFallBack: 
 }
 
 async function setConfig(session: Session, subject: string | null, config: SubjectConfig | null) {
-  const writer = writerOf(session, [["AlterConfigs", subject]], "AlterSchemaConfig", () => ({
+  const writer = writerOf(session, "AlterSchemaConfig", () => ({
     subject,
     config,
   }));
@@ -112,7 +112,7 @@ async function setMode(
   reserveIds = "0",
 ) {
   const mode = text === null ? null : parseChoice(text, modes, RegistryCode.invalidMode, "mode");
-  const writer = writerOf(session, [["AlterConfigs", subject]], "AlterSchemaMode", () => ({
+  const writer = writerOf(session, "AlterSchemaMode", () => ({
     subject,
     mode,
   }));

@@ -119,7 +119,7 @@ export function subjectRoutes(gateway: Gateway) {
       "/subjects/:subject",
       async ({ session, params: { subject }, query }) => {
         const permanent = isTrue(query.permanent);
-        const writer = writerOf(session, [["Delete", subject]], "DeleteSubject", () => ({
+        const writer = writerOf(session, "DeleteSubject", () => ({
           subject,
           permanent,
         }));
@@ -178,7 +178,6 @@ export function subjectRoutes(gateway: Gateway) {
           );
         const writer = writerOf(
           session,
-          [["Write", subject], ...(request.id === null ? [] : [["AlterConfigs", null] as const])],
           "RegisterSchema",
           ({ stored: { version, id }, replacedVersions }: Registration) => ({
             subject,
@@ -234,12 +233,11 @@ export function subjectRoutes(gateway: Gateway) {
       "/subjects/:subject/versions/:version",
       async ({ session, params: { subject, version: text }, query }) => {
         const permanent = isTrue(query.permanent);
-        const writer = writerOf(
-          session,
-          [["Delete", subject]],
-          "DeleteSchemaVersion",
-          (version: number) => ({ subject, version, permanent }),
-        );
+        const writer = writerOf(session, "DeleteSchemaVersion", (version: number) => ({
+          subject,
+          version,
+          permanent,
+        }));
         const registry = await loadRegistry(gateway);
         return registry.deleteVersion(subject, parseVersion(text), permanent, writer);
       },
