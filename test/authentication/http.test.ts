@@ -187,7 +187,8 @@ test("authentication: a user that deletes itself gets the response", async () =>
 });
 
 test("authentication: guesses wait, and neither lock out the right password nor delay other users", async () => {
-  const user = await createUser(node, "guessed");
+  const user = { username: "guessed", password: "right password" };
+  await call("PUT /v1/users/guessed", basic(admin), { password: user.password });
   let rejectedCount = 0;
   const guesses = Array.from({ length: 13 }, async (_, i) => {
     const { status } = await call("GET /v1/whoami", basic({ ...user, password: `${i}` }));

@@ -10,7 +10,7 @@ import { Session } from "../../src/server/gateway/session.ts";
 import { WorkerPool } from "../../src/server/process/worker_pool.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
 import { findReadable } from "../../src/server/registry/access.ts";
-import { loadedRegistry, registryOf } from "../../src/server/registry/loader.ts";
+import { registryOf } from "../../src/server/registry/loader.ts";
 import { Dispatcher } from "../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { rejectionOf } from "../harness/rejection.ts";

@@ -120,28 +120,14 @@ export class WorkerPool<Task extends object, Result> {
     return this.#members.values().reduce((sum, { running }) => sum + running.size, queued);
   }
 
-  /**
-   * Rejects with a `WorkerError`, a `WorkerBusyError` or the reason of `signal`. That removes the task from
-   * the queue, but does not stop a worker.
-   */
-  run(task: Task, owner = "", signal?: AbortSignal): Promise<Result> {
-    if (signal?.aborted) return Promise.reject(signal.reason);
+  /** Rejects with a `WorkerError` or a `WorkerBusyError`. */
+  run(task: Task, owner = ""): Promise<Result> {
     const resolvers = Promise.withResolvers<Result>();
     const job = { ...resolvers, owner };
     const queued = [task, job] as const;
     this.#queue.add(owner, queued);
     this.#dispatch();
-    return signal === undefined ? job.promise : this.#cancelOnAbort(queued, signal);
-  }
-
-  #cancelOnAbort(queued: Queued<Task, Result>, signal: AbortSignal): Promise<Result> {
-    const [, job] = queued;
-    const cancel = (): void => {
-      this.#queue.cancel(queued);
-      job.reject(signal.reason);
-    };
-    signal.addEventListener("abort", cancel);
-    return job.promise.finally(() => signal.removeEventListener("abort", cancel));
+    return job.promise;
   }
 
   /** Terminates the workers. Their tasks and the queued ones never settle. */
