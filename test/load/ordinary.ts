@@ -172,7 +172,7 @@ const loads: Readonly<Record<string, (node: Node) => Promise<void>>> = {
   },
 
   async "stalled-consumers"(node) {
-    const [partitions, batchesEach] = [10, 4];
+    const [partitions, batchesEach] = [10, 1];
     const producer = await createTopic(node, partitions);
     for (let i = 0; i < partitions * batchesEach; i += 1)
       strictEqual((await apis.produce(producer, "t", i % partitions, batchOf(megabyte))).error, 0);

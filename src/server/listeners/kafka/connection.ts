@@ -58,6 +58,8 @@ export type KafkaSocket = Socket<KafkaConnection | undefined>;
 const produceKey = 0;
 const apiVersionsKey = 18;
 const saslAuthenticateKey = 36;
+/** Metadata, SaslHandshake, ApiVersions, InitProducerId and SaslAuthenticate precede a Produce. */
+const setupKeys = new Set([3, 17, apiVersionsKey, 22, saslAuthenticateKey]);
 /** A request of this size can name enough partitions or topics to take a whole time slice. */
 const expensiveRequestBytesMin = 64 * 1024;
 /** More output than this is written and charged at once, instead of at the end of the event. */
@@ -110,6 +112,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   #nextResponse = 0;
   /** The last request was not a Produce, so no request may start until it completes. */
   #isExclusive = false;
+  /** False once the client has shown that it does something else, such as send heartbeats. */
+  #mayProduce = true;
   /** A request other than Produce has started in this event loop turn. */
   #hasStartedThisTurn = false;
   #isYielding = false;
@@ -479,6 +483,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.#nextRequest += 1;
     this.#isExclusive = apiKey !== produceKey;
     if (this.#isExclusive) this.#hasStartedThisTurn = true;
+    if (!setupKeys.has(apiKey)) this.#mayProduce = apiKey === produceKey;
     this.#bytesInFlight += bytes;
     this.#inFlight.push({ apiKey, bytes, reservation });
     this.#host.counters.requests += 1;
@@ -604,7 +609,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const canReceive = this.#canReceive(decoder.partialFrameBytes);
     const { hasReservation } = memory;
     memory.setUnread(decoder.backlogBytes + (hasReservation ? 0 : decoder.assemblyBytes));
-    const isOwnerFull = memory.hasTooMuchOutput || (!hasReservation && memory.hasTooMuchUnread);
+    const isOwnerFull =
+      memory.hasTooMuchOutput || (this.#mayProduce && !hasReservation && memory.hasTooMuchUnread);
     if (isOwnerFull) this.#onOwnerFull(this);
     const mustPause = decoder.isPaused || !canReceive || isOwnerFull;
     if (this.#isClosed || mustPause === this.#isPaused) return;

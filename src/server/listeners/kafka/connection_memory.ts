@@ -72,7 +72,7 @@ export class ConnectionMemory {
     this.#output.resize(bytes);
   }
 
-  /** While true, the owner's connections receive only the requests that have a reservation. */
+  /** While true, the owner's producers receive only the requests that have a reservation. */
   get hasTooMuchUnread(): boolean {
     return this.#isLoggedIn && this.#budgets.requests.isExhausted(this.#unreadOwner);
   }
