@@ -31,6 +31,7 @@ const remedies = new Map([
   ["login memory exhausted", "clients can reconnect; if this lasts, raise server.memory_limit"],
   ["request memory exhausted", addMemory],
   ["response memory exhausted", addMemory],
+  ["request not sent in time", "find out why the client has stopped in the middle of a request"],
   ["response not read in time", "find out why the client has stopped reading"],
   ["request not sent in time", "find out why the client has stopped in the middle of a request"],
   ["request larger than the limit", "send smaller requests, or see the event request-too-large"],
