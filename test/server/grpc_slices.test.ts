@@ -37,9 +37,10 @@ test("rpc: a new connection logs in during a busy turn, and its frames leave the
     for (const user of ["first", "second"]) {
       const socket = connect(port, "127.0.0.1").on("error", () => {});
       socket.resume().write(http2Requests(40, rpc(user, "Produce"), new Uint8Array(1000)));
-      await until(`${user} has logged in`, () => gateway.readAhead.heldBy(`User:${user}`) > 0);
+      await until(`the frames of ${user} wait in its own queue`, () =>
+        wait.mock.calls.some(([owner]) => owner === `frames of User:${user}`),
+      );
       expect(logins.used).toBe(0);
-      expect(wait.mock.calls.map(([owner]) => owner)).toContain(`frames of User:${user}`);
     }
   } finally {
     grpc.stopAccepting();
