@@ -26,7 +26,7 @@ export interface Guess {
 export interface QueuedCheck {
   readonly login: Promise<Login>;
   /** Leaves the queue, unless the check has begun. `login` then never settles. */
-  cancel(): void;
+  readonly cancel: () => void;
 }
 
 interface Job extends PromiseWithResolvers<Login> {
