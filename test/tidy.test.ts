@@ -88,6 +88,15 @@ test("tidy: Markdown has one title and no dead links, and ADRs have all sections
   expect(documents.flatMap((path) => checkDocument(path, files))).toEqual([]);
 });
 
+// These pages answer one question each, and tend to grow by one true sentence at a time.
+test.each([
+  ["SECURITY.md", 750],
+  ["docs/operations/memory.md", 800],
+  ["docs/reference/known_limits.md", 1100],
+])("tidy: %s has at most %d words", (path, wordsMax) => {
+  expect(files.read(path).trim().split(/\s+/).length).toBeLessThanOrEqual(wordsMax);
+});
+
 test("tidy: every test and planted bug that docs/development/failure_modes.md cites exists", () => {
   const named = [...plantedBugs, ...scriptedBugs].map(({ name }) => name);
   expect(checkFailureModes(files, new Set(named))).toEqual([]);

@@ -1,5 +1,5 @@
 // The limits and timeouts of the TypeScript code, and the relations between them that it relies on.
-// docs/reference/known_limits.md compares the client-visible ones with Kafka's.
+// docs/reference/known_limits.md lists those that an application can reach.
 
 import { assert } from "../base/assert.ts";
 

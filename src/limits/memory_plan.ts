@@ -95,7 +95,7 @@ export function largestRequestOf({ pools }: ListenerPools): number {
 /**
  * The largest new batch, whatever its topic allows. Writes, reads, compaction and tiered storage make
  * about 25 copies of one outside the pools, and a node at the lowest limits has little room for them
- * once all its threads run (ADR 114).
+ * once all its threads run (ADR 78).
  */
 export function largestBatchOf(memory: ListenerPools): number {
   const requestBytes = largestRequestOf(memory);

@@ -1,4 +1,4 @@
-// System calls on the descriptors of sockets, which save a copy of large batches (ADR 20).
+// System calls on the descriptors of sockets, which save a copy of large batches (ADR 16).
 
 import { layouts } from "./abi.gen.ts";
 import { library } from "./library.ts";

@@ -4,7 +4,7 @@
 //   destination   0-4 data   5 marker   6-8 empty     9 marker   10-11 data   12-19 empty
 //
 // A log has no gaps, so an empty batch spans the unused offsets. A marker loses its producer and ends
-// no transaction (ADR 118). Of a batch with records only the header changes, and its CRC is derived
+// no transaction (ADR 89). Of a batch with records only the header changes, and its CRC is derived
 // from the source's. The destination's CRC check therefore also detects corruption on the way.
 
 import { concatBytes, viewOf } from "../base/arrays.ts";

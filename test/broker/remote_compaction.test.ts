@@ -1,4 +1,4 @@
-// The first passes over a partition that is only in the bucket (ADR 95).
+// The first passes over a partition that is only in the bucket (ADR 34).
 
 import { describe, expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";

@@ -235,7 +235,7 @@ test("recover: empty nodes restore the replication factors, after which the surv
   await until("the commit marker", async () => (await read(client, "ledger")).length === 2);
   await compact(client, "b2");
   await until("three voters", () => cluster.hasLogged('"voters":3,"learners":0'));
-  // With no spare node, a failover right after a write cannot reach a quorum of three (ADR 107).
+  // With no spare node, a failover right after a write cannot reach a quorum of three (ADR 62).
   for (const name of ["ledger", "table"])
     await client.admin.configureTopic(name, { "min.insync.replicas": "2" });
   await cluster.server(1).kill9();

@@ -1,4 +1,4 @@
-// Real nodes free the blocks of a striped partition that they no longer own (ADR 103).
+// Real nodes free the blocks of a striped partition that they no longer own (ADR 97).
 
 import { expect, test } from "bun:test";
 import { cli } from "../harness/process/cli.ts";

@@ -1,4 +1,4 @@
-// Three real nodes and a topic that needs all of them, without one follower (ADR 107).
+// Three real nodes and a topic that needs all of them, without one follower (ADR 62).
 
 import { expect, test } from "bun:test";
 import { ClusterFixture } from "../harness/servers/cluster_fixture.ts";

@@ -1,5 +1,5 @@
 // A node that returns behind the retained metadata log gets no clients until it has applied the
-// controller's snapshot (ADR 105).
+// controller's snapshot (ADR 85).
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { addressOf } from "./node/transport.ts";

@@ -46,14 +46,14 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} keeps rejecting the connections of a client that has used its share"
+          summary: "{{ $labels.instance }} keeps rejecting the connections of a client that has used its allowance"
           runbook: docs/operations/runbook.md#pyralogconnectionsrejected
       - alert: PyralogStateRejected
-        expr: increase(pyralog_rejections_total{reason=~"(producers|groups|transactions|schemas) memory exhausted"}[15m]) > 0
+        expr: increase(pyralog_rejections_total{reason="state memory exhausted"}[15m]) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} rejects a client that has used its share: {{ $labels.reason }}"
+          summary: "{{ $labels.instance }} rejects a client that has used its allowance of the state pool"
           runbook: docs/operations/runbook.md#pyralogstaterejected
       - alert: PyralogUnderReplicated
         expr: max by (job) (pyralog_partitions{state="under_replicated"}) > 0

@@ -71,7 +71,7 @@ tests:
   - interval: 1m
     input_series:
       # One rejection fires, because it can be fatal to a producer.
-      - series: 'pyralog_rejections_total{job="a",instance="n",reason="producers memory exhausted"}'
+      - series: 'pyralog_rejections_total{job="a",instance="n",reason="state memory exhausted"}'
         values: 0x30 1x90
     promql_expr_test:
       - { expr: ALERTS, eval_time: 29m }

@@ -239,7 +239,7 @@ export type PlannedCommand =
         /** The nodes that store batches from `sparesFrom` on in place of unreachable members. */
         readonly spares: readonly NodeId[];
         readonly sparesFrom: number;
-        /** The lower write quorum of `target` from now on, or 0 if it keeps its own (ADR 107). */
+        /** The lower write quorum of `target` from now on, or 0 if it keeps its own (ADR 62). */
         readonly writeQuorum: number;
       })[];
     }

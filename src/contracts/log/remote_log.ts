@@ -6,7 +6,7 @@
 //                               | tail                                    |      replicas
 //
 // An entry can also be a manifest, which stands for a run of chunks and lists them in the bucket
-// (ADR 84). Only the remote worker looks inside.
+// (ADR 43). Only the remote worker looks inside.
 
 import { elementAt } from "../../base/arrays.ts";
 import type { ChunkId } from "../host/chunk_tasks.ts";

@@ -36,7 +36,7 @@ import {
 
 /**
  * The least `dataAgeMs` that a node reports while it loads a snapshot. It is not enough to fence the
- * node, but the node is not unfenced and regains no leaderships (ADR 105).
+ * node, but the node is not unfenced and regains no leaderships (ADR 85).
  */
 export const loadingDataAgeMs = dataThreadHangMs;
 

@@ -1,4 +1,4 @@
-// Finds the nodes that are cut off from the others on the replication port alone (ADR 101). Each node
+// Finds the nodes that are cut off from the others on the replication port alone (ADR 66). Each node
 // reports in its heartbeats how many online peers do not respond to its pings.
 //
 //   connected -> isolated   it misses most online nodes, and a node that does not also misses a peer

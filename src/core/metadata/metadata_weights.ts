@@ -1,6 +1,5 @@
 // The memory that each entry of the metadata can take, in bytes. A weight covers the images of the data
 // thread and the control thread, a snapshot that is being built, and garbage.
-// docs/operations/memory.md lists them.
 
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { Prefix } from "../../contracts/log/prefix.ts";
@@ -9,7 +8,7 @@ import type { Prefix } from "../../contracts/log/prefix.ts";
  * The part of `server.memory_limit` that the weights may add up to. The pools do not shrink for it, so it
  * must fit beside them under attack (`bench/endurance/hostile.ts --partitions`). With a bucket, the remote
  * worker has a further image, and loads another for each cleanup. The part falls below 1 GiB, to 45% of
- * its value at the lowest limit, most of which the runtime needs (ADR 114).
+ * its value at the lowest limit, most of which the runtime needs (ADR 78).
  */
 export function metadataShareOf({ memory, remote }: Pick<Settings, "memory" | "remote">): number {
   const scale = 1.5 - (512 * 1024 * 1024) / (memory?.limit ?? Infinity);

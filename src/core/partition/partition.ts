@@ -347,7 +347,7 @@ export class Partitions {
   /**
    * Whether the leader has the memory to keep a client's batch until it commits. The requests pool
    * slows clients down without errors, so this rejects only an owner whose batches outlive their
-   * requests, and only in partitions that have a backlog (ADR 81). `slot` is null for a batch that
+   * requests, and only in partitions that have a backlog (ADR 78). `slot` is null for a batch that
    * is not appended now, and for a callback that waits.
    */
   canRetain(slot: Slot | null, bytes: number, owner: string): boolean {

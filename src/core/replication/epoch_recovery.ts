@@ -5,7 +5,7 @@
 // If too few members of a copyset are reachable, nodes of the next epoch store the batches instead.
 // The seal records them as the epoch's spares (ADR 62). They never take part in finding the end.
 // Without a spare, recovery waits until a member returns or the topic's write quorum is lowered. The
-// seal then records the lower quorum (ADR 107).
+// seal then records the lower quorum (ADR 62).
 //
 // After an unclean election, recovery does not wait for abandoned nodes. It still ends the epoch
 // without loss if it can. Otherwise it keeps whatever the survivors have (ADR 63).

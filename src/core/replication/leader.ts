@@ -442,7 +442,7 @@ export class Leader {
   /**
    * Call at each tick while `isBelowQuorum`. `surplus` is the number of online replicas beyond the
    * write quorum, which is negative if too few are online. A successor could then not finish its
-   * epoch recovery, so this leader stays and serves consumers (ADR 107).
+   * epoch recovery, so this leader stays and serves consumers (ADR 62).
    */
   onStall(now: number, surplus: number, effects: ReplicationEffects): void {
     if (surplus < 0) {

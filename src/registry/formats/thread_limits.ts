@@ -24,7 +24,7 @@ export const threadLimits = limitsAt(1);
 
 /**
  * Call only in a worker, with server.memory_limit in bytes. It also replaces the built-in `join`, which
- * libraries call implicitly when they use a list as a key or in a message (ADR 109).
+ * libraries call implicitly when they use a list as a key or in a message (ADR 49).
  */
 export function limitThread(memoryLimit: number): void {
   Object.assign(

@@ -1,5 +1,5 @@
 // The audit log: failed logins, denials and admin changes, as lines of the node's log with
-// `logger=audit`. A committed change is always recorded (ADR 80). Every other event type has a rate
+// `logger=audit`. A committed change is always recorded (ADR 54). Every other event type has a rate
 // limit per source and one per node. Suppressed events are counted and reported.
 
 import type {

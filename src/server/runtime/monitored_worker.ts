@@ -1,6 +1,6 @@
 // Bun cannot limit a Worker's heap, and only the thread that starts a Worker can terminate it. A task can
 // allocate a gigabyte while one request holds the data thread. So the monitor thread starts these Workers
-// and checks their memory (ADR 113). Tasks and results bypass it through a MessagePort.
+// and checks their memory (ADR 49). Tasks and results bypass it through a MessagePort.
 
 import { currentThreadPath } from "./thread_growth.ts";
 import { type WorkerName, workerUrl } from "./worker_url.ts";

@@ -1,4 +1,4 @@
-// The placement of striped partitions (ADRs 97 and 103).
+// The placement of striped partitions (ADR 97).
 //
 // N1  a nodeset is bounded, and a dedicated coordinator is in no copyset
 // N2  new copysets avoid fenced nodes and impaired disks if the other nodes suffice

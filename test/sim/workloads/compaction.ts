@@ -102,7 +102,7 @@ function* run(scenario: Scenario): Task {
 }
 
 /**
- * The table waits while its leader runs the pass of another large partition (ADR 82), so the steps of
+ * The table waits while its leader runs the pass of another large partition (ADR 34), so the steps of
  * that pass count as progress. Only a step that gets further counts, so repeated work cannot hide a hang.
  */
 function watchOtherPasses(scenario: Scenario, table: Slot): void {

@@ -1,4 +1,4 @@
-//! The batches of striped partitions that belong on other nodes (ADR 103). The caller describes them
+//! The batches of striped partitions that belong on other nodes (ADR 97). The caller describes them
 //! with rules. A rule hides nothing: the batches stay readable until a merge leaves them out.
 //!
 //! Rules exist only in memory, so a restart forgets them. Guarded by the store's lock.

@@ -68,7 +68,7 @@ export class FetchJob {
     return this.call.version > newestVersions.kafkaGo || this.call.request.sessionEpoch >= 0;
   }
 
-  /** kafka-go returns a marker as a record, which a failover would add to any topic (ADR 118). */
+  /** kafka-go returns a marker as a record, which a failover would add to any topic (ADR 89). */
   get deliversMarkers(): boolean {
     return !this.acceptsLoneEmptyBatch;
   }

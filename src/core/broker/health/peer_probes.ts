@@ -1,4 +1,4 @@
-// Finds the online nodes that do not respond on the replication port (ADR 101). Heartbeats use the
+// Finds the online nodes that do not respond on the replication port (ADR 66). Heartbeats use the
 // other port, so the failure detector cannot see that. Each round pings one peer in turn, and those
 // that have not responded yet. A new miss makes it ping all peers.
 //

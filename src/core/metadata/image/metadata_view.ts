@@ -90,7 +90,7 @@ export interface Node {
   readonly isCoordinatorOnly: boolean;
   /** From 0 to 2 as the disk fills up. Each step halves the node's share of new blocks (ADR 97). */
   readonly fullness: number;
-  /** The node sends heartbeats, but cannot reach most nodes on the replication port (ADR 101). */
+  /** The node sends heartbeats, but cannot reach most nodes on the replication port (ADR 66). */
   readonly isIsolated: boolean;
 }
 

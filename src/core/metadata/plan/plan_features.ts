@@ -26,13 +26,13 @@ export const featureLevelMax = 4;
 export const heartbeatRingLevel = 2;
 /** From this level, nodes report slow disks and Raft sends receipts (ADRs 66 and 67). */
 export const diskMonitorLevel = 3;
-/** Nodes probe each other's replication ports, and one that is cut off is isolated (ADR 101). */
+/** Nodes probe each other's replication ports, and one that is cut off is isolated (ADR 66). */
 export const isolationLevel = 3;
 /** A registration says whether it is meant to replace another machine, and a removal is reported. */
 export const replacementLevel = 3;
 /** From this level: spares, limbo of single partitions (ADR 62) and unclean elections (ADR 63). */
 export const quorumRecoveryLevel = 3;
-/** From this level, old chunks move into manifests and compaction removes old epochs (ADR 84). */
+/** From this level, old chunks move into manifests and compaction removes old epochs (ADR 43). */
 export const boundedMetadataLevel = 3;
 /** From this level, the cluster keeps a claim in its bucket (ADR 116). */
 export const bucketClaimLevel = 4;
@@ -46,7 +46,7 @@ export const shareGroupLevel = 3;
 export const packedShareStateLevel = 4;
 /** Nodes forward DescribeProgress, DescribeBacklog and PreviewRetention to each other. */
 export const lagDiagnosisLevel = 3;
-/** From this level, the prefix has `cleanedTo`, `unreadableAt` and the start of its tombstones (ADR 82). */
+/** From this level, the prefix has `cleanedTo`, `unreadableAt` and the start of its tombstones (ADR 34). */
 export const resumablePassLevel = 3;
 /** From this level, several nodes can register as one machine (ADR 94). */
 export const machineLevel = 3;

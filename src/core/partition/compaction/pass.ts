@@ -1,4 +1,4 @@
-// One compaction pass of one partition, on its leader (ADR 82):
+// One compaction pass of one partition, on its leader (ADR 34):
 //
 // 1. Map each key of the cleanable tail to its last offset. A full map ends the range early,
 //    even inside a batch. That batch joins the prefix, and the next pass maps the rest of it.
@@ -8,7 +8,7 @@
 // A pass commits in steps of a few chunks, so it needs little free space. Until the last step,
 // `dirtyStart` tells the next leader which keys to map again, and `cleanedTo` where to continue.
 //
-// If the prefix is remote, the part that is only in the bucket takes the place of the tail (ADR 95).
+// If the prefix is remote, the part that is only in the bucket takes the place of the tail (ADR 34).
 //
 // A batch that this node cannot decode stays whole, and no tombstone from there on ages. The prefix
 // records it in `unreadableAt`, because another leader may have the memory to decode it:

@@ -1,5 +1,5 @@
 // Tells the store which batches of sealed epochs belong on other nodes, so that segment merges can
-// leave them out (ADR 103). A node has such batches after a reassignment took blocks from it, or was
+// leave them out (ADR 97). A node has such batches after a reassignment took blocks from it, or was
 // canceled after it had copied some.
 //
 // A node gains blocks only through a reassignment, for which it reports that it has their batches. So

@@ -1,4 +1,4 @@
-// A manifest is an immutable object that lists chunks and smaller manifests (ADR 84). It consists of
+// A manifest is an immutable object that lists chunks and smaller manifests (ADR 43). It consists of
 // little-endian f64s: the `fields` of each entry, the format version, and the CRC-32C of its key and
 // those entries.
 //
