@@ -1,5 +1,5 @@
 // `pyralog mirror rollback`: appends to the source what the destination has received since the
-// promotion, and moves the groups to the same records there (ADR 120).
+// promotion, and moves the groups to the same records there (ADR 119).
 
 import { fetchCommits, keyOf } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";

@@ -1,4 +1,4 @@
-// Striped partitions while nodes join, fail, fill up and leave (ADRs 97 and 98).
+// Striped partitions while nodes join, fail, fill up and leave (ADR 97).
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";

@@ -84,7 +84,7 @@ class Scenario {
         await this.#cluster.server(offline).kill9();
         staleKeys = [...this.#liveRecords().keys()];
       }
-      // A copyset with two fenced members gets spares (ADR 27). Killing only the first of the others
+      // A copyset with two fenced members gets spares (ADR 21). Killing only the first of the others
       // from here on leaves the offline node assigned to some partitions, with its stale data.
       const victim = elementAt(others, Math.max(offlineRound - 1 - round, 0) % others.length);
       await this.#produceAndKill(round, victim);
