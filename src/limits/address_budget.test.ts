@@ -39,3 +39,21 @@ test("address budget: an address gets its own share once another of its network 
   claims[0]?.resize(0);
   expect(budget.addressGroupOf("10.1.1.1")).toBe("10.1.1.1");
 });
+
+test("address budget: an overflow evicts the oldest claim of the largest owner, for good", () => {
+  const budget = new AddressBudget(1000);
+  const evicted: string[] = [];
+  const claims = ["a1", "b1", "b2", "a2"].map((name) =>
+    budget.claim(name.charAt(0), () => evicted.push(name)),
+  );
+  for (const [i, amount] of [200, 300, 400, 200].entries()) claims[i]?.resize(amount);
+  claims[1]?.resize(100);
+  expect([evicted, budget.used]).toEqual([["b1"], 800]);
+});
+
+test("address budget: a smaller owner makes room, until the owners hold about the same", () => {
+  const budget = new AddressBudget(160);
+  for (const owner of ["a", "b"])
+    while (budget.makeRoom(owner, 1)) budget.claim(owner, () => {}).resize(1);
+  expect(Math.abs(budget.heldBy("a") - budget.heldBy("b"))).toBeLessThanOrEqual(1);
+});

@@ -67,22 +67,11 @@ test("budget: an owner whose waiting work fills the pool still gets one reservat
   expect(second.isGranted).toBe(true);
 });
 
-test("budget: an overflow evicts the oldest claim of the largest owner, for good", () => {
-  const budget = new Budget(1000);
-  const evicted: string[] = [];
-  const claims = ["a1", "b1", "b2", "a2"].map((name) =>
-    budget.claim(name.charAt(0), () => evicted.push(name)),
-  );
-  for (const [i, amount] of [200, 300, 400, 200].entries()) claims[i]?.resize(amount);
-  claims[1]?.resize(100);
-  expect([evicted, budget.used]).toEqual([["b1"], 800]);
-});
-
-test("budget: a smaller owner makes room, until the owners hold about the same", () => {
-  const budget = new Budget(160);
-  for (const owner of ["a", "b"])
-    while (budget.makeRoom(owner, 1)) budget.claim(owner, () => {}).resize(1);
-  expect(Math.abs(budget.heldBy("a") - budget.heldBy("b"))).toBeLessThanOrEqual(1);
+test("budget: one owner's small reservations do not starve another's large one", () => {
+  const budget = new Budget(1600);
+  for (let i = 0; i < 100; i += 1) budget.reserve("a", 100, () => {});
+  const large = ["b", "c"].map((owner) => budget.reserve(owner, 800, () => {}));
+  expect(large.map(({ isGranted }) => isGranted)).toEqual([true, false]);
 });
 
 test("pools: state lends half of what it does not use, and never takes another pool's size", () => {

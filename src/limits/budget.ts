@@ -9,7 +9,7 @@ import { FairQueue } from "./fair_queue.ts";
 
 const freeMultiple = 4;
 /** The fraction of a pool that only privileged owners may use. */
-const privilegedFraction = 1 / 16;
+export const privilegedFraction = 1 / 16;
 
 /** A charge whose size changes. */
 export interface Holding {
@@ -17,9 +17,6 @@ export interface Holding {
   /** Always succeeds. 0 releases it. */
   resize(amount: number): void;
 }
-
-/** A holding that can be taken from its owner, such as a cache entry. It then stays at 0. */
-export type Claim = Holding;
 
 /** A place in the queue of a pool, and then the amount itself. */
 export interface Reservation {
@@ -34,13 +31,6 @@ interface Account {
   held: number;
   /** The part of `held` that is in reservations. */
   reserved: number;
-  /** Oldest first. */
-  claims: Set<OpenClaim> | null;
-}
-
-interface OpenClaim extends Claim {
-  amount: number;
-  evict(): void;
 }
 
 interface OpenReservation extends Reservation {
@@ -53,8 +43,6 @@ interface OpenReservation extends Reservation {
 export class Budget {
   /** The pool's own size, without loans. */
   capacity: number;
-  /** Claims evicted since the start. */
-  evictions = 0;
   /** Calls of `recordRejection` since the start. */
   rejections = 0;
   /** The owner of the last of them. */
@@ -138,7 +126,7 @@ export class Budget {
   /** Always succeeds, and a negative amount releases. */
   charge(owner: string, amount: number): void {
     if (amount === 0) return;
-    const account = this.#accounts.get(owner) ?? { held: 0, reserved: 0, claims: null };
+    const account = this.#accounts.get(owner) ?? { held: 0, reserved: 0 };
     if (account.held === 0) this.#accounts.set(owner, account);
     account.held += amount;
     this.#used += amount;
@@ -218,12 +206,13 @@ export class Budget {
 
   /**
    * Work that waits can itself hold memory, such as the first bytes of a request. An owner's first
-   * reservation therefore competes only with the other reservations.
+   * reservation therefore competes only with the other reservations. One of them may exceed the limit,
+   * or another owner's small ones would never leave room for a large one.
    */
   #canReserve(owner: string, amount: number): boolean {
     if (this.canCharge(owner, amount)) return true;
     if ((this.#accounts.get(owner)?.reserved ?? 0) > 0) return false;
-    return this.#reserved === 0 || this.#reserved + amount <= this.limit;
+    return this.#reserved === 0 || this.#reserved < this.limit;
   }
 
   #chargeReserved(owner: string, amount: number): void {
@@ -233,64 +222,5 @@ export class Budget {
     if (account !== undefined) account.reserved += amount;
     // This calls `onRoom`, which may grant at once.
     if (amount < 0) this.charge(owner, amount);
-  }
-
-  /**
-   * Returns an empty claim, for caches and for clients without a login. While the pool is over its
-   * limit, a claim that grows evicts others or itself. `onEvict` must free the resource.
-   */
-  claim(owner: string, onEvict: () => void): Claim {
-    let isEvicted = false;
-    const claim: OpenClaim = {
-      amount: 0,
-      resize: (amount) => {
-        const growth = amount - claim.amount;
-        if (growth === 0 || isEvicted) return;
-        if (amount === 0) this.#accounts.get(owner)?.claims?.delete(claim);
-        this.charge(owner, growth);
-        const account = this.#accounts.get(owner);
-        if (account !== undefined && claim.amount === 0) (account.claims ??= new Set()).add(claim);
-        claim.amount = amount;
-        if (growth > 0) this.evictTo(this.limit);
-      },
-      evict: () => {
-        claim.resize(0);
-        isEvicted = true;
-        this.evictions += 1;
-        onEvict();
-      },
-    };
-    return claim;
-  }
-
-  /** Like `canCharge`, after evicting claims of owners that hold `margin` more than this one would. */
-  makeRoom(owner: string, amount: number, margin = 0): boolean {
-    while (!this.canCharge(owner, amount))
-      if (!this.#evictAbove(this.heldBy(owner) + amount + margin)) return false;
-    return true;
-  }
-
-  /** Evicts claims until at most `amount` is used, or none is left. */
-  evictTo(amount: number): void {
-    while (this.#used > amount && this.#evictAbove(0));
-  }
-
-  /** Evicts the oldest claim of the largest owner with one, if that owner holds over `heldMin`. */
-  #evictAbove(heldMin: number): boolean {
-    let largest: Account | undefined;
-    for (const account of this.#accounts.values())
-      if (account.claims?.size && account.held > (largest?.held ?? heldMin)) largest = account;
-    largest?.claims?.values().next().value?.evict();
-    return largest !== undefined;
-  }
-
-  // LEGACY: deleted together with their last callers.
-  get smallHoldingMax(): number {
-    return this.capacity / 32;
-  }
-  claimedBy(owner: string): number {
-    let amount = 0;
-    for (const claim of this.#accounts.get(owner)?.claims ?? []) amount += claim.amount;
-    return amount;
   }
 }

@@ -120,7 +120,6 @@ export function fullStateErrorsOf({ parameters }: Scenario): number[] {
 function findHeldMemory({ node, machine }: DataThread): string | null {
   while (node.broker.fetches.sessions.evictUnused(Infinity));
   for (const [name, pool] of Object.entries(node.broker.budgets)) {
-    pool.evictTo(0);
     if (pool.used > 0 || pool.waitingCount > 0)
       return `P2: the ${name} pool of node ${machine.id} holds ${JSON.stringify(pool.holders())}, and ${pool.waitingCount} reservations wait`;
   }

@@ -85,7 +85,7 @@ function requestDurationMetric({ counters: { requestDuration } }: MetricSources)
 function memoryMetrics({ broker }: MetricSources): Metric[] {
   const { budgets, settings } = broker;
   const { descriptors, ...pools } = budgets;
-  const perPool = (field: "used" | "capacity" | "evictions") => () =>
+  const perPool = (field: "used" | "capacity") => () =>
     Object.entries(pools).map(([name, budget]): Sample => [name, budget[field]]);
   return [
     gauge("memory_limit_bytes", "server.memory_limit.", () => settings.memory?.limit ?? 0),
@@ -93,8 +93,8 @@ function memoryMetrics({ broker }: MetricSources): Metric[] {
     gauge("memory_pool_capacity_bytes", "Size of a pool.", perPool("capacity"), "pool"),
     counter(
       "memory_pool_evictions_total",
-      "Connections, streams and buffers that a pool has evicted.",
-      perPool("evictions"),
+      "Connections and requests without a login that were closed for lack of memory.",
+      () => [["logins", budgets.logins.evictions]],
       "pool",
     ),
     gauge(

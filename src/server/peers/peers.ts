@@ -8,7 +8,8 @@
 import type { TCPSocketListener } from "bun";
 import { unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { Budget, type Claim } from "../../limits/budget.ts";
+import { AddressBudget } from "../../limits/address_budget.ts";
+import type { Holding } from "../../limits/budget.ts";
 import { peerFrameBytesMax, peerUnauthenticatedMax } from "../../limits/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../sockets/frame_decoder.ts";
@@ -38,11 +39,11 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   readonly #outbound = new Map<string, OutboundConnection>();
   /** Authenticated outbound connections. */
   readonly #up = new Map<NodeId, OutboundConnection>();
-  readonly #unauthenticated: Map<InboundConnection, Claim>;
+  readonly #unauthenticated: Map<InboundConnection, Holding>;
   readonly #isPeerAddress = (address: string): boolean =>
     this.#outbound.values().some(({ remoteAddress }) => remoteAddress === address);
   /** By remote address. Peers are privileged, because a flood can use a new address each time. */
-  readonly #handshakes = new Budget(peerUnauthenticatedMax, this.#isPeerAddress);
+  readonly #handshakes = new AddressBudget(peerUnauthenticatedMax, this.#isPeerAddress);
   /** Further channels on the same listener. They follow this transport's peer list. */
   readonly #channels: PeerTransport[] = [];
   readonly #inbound = new Map<NodeId, InboundConnection>();
@@ -70,7 +71,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     this.budget = budget;
     this.pool = parent?.pool ?? new AssemblyPool(4 * (budget?.capacity ?? Infinity));
     this.#unauthenticated =
-      parent === null ? new Map<InboundConnection, Claim>() : parent.#unauthenticated;
+      parent === null ? new Map<InboundConnection, Holding>() : parent.#unauthenticated;
     this.#listener = parent === null ? this.#listen(host, port) : parent.#listener;
   }
 

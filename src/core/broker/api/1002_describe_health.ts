@@ -39,7 +39,7 @@ function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): 
         name,
         capacity: budget.capacity,
         used: Math.ceil(budget.used),
-        evictions: budget.evictions,
+        evictions: "evictions" in budget ? budget.evictions : 0,
         holders: budget
           .holders()
           .slice(0, holdersMax)

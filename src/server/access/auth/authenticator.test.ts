@@ -4,7 +4,7 @@ import { X509Certificate } from "node:crypto";
 import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { startIssuer } from "../../../../test/harness/servers/oidc_issuer.ts";
 import { createAuthority, issueCertificate } from "../../../../test/harness/servers/pki.ts";
-import { Budget } from "../../../limits/budget.ts";
+import { AddressBudget } from "../../../limits/address_budget.ts";
 import { gatewayRequestBytes, loginWaitMsMax } from "../../../limits/limits.ts";
 import { type SaslMechanism, scramMechanisms } from "../../../contracts/access/sasl.ts";
 import { Users } from "../../../core/metadata/metadata.ts";
@@ -28,7 +28,7 @@ function oidcOf(issuer: string) {
 
 function create(
   issuer = "",
-  memory = new Budget(2 ** 30),
+  memory = new AddressBudget(2 ** 30),
   secrets = ["t"],
   mechanisms: readonly SaslMechanism[] = ["PLAIN"],
 ): Authenticator {
@@ -141,7 +141,7 @@ test("auth: trying many user names pauses the address", async () => {
 
 test("auth: a login that waits too long ends without an error that clients treat as fatal", async () => {
   stopClock();
-  const memory = new Budget(2 ** 30);
+  const memory = new AddressBudget(2 ** 30);
   const authenticator = create("", memory);
   for (let i = 0; i < burst; i += 1) await authenticator.checkPassword(alice, `${i}`);
   const options = { authenticator, mechanisms: ["PLAIN"], sessionMsMax: 0 } as const;
@@ -164,7 +164,7 @@ test("auth: a flood of passwords delays another address by one check", async () 
 });
 
 test("auth: requests that wait for a check or for the delay are charged to their address", async () => {
-  const memory = new Budget(10 * gatewayRequestBytes);
+  const memory = new AddressBudget(10 * gatewayRequestBytes);
   const authenticator = create("", memory);
   const other = authenticator.checkPassword({ ...alice, clientAddress: "10.0.0.2" }, "right");
   const logins = Array.from({ length: 100 }, () => authenticator.checkPassword(alice, "right"));
@@ -181,7 +181,7 @@ test.each([
   ["PLAIN", "\0alice\0"],
   ["OAUTHBEARER", "n,,\u0001auth=Bearer "],
 ] as const)("auth: a waiting %s login is charged for its frame", async (mechanism, prefix) => {
-  const memory = new Budget(2 ** 30);
+  const memory = new AddressBudget(2 ** 30);
   const options = { authenticator: create("", memory), mechanisms: [mechanism], sessionMsMax: 0 };
   const session = new SaslSession(options, alice.clientAddress);
   session.handshake(mechanism, 1);

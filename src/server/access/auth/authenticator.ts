@@ -4,7 +4,7 @@
 import { createHmac, randomBytes } from "node:crypto";
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import type { Budget } from "../../../limits/budget.ts";
+import type { AddressBudget } from "../../../limits/address_budget.ts";
 import {
   gatewayRequestBytes,
   loginFailureDelayMs,
@@ -51,7 +51,7 @@ export interface AuthenticatorOptions {
   /** Determines the salts of unknown users. A client can test guesses offline, so it must be random. */
   readonly decoySecret: () => string;
   /** The `logins` pool. */
-  readonly memory: Budget;
+  readonly memory: AddressBudget;
   /** Logins that are remembered, at up to 1.4 KB each outside that pool. */
   readonly cachedMax: number;
   /** The first signs session tokens, and all verify them, so that they work during a rotation. */
@@ -362,7 +362,7 @@ function tokenLogin(user: string, mechanism: string, expiresAt: number): Login {
 /** Holds a claim until `event` settles. Resolves to null as soon as the claim is evicted. */
 export function holdUntil<T>(
   event: Promise<T>,
-  { budget, address, amount }: { budget: Budget; address: string; amount: number },
+  { budget, address, amount }: { budget: AddressBudget; address: string; amount: number },
 ): Promise<T | null> {
   const { promise, resolve, reject } = Promise.withResolvers<T | null>();
   const claim = budget.claim(address, () => resolve(null));

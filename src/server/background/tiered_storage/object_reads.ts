@@ -188,10 +188,7 @@ export class ObjectReads {
   }
 
   *#reserve(held: Hold, bytes: number): Steps {
-    // Another owner's small queries would never leave room for the whole of a large one.
-    const firstBytes = Math.min(bytes, Math.ceil(this.#rangeBytes / 4));
-    held.reservation = yield* reserveInSteps(this.#memory, held.owner, firstBytes);
-    held.reservation.grow(bytes - firstBytes);
+    held.reservation = yield* reserveInSteps(this.#memory, held.owner, bytes);
     held.reservedBytes = bytes;
     // Even cached bytes take time to copy and verify.
     yield* this.#bucket.pause();

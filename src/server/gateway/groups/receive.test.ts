@@ -103,7 +103,7 @@ test("receive: a record that exceeds the pool is released, and the one before it
   const receive = new Receive(session as never, "g", "t");
   const received = await receive.next(3, 0);
   receive.stop();
-  expect([received?.page.count, responses.evictions]).toEqual([1, 0]);
+  expect(received?.page.count).toBe(1);
   // A release counts as a delivery, so the record cannot block its partition forever.
   const acknowledgementBatches = [
     { firstOffset: 1, acknowledgeTypes: [AcknowledgeType.release] },

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { Socket } from "node:net";
-import { Budget } from "../../../limits/budget.ts";
+import { AddressBudget } from "../../../limits/address_budget.ts";
 import { FrameRelay, framesPerReadMax, headerFramesPerReadMax } from "./frame_relay.ts";
 
 const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
@@ -15,7 +15,7 @@ function start(onHeaders?: (relay: FrameRelay) => void) {
   /** The bytes that had been passed on at each `onHeaders`. */
   const positions: number[] = [];
   const state = { isFlooded: false, freePieces: Infinity, resume: null as (() => void) | null };
-  const budget = new Budget(10_000);
+  const budget = new AddressBudget(10_000);
   const relay: FrameRelay = new FrameRelay(socket, {
     nextSlice() {
       if ((state.freePieces -= 1) >= 0) return null;
