@@ -93,7 +93,7 @@ test("gateway: a body waits for its owner's room, and only an overflow of waitin
   const waiting = second.admit(client, requests.limit, 1e6);
   await other.admit(client, 1e6);
   expect(Bun.peek.status(waiting)).toBe("pending");
-  const overflow = sessionOf("User:a").admit(client, 1e6, gateway.readAhead.capacity);
+  const overflow = sessionOf("User:a").admit(client, 1e6, gateway.readAhead.limit);
   expect(await rejectionOf(overflow)).toMatchObject({ slug: "busy" });
   first.release();
   await waiting;

@@ -46,8 +46,6 @@ interface Output {
   readonly close: () => void;
 }
 
-/** The size of `readAhead`, in `requests` pools. At 1 GiB, one owner can have 200 bodies waiting. */
-const readAheadRatio = 3;
 /** How many requests may continue together before the clock has measured the work of any. */
 const burstMax = 8;
 /** Work on more bytes than this can take many time slices. */
@@ -102,7 +100,11 @@ export class Gateway {
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.budgets = host.budgets;
-    this.readAhead = new Budget(readAheadRatio * host.budgets.requests.capacity);
+    // Bun cannot pause this input, so it may use all that state leaves free. At 1 GiB, that is enough
+    // for one owner's 200 waiting bodies of 1 MB.
+    const { requests, state } = host.budgets;
+    const unusedState = (): number => Math.max(0, state.capacity - state.used);
+    this.readAhead = new Budget(requests.capacity / 2, undefined, unusedState);
     this.recordsBytesMax = storedRecordsBytesMaxOf(settings.memory);
     this.sizes = settings;
     this.memoryLimit = settings.memory?.limit ?? Number.POSITIVE_INFINITY;

@@ -3,7 +3,7 @@
 import type { SocketAddress } from "bun";
 import { Elysia } from "elysia";
 import { unmapAddress } from "../../../base/address.ts";
-import type { Budget } from "../../../limits/budget.ts";
+import type { AddressBudget } from "../../../limits/address_budget.ts";
 import { gatewayRequestBytes } from "../../../limits/limits.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { holdUntil } from "../../access/auth/authenticator.ts";
@@ -65,7 +65,7 @@ export function clientAddressOf(request: Request, server: Elysia["server"]): str
 
 /** Charges a request without a charged session to its address while it waits. Throws `busy` if evicted. */
 export async function waitCharged<T>(
-  logins: Budget,
+  logins: AddressBudget,
   request: Request,
   server: Elysia["server"],
   event: Promise<T>,

@@ -1,7 +1,7 @@
 // Serves the web console's static files. They contain no cluster data and need no credentials.
 
 import { Elysia } from "elysia";
-import type { Budget } from "../../../../limits/budget.ts";
+import type { AddressBudget } from "../../../../limits/address_budget.ts";
 import { type LoginMethods, loginMethodsPath } from "../../../../contracts/access/console_login.ts";
 import type { SaslOptions } from "../../../access/auth/sasl_session.ts";
 import { Problem } from "../../../gateway/problems.ts";
@@ -98,7 +98,7 @@ async function servePage(sasl: SaslOptions | null): Promise<Response> {
   });
 }
 
-export function consoleRoutes(sasl: SaslOptions | null, logins: Budget) {
+export function consoleRoutes(sasl: SaslOptions | null, logins: AddressBudget) {
   return new Elysia({ detail: { hide: true } })
     .get("/", ({ request }) => {
       if (request.headers.get("accept")?.includes("text/html"))

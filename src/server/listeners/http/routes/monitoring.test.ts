@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { Elysia } from "elysia";
-import { Budget } from "../../../../limits/budget.ts";
+import { AddressBudget } from "../../../../limits/address_budget.ts";
 import { gatewayRequestBytes } from "../../../../limits/limits.ts";
 import { loginMethodsPath } from "../../../../contracts/access/console_login.ts";
 import { Problem } from "../../../gateway/problems.ts";
@@ -17,7 +17,7 @@ test("http: /restartz holds at most 64 requests until the node is safe to stop",
       notReadyReasons: () => [],
       checkRestart: () => Promise.resolve({ safe, reasons: [], warnings: [] }),
     },
-    new Budget(Infinity),
+    new AddressBudget(Infinity),
   );
   const responses = Array.from({ length: 65 }, () =>
     app.handle(new Request("http://localhost/restartz?waitSeconds=3600")),
@@ -31,7 +31,7 @@ test.each(["/metrics", "/restartz", loginMethodsPath])(
   "http: requests that wait for %s are charged and evicted",
   async (path) => {
     const { promise, resolve } = Promise.withResolvers<void>();
-    const logins = new Budget(10 * (gatewayRequestBytes + 100));
+    const logins = new AddressBudget(10 * (gatewayRequestBytes + 100));
     const monitoring = {
       metrics: () => promise.then(() => ""),
       notReadyReasons: () => [],

@@ -3,7 +3,6 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { AddressBudget } from "../../../../limits/address_budget.ts";
-import type { Budget } from "../../../../limits/budget.ts";
 import { holdUntil } from "../../../access/auth/authenticator.ts";
 import { clientAddressOf, findSession, waitCharged } from "../authentication.ts";
 import { respond } from "../responses.ts";
@@ -35,7 +34,7 @@ const restartWaitersMax = 64;
 const statusSchema = Type.Object({ status: Type.String() });
 const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
 
-export function monitoringRoutes(monitoring: Monitoring, logins: Budget) {
+export function monitoringRoutes(monitoring: Monitoring, logins: AddressBudget) {
   const restartWaiters = new AddressBudget(restartWaitersMax);
   /** Concurrent scrapes share it. */
   let rendering: Promise<Uint8Array<ArrayBuffer>> | null = null;
