@@ -324,7 +324,11 @@ function appendBatch(
     return reserveSequenceOf(broker, slot, summaries, at);
   const overLimit =
     producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);
-  if (overLimit !== null) return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
+  if (overLimit !== null) {
+    // The pool may have room again for the producer's next batch, which must not overtake this one.
+    reserveSequenceOf(broker, slot, summaries, at);
+    return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
+  }
   const logAppendTime = topic.logAppendTime && !isMirrored ? broker.partitions.clock.stamp : -1;
   const timestamp = topic.logAppendTime
     ? broker.wall
