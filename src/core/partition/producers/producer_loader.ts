@@ -404,7 +404,7 @@ export class ProducerLoader implements PartitionFeature {
         return members;
       // Later pages could neither fill the gap nor complete a read quorum.
       const because = `batches from offset ${load.replayedTo} are missing, and too many replicas are offline or have lost data`;
-      logPartition(this.#env, slot, "error", "producers-not-loaded", { because });
+      logPartition(this.#env, slot, "warn", "producers-not-loaded", { because });
       this.#finish(load, false);
     }
     return [];
