@@ -69,9 +69,9 @@ const rackIdCharsMax = 255;
 export const immediateVisitsMax = 1000;
 
 /** The charge for an entry in a list of aborted transactions. The lists share the entries. */
-export const abortedEntryBytes = 16;
+const abortedEntryBytes = 16;
 /** A list of this length is covered by the request's charge for the partition. */
-export const unchargedAbortedMax = 16;
+const unchargedAbortedMax = 16;
 
 export class Fetches {
   readonly #broker: FetchHost;

@@ -162,7 +162,7 @@ export class ClusterHealth {
   );
   /** By machine. */
   readonly #impacts = new Map<NodeId, Survey<Impact>>();
-  #turn = 0;
+  #tickCount = 0;
 
   constructor(env: Host) {
     this.#env = env;
@@ -183,8 +183,8 @@ export class ClusterHealth {
     if (!this.isBusy) return;
     const surveys = [this.#census, this.#domainRisks, ...this.#impacts.values()];
     const running = surveys.filter(({ isRunning }) => isRunning);
-    this.#turn += 1;
-    elementAt(running, this.#turn % running.length).tick();
+    this.#tickCount += 1;
+    elementAt(running, this.#tickCount % running.length).tick();
   }
 
   get isController(): boolean {

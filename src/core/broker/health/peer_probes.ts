@@ -1,5 +1,5 @@
 // Finds the online nodes that do not respond on the replication port (ADR 66). Heartbeats use the
-// other port, so the failure detector cannot see that. Each round pings one peer in turn, and those
+// other port, so the failure detector cannot see that. Each round pings the next peer, and those
 // that have not responded yet. A new miss makes it ping all peers.
 //
 // Counting rounds instead of time leaves out the pauses of this thread.

@@ -66,18 +66,18 @@ function* toAssignments(
 }
 
 /** A member's partitions while the uniform assignor runs. */
-interface Share {
+interface Portion {
   readonly member: Subscriber;
   /** No topic is empty. */
   readonly partitions: Map<TopicId, number[]>;
   size: number;
-  /** Index in `Shares.ranked`. */
+  /** Index in `Portions.ranked`. */
   rank: number;
 }
 
-class Shares {
+class Portions {
   /** In ascending order of size. */
-  readonly ranked: Share[];
+  readonly ranked: Portion[];
 
   constructor(members: readonly Subscriber[]) {
     this.ranked = members.map((member, rank) => ({
@@ -88,16 +88,16 @@ class Shares {
     }));
   }
 
-  add(share: Share, topicId: TopicId, partition: number): void {
-    const partitions = share.partitions.get(topicId);
-    if (partitions === undefined) share.partitions.set(topicId, [partition]);
+  add(portion: Portion, topicId: TopicId, partition: number): void {
+    const partitions = portion.partitions.get(topicId);
+    if (partitions === undefined) portion.partitions.set(topicId, [partition]);
     else partitions.push(partition);
-    this.#swap(share, this.#countBelow(share.size + 1) - 1);
-    share.size += 1;
+    this.#swap(portion, this.#countBelow(portion.size + 1) - 1);
+    portion.size += 1;
   }
 
-  /** Moves one partition to the smallest share that can take it, if that improves the balance. */
-  *shed(donor: Share): Job<boolean> {
+  /** Moves one partition to the smallest portion that can take it, if that improves the balance. */
+  *shed(donor: Portion): Job<boolean> {
     for (const receiver of this.ranked) {
       if (receiver.size + 1 >= donor.size) break;
       let lookups = 0;
@@ -105,7 +105,7 @@ class Shares {
         lookups += 1;
         if (!receiver.member.topics.has(topicId)) continue;
         const partition = partitions.pop();
-        assert(partition !== undefined, "no topic of a share is empty");
+        assert(partition !== undefined, "no topic of a portion is empty");
         // Rotating the topics makes the receiver get some of each.
         donor.partitions.delete(topicId);
         if (partitions.length > 0) donor.partitions.set(topicId, partitions);
@@ -124,12 +124,12 @@ class Shares {
     return countLeading(this.ranked.length, (at) => elementAt(this.ranked, at).size < size);
   }
 
-  #swap(share: Share, rank: number): void {
+  #swap(portion: Portion, rank: number): void {
     const other = elementAt(this.ranked, rank);
-    other.rank = share.rank;
-    share.rank = rank;
+    other.rank = portion.rank;
+    portion.rank = rank;
     this.ranked[other.rank] = other;
-    this.ranked[rank] = share;
+    this.ranked[rank] = portion;
   }
 }
 
@@ -144,34 +144,36 @@ export function* assignUniformly(
   members: readonly Subscriber[],
   partitionCounts: PartitionCounts,
 ): AssignorJob {
-  const shares = new Shares(members);
+  const portions = new Portions(members);
   const kept = new Map<TopicId, Set<number>>();
-  for (const share of shares.ranked.slice())
-    for (const { topicId, partitions } of share.member.previous.listWithEpochs()) {
-      const count = share.member.topics.has(topicId) ? (partitionCounts.get(topicId) ?? 0) : 0;
+  for (const portion of portions.ranked.slice())
+    for (const { topicId, partitions } of portion.member.previous.listWithEpochs()) {
+      const count = portion.member.topics.has(topicId) ? (partitionCounts.get(topicId) ?? 0) : 0;
       const taken = kept.get(topicId) ?? new Set<number>();
       kept.set(topicId, taken);
       for (const partition of partitions) {
         yield placementCost;
         if (partition < 0 || partition >= count || taken.has(partition)) continue;
         taken.add(partition);
-        shares.add(share, topicId, partition);
+        portions.add(portion, topicId, partition);
       }
     }
   for (const [topicId, count] of partitionCounts) {
     const taken = kept.get(topicId);
     for (let partition = 0; partition < count; partition += 1) {
       if (taken?.has(partition)) continue;
-      const smallest = shares.ranked.find(({ member }) => member.topics.has(topicId));
+      const smallest = portions.ranked.find(({ member }) => member.topics.has(topicId));
       yield placementCost + lookupCost * (smallest?.rank ?? members.length);
       if (smallest === undefined) break;
-      shares.add(smallest, topicId, partition);
+      portions.add(smallest, topicId, partition);
     }
   }
   for (let round = 0, hasMoved = true; hasMoved && round < balancingRoundsMax; round += 1) {
     hasMoved = false;
     for (let rank = members.length - 1; rank > 0; rank -= 1)
-      while (yield* shares.shed(elementAt(shares.ranked, rank))) hasMoved = true;
+      while (yield* portions.shed(elementAt(portions.ranked, rank))) hasMoved = true;
   }
-  return yield* toAssignments(shares.ranked.map((share) => [share.member.id, share.partitions]));
+  return yield* toAssignments(
+    portions.ranked.map((portion) => [portion.member.id, portion.partitions]),
+  );
 }

@@ -139,7 +139,7 @@ function needsRejoin(group: ConsumerGroup, { current, target }: ConsumerMember):
   // A rejoin interrupts an eager member, so wait until all of its new partitions are free.
   const awaited = target.difference(current.assigned);
   return (
-    awaited.filter((topicId, partition) => group.ownerCount(topicId, partition) > 0).size === 0
+    awaited.filter((topicId, partition) => group.holderCount(topicId, partition) > 0).size === 0
   );
 }
 

@@ -137,7 +137,7 @@ export class ConsumerGroup {
   readonly regexes = new Counts<string>();
   readonly assignorVotes = new Counts<string>();
   readonly staticMembers = new Map<string, ConsumerMember>();
-  readonly #owners = new Map<TopicId, Counts<number>>();
+  readonly #holders = new Map<TopicId, Counts<number>>();
   /** Estimated memory of the members without their partitions, and of `resolved`. */
   subscriptionsBytes = 0;
   #partitionsBytes = 0;
@@ -178,8 +178,8 @@ export class ConsumerGroup {
   }
 
   /** The members that have the partition assigned or are revoking it. A classic assignor can leave several. */
-  ownerCount(topicId: TopicId, partition: number): number {
-    return this.#owners.get(topicId)?.get(partition) ?? 0;
+  holderCount(topicId: TopicId, partition: number): number {
+    return this.#holders.get(topicId)?.get(partition) ?? 0;
   }
 
   isSubscribedTo(topic: string): boolean {
@@ -224,8 +224,8 @@ export class ConsumerGroup {
                   revoking: new Assignment(value.revoking, value.epoch),
                 };
           const after = ownedBy(member.current);
-          this.#indexOwnership(before.difference(after), -1);
-          this.#indexOwnership(after.difference(before), 1);
+          this.#indexHolders(before.difference(after), -1);
+          this.#indexHolders(after.difference(before), 1);
         });
       default:
         assertNever(type);
@@ -267,12 +267,12 @@ export class ConsumerGroup {
     else if (this.staticMembers.get(instanceId) === member) this.staticMembers.delete(instanceId);
   }
 
-  #indexOwnership(changed: Assignment, delta: 1 | -1): void {
+  #indexHolders(changed: Assignment, delta: 1 | -1): void {
     for (const { topicId, partitions } of changed.listWithEpochs()) {
-      const owners = this.#owners.get(topicId) ?? new Counts<number>();
-      for (const partition of partitions) owners.add(partition, delta);
-      if (owners.size === 0) this.#owners.delete(topicId);
-      else this.#owners.set(topicId, owners);
+      const holders = this.#holders.get(topicId) ?? new Counts<number>();
+      for (const partition of partitions) holders.add(partition, delta);
+      if (holders.size === 0) this.#holders.delete(topicId);
+      else this.#holders.set(topicId, holders);
     }
   }
 }

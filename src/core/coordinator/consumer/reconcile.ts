@@ -53,8 +53,8 @@ export function reconcile(
 
   const epoch = group.targetEpoch;
   const isFree = (topicId: TopicId, partition: number): boolean => {
-    const owners = group.ownerCount(topicId, partition);
-    return owners === 0 || (owners === 1 && current.revoking.has(topicId, partition));
+    const holders = group.holderCount(topicId, partition);
+    return holders === 0 || (holders === 1 && current.revoking.has(topicId, partition));
   };
   const granted = new Assignment(target.difference(assigned).filter(isFree).list(), epoch);
   const next = assigned.union(granted);
@@ -67,6 +67,9 @@ export function reconcile(
     revoking: noPartitions,
   });
   granted.forEach((topicId, partition) =>
-    assert(group.ownerCount(topicId, partition) === 1, "a newly assigned partition has one owner"),
+    assert(
+      group.holderCount(topicId, partition) === 1,
+      "a newly assigned partition has one holder",
+    ),
   );
 }

@@ -213,7 +213,7 @@ function* computeTarget(
  * Any change to the group in the meantime raises its epoch, and so causes another run.
  *
  * Until the last operation, some members have their new target and others their old one, under the old
- * epoch. That is safe, because a member only gets partitions that have no owner (reconcile.ts).
+ * epoch. That is safe, because a member only gets partitions that no member holds (reconcile.ts).
  */
 function* finishInBackground(
   state: ShardState,

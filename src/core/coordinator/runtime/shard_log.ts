@@ -83,7 +83,7 @@ interface Append {
  */
 export type Sender = Call | string | null;
 
-export interface ShardRequest<S, R, E extends ShardEvent> {
+interface ShardRequest<S, R, E extends ShardEvent> {
   readonly waiter: Reply;
   readonly plan: Plan<S, R, E>;
   readonly sender: Sender;

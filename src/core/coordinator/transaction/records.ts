@@ -53,7 +53,7 @@ const lastEpochHeader = "lastProducerEpoch";
 
 /** The memory of a transactional id without partitions. */
 export function idBytes(id: string): number {
-  return 256 + 3 * id.length;
+  return 384 + 3 * id.length;
 }
 
 /** Estimates the memory of a transactional id. Its record is never larger. */

@@ -203,8 +203,8 @@ export class SharePartition {
     if (halvings > 0) {
       const isLast = status.count + 1 >= rules.deliveryLimit;
       if (delivery.count > 0 && (isLast || !delivery.isThrottled)) return 0;
-      const share = isLast ? 1 : Math.max(1, Math.floor((to - from) / 2 ** halvings));
-      if (!delivery.isThrottled) delivery.room = Math.min(delivery.room, share);
+      const countMax = isLast ? 1 : Math.max(1, Math.floor((to - from) / 2 ** halvings));
+      if (!delivery.isThrottled) delivery.room = Math.min(delivery.room, countMax);
       delivery.isThrottled = delivery.isExact = true;
     }
     const room = delivery.isExact ? delivery.room : Infinity;
