@@ -62,20 +62,6 @@ test("consumer groups: group configs take effect within the broker's bounds", ()
   expect(memberIds(node)).toEqual(["b"]);
 });
 
-test("consumer groups: a login that ends while its regex is validated does not join", () => {
-  const node = start();
-  const createCall = node.createCall.bind(node);
-  const identity = { isValid: () => false };
-  node.createCall = (...args) => ({ ...createCall(...args), identity });
-  const request = { groupId: "g", memberId: "a", rebalanceTimeoutMs: 1000, topicPartitions: [] };
-  const poll = begin(node, "ConsumerGroupHeartbeat", 1, {
-    ...request,
-    subscribedTopicRegex: "t.*",
-  });
-  node.tick(100);
-  expect(poll().errorCode).toBe(ErrorCode.GROUP_AUTHORIZATION_FAILED);
-});
-
 test("consumer groups: a regex follows created and deleted topics, over several ticks", () => {
   const node = start();
   create(

@@ -308,8 +308,8 @@ test.each([
     const records = Buffer.concat([first, batchOf(["b"], { baseOffset: 5 })]);
     append(cluster, convertBatches({ records, abortedTransactions: null }, 0).batches);
     const node = cluster.node(1);
-    const { responses } = node.node.broker.budgets;
-    responses.capacity = capacity;
+    const { responses, state } = node.node.broker.budgets;
+    [responses.capacity, state.capacity] = [capacity, 0];
     const charges: number[] = [];
     const read = node.read.bind(node);
     node.read = (...args) => {

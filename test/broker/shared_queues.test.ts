@@ -131,8 +131,8 @@ test.each([
   const leader = cluster.node(cluster.image.leaderOf(slot));
   const producer = { producerId: 7, producerEpoch: 0 };
   produceBatch(leader, batchOf(["a"], { ...producer, baseSequence: 0 }));
-  const { replication } = leader.node.broker.budgets;
-  replication.capacity = 2_000_000;
+  const { replication, state } = leader.node.broker.budgets;
+  [replication.capacity, state.capacity] = [2_000_000, 10_000];
   const peers = [1, 2, 3].filter((id) => cluster.node(id) !== leader);
   for (const peer of peers) cluster.partition(cluster.image.leaderOf(slot), peer);
   const release = holdProposals(leader);

@@ -170,6 +170,7 @@ test("transaction floods: an owner's markers in flight follow the memory limit, 
   abortWide(cluster, 3);
   cluster.tick(200, 10);
   expect(requests.mock.calls.flatMap(([, , { partitions }]) => partitions)).toHaveLength(4000);
+  expect(transactions.preparedCount).toBe(3);
 
   requests.mockRestore();
   const other = new TestProducer(cluster, 1, "other");
@@ -191,4 +192,11 @@ test("transaction floods: markers for an offline leader do not hold back the oth
   });
   cluster.tick(300, 10);
   expect(markedCount(cluster, node)).toBeWithin(666, 668);
+});
+
+test("transaction floods: an offset commit needs the memory for its producer", () => {
+  const producer = new TestProducer(startCluster(), 2);
+  const { producers } = producer.coordinator.node.broker.partitions;
+  spyOn(producers, "admit").mockReturnValue("no memory");
+  expect(producer.commitOffset(1)).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
 });

@@ -160,8 +160,11 @@ export class Shard {
       subscribedTopics,
       timers: new Deadlines<GroupTimer>(),
       memberTimers: new Deadlines(),
-      regexResolver: new RegexResolver(settings, (resolution, owner) =>
-        settings.execute((operation) => storeRegex(this.#state, operation, resolution), owner),
+      regexResolver: new RegexResolver(
+        settings.cluster,
+        (owner, job) => settings.work.deferJob(owner, settings.memory, job),
+        (resolution, owner) =>
+          settings.execute((operation) => storeRegex(this.#state, operation, resolution), owner),
       ),
       groups: new Map(),
       pendingOffsets: new PendingOffsets(settings.memory),
@@ -336,10 +339,6 @@ export class Shard {
 
   ownerOf(groupId: string): string {
     return this.#state.settings.memory.ownerOf(groupId);
-  }
-
-  get groupCount(): number {
-    return this.#state.groups.size + this.shares.byId.size;
   }
 
   /** All groups but the share groups, by ID. */

@@ -122,7 +122,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/broker/api/00_produce.ts",
-        "rejectNotLeader(broker, pending, slot, result); return reserveSequenceOf(broker, pending, slot, summaries, at);",
+        "rejectNotLeader(broker, pending, slot, result); return reserveSequenceOf(broker, slot, summaries, at);",
         "rejectNotLeader(broker, pending, slot, result); return rejectNotLeader(broker, pending, slot, result);",
       ],
     ],

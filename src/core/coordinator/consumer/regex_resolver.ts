@@ -6,7 +6,6 @@ import { FairQueue } from "../../../limits/fair_queue.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { filterByRegex } from "../../../text/regex.ts";
 import type { Job } from "../../../limits/work_queue.ts";
-import type { GroupSettings } from "../group/state.ts";
 import type { ClusterView } from "./cluster_view.ts";
 import type { ConsumerGroup } from "./consumer_group.ts";
 
@@ -35,18 +34,20 @@ interface Queue {
   readonly order: FairQueue<string, Waiting>;
 }
 
+/** Runs the job over the next ticks. */
+type Start = (owner: string, job: Job) => void;
 type Store = (resolution: Resolution, owner: string) => void;
 
 export class RegexResolver {
   readonly #cluster: ClusterView;
   /** By the owner of the groups' `regexCaller`. Each queue has one job. */
   readonly #queues = new Map<string, Queue>();
-  readonly #start: (owner: string, job: Job) => void;
+  readonly #start: Start;
   readonly #store: Store;
 
-  constructor({ cluster, work, memory }: GroupSettings, store: Store) {
+  constructor(cluster: ClusterView, start: Start, store: Store) {
     this.#cluster = cluster;
-    this.#start = (owner, job) => work.deferJob(owner, memory, job);
+    this.#start = start;
     this.#store = store;
   }
 

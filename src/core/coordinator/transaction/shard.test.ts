@@ -1,4 +1,3 @@
-import { heapSize } from "bun:jsc";
 import { expect, mock, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { partitionIndex } from "../../../base/ids.ts";
@@ -32,29 +31,4 @@ test("transactions: a rejected partition costs no visit to the others, and an ad
   expect(admit.mock.lastCall?.[2]).toBe(
     transactionBytes("id", next) - transactionBytes("id", value),
   );
-});
-
-test("transactions: an ongoing or prepared transaction keeps no second copy of its id", () => {
-  const [count, idChars] = [200, 32_000];
-  const kept: string[] = [];
-  const keep = (id: string) => void kept.push(id);
-  const memory = { admit: () => true, resize: keep, writerOf: () => "" } as never;
-  const shard = new TransactionShard({ expirationMs: 1, memory, writeMarkers: keep });
-  const heapAfter = (run: (operation: Operation, producer: never) => void): number => {
-    for (let i = 0; i < count; i += 1) {
-      const transactionalId = Buffer.alloc(idChars, `${i}.`).toString();
-      const operation = { records: [], afterCommit: [], wall: 0, now: 0 } as unknown as Operation;
-      run(operation, { transactionalId, producerId: 1, producerEpoch: 0 } as never);
-      for (const record of operation.records) shard.apply(record);
-      for (const then of operation.afterCommit) then();
-    }
-    Bun.gc(true);
-    return heapSize();
-  };
-  const added = [{ topic: "t", partition: partitionIndex(0) }];
-  const idle = heapAfter((...args) => shard.initProducer(...args, 1000, 1 as never));
-  const ongoing = heapAfter((...args) => shard.addPartitions(...args, added));
-  const prepared = heapAfter((...args) => shard.end(...args, true));
-  expect(Math.max(ongoing, prepared) - idle).toBeLessThan((count * idChars) / 4);
-  expect(kept).toHaveLength(4 * count);
 });

@@ -121,10 +121,7 @@ function hasMissedNewId(current: Transaction, { producerId, producerEpoch }: Pro
 
 export class TransactionShard {
   readonly #host: ShardHost;
-  /**
-   * Changed only by `apply`, so an operation writes at most one record per id. Each request has its own
-   * copy of an id, and only one is charged, so whatever outlasts a request gets the interned one.
-   */
+  /** Changed only by `apply`, so an operation writes at most one record per id. */
   readonly #transactions = new Map<string, Transaction>();
   readonly #timeouts = new Deadlines<string>();
   /** When the next scan for expired ids starts, in monotonic ms. */
