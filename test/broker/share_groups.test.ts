@@ -309,7 +309,8 @@ test("share groups: a client cannot exceed its allowance of the memory for group
   expect(reset(cluster, 0, "t", "new")).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
   // Only the coordinator is short of memory. The leader does not retry, so no time needs to pass.
   const { shares } = cluster.node(1).node.broker;
-  [shares.sessions.charge, shares.loaded.canOpen] = [() => true, () => true];
+  shares.sessions.charge = () => true;
+  shares.loaded.canOpen = () => true;
   expect(new Worker(cluster, "a").startFetch()()?.responses[0]?.partitions[0]?.errorCode).toBe(
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
   );

@@ -260,11 +260,11 @@ export class NodeHealth {
       );
     for (const name of longLivedPools) {
       const budget = this.#host.budgets[name];
-      const [largest] = budget.holders();
-      if (largest === undefined) continue;
-      const { owner, held } = largest;
       const isFull = budget.used >= fullPoolRatio * budget.limit;
-      if (!isFull && budget.roomFor(owner) >= lowRoomRatio * held) continue;
+      const owner = budget
+        .holders()
+        .find(({ owner, held }) => isFull || budget.roomFor(owner) < lowRoomRatio * held)?.owner;
+      if (owner === undefined) continue;
       const limit = name === "descriptors" ? "the open file limit" : "server.memory_limit";
       yield reason(
         "pool-full",
