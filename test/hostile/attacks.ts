@@ -86,12 +86,7 @@ function messageHeader(length: number): Buffer {
   return header.int8(-1).int64(length).int32(0).done();
 }
 
-function http2Frame(
-  type: number,
-  flags: number,
-  stream: number,
-  payload: Uint8Array,
-): Buffer {
+function http2Frame(type: number, flags: number, stream: number, payload: Uint8Array): Buffer {
   const header = new BodyWriter().int8(0).int16(payload.length).int8(type).int8(flags);
   return header.int32(stream).raw(payload).done();
 }

@@ -16,6 +16,7 @@ import { buildBatch, readBatch } from "../../../src/wire/records.ts";
 import { isRejected } from "../../../src/wire/rejection.ts";
 import { viewOf } from "../../../src/base/arrays.ts";
 import { Client, isOk } from "../client.ts";
+import { fullStateErrorsOf } from "../pools.ts";
 import { type SimNode, wallClockStartMs } from "../node/node.ts";
 import { addressOf, type Channel } from "../node/transport.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -172,7 +173,7 @@ class UncleanModel {
       9,
       request,
     );
-    return isOk(response?.topics[0]?.partitions[0]);
+    return isOk(response?.topics[0]?.partitions[0], ...fullStateErrorsOf(this.#scenario));
   }
 
   /** Returns the batches by offset, with null for one that has no record. */

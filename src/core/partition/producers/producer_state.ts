@@ -235,7 +235,7 @@ export class ProducerStates implements PartitionFeature {
     if (isFull)
       return `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`;
     budgets.state.recordRejection(owner);
-    return `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.memory_limit`;
+    return `${owner} has no memory left on this node for another idempotent producer; ${remedy}, or raise server.memory_limit`;
   }
 
   /** The last eighth of a partition's limit is for the clients that have not filled it. */
