@@ -18,7 +18,7 @@ export class PartitionMap<V> {
 
   set({ topic, partition }: PartitionId, value: V): void {
     let partitions = this.#topics.get(topic);
-    if (partitions === undefined) this.#topics.set(topic, (partitions = new Map()));
+    if (partitions === undefined) this.#topics.set(topic, (partitions = new Map<number, V>()));
     partitions.set(partition, value);
   }
 

@@ -96,7 +96,6 @@ export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
 export type { PeerChannel } from "./peer_channel.ts";
-export { hashOwner } from "./peer_messages.ts";
 export { type PeerRequest, PeerRequests } from "./peer_requests.ts";
 export type { SealWaiter } from "./deposed_appends.ts";
 export { ProducerTable } from "./producers/producers.ts";
