@@ -1,4 +1,4 @@
-// Estimates of the heap that group state takes, in bytes, for the node's groups pool.
+// Estimates of the heap that group state takes, in bytes, for the node's `state` pool.
 
 import { type CommittedOffset, type GroupMetadata, recordBytes } from "./records.ts";
 
