@@ -20,6 +20,14 @@ export function closeSocket(socket: Socket<unknown>, isPlaintext: boolean): void
   if (oldest !== undefined && lingering.size > lingeringSocketsMax) terminate(oldest);
 }
 
+/**
+ * Call when `write` has returned -1. The write takes the socket's error, so Bun sees only a hangup, which
+ * it does not report while the socket is paused. The `close` handler runs in a later callback.
+ */
+export function closeAfterFailedWrite(socket: Socket<unknown>): void {
+  setImmediate(terminate, socket);
+}
+
 function terminate(socket: Socket<unknown>): void {
   clearTimeout(lingering.get(socket));
   lingering.delete(socket);

@@ -117,3 +117,25 @@ test("output: a small budget keeps few unused buffers", () => {
   const keptBytes = outputs.reduce((sum, output) => sum + output.writer().bytes.length, 0);
   expect(keptBytes).toBeWithin(1e6, 4.5e6);
 });
+
+test("output: a failed write closes a paused socket", async () => {
+  const [opened, closed] = [Promise.withResolvers<Socket>(), Promise.withResolvers<void>()];
+  using listener = Bun.listen({
+    hostname: "127.0.0.1",
+    port: 0,
+    socket: { open: opened.resolve, close: () => closed.resolve(), data() {} },
+  });
+  const client = await Bun.connect({
+    hostname: "127.0.0.1",
+    port: listener.port,
+    socket: { data() {} },
+  });
+  const socket = await opened.promise;
+  socket.pause();
+  client.terminate();
+  const output = new Output(socket, true);
+  output.append(new Uint8Array(100));
+  output.flush();
+  await closed.promise;
+  expect(output.sentBytes).toBe(0);
+});

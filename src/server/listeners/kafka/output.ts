@@ -5,6 +5,7 @@ import type { Socket } from "bun";
 import { freeBuffer } from "../../../base/arrays.ts";
 import { sendTo } from "../../../storage/storage.ts";
 import { Writer } from "../../../wire/writer.ts";
+import { closeAfterFailedWrite } from "../../runtime/close_socket.ts";
 import { descriptorOf } from "../../runtime/descriptor.ts";
 
 const writerBytesMin = 16 * 1024;
@@ -106,7 +107,8 @@ export class Output {
     const left = writer.position - this.#sent;
     if (left > 0) {
       const count = this.#socket.write(writer.bytes, this.#sent, left);
-      if (count > 0) {
+      if (count < 0) closeAfterFailedWrite(this.#socket);
+      else {
         this.#sent += count;
         this.sentBytes += count;
       }
