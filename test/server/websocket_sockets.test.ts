@@ -43,3 +43,16 @@ test("websocket: a flood closes its socket only after the produce in flight has 
   connection.onClose();
   await until("it is released", () => gateway.budgets.requests.used + gateway.readAhead.used === 0);
 });
+
+test("websocket: a socket whose receive buffer has no room is reset", () => {
+  const session = new Session(gateway, caller);
+  const others = gateway.readAhead.hold("User:others");
+  others.resize(gateway.readAhead.limit);
+  const connection = new Connection(session);
+  const [terminate, close] = [mock(() => connection.onClose()), mock(() => connection.onClose())];
+  connection.onOpen({ terminate, close, sendText: () => 1, raw: {} });
+  connection.onMessage(new Uint8Array(1_000_000));
+  others.resize(0);
+  expect([terminate.mock.calls.length, close.mock.calls.length]).toEqual([1, 0]);
+  expect(gateway.readAhead.used).toBe(0);
+});

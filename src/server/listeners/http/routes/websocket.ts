@@ -12,6 +12,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { type ElysiaWS, websocket } from "elysia/ws";
+import { freeBuffer } from "../../../../base/arrays.ts";
 import { JsonScanner } from "../../../../text/json_scanner.ts";
 import {
   gatewayRequestBytes,
@@ -114,6 +115,8 @@ export class Connection implements Stream {
   #producesInFlight = 0;
   /** Set once the socket is ending. */
   #closeReason: CloseReason | null = null;
+  /** Whether it ends without a close frame. */
+  #mustReset = false;
   /** Set while the socket applies backpressure. */
   #drained: PromiseWithResolvers<void> | null = null;
 
@@ -178,9 +181,10 @@ export class Connection implements Stream {
   #chargeInput(bytes: number): void {
     const { gateway, owner } = this.#session;
     if (gateway.tryReadAhead(owner, this.#input, bytes > smallRequestBytesMax ? bytes : 0)) return;
+    // Bun holds these bytes until the connection ends, which a close frame leaves to the client.
+    this.#input.resize(bytes);
+    this.#mustReset = true;
     this.#overflow();
-    // A close frame would wait behind the rest of the message.
-    if (this.#producesInFlight === 0) this.expire();
   }
 
   #release(): void {
@@ -193,19 +197,24 @@ export class Connection implements Stream {
     if (raw !== undefined) this.#output.resize(raw.getBufferedAmount());
   }
 
+  /** Takes over the buffer of `bytes`, and may free it. */
   onMessage(bytes: Uint8Array): void {
     const end = this.#consumedBytes + frameHeaderBytesMin + bytes.byteLength;
     this.#consumedBytes = Math.max(end, this.#scannedBytes);
     const { gateway, owner } = this.#session;
-    if (this.#socket === null) return gateway.checkMemory();
+    gateway.checkMemory();
+    if (bytes.byteLength > this.#largestBytes && this.#socket !== null) {
+      this.#largestBytes = bytes.byteLength;
+      this.#chargeInput(bytes.byteLength);
+    }
+    if (this.#socket === null) return freeBuffer(bytes);
     const waitingBytes = this.#waiting.amount + bytes.byteLength + waitingMessageBytes;
     const isFull = this.#waitingMessages.length >= waitingMax;
-    if (isFull || !gateway.tryReadAhead(owner, this.#waiting, waitingBytes))
+    if (isFull || !gateway.tryReadAhead(owner, this.#waiting, waitingBytes)) {
+      freeBuffer(bytes);
       return this.#overflow();
+    }
     if (this.#waitingMessages.push(bytes) === 1) void this.#handleWaiting();
-    if (bytes.byteLength <= this.#largestBytes) return;
-    this.#largestBytes = bytes.byteLength;
-    this.#chargeInput(bytes.byteLength);
   }
 
   /** The produces in flight still get their results, so that the client knows what to send again. */
@@ -239,7 +248,9 @@ export class Connection implements Stream {
       this.#waiting.resize(this.#waiting.amount - bytes.byteLength - waitingMessageBytes);
       const producesInFlight = this.#producesInFlight;
       this.#handle(bytes, memory);
-      if (this.#producesInFlight === producesInFlight) memory.release();
+      if (this.#producesInFlight > producesInFlight) continue;
+      freeBuffer(bytes);
+      memory.release();
     }
   }
 
@@ -285,7 +296,7 @@ export class Connection implements Stream {
   onClose(): void {
     this.#socket = null;
     this.#closed.abort();
-    this.#waitingMessages.length = 0;
+    for (const bytes of this.#waitingMessages.splice(0)) freeBuffer(bytes);
     this.#waiting.resize(0);
     this.#session.gateway.removeStream(this);
     // Bun keeps its buffers while it waits for the client to close the connection.
@@ -299,7 +310,9 @@ export class Connection implements Stream {
   end(reason: CloseReason = shutdown): void {
     this.#closeReason ??= reason;
     for (const id of this.#subscriptions.keys()) this.#unsubscribe(id);
-    if (this.#producesInFlight === 0) this.#socket?.close(...this.#closeReason);
+    if (this.#producesInFlight > 0) return;
+    if (this.#mustReset) this.expire();
+    else this.#socket?.close(...this.#closeReason);
   }
 
   expire(): void {
