@@ -6,6 +6,6 @@ test("memory watch: a collection needs both a high RSS and growth since the last
   const collections: string[] = [];
   const collect = (isFull: boolean) => collections.push(`${isFull ? "full" : "young"} at ${rss}`);
   const watch = new MemoryWatch(1000, collect, () => rss);
-  for (rss of [100, 590, 610, 620, 640, 670, 670, 300, 610, 810]) watch.tick((now += 1000));
-  expect(collections).toEqual(["young at 610", "young at 670", "young at 610", "full at 810"]);
+  for (rss of [100, 590, 610, 620, 640, 670, 670, 300, 610, 710]) watch.tick((now += 1000));
+  expect(collections).toEqual(["young at 610", "young at 670", "young at 610", "full at 710"]);
 });

@@ -5,7 +5,7 @@
 const growthBytesPerMs = 4_000_000;
 const intervalMs = { min: 2, max: 1000 };
 /** Fractions of the limit. A collection needs RSS above its level, and a `step` of growth. */
-const levels = { young: 0.6, full: 0.8, step: 0.04 };
+const levels = { young: 0.6, full: 0.7, step: 0.04 };
 /** With less free memory, the garbage of each thread matters. */
 const shortFreeBytes = 130_000_000;
 

@@ -83,6 +83,7 @@ export class SocketTable {
   readonly #byDescriptor = new Map<number, Entry>();
   #scan = 0;
   #scanAt = 0;
+  #isUrgent = false;
   /** The running scan has yet to visit [cursor, end). */
   #cursor = 0;
   #end = 0;
@@ -147,6 +148,13 @@ export class SocketTable {
     this.#scanAt = 0;
   }
 
+  /** Makes the next tick run a whole scan. Bun reads up to 512 KiB of every connection between two. */
+  scanAtOnce(): void {
+    this.#cursor = this.#end;
+    this.#isUrgent = true;
+    this.scanSoon();
+  }
+
   /** Continues the scan. Returns true while it needs frequent ticks. */
   tick(now: number): boolean {
     if (this.#system === null) return false;
@@ -175,7 +183,8 @@ export class SocketTable {
       this.#end = system.tableSize();
       this.#unused = [];
     }
-    const end = Math.min(this.#end, this.#cursor + descriptorsPerTick);
+    const end = this.#isUrgent ? this.#end : Math.min(this.#end, this.#cursor + descriptorsPerTick);
+    this.#isUrgent = false;
     for (; this.#cursor < end; this.#cursor += 1) this.#visit(system, this.#cursor);
     if (end < this.#end) return true;
     for (let next = end; this.#unused.length < burstCount; next += 1) this.#unused.push(next);
