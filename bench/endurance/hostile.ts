@@ -11,6 +11,7 @@
 // priority with --nice 19. --partitions first adds that many idle topics of one partition, and
 // --producers has that many idempotent producers write one record to each that the node leads.
 
+import { readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
@@ -53,6 +54,7 @@ const { values: options } = parseArgs({
 /** The log lines that explain a failed request. */
 const clusterEvents = /^\{(?!.*"logger":"audit").*/gm;
 const topicsPerRequest = 200;
+const peakIntervalMs = 250;
 const failures: string[] = [];
 let requests = 0;
 
@@ -132,6 +134,11 @@ async function addIdleTopics(target: Target, count: number, producerCount: numbe
   connection.close();
 }
 
+/** Each line of the attackers' log has a time and the attacks that run from then on. */
+function lastLineOf(logPath: string): string {
+  return readFileSync(logPath, "utf8").trimEnd().split("\n").at(-1) ?? "";
+}
+
 async function run(cluster: Cluster): Promise<boolean> {
   const attacked = cluster.server(1);
   const target = targetOf(attacked);
@@ -155,6 +162,11 @@ async function run(cluster: Cluster): Promise<boolean> {
       if (server.running) peaks.set(id, peakRssBytes(server.pid));
       else if (!peaks.has(id)) exited.push(id);
   };
+  let peak = { bytes: 0, attacks: "" };
+  const peakTimer = setInterval(() => {
+    const bytes = attacked.running ? peakRssBytes(attacked.pid) : 0;
+    if (bytes > peak.bytes) peak = { bytes, attacks: lastLineOf(logPath) };
+  }, peakIntervalMs);
   try {
     const attack = await work(target, options["no-quorum"] ? ms / 4 : ms);
     inspect();
@@ -172,6 +184,7 @@ async function run(cluster: Cluster): Promise<boolean> {
       passed,
       limit_mb: Math.round(limit / 1e6),
       peak_rss_mb: [...peaks].map(([node, bytes]) => ({ node, mb: Math.round(bytes / 1e6) })),
+      attacks_at_peak: peak.attacks,
       exited,
       requests,
       failed: failures.length,
@@ -189,6 +202,7 @@ async function run(cluster: Cluster): Promise<boolean> {
           console.error(`node ${id}: ${line}`);
     return passed;
   } finally {
+    clearInterval(peakTimer);
     attackers.kill("SIGKILL");
   }
 }
