@@ -41,6 +41,12 @@ function parsePercent(text: string): number {
   return Number.parseFloat(text);
 }
 
+function parseMutationRate(text: string): number {
+  if (!/^\d+(\.\d+)?$/.test(text))
+    throw usageError(`--mutations must be a number of partitions per second, not "${text}"`);
+  return Number(text);
+}
+
 export async function set(
   target: Target,
   words: readonly string[],
@@ -57,11 +63,7 @@ export async function set(
       options.connections,
       (text: string) => parseCount(text, "--connections", 1),
     ],
-    [
-      "controller_mutation_rate",
-      options.mutations,
-      (text: string) => parseCount(text, "--mutations", 1),
-    ],
+    ["controller_mutation_rate", options.mutations, parseMutationRate],
   ] as const;
   const values = given.flatMap(([key, text, parse]) =>
     text === undefined ? [] : [[key, text === "none" ? null : parse(text)] as const],

@@ -121,6 +121,31 @@ test("server: unfinished requests delay neither small requests nor other owners"
   expect([responseIds(small), responseIds(other)]).toEqual([[0], [7]]);
 });
 
+test("server: a throttled producer reserves no memory until it may continue", () => {
+  const node = nodeWithLittleMemory();
+  const { requests } = node.host.budgets;
+  const peer = new MemorySocket();
+  const connection = node.connect(peer);
+  connection.throttle.mute(60_000);
+  node.receive(connection, produceRequest(7, 100_000).subarray(0, 100));
+  connection.throttle.cancel();
+  expect([peer.paused, requests.used]).toEqual([true, 0]);
+});
+
+test("server: an owner's new connection is served while its producers wait with unread bytes", () => {
+  const node = nodeWithLittleMemory();
+  const start = produceRequest(7, 100_000).subarray(0, 8000);
+  const producer = new MemorySocket();
+  const connection = node.connect(producer);
+  node.receive(connection, produceRequest(6, 10));
+  node.runUntilIdle();
+  for (let i = 0; i < 30; i += 1) node.receive(node.connect(new MemorySocket()), start);
+  connection.updateReading();
+  const peer = new MemorySocket();
+  node.receive(node.connect(peer), metadataRequests(1));
+  expect([producer.paused, peer.paused, responseIds(peer)]).toEqual([true, false, [0]]);
+});
+
 test("server: only a client that stops sending counts as stalled, and never while its append waits", () => {
   const node = nodeWithLittleMemory();
   const request = produceRequest(7, 100_000);

@@ -58,6 +58,8 @@ export const sendWindowLevel = 3;
 export const deletionMarkLevel = 3;
 /** From this level, replicas report spans, and the metadata has each node's deleting defaults (ADR 115). */
 export const retentionLevel = 4;
+/** From this level, every node enforces controller_mutation_rate (KIP-599). */
+export const mutationQuotaLevel = 4;
 
 /** Returns why a topic cannot have the mirror's configs yet, or null. */
 export function validateMirrorLevel(

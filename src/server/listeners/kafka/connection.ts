@@ -58,8 +58,6 @@ export type KafkaSocket = Socket<KafkaConnection | undefined>;
 const produceKey = 0;
 const apiVersionsKey = 18;
 const saslAuthenticateKey = 36;
-/** Metadata, SaslHandshake, ApiVersions, InitProducerId and SaslAuthenticate precede a Produce. */
-const setupKeys = new Set([3, 17, apiVersionsKey, 22, saslAuthenticateKey]);
 /** A request of this size can name enough partitions or topics to take a whole time slice. */
 const expensiveRequestBytesMin = 64 * 1024;
 /** More output than this is written and charged at once, instead of at the end of the event. */
@@ -112,8 +110,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   #nextResponse = 0;
   /** The last request was not a Produce, so no request may start until it completes. */
   #isExclusive = false;
-  /** False once the client has shown that it does something else, such as send heartbeats. */
-  #mayProduce = true;
+  hasProduced = false;
   /** A request other than Produce has started in this event loop turn. */
   #hasStartedThisTurn = false;
   #isYielding = false;
@@ -301,8 +298,10 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     if (this.#isPlaintext && !this.#isClosed) this.#decoder.pull(this.#read, this.#canReceive);
   }
 
+  /** A throttled client must not keep memory from its owner's other clients while it waits. */
   readonly #canReceive = (frameBytes: number): boolean =>
-    frameBytes <= unchargedBytesMax || this.#memory.reserve(frameBytes);
+    frameBytes <= unchargedBytesMax ||
+    (this.throttle.isMuted ? this.#memory.hasReservation : this.#memory.reserve(frameBytes));
 
   /** Called when the socket is writable again. */
   onDrain(): void {
@@ -483,7 +482,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.#nextRequest += 1;
     this.#isExclusive = apiKey !== produceKey;
     if (this.#isExclusive) this.#hasStartedThisTurn = true;
-    if (!setupKeys.has(apiKey)) this.#mayProduce = apiKey === produceKey;
+    else this.hasProduced = true;
     this.#bytesInFlight += bytes;
     this.#inFlight.push({ apiKey, bytes, reservation });
     this.#host.counters.requests += 1;
@@ -610,9 +609,10 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const { hasReservation } = memory;
     memory.setUnread(decoder.backlogBytes + (hasReservation ? 0 : decoder.assemblyBytes));
     const isOwnerFull =
-      memory.hasTooMuchOutput || (this.#mayProduce && !hasReservation && memory.hasTooMuchUnread);
+      memory.hasTooMuchOutput || (!hasReservation && memory.hasTooMuchUnread(this.hasProduced));
     if (isOwnerFull) this.#onOwnerFull(this);
-    const mustPause = decoder.isPaused || !canReceive || isOwnerFull;
+    const isThrottled = this.hasProduced && this.throttle.isMuted && !hasReservation;
+    const mustPause = decoder.isPaused || !canReceive || isOwnerFull || isThrottled;
     if (this.#isClosed || mustPause === this.#isPaused) return;
     this.#isPaused = mustPause;
     if (this.#isPaused) return this.#socket.pause();

@@ -72,9 +72,14 @@ export class ConnectionMemory {
     this.#output.resize(bytes);
   }
 
-  /** While true, the owner's producers receive only the requests that have a reservation. */
-  get hasTooMuchUnread(): boolean {
-    return this.#isLoggedIn && this.#budgets.requests.isExhausted(this.#unreadOwner);
+  /**
+   * While true, the connection receives only a request that has a reservation. Producers stop first,
+   * so that their owner's heartbeats and new connections still get through.
+   */
+  hasTooMuchUnread(isProducer: boolean): boolean {
+    const { requests } = this.#budgets;
+    if (!this.#isLoggedIn || !requests.isExhausted(this.#unreadOwner)) return false;
+    return isProducer || requests.heldBy(this.#unreadOwner) > requests.limit;
   }
 
   /**

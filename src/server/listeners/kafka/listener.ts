@@ -186,11 +186,13 @@ export class KafkaListener {
 
   /** Bun reads every ready socket in one turn, so the owner's idle connections must pause too. */
   readonly #onOwnerFull = (connection: KafkaConnection): void => {
-    const { owner } = connection;
+    const { owner, hasProduced } = connection;
     this.#heldBack.add(connection);
-    if (this.#fullOwners.has(owner)) return;
+    // The others stop later than the producers, possibly in the same turn.
+    const key = hasProduced ? `${owner} (producers)` : owner;
+    if (this.#fullOwners.has(key)) return;
     if (this.#fullOwners.size === 0) this.#host.defer(this.#retryHeldBack, ownerFullRetryMs);
-    this.#fullOwners.add(owner);
+    this.#fullOwners.add(key);
     for (const each of this.#connections) if (each.owner === owner) each.updateReading();
   };
 
