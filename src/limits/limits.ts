@@ -477,7 +477,7 @@ export const rpcElementsMax = 30_000;
 /** Fields and list entries of an RPC Produce, at any depth. */
 export const rpcFieldsMax = 120_000;
 /** The same for other RPC requests, whose only list has topic names. */
-export const rpcTopicsMax = requestElementsMax / namedElementWeight;
+export const rpcTopicsMax = 20_000;
 /** A client's side of a mutual TLS handshake. Crafted certificates of this size take about 0.1 s to verify. */
 export const tlsHandshakeBytesMax = 16 * 1024;
 /** Concurrent calls per gRPC connection. */
