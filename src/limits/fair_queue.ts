@@ -1,4 +1,4 @@
-// One first-in, first-out queue per owner. The owners take turns, so an item waits for one item of
+// One first-in, first-out queue per owner. The owners are served in round robin, so an item waits for one item of
 // each other owner, however many they have queued.
 
 import { assert } from "../base/assert.ts";
@@ -19,7 +19,7 @@ interface Entry<Owner, T> {
 }
 
 export class FairQueue<Owner, T extends object> {
-  /** In the order of their turns. No line is empty. */
+  /** In the order in which they are served. No line is empty. */
   readonly #lines = new Map<Owner, Line<Owner, T>>();
   readonly #entries = new Map<T, Entry<Owner, T>>();
 
@@ -35,12 +35,12 @@ export class FairQueue<Owner, T extends object> {
     return this.#lines.get(owner)?.first?.item;
   }
 
-  /** The item whose turn it is. */
+  /** The next item. */
   get first(): T | undefined {
     return this.size === 0 ? undefined : this.#lines.values().next().value?.first?.item;
   }
 
-  /** Yields each owner's first item, in turn. After a `take`, that owner's next item follows too. */
+  /** Yields each owner's first item, in round robin. After a `take`, that owner's next item follows too. */
   *heads(): Generator<readonly [Owner, T]> {
     for (const { owner, first } of this.#lines.values()) if (first) yield [owner, first.item];
   }
@@ -57,7 +57,7 @@ export class FairQueue<Owner, T extends object> {
     this.#entries.set(item, entry);
   }
 
-  /** Removes the item if it is queued, and ends its owner's turn. */
+  /** Removes the item if it is queued, and moves its owner to the back. */
   take(item: T): void {
     const line = this.#entries.get(item)?.line;
     this.cancel(item);

@@ -306,7 +306,7 @@ export const lookupWaitMsMax = 5_000;
 export const lookupsPerOwnerMax = 128;
 /** The same in the disk queue of a replica, which has the lookups of many leaders. */
 export const queuedLookupsPerOwnerMax = 8192;
-/** A lookup that has waited this long for its turn fails with a retriable error. */
+/** A lookup that has waited this long in the queue fails with a retriable error. */
 export const lookupQueueMsMax = 20_000;
 /** How long a Metadata response waits for a leader's ping response before listing it anyway. */
 export const leaderPingMsMax = 2_000;
@@ -408,7 +408,7 @@ export const recoveryOffsetBytesMax = 16 * 1024 * 1024;
  * Offsets that a repair compares in one round. Each may be a batch, taking 24 bytes in a digest.
  */
 export const repairOffsetsMax = 2 ** 15;
-/** Digests and lists of missing batches that repair jobs keep while they wait for their turn. */
+/** Digests and lists of missing batches that repair jobs keep while they are queued. */
 export const repairWaitingBytesMax = 16 * 1024 * 1024;
 /** Default repair throttle per node and direction: 64 MB/s. */
 export const repairBytesPerMs = 64_000;

@@ -50,7 +50,7 @@ export class Copier {
   readonly #loops = new Map<number, Promise<void>>();
   /** The partitions whose task is queued or running. */
   readonly #busy = new Set<PartitionCopy>();
-  /** Topics take turns, because one with thousands of failing partitions always has a task due. */
+  /** Topics are served in round robin, because one with thousands of failing partitions always has a task due. */
   readonly #tasks = new FairQueue<string, PartitionCopy>();
   /** Monotonic ms until which the bytes fetched so far use up the rate. */
   #throttledUntil = 0;
@@ -180,7 +180,7 @@ export class Copier {
 
   /**
    * A request that is too large closes its connection, which fails everything in flight on it. So
-   * partitions with a large batch take turns on a connection that only this loop uses.
+   * partitions with a large batch alternate on a connection that only this loop uses.
    */
   async #appendAll(from: number, to: number, appends: readonly Append[]): Promise<void> {
     const large = new Set(appends.filter(isLarge).map(({ copy }) => copy));

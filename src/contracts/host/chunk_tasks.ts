@@ -23,7 +23,7 @@ export type ChunkQuery =
       readonly kind: "timestamp" | "max-timestamp";
       readonly from: number;
       readonly value: number;
-      /** Owners take turns. A peer gets its hash. Without one, the topic is the owner. */
+      /** Owners are served in round robin. A peer gets its hash. Without one, the topic is the owner. */
       readonly owner?: string | undefined;
     }
   /** The producer snapshot that `finish-chunk` stored. */

@@ -135,7 +135,7 @@ export type RemoteTask =
       readonly skipsAborted: boolean;
       /** Returns no batches if the first few chunks of a manifest have none. */
       readonly isBrief?: boolean;
-      /** Owners take turns to read large batches. Without one, the topic is the owner. */
+      /** In round robin, owners read large batches. Without one, the topic is the owner. */
       readonly owner?: string | undefined;
     }
   /** Opens the range's manifests until its first entry is a chunk. */

@@ -29,10 +29,12 @@ export class IsolationMonitor {
   poll(image: ClusterImage, now: number): readonly NodeId[] {
     if (this.#silentPeers.size + this.marked.size + this.#wrongSince.size === 0) return [];
     const online = [...image.nodes()].filter(({ state }) => !isOffline(state));
-    const missedShare = (node: NodeId) => (this.#silentPeers.get(node) ?? 0) / online.length;
-    const isConfirmed = online.some(({ node }) => missedShare(node) > 0 && missedShare(node) < 0.5);
+    const missedFraction = (node: NodeId) => (this.#silentPeers.get(node) ?? 0) / online.length;
+    const isConfirmed = online.some(
+      ({ node }) => missedFraction(node) > 0 && missedFraction(node) < 0.5,
+    );
     const wrong = online.filter(({ node, isIsolated }) =>
-      isIsolated ? missedShare(node) < 0.5 : missedShare(node) > 0.5 && isConfirmed,
+      isIsolated ? missedFraction(node) < 0.5 : missedFraction(node) > 0.5 && isConfirmed,
     );
     this.#wrongSince = new Map(wrong.map(({ node }) => [node, this.#wrongSince.get(node) ?? now]));
     return wrong

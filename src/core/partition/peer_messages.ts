@@ -99,7 +99,7 @@ export const messageTables = {
   },
 
   // time_lookups.ts
-  /** `ownerHash` lets the replica take turns among clients. Version 0.2.0 ignores its cell. */
+  /** `ownerHash` lets the replica serve clients in round robin. Version 0.2.0 ignores its cell. */
   "lookup-request": {
     type: 22,
     fields: {

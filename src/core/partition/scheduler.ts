@@ -1,5 +1,5 @@
 // Schedules background jobs on the partitions that this node leads, for the cleaner and the uploader.
-// The owner queues partitions, takes them in turn and decides what is due. The scheduler interrupts
+// A feature queues partitions, takes them in order and decides what is due. The scheduler interrupts
 // a job when leadership changes, backs off after a failure, and commits results in the metadata.
 //
 // Invariant: a partition has at most one job of each scheduler.

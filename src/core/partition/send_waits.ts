@@ -1,5 +1,5 @@
 // Responses that wait for room in the send buffer to a node. Their bytes are discarded meanwhile, and
-// read again afterward. Partitions take turns. The requesters bound their number.
+// read again afterward. Partitions are served in round robin. The requesters bound their number.
 
 import { FairQueue } from "../../limits/fair_queue.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";

@@ -31,7 +31,7 @@ export class StreamStates {
   #cursor = 0;
   /** The streams that have started to open since the last tick began. */
   #openCount = 0;
-  /** Closed streams that wait for their turn or a snapshot, oldest first. They may not be assigned here. */
+  /** Closed streams that are queued or wait for a snapshot, oldest first. They may not be assigned here. */
   readonly #queued = new Set<Slot>();
   /** Streams that the store could not open, in retry order. */
   readonly #failed = new Set<Slot>();

@@ -8,7 +8,7 @@ import type { PeerMessage } from "./messages.ts";
 
 /** Receives the outcome of one produced batch, exactly once. */
 export interface AppendWaiter {
-  /** The client that sent the batch. Owners take turns in a full send window. */
+  /** The client that sent the batch. Owners are served in round robin in a full send window. */
   readonly owner?: string;
   committed(slot: Slot, base: Offset, end: Offset): void;
   /** The leader has closed. The next one may still recover the batch from `sentIn`, if it was sent. */

@@ -5,7 +5,7 @@
 //
 // A reader waits seconds for a lost response. So if the send buffer has no room for one, the member
 // discards the batches and reads them again later. While such reads wait for a node, its new ones wait
-// too, and partitions take turns.
+// too, and partitions are served in round robin.
 
 import { assert } from "../../base/assert.ts";
 import { FairQueue } from "../../limits/fair_queue.ts";

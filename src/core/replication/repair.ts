@@ -63,7 +63,7 @@ const shortTurnFraction = 1 / 4;
 
 interface Queue {
   readonly priority: keyof typeof restRatio;
-  /** The first job is the active one. A job whose priority has changed is dropped on its turn. */
+  /** The first job is the active one. A job whose priority has changed is dropped when it is next. */
   readonly jobs: Job[];
   digestRead: {
     readonly request: number;
@@ -266,7 +266,7 @@ export class Repair {
     return this.overflowed.values().next().value === job;
   }
 
-  /** Moves the active job to the back. If room is short, stalled jobs take turns to use it. */
+  /** Moves the active job to the back. If room is short, stalled jobs use it in round robin. */
   private yieldTurn(job: Job, queue: Queue, isBlocked: boolean): void {
     queue.jobs.shift();
     queue.jobs.push(job);

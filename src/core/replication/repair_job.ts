@@ -50,7 +50,7 @@ export interface Job extends JobRange {
   retries: number;
   /** When to report that this replica has a gap. Null until one is found. */
   reportAt: number | null;
-  /** The size of the window when the job last had to wait for its turn. */
+  /** The size of the window when the job last had to queue. */
   waitingBytes: number;
   /** The job has yielded with this window, and made no progress since. */
   isStalled: boolean;

@@ -405,7 +405,7 @@ export class Replicator {
     this.reads.tick(elapsedMs, effects);
     this.tickedAt = time;
     const { now } = this;
-    const heldShare = this.heldShare(heldBytesMax);
+    const heldFraction = this.heldFraction(heldBytesMax);
     let gaps = 0;
     for (const slot of this.busy) {
       const leader = this.leaders.get(slot);
@@ -414,7 +414,7 @@ export class Replicator {
         this.busy.delete(slot);
         continue;
       }
-      leader.tick(now, effects, heldShare);
+      leader.tick(now, effects, heldFraction);
       if (gaps < gapsPerTick && leader.hasGap(now, this.offline, effects)) {
         gaps += 1;
         leader.closeGap(now, effects);
@@ -460,7 +460,7 @@ export class Replicator {
   }
 
   /** The committed bytes that each leader may retain. Unlimited while their sum is within `bytesMax`. */
-  private heldShare(bytesMax: number): number {
+  private heldFraction(bytesMax: number): number {
     let total = 0;
     let holders = 0;
     for (const slot of this.busy) {

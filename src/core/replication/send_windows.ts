@@ -113,7 +113,7 @@ export class SendWindows {
   }
 
   /**
-   * Calls `resume` for the waiting partitions until the window is full again. An owner's turn lasts
+   * Calls `resume` for the waiting partitions until the window is full again. An owner may send
    * until then, so that many small batches do not each wait for another owner's large one.
    */
   onUpdate(
@@ -134,7 +134,7 @@ export class SendWindows {
         slots.delete(slot);
         resume(slot);
       }
-      // An owner that could send nothing keeps its turn.
+      // An owner that could send nothing keeps its place.
       if (slots.size > 0 && window.sent === sent) return;
       window.waiting.delete(owner);
       if (slots.size > 0) return void window.waiting.set(owner, slots);

@@ -89,7 +89,7 @@ export class AuditLog {
 
   /**
    * The core rejects further changes while this is large, so that a flood cannot overflow the log.
-   * It is Infinity once an owner without privileges has used its share of the log's buffer.
+   * It is Infinity once an owner without privileges has used its allowance in the log's buffer.
    */
   backlogOf(caller: Caller): number {
     this.#releaseWritten();

@@ -520,7 +520,7 @@ export const configKeys = {
       ),
       cache_size: optionalByteSize(
         { min: 1_048_576, max: 68_719_476_736 },
-        "Bytes of memory for remote reads. Up to half is used for read-ahead. Defaults to a share of server.memory_limit.",
+        "Bytes of memory for remote reads. Up to half is used for read-ahead. Defaults to a fraction of server.memory_limit.",
       ),
       upload_interval_ms: integer(
         3_600_000,

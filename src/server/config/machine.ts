@@ -15,7 +15,7 @@ import { defaultMemoryLimit } from "./memory.ts";
 const idStep = 1000;
 const portStep = 10;
 /** `auto` leaves a core for each node's writer, workers and the kernel. */
-const autoShare = { cores: 2, memoryBytes: 1024 ** 3 };
+const perAutoNode = { cores: 2, memoryBytes: 1024 ** 3 };
 /** Connects the nodes of a machine that has no `server.peer_addr`. */
 const localPeerAddress = "127.0.0.1:7070";
 
@@ -43,7 +43,7 @@ export function positionOf(text: string | undefined): MachinePosition | null {
 }
 
 export function autoNodeCount(cores: number, memoryBytes: number): number {
-  const count = Math.min(cores / autoShare.cores, memoryBytes / autoShare.memoryBytes);
+  const count = Math.min(cores / perAutoNode.cores, memoryBytes / perAutoNode.memoryBytes);
   return Math.min(machineNodesMax, Math.max(1, Math.floor(count)));
 }
 

@@ -219,7 +219,7 @@ function requestMetrics({
     counter("steps_total", "Inputs processed by the node's state machine.", () => counters.steps),
     counter(
       "rejections_total",
-      "Connections and requests rejected by a listener, and state that exceeded its owner's share of a pool.",
+      "Connections and requests rejected by a listener, and state that exceeded its owner's allowance.",
       () => [...counters.rejections, ...stateRejectionCounts(broker.budgets)],
       "reason",
     ),

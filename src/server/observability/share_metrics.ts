@@ -108,18 +108,18 @@ function* recordsOf(broker: Broker): Iterable<Sample> {
   yield* inFlightOf(broker);
 }
 
-/** Only the leaders know the locks. The owners of the groups take turns until the limit is reached. */
+/** Only the leaders know the locks. The owners of the groups are served in round robin until the limit is reached. */
 function* inFlightOf({ shares, image }: Broker): Iterable<Sample> {
   const byOwner = Map.groupBy(shares.loaded.byGroup, ([, [first]]) => first?.owner);
-  const turns = Array.from(byOwner.values(), (groups) => inFlightOfGroups(image, groups));
+  const queues = Array.from(byOwner.values(), (groups) => inFlightOfGroups(image, groups));
   let room = topicMetricsMax;
-  for (const samples of turns) {
+  for (const samples of queues) {
     const next = samples.next();
     if (next.done) continue;
     yield next.value;
     room -= 1;
     if (room === 0) return;
-    turns.push(samples);
+    queues.push(samples);
   }
 }
 

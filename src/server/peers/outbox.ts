@@ -23,7 +23,7 @@ const retainedBytes = { min: 256 * 1024, max: 4 * 1024 * 1024 };
 const directWriteBytesMin = 64 * 1024;
 /** A connection may always queue this much. */
 const unchargedBytesMax = 256 * 1024;
-/** For small frames, once batches have filled the share. */
+/** For small frames, once batches have filled the allowance. */
 const reserveBytes = 256 * 1024;
 const empty = new Uint8Array(0);
 

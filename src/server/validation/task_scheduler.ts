@@ -105,7 +105,7 @@ function createPool({ workersMax, shareBytes }: WorkerPlan): WorkerPool<BatchWor
 
 /**
  * `task.batch` must stay unchanged until the result arrives. A request submits one task at a time,
- * which bounds the queue and makes a request with many large batches take turns with the others.
+ * which bounds the queue and makes a request with many large batches alternate with the others.
  */
 export async function runOnWorker<T extends BatchTask>(
   task: T,

@@ -21,7 +21,7 @@ type ReadTask = Extract<ChunkTask, { kind: "read" }>;
 /** An idle worker would otherwise keep the key map and the buffers of its last tasks. */
 const collectWhenIdle = setTimeout(() => Bun.gc(true), 1000);
 
-/** How long a task of a pass runs before other tasks get their turn. */
+/** How long a task of a pass runs before other tasks may run. */
 const sliceMs = 20;
 
 collectDecompressedRecords();

@@ -244,7 +244,7 @@ export function lookup(
   const { image, partitions } = broker;
   const topicId = image.slotTopic(slot)?.id;
   const search = (finish: typeof done): void => {
-    // The topic was deleted between two lookups, or while this one waited for its turn.
+    // The topic was deleted between two lookups, or while this one was queued.
     if (!partitions.isOpen(slot) || image.slotTopic(slot)?.id !== topicId)
       return finish(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
     const limit = partitions.highWatermarkOf(slot);

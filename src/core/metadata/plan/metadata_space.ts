@@ -15,11 +15,11 @@ import {
  * The part of the limit by which configs, ACLs, quotas and users may exceed it, and which each of them
  * can have in any case. A cluster that is full of topics can still be administered.
  */
-const reservedShare = 1 / 32;
+const reservedFraction = 1 / 32;
 /** The part of the limit that chunks can take by being small. */
-const smallChunksShare = 1 / 8;
+const smallChunksFraction = 1 / 8;
 /** The part of the limit that tombstone ages and size ranges can take. */
-const rangesShare = 1 / 8;
+const rangesFraction = 1 / 8;
 
 type MetadataKind = "topics" | "chunks" | "ranges" | "configs" | "acls" | "quotas" | "users";
 
@@ -45,12 +45,12 @@ export function totalMetadataWeightOf(image: ClusterImage): number {
  * cannot reject them instead, because compaction is how a partition gets smaller.
  */
 export function hasTooManyChunks(image: ClusterImage): boolean {
-  return image.chunksWeight > smallChunksShare * metadataWeightMaxOf(image.settings);
+  return image.chunksWeight > smallChunksFraction * metadataWeightMaxOf(image.settings);
 }
 
 /** Whether the tombstone ages and size ranges of a partition must not gain weight. */
 export function hasTooManyRanges(image: ClusterImage): boolean {
-  return image.rangesWeight > rangesShare * metadataWeightMaxOf(image.settings);
+  return image.rangesWeight > rangesFraction * metadataWeightMaxOf(image.settings);
 }
 
 /** The room that one command has left for its kind of metadata. */
@@ -68,7 +68,7 @@ export class MetadataSpace {
     this.#used = totalMetadataWeightOf(image);
     const free = this.#limit - this.#used;
     const own = metadataWeightsOf(image)[kind];
-    this.#free = kind === "topics" ? free : this.#limit * reservedShare + Math.max(free, -own);
+    this.#free = kind === "topics" ? free : this.#limit * reservedFraction + Math.max(free, -own);
   }
 
   /** Returns an error unless the weight fits. A change that adds nothing always does. */

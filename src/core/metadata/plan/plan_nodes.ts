@@ -69,10 +69,10 @@ export function planRegister(
     );
   }
   // Its replicas are recorded under the old node ID and could not be found under a new one.
-  const owner = nodesExcept(image, node).find((each) => each.memberId === command.diskId);
-  if (owner !== undefined) {
+  const holder = nodesExcept(image, node).find((each) => each.memberId === command.diskId);
+  if (holder !== undefined) {
     return rejectRegistration(
-      `the data directory belongs to node ${owner.node}, not to node ${node}: set server.node_id = ${owner.node}`,
+      `the data directory belongs to node ${holder.node}, not to node ${node}: set server.node_id = ${holder.node}`,
     );
   }
   const machine = command.machine === none ? node : command.machine;

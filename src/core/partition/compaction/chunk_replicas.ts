@@ -253,7 +253,7 @@ export class ChunkReplicas implements PartitionFeature {
   /**
    * Waiting for the next tick instead would limit repair to `jobsMax.repair` small chunks per tick.
    * A partition keeps the job, because it frees its replaced chunks only once it is complete. But a new
-   * prefix version or a failed pull ends its turn, because passes can add missing chunks forever.
+   * prefix version or a failed pull lets the next partition go, because passes can add missing chunks forever.
    */
   #continueRepair(slot: Slot, file: ChunkFile, version: ChunkId): void {
     const { image } = this.#env;

@@ -111,7 +111,7 @@ const chunksPerStep = 4;
 /** A step also ends after it has read this many times its size, which an interruption would repeat. */
 const readsPerStep = 4;
 /** A step takes at most this share of the disk, unless one chunk is larger. */
-const diskShare = 0.01;
+const diskFraction = 0.01;
 /** One pass downloads this many steps, or as much as the earlier ones have kept if that is more. */
 const stepsPerDownloadMin = 4;
 /** The log returns the space of earlier steps after a checkpoint, and often after a merge. */
@@ -245,7 +245,7 @@ export class Pass {
 
   get #diskShareBytes(): number {
     const { totalBytes: size } = this.#host.disk;
-    return size > 0 ? size * diskShare : Infinity;
+    return size > 0 ? size * diskFraction : Infinity;
   }
 
   *#loadProducers(): Steps<JobError> {

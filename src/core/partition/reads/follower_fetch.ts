@@ -4,7 +4,7 @@
 // A follower can claim "no new records" only while it is in contact with the leader. So while a
 // consumer is caught up, the follower probes the leader with a `release` message, and the leader
 // responds with its own. If the leader stays unreachable, the consumer gets an error and moves on.
-// The partitions of one leader are probed in turn, and all at once if a probe gets no response or the
+// The partitions of one leader are probed in round robin, and all at once if a probe gets no response or the
 // leader's connection closes.
 // A probe also requests the next high watermark, which otherwise goes only to the batch's copyset.
 
@@ -64,7 +64,7 @@ export class FollowerFetch implements PartitionFeature {
     "peer-closed": ({ from }) => {
       for (const [slot, followed] of this.#byLeader.get(from) ?? []) {
         followed.nextProbeAt = this.#env.now;
-        this.#takeTurn(slot, followed);
+        this.#moveToBack(slot, followed);
       }
     },
   };
@@ -228,12 +228,12 @@ export class FollowerFetch implements PartitionFeature {
       for (const [slot, followed] of queue.entries().take(count).toArray()) {
         queue.delete(slot);
         queue.set(slot, followed);
-        this.#takeTurn(slot, followed);
+        this.#moveToBack(slot, followed);
       }
     }
   }
 
-  #takeTurn(slot: Slot, followed: Followed): void {
+  #moveToBack(slot: Slot, followed: Followed): void {
     const { fetches } = this.#listener;
     if (fetches.hasWaiters(slot)) return this.#probe(slot, followed);
     if (this.#env.now - followed.readAt >= followerFetchIdleMs) return this.onRemoved(slot);

@@ -29,7 +29,7 @@ import {
 } from "../../../wire/batch.ts";
 import { hideMirroredMarkers } from "../../../wire/mirrored_batches.ts";
 import { buildEmptyBatch } from "../../../wire/records.ts";
-import { nodeOwner, ownerOf as clientOwnerOf } from "../../../limits/memory_plan.ts";
+import { nodeOwner, ownerOf } from "../../../limits/memory_plan.ts";
 import { type Client, ClientLookups, lookupWeightMax } from "./client_lookups.ts";
 import type { MessageOf } from "../peer_messages.ts";
 import type { PrefixReads } from "../compaction/prefix_reads.ts";
@@ -169,7 +169,7 @@ export class Reads implements PartitionFeature {
       if (!parts.some(isStuck) || parts.some(this.#isTopicDeleted))
         return done(this.#prependHeads(kept, outcomes, client));
       const { responses } = this.#env.budgets;
-      const owner = clientOwnerOf(client);
+      const owner = ownerOf(client);
       const heads = kept ?? parts.map((): Uint8Array => noBytes);
       let held = heads.reduce((sum, { byteLength }) => sum + byteLength, 0);
       let widest = bytesMax;
@@ -206,7 +206,7 @@ export class Reads implements PartitionFeature {
   ): readonly ReadOutcome[] {
     const rest = outcomes.map(withoutEmptyRuns);
     if (heads === null) return rest;
-    const owner = clientOwnerOf(client);
+    const owner = ownerOf(client);
     for (const { byteLength } of heads) this.#env.budgets.responses.charge(owner, -byteLength);
     return rest.map((outcome, i) => withHead(elementAt(heads, i), outcome));
   }
@@ -243,7 +243,7 @@ export class Reads implements PartitionFeature {
     done: OnParts,
     client: Client | undefined,
   ): void {
-    const owner = client === undefined ? null : clientOwnerOf(client);
+    const owner = client === undefined ? null : ownerOf(client);
     const { responses } = this.#env.budgets;
     const results = new PendingRead(responses, owner, bytesMax, outcomes, this.#guard(parts, done));
     let budget = bytesMax;
@@ -271,7 +271,7 @@ export class Reads implements PartitionFeature {
         remote.set(i, { ...requested, bytesMax: Math.min(requested.bytesMax, bytesMax) });
         continue;
       }
-      // A read holds its share of the budget until the response, so a small chunk must hold little.
+      // A read holds its part of the budget until the response, so a small chunk must hold little.
       const stored = isCompacted ? this.prefix.bytesAt(requested.slot, requested.offset) : Infinity;
       const part = {
         ...requested,
@@ -308,7 +308,7 @@ export class Reads implements PartitionFeature {
       );
   }
 
-  /** Each read returns a whole batch, however small its limit is, so a client's reads take turns. */
+  /** Each read returns a whole batch, however small its limit is, so a client's reads are limited in number. */
   #startElsewhere(
     index: number,
     part: ReadPart,
@@ -359,7 +359,7 @@ export class Reads implements PartitionFeature {
       parts,
       bytesMax,
       connection: client.connection,
-      owner: clientOwnerOf(client),
+      owner: ownerOf(client),
       done: (found) => {
         const first = elementAt(parts, 0);
         const read = found.flatMap((outcome, at) => {

@@ -8,7 +8,7 @@ import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 
 /** The fullness is the number of these shares of the disk that are no longer free. */
-const freeShares = [0.2, 0.1];
+const freeFractions = [0.2, 0.1];
 /** A step is taken back only once this much more is free. */
 const margin = 0.05;
 
@@ -29,7 +29,7 @@ export class FullnessReporter implements PartitionFeature {
     this.#checkAt = now + retryIntervalMs;
     const self = image.nodeOf(settings.nodeId);
     if (self?.bootId !== settings.bootId || self.isCoordinatorOnly) return;
-    const fullness = freeShares.filter(
+    const fullness = freeFractions.filter(
       (share, step) => freeBytes / totalBytes < share + (step < self.fullness ? margin : 0),
     ).length;
     if (fullness === self.fullness) return;
