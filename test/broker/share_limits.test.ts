@@ -167,6 +167,22 @@ test("share limits: a user without memory opens and locks no more, and loses not
   expect(budgets.state.canCharge("User:other", 10_000)).toBe(true);
 });
 
+test("share limits: without memory, an acknowledgment makes room for the next lock at once", () => {
+  const cluster = startQueue();
+  const topics = createWide(cluster, 1, 2)();
+  const worker = new Worker(cluster, "a");
+  const { shares, budgets } = worker.node.node.broker;
+  const request = { maxRecords: 1, shareAcquireMode: 1 };
+  worker.fetch({ ...request, topics });
+  budgets.state.capacity = 0;
+  const acknowledgementBatches = [{ firstOffset: 0, lastOffset: 0, acknowledgeTypes: [1] }];
+  const partitions = [{ partitionIndex: 0, acknowledgementBatches }];
+  worker.fetch({ ...request, topics: topics.map((topic) => ({ ...topic, partitions })) });
+  worker.fetch({ ...request, topics: [] });
+  const state = [...shares.loaded.all()].at(-1)?.state;
+  expect([state?.startOffset, state?.inFlightCount]).toEqual([1, 1]);
+});
+
 test("share limits: the groups that loaded first do not take every in-flight series", async () => {
   const { broker } = startQueue().node(1).node;
   const slot = broker.image.topicByName("t")?.slotOf(0);

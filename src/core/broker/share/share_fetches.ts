@@ -368,7 +368,10 @@ export class ShareFetches {
     const { state, rules, slot } = loaded;
     if (state === null) return null;
     // Locks take memory, so the members must first acknowledge the records that they hold.
-    if (state.isMemoryShort && state.nextDeadline !== Infinity) return null;
+    if (state.isMemoryShort && state.inFlightCount > 0) {
+      this.#host.budgets.state.recordRejection(loaded.owner);
+      return null;
+    }
     const logStart = partitions.logStartOf(slot);
     if (state.startOffset < logStart) {
       const wasDirty = state.isDirty;
