@@ -107,7 +107,7 @@ const loads: Readonly<Record<string, (node: Node) => Promise<void>>> = {
     let next = 0;
     await times(8, async () => {
       for (let index = next++; index < 5000; index = next++) {
-        const fields = Array.from({ length: 120 }, (_, i) => ({
+        const fields = Array.from({ length: 130 }, (_, i) => ({
           name: `field_number_${i}_of_${index % 1000}`,
           type: "int",
           default: Math.floor(index / 1000),
