@@ -107,6 +107,14 @@ test("gateway: a body waits for its owner's room, and only an overflow of waitin
   ]);
 });
 
+test("gateway: an owner with little waiting input has room beside one that has overflowed", () => {
+  const [greedy, other] = [gateway.readAhead.hold("User:a"), gateway.readAhead.hold("User:b")];
+  greedy.resize(2 * gateway.readAhead.limit);
+  const results = [1e6, 1e7].map((bytes) => gateway.tryReadAhead("User:b", other, bytes));
+  for (const holding of [greedy, other]) holding.resize(0);
+  expect(results).toEqual([true, false]);
+});
+
 test("gateway: a client is closed only if it has not read for 30 s while memory is short", () => {
   const close = mock();
   const output = gateway.holdOutput("User:a", close);

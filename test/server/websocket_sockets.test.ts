@@ -4,6 +4,7 @@ import { expect, mock, spyOn, test } from "bun:test";
 import type { ClientSocket } from "../../src/server/runtime/socket_table.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { Connection } from "../../src/server/listeners/http/routes/websocket.ts";
+import { ownerOf } from "../../src/limits/memory_plan.ts";
 import { until } from "../harness/until.ts";
 import { caller, startGateway } from "./in_process_gateway.ts";
 
@@ -46,7 +47,7 @@ test("websocket: a flood closes its socket only after the produce in flight has 
 
 test("websocket: a socket whose receive buffer has no room is reset", () => {
   const session = new Session(gateway, caller);
-  const others = gateway.readAhead.hold("User:others");
+  const others = gateway.readAhead.hold(ownerOf(caller));
   others.resize(gateway.readAhead.limit);
   const connection = new Connection(session);
   const [terminate, close] = [mock(() => connection.onClose()), mock(() => connection.onClose())];

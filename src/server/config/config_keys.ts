@@ -407,7 +407,7 @@ export const configKeys = {
       "Memory that the node may use, in bytes or as text such as \"2GiB\". MB and GB are decimal, while MiB, GiB and the single letters M and G, in either case, are binary. The nodes of a machine divide it equally. Every pool and cache takes its size from it. Defaults to 75% of the container's limit, or half of the machine's memory, and is at least 512 MB per node.",
     ),
     producer_state_size: {
-      ...optionalByteSize({ min: 1_000_000 }, "A size in bytes or as text. It has no effect."),
+      ...optionalByteSize({ min: 1_000_000 }, "A size in bytes or as text."),
       noEffectReason: "producers use the state pool, whose size follows server.memory_limit",
     },
     advertised_addr: advertisedAddress(

@@ -46,6 +46,8 @@ interface Output {
   readonly close: () => void;
 }
 
+/** What every owner may have in `readAhead`, which another owner's buffers can fill between two scans. */
+const readAheadBytesMin = 4 * 1024 * 1024;
 /** How many requests may continue together before the clock has measured the work of any. */
 const burstMax = 8;
 /** Work on more bytes than this can take many time slices. */
@@ -202,7 +204,8 @@ export class Gateway {
   /** Resizes a holding of `readAhead`. Returns false, and leaves it unchanged, if the owner has no room. */
   tryReadAhead(owner: string, holding: Holding, bytes: number): boolean {
     const growth = bytes - holding.amount;
-    if (growth > 0 && !this.readAhead.canCharge(owner, growth)) {
+    const isSmall = this.readAhead.heldBy(owner) + growth <= readAheadBytesMin;
+    if (growth > 0 && !isSmall && !this.readAhead.canCharge(owner, growth)) {
       this.budgets.requests.recordRejection(owner);
       return false;
     }

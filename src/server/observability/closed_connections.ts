@@ -29,7 +29,6 @@ const remedies = new Map([
   ["connection rate exceeded", "reuse connections, or raise the connection_creation_rate quota"],
   ["producer_byte_rate exceeded", "make the client respect throttling, or raise its quota"],
   ["login memory exhausted", "clients can reconnect; if this lasts, raise server.memory_limit"],
-  ["request memory exhausted", addMemory],
   ["response memory exhausted", addMemory],
   ["request not sent in time", "find out why the client has stopped in the middle of a request"],
   ["response not read in time", "find out why the client has stopped reading"],
