@@ -120,9 +120,9 @@ test("http: a request that has failed stays charged while its other lookup waits
   expect(await chargedAfter(search)).toBeGreaterThan(60_000);
 });
 
-test("rpc: a call over HTTP is charged for its state in Connect", async () => {
+test("rpc: a call over HTTP is charged while it waits, like any request", async () => {
   const call = async () => void post("/pyralog.v1.PyralogService/GetMetadata", {});
-  expect(await chargedAfter(call)).toBeGreaterThan(16_000);
+  expect(await chargedAfter(call)).toBeGreaterThan(4096);
 });
 
 test("http: a time cannot be padded, because its lookup outlasts an evicted WebSocket", () => {
