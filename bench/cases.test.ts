@@ -10,7 +10,8 @@ const limitMs = 900_000;
 test.each([
   ["produce consume replay --nodes 1 --vs none", 5, "records_per_s"],
   ["typical --nodes 1 --vs none", 2, "end_to_end_p99_us"],
-  ["saturation --nodes 3 --vs none", 2, "data_threads_s_per_gb"],
+  ["saturation tls --nodes 3 --vs none", 4, "data_threads_s_per_gb"],
+  ["distant --vs none", 1, "mb_per_s"],
   ["share --vs none", 2, "cpu_us_per_record"],
   ["slow-io --workload delays", 1, "records_per_s"],
   ["slow-io --workload stall", 1, "produced_bytes"],

@@ -9,6 +9,7 @@ import { benchConsensus } from "./cases/consensus.ts";
 import { benchConsole } from "./cases/console.ts";
 import { benchConsume } from "./cases/consume.ts";
 import { benchDensity } from "./cases/density.ts";
+import { benchDistant } from "./cases/distant.ts";
 import { benchFailover } from "./cases/failover.ts";
 import { benchFalseAlarms } from "./cases/false_alarms.ts";
 import { benchGroups } from "./cases/groups.ts";
@@ -23,7 +24,7 @@ import { benchRegistry } from "./cases/registry.ts";
 import { benchRemote } from "./cases/remote.ts";
 import { benchRepair } from "./cases/repair.ts";
 import { benchReplay } from "./cases/replay.ts";
-import { benchSaturation, saturationBatches } from "./cases/saturation.ts";
+import { benchSaturation, saturationWorkloads } from "./cases/saturation.ts";
 import { benchSearch } from "./cases/search.ts";
 import { benchShare, shareFetches } from "./cases/share.ts";
 import { benchSlowIo } from "./cases/slow_io.ts";
@@ -66,7 +67,7 @@ export const cases: Readonly<Record<string, Case>> = {
   saturation: {
     description: "records/s, and CPU of the data threads, under prepared batches at full speed",
     runOn: benchSaturation,
-    workloads: Object.keys(saturationBatches),
+    workloads: Object.keys(saturationWorkloads),
     nodes: [1, 3],
     vs: brokers,
   },
@@ -86,8 +87,14 @@ export const cases: Readonly<Record<string, Case>> = {
     runOn: benchConsume,
     vs: brokers,
   },
+  distant: {
+    description: "MB/s of a consumer 50 ms away that reads 200 MB of recent records",
+    run: benchDistant,
+    vs: brokers,
+  },
   latency: {
-    description: "produce latency at --rate on one node, and at a quarter of it on three",
+    description:
+      "produce latency at --rate on one node, beside a minimal server, and at half of it on three",
     runOn: benchLatency,
     nodes: [1, 3],
     vs: brokers,
@@ -193,10 +200,10 @@ export const cases: Readonly<Record<string, Case>> = {
     run: benchRemote,
   },
   tls: {
-    description: "CPU of three nodes with mutual TLS for the producer, replication and metadata",
+    description: "saturation with 16 KiB batches and mutual TLS for producers and between nodes",
     run: benchTls,
     nodes: [3],
-    vs: ["kafka", "kafka-fsync"],
+    vs: brokers,
   },
   acls: {
     description: "produce with 10,000 ACLs, compared with authorization off",

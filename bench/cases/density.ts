@@ -98,7 +98,7 @@ export async function benchDensity(options: Options): Promise<void> {
   const perTopic = Math.ceil(
     (options.count ?? (options.quick ? 1000 : partitionsDefault)) / topics,
   );
-  const launchConfig = prepareSystem("pyralog", { durability, settings }, true);
+  const launchConfig = prepareSystem("pyralog", { durability, settings });
   const { child, address } = await startUntilAcknowledged(launchConfig);
   const one = await startSystem("pyralog", { durability, settings });
   try {

@@ -92,7 +92,7 @@ class RecoverySide implements Side {
 export async function benchRecovery(options: Options): Promise<void> {
   const { durability, settings, quick } = options;
   const bytes = (options.count ?? (quick ? 10_000 : 10 * 2 ** 20)) * sizeBytes;
-  const launchConfig = prepareSystem("pyralog", { durability, settings }, true);
+  const launchConfig = prepareSystem("pyralog", { durability, settings });
   const requiredBytes = bytes + spareBytes;
   if (freeBytes(launchConfig.folder) < requiredBytes) {
     throw new UsageError(

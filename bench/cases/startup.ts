@@ -15,7 +15,7 @@ export async function benchStartup(options: Options): Promise<void> {
   const sideOf = (name: SystemName): Side => ({
     name,
     async measure() {
-      const config = prepareSystem(name, { ...options, settings }, true);
+      const config = prepareSystem(name, { ...options, settings });
       const { child, millis } = await startUntilAcknowledged(config);
       await Bun.sleep(idleMs);
       const rssBytes = treeRssBytes(child.pid);

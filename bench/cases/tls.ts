@@ -1,20 +1,12 @@
-// Measures a cluster's CPU per produced GB with mutual TLS on every connection that carries records
-// or metadata. Both systems keep a plaintext listener, which only creates the topics. The producer
-// is kcat, because rdkafka_performance is built without TLS.
+// Measures saturation with mutual TLS on every connection that carries records or metadata. Each
+// system keeps a plaintext listener, which only serves the benchmark's setup.
 
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
-import { freePorts, removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
+import { freePort, removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
 import { Pki } from "../../test/harness/servers/pki.ts";
-import { kcat } from "../../test/harness/tools/kcat.ts";
 import type { Options } from "../harness/options.ts";
-import { compare, type Side, warmUp } from "../harness/rounds.ts";
-import { type Server, withServers, withTopic } from "../harness/servers.ts";
-import { type Workload, workloadOf } from "../harness/workloads.ts";
+import { withServers } from "../harness/servers.ts";
 import type { NodeConfig } from "../systems/system.ts";
-import { produceSide, replicationLagMs } from "./produce.ts";
-
-const topic = "tls";
+import { benchSaturation } from "./saturation.ts";
 
 function pyralogSettings(pki: Pki, address: string): readonly string[] {
   return Object.entries({
@@ -43,71 +35,21 @@ function kafkaSettings(pki: Pki, address: string, { id, port, peerPorts }: NodeC
   };
 }
 
-function tlsSide(
-  server: Server,
-  address: string,
-  workload: Workload,
-  pki: Pki,
-  file: string,
-): Side {
-  const { system } = server;
-  const settings = [
-    "security.protocol=ssl",
-    `ssl.ca.location=${pki.path("ca.crt")}`,
-    `ssl.certificate.location=${pki.path("node.crt")}`,
-    `ssl.key.location=${pki.path("node.key")}`,
-    `linger.ms=${workload.lingerMs}`,
-    `batch.size=${workload.batchBytes ?? 1_000_000}`,
-    "acks=all",
-  ].flatMap((setting) => ["-X", setting]);
-  return {
-    ...produceSide(server, topic, workload),
-    async measure() {
-      const [startCpu, startMs] = [system.cpuSeconds(), performance.now()];
-      await kcat(address, [...settings, "-P", "-t", topic, "-l", file]);
-      const seconds = (performance.now() - startMs) / 1000;
-      await Bun.sleep(replicationLagMs);
-      return {
-        records_per_s: workload.count / seconds,
-        cpu_s_per_gb:
-          (system.cpuSeconds() - startCpu) / ((workload.count * workload.sizeBytes) / 1e9),
-      };
-    },
-  };
-}
-
 export async function benchTls(options: Options): Promise<void> {
-  const { nodes } = options;
-  const count = options.count ?? (options.quick ? 5000 : 200_000);
-  const workload = {
-    ...workloadOf("large-batches", options),
-    partitions: 16,
-    sizeBytes: 1024,
-    count,
-  };
   const folder = scratchDir("tls");
   const pki = await Pki.create(folder);
-  const file = join(folder, "records");
-  writeFileSync(
-    file,
-    Buffer.alloc(count * (workload.sizeBytes + 1), `${"x".repeat(workload.sizeBytes)}\n`),
-  );
-  const ports = freePorts(2 * nodes);
-  const addressOf = (name: string, id: number) =>
-    `127.0.0.1:${ports[id - 1 + (name === "pyralog" ? 0 : nodes)]}`;
+  const tlsAddresses = new Map<string, string>();
+  const addressOf = (plaintext: string) =>
+    tlsAddresses.getOrInsertComputed(plaintext, () => `127.0.0.1:${freePort()}`);
   const secured = {
     ...options,
-    memberSettings: ({ id }: NodeConfig) => pyralogSettings(pki, addressOf("pyralog", id)),
+    workloads: ["16k-batches"],
+    memberSettings: ({ port }: NodeConfig) => pyralogSettings(pki, addressOf(`127.0.0.1:${port}`)),
     kafkaMemberSettings: (node: NodeConfig) =>
-      kafkaSettings(pki, addressOf("kafka", node.id), node),
+      kafkaSettings(pki, addressOf(`127.0.0.1:${node.port}`), node),
   };
-  await withServers(secured, async (ours, others) => {
-    const sides = [ours, ...others].map((each) =>
-      tlsSide(each, addressOf(each.name, 1), workload, pki, file),
-    );
-    await withTopic([ours, ...others], topic, workload.partitions, async () => {
-      await warmUp(sides, options.quick ? 1 : 4);
-      await compare(sides, options, workload);
-    });
-  }).finally(() => removeScratchDir(folder));
+  const credentials = { ca: pki.ca, cert: pki.read("node.crt"), key: pki.read("node.key") };
+  await withServers(secured, (ours, others) =>
+    benchSaturation([ours, ...others], secured, { credentials, addressOf }),
+  ).finally(() => removeScratchDir(folder));
 }

@@ -1,11 +1,12 @@
 // Measures the workload that most users have: Java clients with default settings, records of 1 KB
 // at a steady rate over 100 partitions, and consumer groups at the tail.
 
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { kafkaLibs } from "../../test/harness/tools/kafka_jars.ts";
-import { needJava, needTool } from "../../test/harness/tools/tools.ts";
+import { cached, needJava, needTool, run } from "../../test/harness/tools/tools.ts";
 import { startCpuMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
@@ -14,16 +15,28 @@ import { type Server, withTopic } from "../harness/servers.ts";
 const partitions = 100;
 export const typicalGroups: Readonly<Record<string, number>> = { "1-group": 1, "4-groups": 4 };
 
+/** Lets Typical.java extend the JDK's socket factory. */
+const exportsFlag = "--add-exports=java.base/sun.nio.ch=ALL-UNNAMED";
+
+/** Compiles the clients on first use, and returns their class path. */
+function classPath(): string {
+  const [source, libs] = [join(import.meta.dir, "../load/Typical.java"), `${kafkaLibs()}/*`];
+  const classes = cached(`typical-${Bun.hash(readFileSync(source)).toString(36)}`, (scratch) => {
+    const javac = needTool("javac", "openjdk-17-jdk-headless");
+    run([javac, exportsFlag, "-proc:none", "-cp", libs, "-d", "classes", source], scratch);
+    return join(scratch, "classes");
+  });
+  return `${classes}:${libs}`;
+}
+
 /** One JVM for each server. It stays up through all rounds, so that the clients are warm too. */
 class JavaClients implements AsyncDisposable {
   readonly #process: Bun.Subprocess<"pipe", "pipe", "inherit">;
   readonly #lines: AsyncIterator<string>;
 
   constructor(address: string, topic: string, groups: number) {
-    // Running a source file needs the compiler.
-    needTool("javac", "openjdk-17-jdk-headless");
     const java = [needJava(17), "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"];
-    const program = ["-cp", `${kafkaLibs()}/*`, join(import.meta.dir, "../load/Typical.java")];
+    const program = [exportsFlag, "-cp", classPath(), "Typical"];
     this.#process = Bun.spawn([...java, ...program, address, topic, `${groups}`], {
       stdio: ["pipe", "pipe", "inherit"],
     });
@@ -52,7 +65,7 @@ class JavaClients implements AsyncDisposable {
 
 export async function benchTypical(servers: readonly Server[], options: Options): Promise<void> {
   const rate = options.quick ? 500 : 10_000;
-  const count = options.count ?? (options.quick ? 1 : 5) * rate;
+  const count = options.count ?? (options.quick ? 1 : 3) * rate;
   for (const workload of options.workloads) {
     const [topic, groups = 1] = [`typical-${workload}`, typicalGroups[workload]];
     await withTopic(servers, topic, partitions, async () => {
@@ -64,15 +77,17 @@ export async function benchTypical(servers: readonly Server[], options: Options)
         sides.push({
           name,
           fillsBytes: count * 1000 * (system.replicationFactor ?? 1),
-          async measure() {
+          async measure(round) {
+            // The warm-up ends when the server is warm, so its runs are long enough for the clients.
+            const records = round < 0 ? 2 * count : count;
             const meter = startCpuMeter(system);
-            const latency = await clients.run(rate, count);
+            const latency = await clients.run(rate, records);
             const cpu = meter();
-            return { cores: (cpu.seconds * rate) / count, ...latency, jit_share: cpu.jitShare };
+            return { cores: (cpu.seconds * rate) / records, ...latency, jit_share: cpu.jitShare };
           },
         });
       }
-      await warmUpJit(sides, options, 30 * options.nodes);
+      await warmUpJit(sides, options, 25 * options.nodes);
       await compare(sides, options, { workload, rate, count, partitions, groups });
     });
   }

@@ -15,6 +15,7 @@ export interface Options {
   readonly nodes: number;
   /** The systems to compare Pyralog with. */
   readonly systems: readonly SystemName[];
+  readonly executable: string | undefined;
   readonly baseline: string | undefined;
   readonly pairs: number;
   readonly count: number | undefined;
@@ -40,11 +41,11 @@ export const optionsUsage = `  --workload A,B     run only these workloads
   --nodes A,B        run only these cluster sizes; the replication factor is at most 3
   --vs A,B           none, kafka (its defaults), kafka-fsync (flush.messages=1), etcd,
                      or os (Pyralog without fsync)
-  --baseline PATH    compare with another Pyralog executable; the result is not saved,
-                     except that of saturation against a file named pyralog-0.2.0
+  --executable PATH  the Pyralog executable to measure (dist/pyralog); the result is not saved
+  --baseline PATH    compare with another Pyralog executable; the result is not saved
   --pairs N          rounds, in each of which every system runs once (5)
   --count N          size of a run: records, requests, groups or partitions
-  --rate N           requests per second of latency probes (1000)
+  --rate N           requests per second of latency probes (500)
   --warm-up N        longest JIT warm-up per system and workload, in seconds
   --durability os    Pyralog acknowledges without fsync
   --set KEY=VALUE    a Pyralog setting; may be repeated; the result is not saved
@@ -61,6 +62,7 @@ function parse(args: readonly string[]) {
         workload: text,
         nodes: text,
         vs: text,
+        executable: text,
         baseline: text,
         pairs: text,
         count: text,
@@ -83,7 +85,7 @@ export function parseOptions(
   cases: Readonly<Record<string, Choices>>,
 ): Options[] {
   const { values, positionals } = parse(args);
-  const { baseline, quick = false } = values;
+  const { executable, baseline, quick = false } = values;
   const number = (name: "pairs" | "count" | "rate" | "warm-up" | "gate") => {
     const text = values[name];
     if (text === undefined) return undefined;
@@ -115,10 +117,11 @@ export function parseOptions(
       workloads: (isExempt ? undefined : select("workload", workloads)) ?? workloads,
       nodes: size,
       systems: systems.filter((name) => name !== "none"),
+      executable: executable && resolve(executable),
       baseline: baseline && resolve(baseline),
       pairs: number("pairs") ?? (quick ? 1 : 5),
       count: number("count"),
-      rate: number("rate") ?? 1000,
+      rate: number("rate") ?? 500,
       warmUpSeconds: number("warm-up") ?? (quick ? 0 : undefined),
       durability: select<Durability>("durability", ["fsync", "os"])?.[0] ?? "fsync",
       settings: values.set ?? [],

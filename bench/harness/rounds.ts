@@ -3,13 +3,13 @@
 
 import { closeSync, openSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { basename, join } from "node:path";
+import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
 import { sampleCpu, waitForQuiet, contentionBetween, foreignShareMax } from "./quiet_machine.ts";
 import { rounded } from "./stats.ts";
 import { describeMachine } from "../../test/harness/process/machine.ts";
 import type { Options } from "./options.ts";
-import { ratioOf, type Result, saveResult } from "../report/results.ts";
+import { medianOf, ratioOf, type Result, saveResult } from "../report/results.ts";
 
 /** The measurements of one run. Each name ends with its unit. */
 export type Figures = Readonly<Record<string, number>>;
@@ -123,12 +123,6 @@ function columns(runs: readonly Run[]): Record<string, number[]> {
 
 type Parameters = Result["parameters"] & { readonly workload?: string };
 
-/** The performance page shows only one comparison with another executable: the previous release. */
-function isSaved({ caseName, baseline }: Options): boolean {
-  if (baseline === undefined) return true;
-  return caseName === "saturation" && basename(baseline) === "pyralog-0.2.0";
-}
-
 /** Prints the result, and saves it unless the run was a smoke test or an experiment. */
 export function publish(
   runs: ReadonlyMap<string, readonly Run[]>,
@@ -154,13 +148,15 @@ export function publish(
   for (const other of others) {
     for (const figure of Object.keys(rounds[0]?.figures ?? {})) {
       const ratio = rounded(ratioOf(result, first, other, figure));
-      if (Number.isFinite(ratio))
-        console.error(`${caseName} ${workload}: ${figure} ${first}/${other} ${ratio}`);
+      if (!Number.isFinite(ratio) || figure === "jit_share") continue;
+      const medians = [first, other].map((side) => `${side} ${medianOf(result, side, figure)}`);
+      const title = `${caseName} ${workload}, ${nodes}-node`;
+      console.error(`${title}: ${figure} ratio ${ratio} (${medians.join(", ")})`);
     }
   }
   const line = JSON.stringify(result);
-  if (!options.quick && options.settings.length === 0 && isSaved(options))
-    saveResult(caseName, line);
+  const isExperiment = options.settings.length > 0 || (options.executable ?? options.baseline);
+  if (!options.quick && !isExperiment) saveResult(caseName, line);
   console.log(line);
 }
 

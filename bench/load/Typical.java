@@ -3,10 +3,15 @@
 // Arguments: BOOTSTRAP TOPIC GROUPS. Prints "ready" once every group has all partitions. For each
 // input line "RECORDS_PER_SECOND COUNT", it produces that many records of 1 KB, waits until every
 // group has them, and prints the median and p99 of the end-to-end latency in microseconds.
+//
+// Each client connects from a loopback address of its own, as if it ran on its own machine.
 
 import java.io.BufferedReader;
+import java.io.IOException;
 import java.io.InputStreamReader;
+import java.net.InetSocketAddress;
 import java.nio.ByteBuffer;
+import java.nio.channels.SocketChannel;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
@@ -31,15 +36,29 @@ public class Typical {
   static final AtomicInteger received = new AtomicInteger();
   static volatile long[] latencies;
 
+  /** A client's background threads inherit the address from the thread that creates the client. */
+  static final ThreadLocal<String> sourceHost = new InheritableThreadLocal<>();
+
+  /** The Java client has no setting for its source address. */
+  public static class BoundSockets extends sun.nio.ch.EPollSelectorProvider {
+    @Override
+    public SocketChannel openSocketChannel() throws IOException {
+      return super.openSocketChannel().bind(new InetSocketAddress(sourceHost.get(), 0));
+    }
+  }
+
   public static void main(String[] args) throws Exception {
+    System.setProperty("java.nio.channels.spi.SelectorProvider", BoundSockets.class.getName());
     Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
     String bootstrap = args[0];
     String topic = args[1];
     int groups = Integer.parseInt(args[2]);
     for (int i = 0; i < groups; i++) {
       String group = topic + "-" + i;
+      sourceHost.set("127.0.0." + (3 + i));
       new Thread(() -> consume(bootstrap, topic, group)).start();
     }
+    sourceHost.set("127.0.0.2");
     var producer =
         new KafkaProducer<>(
             Map.<String, Object>of("bootstrap.servers", bootstrap),

@@ -1,6 +1,7 @@
-//! Measures the latency of single-record Produce requests on one connection, open loop. Requests
-//! follow a fixed schedule regardless of responses. Latency counts from the intended send time,
-//! which avoids coordinated omission.
+//! Measures the latency of single-record Produce requests, open loop. Requests follow a fixed
+//! schedule regardless of responses. Latency counts from the intended send time, which avoids
+//! coordinated omission. Four connections from 127.0.0.2 to 127.0.0.5 take turns, because a node
+//! skips its time slices while all clients have one address.
 //!
 //!   open_loop ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT WARMUP_COUNT [--spread TOPICS PARTITIONS]
 //!
@@ -21,10 +22,9 @@ const printf = measure.printf;
 
 const ns_per_s = std.time.ns_per_s;
 const spin_ns = 50 * std.time.ns_per_us;
-/// At this limit sending pauses, and the delay counts toward latency.
-const in_flight_max = 65_536;
 const response_timeout_ns = 30 * ns_per_s;
 const record_size_max = 8_192;
+const connection_count = 4;
 
 extern "c" fn dprintf(fd: c_int, format: [*:0]const u8, ...) c_int;
 
@@ -36,8 +36,6 @@ fn fail(message: [*:0]const u8) noreturn {
 var latency: Histogram = .{};
 /// The send delay that the generator itself adds.
 var lateness: Histogram = .{};
-/// Intended send times of in-flight requests, indexed by correlation ID modulo the size.
-var intended_ns: [in_flight_max]u64 = undefined;
 
 /// Appends big-endian values to a buffer.
 const Writer = struct {
@@ -174,7 +172,7 @@ test "spread: four in five requests visit every partition before repeating" {
     for (seen) |count| try std.testing.expectEqual(1, count);
 }
 
-fn connect_to(address: []const u8) c.fd_t {
+fn connect_to(address: []const u8, index: u32) c.fd_t {
     const colon = std.mem.lastIndexOfScalar(u8, address, ':') orelse fail("ADDRESS is host:port");
     const port = std.fmt.parseInt(u16, address[colon + 1 ..], 10) catch fail("no port in ADDRESS");
     var host: [4]u8 = undefined;
@@ -185,6 +183,11 @@ fn connect_to(address: []const u8) c.fd_t {
     }
     const fd = c.socket(c.AF.INET, c.SOCK.STREAM | c.SOCK.CLOEXEC, 0);
     if (fd < 0) fail("no socket");
+    const source: c.sockaddr.in = .{
+        .port = 0,
+        .addr = std.mem.nativeToBig(u32, 0x7f00_0002 + index),
+    };
+    if (c.bind(fd, @ptrCast(&source), @sizeOf(c.sockaddr.in)) != 0) fail("cannot bind");
     const target: c.sockaddr.in = .{
         .port = std.mem.nativeToBig(u16, port),
         .addr = std.mem.readInt(u32, &host, .native),
@@ -195,8 +198,16 @@ fn connect_to(address: []const u8) c.fd_t {
     return fd;
 }
 
-const Run = struct {
+const Connection = struct {
     fd: c.fd_t,
+    /// The number of the request that the next response belongs to.
+    expected: u64,
+    input: [64 * 1024]u8 = undefined,
+    input_size: usize = 0,
+};
+
+const Run = struct {
+    connections: [connection_count]Connection = undefined,
     frame: []u8,
     topic_size: usize,
     count: u64,
@@ -206,24 +217,17 @@ const Run = struct {
     sent: u64 = 0,
     completed: u64 = 0,
     start_ns: u64 = 0,
-    input: [64 * 1024]u8 = undefined,
-    input_size: usize = 0,
 
     fn loop(run: *Run) void {
         run.start_ns = now_ns() + std.time.ns_per_ms;
         var last_response_ns = run.start_ns;
         while (run.completed < run.count) {
             const now = now_ns();
-            const full = run.sent - run.completed >= in_flight_max;
-            if (run.sent < run.count and !full and now >= run.due_ns()) run.send(now);
+            if (run.sent < run.count and now >= run.due_ns()) run.send(now);
             const completed = run.completed;
-            run.receive();
-            if (run.completed > completed) {
-                last_response_ns = now_ns();
-                continue;
-            }
-            if (now -| last_response_ns > response_timeout_ns) fail("no response for 30 s");
             run.wait();
+            if (run.completed > completed) last_response_ns = now;
+            if (now -| last_response_ns > response_timeout_ns) fail("no response for 30 s");
         }
     }
 
@@ -233,7 +237,6 @@ const Run = struct {
 
     fn send(run: *Run, now: u64) void {
         const due = run.due_ns();
-        intended_ns[run.sent % in_flight_max] = due;
         if (run.sent >= run.warmup) lateness.add(now - due);
         run.address_request();
         run.send_all(run.frame);
@@ -241,9 +244,10 @@ const Run = struct {
     }
 
     fn send_all(run: *Run, bytes: []const u8) void {
+        const fd = run.connections[run.sent % connection_count].fd;
         var start: usize = 0;
         while (start < bytes.len) {
-            const transferred = c.send(run.fd, bytes[start..].ptr, bytes.len - start, 0);
+            const transferred = c.send(fd, bytes[start..].ptr, bytes.len - start, 0);
             if (transferred <= 0) fail("the server closed the connection");
             start += @intCast(transferred);
         }
@@ -260,65 +264,53 @@ const Run = struct {
         std.mem.writeInt(u32, run.frame[name_end + 4 ..][0..4], number, .big);
     }
 
-    fn receive(run: *Run) void {
-        const free = run.input[run.input_size..];
-        const transferred = c.recv(run.fd, free.ptr, free.len, c.MSG.DONTWAIT);
-        if (transferred == 0) fail("the server closed the connection");
-        if (transferred < 0) return;
+    fn receive(run: *Run, connection: *Connection) void {
+        const free = connection.input[connection.input_size..];
+        const transferred = c.recv(connection.fd, free.ptr, free.len, 0);
+        if (transferred <= 0) fail("the server closed the connection");
         const now = now_ns();
-        run.input_size += @intCast(transferred);
-        const start = run.read_responses(now);
-        std.mem.copyForwards(u8, &run.input, run.input[start..run.input_size]);
-        run.input_size -= start;
-    }
-
-    /// Consumes the complete responses in the input and returns their size.
-    fn read_responses(run: *Run, now: u64) usize {
-        var start: usize = 0;
-        while (run.input_size - start >= 4) {
-            const size: usize = std.mem.readInt(u32, run.input[start..][0..4], .big);
-            if (run.input_size - start < 4 + size) break;
-            run.on_response(run.input[start + 4 ..][0..size], now);
-            start += 4 + size;
+        var rest = connection.input[0 .. connection.input_size + @as(usize, @intCast(transferred))];
+        while (rest.len >= 4) {
+            const size = 4 + @as(usize, std.mem.readInt(u32, rest[0..4], .big));
+            if (rest.len < size) break;
+            run.on_response(rest[4..size], connection.expected, now);
+            connection.expected += connection_count;
+            rest = rest[size..];
         }
-        return start;
+        std.mem.copyForwards(u8, &connection.input, rest);
+        connection.input_size = rest.len;
     }
 
     /// Produce v7 response: correlation ID, one topic, one partition, error code, ...
-    fn on_response(run: *Run, response: []const u8, now: u64) void {
+    fn on_response(run: *Run, response: []const u8, request: u64, now: u64) void {
         const code_at = 4 + 4 + 2 + run.topic_size + 4 + 4;
         if (response.len < code_at + 2) fail("response is too short");
         const id = std.mem.readInt(u32, response[0..4], .big);
-        if (id != @as(u32, @truncate(run.completed))) fail("response is out of order");
+        if (id != @as(u32, @truncate(request))) fail("response is out of order");
         const code = std.mem.readInt(i16, response[code_at..][0..2], .big);
         if (code != 0) {
             _ = dprintf(2, "open_loop: Produce returned error %d\n", @as(c_int, code));
             std.process.exit(1);
         }
-        run.record_latency(now);
-    }
-
-    fn record_latency(run: *Run, now: u64) void {
-        if (run.completed >= run.warmup) {
-            latency.add(now - intended_ns[run.completed % in_flight_max]);
-        }
+        if (request >= run.warmup) latency.add(now - run.start_ns - request * run.interval_ns);
         run.completed += 1;
     }
 
-    /// Sleeps until a response arrives or the next request is almost due.
+    /// Sleeps until the next request is almost due, or until there are responses, which it reads.
     fn wait(run: *Run) void {
-        var pause_ns: u64 = ns_per_s;
-        if (run.sent < run.count) {
-            const ahead = run.due_ns() -| now_ns();
-            if (ahead <= spin_ns) return;
-            pause_ns = ahead - spin_ns;
+        const pause_ns = if (run.sent < run.count) run.due_ns() -| now_ns() -| spin_ns else ns_per_s;
+        var fds: [connection_count]c.pollfd = undefined;
+        for (&fds, &run.connections) |*entry, *connection| {
+            entry.* = .{ .fd = connection.fd, .events = c.POLL.IN, .revents = 0 };
         }
-        var fds = [_]c.pollfd{.{ .fd = run.fd, .events = c.POLL.IN, .revents = 0 }};
         const timeout: c.timespec = .{
             .sec = @intCast(pause_ns / ns_per_s),
             .nsec = @intCast(pause_ns % ns_per_s),
         };
-        _ = c.ppoll(&fds, 1, &timeout, null);
+        _ = c.ppoll(&fds, fds.len, &timeout, null);
+        for (fds, &run.connections) |entry, *connection| {
+            if (entry.revents != 0) run.receive(connection);
+        }
     }
 };
 
@@ -365,7 +357,6 @@ pub fn main(init: std.process.Init.Minimal) void {
         if (spread.topics == 0 or spread.topics > 10 or spread.partitions == 0) fail(usage);
     } else if (choice.len > 0) fail(usage);
     run_state = .{
-        .fd = connect_to(address),
         .frame = request_frame(&frame_buffer, topic, size),
         .topic_size = topic.len,
         .count = count,
@@ -373,6 +364,9 @@ pub fn main(init: std.process.Init.Minimal) void {
         .interval_ns = ns_per_s / rate,
         .spread = spread,
     };
+    for (&run_state.connections, 0..) |*connection, index| {
+        connection.* = .{ .fd = connect_to(address, @intCast(index)), .expected = index };
+    }
     run_state.loop();
     print_result(&run_state, now_ns() - run_state.start_ns);
 }

@@ -14,7 +14,7 @@ import {
 
 export interface PyralogOptions {
   /** Path of another Pyralog build to run instead of this checkout. */
-  readonly executable?: string;
+  readonly executable?: string | undefined;
   /** Default: fsync, as in the node itself. */
   readonly durability?: Durability;
   /** 0 lets the node pick a port. */

@@ -20,7 +20,9 @@ export const strategies = ["per_record_coordinator", "per_record_hybrid", "per_p
 export type Strategy = (typeof strategies)[number];
 
 export interface SystemOptions {
-  /** The executable from the `baseline` system. */
+  /** Replaces this checkout's build. */
+  readonly executable?: string | undefined;
+  /** The executable of the `baseline` system. */
   readonly baseline?: string | undefined;
   readonly durability: Durability;
   /** Pyralog settings as `section.key=value`. */
@@ -40,13 +42,9 @@ const kafkaExtra = {
   "log.segment.delete.delay.ms": "0",
 };
 
-/** With `fixedPort`, Pyralog's address is known before it starts. */
-export function prepareSystem(
-  name: SystemName,
-  options: SystemOptions,
-  fixedPort = false,
-): LaunchConfig {
-  return prepareMember(name, options, fixedPort ? freePort() : 0);
+/** Configures a single node, whose address is known before it starts. */
+export function prepareSystem(name: SystemName, options: SystemOptions): LaunchConfig {
+  return prepareMember(name, options, freePort());
 }
 
 function prepareMember(
@@ -56,12 +54,12 @@ function prepareMember(
   config?: NodeConfig,
 ): LaunchConfig {
   const node = config === undefined ? {} : { node: config };
-  const { durability, baseline, memberSettings, kafkaMemberSettings } = options;
+  const { durability, executable, baseline, memberSettings, kafkaMemberSettings } = options;
   const settings = [...options.settings, ...((config && memberSettings?.(config)) ?? [])];
   const extra = { ...kafkaExtra, ...(config && kafkaMemberSettings?.(config)) };
   switch (name) {
     case "pyralog":
-      return prepareNode({ durability, settings, port, ...node });
+      return prepareNode({ executable, durability, settings, port, ...node });
     case "baseline":
       if (baseline === undefined) throw new Error("pass the executable with --baseline PATH");
       return {
@@ -70,7 +68,7 @@ function prepareMember(
       };
     case "os":
       return {
-        ...prepareNode({ durability: "os", settings, port, ...node }),
+        ...prepareNode({ executable, durability: "os", settings, port, ...node }),
         name: "os",
       };
     case "kafka":

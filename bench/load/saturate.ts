@@ -1,0 +1,107 @@
+// Produces prepared requests as fast as the leaders acknowledge them. It encodes and copies nothing
+// while it runs, so that the servers get the cores.
+
+import { once } from "node:events";
+import { connect, type Socket } from "node:net";
+import { connect as connectTls } from "node:tls";
+import { produceBody } from "../../test/harness/kafka/apis.ts";
+import { encodeBatch } from "../../test/harness/kafka/batch.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { BodyWriter, parseAddress } from "../../test/harness/kafka/connection.ts";
+
+/** Each has one connection to each leader. A node skips its time slices for a single address. */
+const sourceHosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5"];
+/** Kafka's default max.in.flight.requests.per.connection. */
+const requestsInFlightMax = 5;
+
+export interface Tls {
+  readonly credentials: { readonly ca: string; readonly cert: string; readonly key: string };
+  /** Maps a node's plaintext address to that of its TLS listener. */
+  addressOf(plaintext: string): string;
+}
+
+export function batchOf(records: number, recordBytes: number): Buffer {
+  const record = { key: null, value: Buffer.alloc(recordBytes, "x"), timestamp: Date.now() };
+  return encodeBatch(Array.from({ length: records }, () => record));
+}
+
+/** A Produce v7 request with acks=all, correlation ID 0 and no client ID. */
+function requestOf(topic: string, partition: number, batch: Uint8Array): Buffer {
+  const request = new BodyWriter().int16(0).int16(7).int32(0).string(null);
+  request.raw(produceBody(topic, partition, batch, -1).done());
+  return new BodyWriter().bytes(request.done()).done();
+}
+
+/** One connection, which sends its requests round robin. */
+interface Sender {
+  readonly socket: Socket;
+  readonly requests: readonly Buffer[];
+}
+
+async function open(address: string, localAddress: string, tls: Tls | undefined): Promise<Socket> {
+  const { hostname: host, port } = parseAddress(tls?.addressOf(address) ?? address);
+  const at = { host, port, localAddress };
+  const socket = tls === undefined ? connect(at) : connectTls({ ...at, ...tls.credentials });
+  await once(socket, tls === undefined ? "connect" : "secureConnect");
+  return socket.setNoDelay(true);
+}
+
+function send({ socket, requests }: Sender, topic: string, rounds: number): Promise<void> {
+  // Size, correlation ID, topic count, topic name, partition count and partition.
+  const errorAt = 4 + 4 + 4 + 2 + topic.length + 4 + 4;
+  const total = rounds * requests.length;
+  const { promise, resolve, reject } = Promise.withResolvers<void>();
+  let [sent, acknowledged] = [0, 0];
+  let input: Buffer = Buffer.alloc(0);
+  const fillWindow = () => {
+    for (; sent < Math.min(total, acknowledged + requestsInFlightMax); sent += 1)
+      socket.write(requests[sent % requests.length] ?? "");
+  };
+  socket.on("error", reject);
+  socket.on("close", () => reject(new Error("the server closed the connection")));
+  socket.on("data", (chunk: Buffer) => {
+    input = input.length === 0 ? chunk : Buffer.concat([input, chunk]);
+    while (input.length >= 4 && input.length >= 4 + input.readInt32BE(0)) {
+      const error = input.readInt16BE(errorAt);
+      if (error !== 0) return reject(new Error(`Produce to ${topic} returned error ${error}`));
+      input = input.subarray(4 + input.readInt32BE(0));
+      acknowledged += 1;
+    }
+    if (acknowledged === total) resolve();
+    else fillWindow();
+  });
+  fillWindow();
+  return promise;
+}
+
+export interface Producers extends Disposable {
+  /** Sends the batch `rounds` times to each partition, or throws. Call it once. */
+  run(rounds: number): Promise<void>;
+}
+
+export async function connectProducers(
+  bootstrap: string,
+  topic: string,
+  batch: Uint8Array,
+  tls?: Tls,
+): Promise<Producers> {
+  const client = await KafkaClient.connect(bootstrap);
+  const { nodes, leaders } = await client.leaders(topic).finally(() => client.close());
+  const senders: Sender[] = [];
+  for (const [leader, led] of Map.groupBy(leaders.keys(), (index) => leaders[index] ?? -1)) {
+    for (const [source, host] of sourceHosts.slice(0, led.length).entries()) {
+      const requests = led
+        .filter((_, index) => index % sourceHosts.length === source)
+        .map((partition) => requestOf(topic, partition, batch));
+      senders.push({ socket: await open(nodes.get(leader) ?? "", host, tls), requests });
+    }
+  }
+  return {
+    async run(rounds) {
+      await Promise.all(senders.map((sender) => send(sender, topic, rounds)));
+    },
+    [Symbol.dispose]() {
+      for (const { socket } of senders) socket.destroy();
+    },
+  };
+}
