@@ -67,10 +67,7 @@ export class GoldenCluster implements AsyncDisposable {
         "kafka.log_retention_ms": -1,
         "kafka.group_consumer_session_timeout_ms": sessionTimeoutMs,
         "kafka.group_consumer_max_session_timeout_ms": sessionTimeoutMs,
-        // Version 0.2.0 does not have this setting.
-        ...(options.executable === undefined && {
-          "kafka.group_share_max_session_timeout_ms": sessionTimeoutMs,
-        }),
+        "kafka.group_share_max_session_timeout_ms": sessionTimeoutMs,
         ...options.node,
       },
       settingsOf: (id) => ({

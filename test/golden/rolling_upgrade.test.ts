@@ -1,11 +1,15 @@
 // The procedure of docs/operations/upgrades.md, between the previous release and this version. After
 // every roll, the nodes read all that the other version has written.
+//
+// PYRALOG_PREVIOUS_BIN names an executable of that release. Without it, the test builds one.
 
 import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, readdirSync } from "node:fs";
 import { join } from "node:path";
+import { partitionIndex } from "../../src/base/ids.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { featureLevelMax } from "../../src/core/metadata/metadata.ts";
+import type { UpgradeStatus } from "../../src/server/listeners/http/api.ts";
 import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -14,11 +18,12 @@ import { until } from "../harness/until.ts";
 import { GoldenCluster } from "./golden_cluster.ts";
 import { growMetadataLog, rollSegments } from "./workload.ts";
 
-const previous = { version: "0.2.0", commit: "93a472c3" };
+const previous = { version: "0.3.0", commit: "9256daa7", featureLevel: 3 };
 const folder = scratchDir("rolling-upgrade");
 afterAll(() => removeScratchDir(folder));
 
 const logTopics = [...copysetStrategies, "tiered"];
+const nodeIds = [1, 2, 3];
 const keyCount = 40;
 const numbersTo = (count: number) => Array.from({ length: count }, (_, i) => i);
 
@@ -98,6 +103,40 @@ async function expectAllRecords(cluster: GoldenCluster, load: Load): Promise<voi
   ]);
 }
 
+/** Returns the offsets that the share group has not accepted yet, and accepts them. */
+async function drainQueue(cluster: GoldenCluster, load: Load): Promise<number[]> {
+  const offsets: number[] = [];
+  for await (const record of cluster.client.shareConsumer("queue", ["per_partition"])) {
+    record.accept();
+    offsets.push(record.offset);
+    if (record.offset === load.records - 1) break;
+  }
+  return offsets;
+}
+
+/** Makes a node lead partitions of the load, and waits until another node has acknowledged its writes. */
+async function writeThrough(cluster: GoldenCluster, load: Load, leader: number): Promise<void> {
+  const { admin } = cluster.client;
+  // A striped partition has no preferred leader.
+  const topics = ["per_partition", "tiered", "compacted", "transactions"];
+  const describe = async () => (await admin.cluster(topics)).topics.map((t) => t.partitions[0]);
+  const replicas = [leader, ...nodeIds.filter((id) => id !== leader)];
+  for (const topic of topics) await admin.reassignPartition(topic, 0, replicas);
+  await until(`node ${leader} leads, with all replicas in sync`, async () => {
+    await cluster.network.atController((connection) =>
+      connection.call("ElectLeaders", {
+        electionType: 0,
+        topicPartitions: topics.map((topic) => ({ topic, partitions: [partitionIndex(0)] })),
+        timeoutMs: 30_000,
+      }),
+    );
+    return (await describe()).every((each) => each?.leader === leader && each.inSync.length === 3);
+  });
+  await load.waitForProgress();
+  expect(await describe()).toMatchObject(topics.map(() => ({ leader })));
+  for (const topic of topics) expect((await cluster.epochs(topic)).at(-1)?.writeQuorum).toBe(2);
+}
+
 /** Waits until the running version has written chunks, objects and metadata snapshots. */
 async function writeBackgroundFormats(cluster: GoldenCluster, load: Load): Promise<void> {
   const { admin } = cluster.client;
@@ -112,7 +151,7 @@ async function writeBackgroundFormats(cluster: GoldenCluster, load: Load): Promi
     const names = readdirSync(path).filter((name) => name.includes("snapshot"));
     return names.map((name) => Bun.file(join(path, name)).lastModified).join();
   };
-  const before = [1, 2, 3].map(snapshotOf);
+  const before = nodeIds.map(snapshotOf);
   await until("every node has a new metadata snapshot", async () => {
     await growMetadataLog(cluster);
     return before.every((old, i) => snapshotOf(i + 1) !== old);
@@ -120,7 +159,7 @@ async function writeBackgroundFormats(cluster: GoldenCluster, load: Load): Promi
 }
 
 test(`[long] upgrade: a cluster of ${previous.version} rolls forward, back and forward under load`, async () => {
-  const old = [buildRelease(previous.commit)];
+  const old = [process.env["PYRALOG_PREVIOUS_BIN"] ?? buildRelease(previous.commit)];
   mkdirSync(join(folder, "bucket"));
   await using cluster = await GoldenCluster.start(folder, {
     executable: old,
@@ -141,6 +180,7 @@ test(`[long] upgrade: a cluster of ${previous.version} rolls forward, back and f
   await create("tiered", { "remote.storage.enable": "true", "local.retention.ms": "1" });
   await create("transactions", {}, 3);
   await create("trimmed");
+  await admin.configure({ group: "queue" }, { "share.auto.offset.reset": "earliest" });
 
   const load = new Load(cluster);
   const schemas: string[] = [];
@@ -149,8 +189,21 @@ test(`[long] upgrade: a cluster of ${previous.version} rolls forward, back and f
     if (code !== 0) throw new Error(`pyralog cluster ${args.join(" ")}: ${err}`);
     return out;
   };
+  const run = async (steps: () => Promise<void>): Promise<void> => {
+    const start = load.records;
+    await load.during(() => steps().then(() => writeBackgroundFormats(cluster, load)));
+    await expectAllRecords(cluster, load);
+    expect(await drainQueue(cluster, load)).toEqual(numbersTo(load.records).slice(start));
+    expect(await cluster.http("GET", "/registry/schemas")).toMatchObject(
+      schemas.map((schema, i) => ({ schema, version: i + 1 })),
+    );
+    console.log(`${load.records} records per topic and ${load.transactions} transactions`);
+  };
+  const status = () => cluster.http("GET", "/v1/cluster/upgrade") as Promise<UpgradeStatus>;
+  /** Returns the highest feature level of each node that led while its followers ran another version. */
   const roll = async (executable: readonly string[] | null, ids: readonly number[]) => {
-    await load.during(async () => {
+    const leaderLevels: number[] = [];
+    await run(async () => {
       for (const id of ids) {
         await command("restart-check", `${id}`, "--wait", "1m");
         const server = cluster.nodes.server(id);
@@ -167,40 +220,36 @@ test(`[long] upgrade: a cluster of ${previous.version} rolls forward, back and f
         await cluster.http("POST", "/registry/subjects/orders/versions", { schema });
         schemas.push(schema);
         await load.waitForProgress();
+        const { nodes } = await status();
+        const byLevel = Map.groupBy(nodes, (each) => each.featureLevelMax);
+        for (const [level, [only, ...others]] of byLevel) {
+          if (only === undefined || others.length > 0) continue;
+          await writeThrough(cluster, load, only.node);
+          leaderLevels.push(level);
+        }
       }
-      await writeBackgroundFormats(cluster, load);
     });
-    await expectAllRecords(cluster, load);
-    expect(await cluster.http("GET", "/registry/schemas")).toMatchObject(
-      schemas.map((schema, i) => ({ schema, version: i + 1 })),
-    );
-    console.log(`${load.records} records per topic and ${load.transactions} transactions`);
+    return leaderLevels;
   };
 
+  const [oldLevel, newLevel] = [previous.featureLevel, featureLevelMax];
   await roll(old, []);
-  await roll(null, [1, 2, 3]);
+  expect(await roll(null, [1, 2, 3])).toEqual([newLevel, oldLevel]);
   const producerId = await rollSegments(cluster);
-  await roll(old, [3, 2, 1]);
+  expect(await roll(old, [3, 2, 1])).toEqual([oldLevel, newLevel]);
   expect(await cluster.produceAs(producerId, 0, "trimmed")).toBe(0);
-  await roll(null, [2, 3, 1]);
+  expect(await roll(null, [2, 3, 1])).toEqual([newLevel, oldLevel]);
 
-  const queue = async (): Promise<number> => {
-    await admin.configure({ group: "queue" }, { "share.auto.offset.reset": "earliest" });
-    const values = new Set<string>();
-    for await (const record of cluster.client.shareConsumer("queue", ["per_partition"])) {
-      record.accept();
-      if (values.add(String(record.offset)).size === load.records) break;
-    }
-    return values.size;
-  };
-  expect(await queue().catch(String)).toContain("finalize");
-  await load.during(async () => {
+  expect(await status()).toMatchObject({ state: "ready", featureLevel: oldLevel });
+  await run(async () => {
+    await load.waitForProgress();
     const state = JSON.parse(await command("upgrade", "finalize", "--yes", "-o", "json"));
-    expect(state).toMatchObject({ state: "finalized", featureLevel: featureLevelMax });
-    await writeBackgroundFormats(cluster, load);
+    expect(state).toMatchObject({ state: "finalized", featureLevel: newLevel });
+    // The running leaders change formats first, and then each node starts an epoch with the new ones.
+    await load.waitForProgress();
+    for (const id of nodeIds) await writeThrough(cluster, load, id);
   });
-  await roll(null, [1, 2, 3]);
-  expect(await queue()).toBe(load.records);
+  await roll(null, nodeIds);
   for (const { runs } of cluster.nodes.servers.values())
     for (const each of runs)
       expect(each.log().match(/^.*("level":"error"|corrupt|unreadable|malformed).*$/gm)).toBeNull();
