@@ -9,7 +9,6 @@ import type { ScriptedNode } from "../sim/scripted.ts";
 import { start } from "./consumer_group_requests.ts";
 import { assignmentTo, Coordinator, subscriptionTo } from "./group_fixture.ts";
 import {
-  codeOf,
   commitRequest,
   joinAndSync,
   joinRequest,
@@ -97,10 +96,16 @@ test.each(["secret", "missing"])(
   },
 );
 
-test("group revocation: an offset reset is retried while the audit log is behind on its user", () => {
+test("group revocation: an offset reset waits for the audit log, unless its client disconnects", () => {
   const node = start();
-  const commit = () => codeOf(roundTrip(node, "OffsetCommit", 8, commitRequest(node, 8, 1)));
-  expect(commit()).toBe(ErrorCode.NONE);
   node.auditBacklogOf = () => Infinity;
-  expect(commit()).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+  const kept = node.send("OffsetCommit", 8, commitRequest(node, 8, 1), 1);
+  const dropped = node.send("OffsetCommit", 8, commitRequest(node, 8, 2), 2);
+  node.tick(10_000);
+  expect(node.responseTo(kept)).toBeUndefined();
+  node.disconnect(2);
+  node.auditBacklogOf = () => 0;
+  node.tick(1000);
+  expect(node.responseTo(kept)).toMatchObject({ topics: [{ partitions: [{ errorCode: 0 }] }] });
+  expect(node.responseTo(dropped)).toBeUndefined();
 });

@@ -25,7 +25,7 @@ import {
 } from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
 import { ClientProposals } from "./client_proposals.ts";
-import { ExpiringRequests } from "./expiring_requests.ts";
+import { type Expiring, ExpiringRequests } from "./expiring_requests.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { Availability } from "./health/availability.ts";
 import { ClusterHealth } from "./health/cluster_health.ts";
@@ -222,6 +222,20 @@ export class Broker implements Environment, PartitionListener {
   reply<Q, R>(call: Call<Q, R>, response: R, waited = false): void {
     if (this.access.hasLostGrant(call)) return this.#execute(call);
     this.effects.reply(call, response, waited);
+  }
+
+  /** Authorizes and handles the call again in the next tick, unless its client disconnects first. */
+  postpone(call: Call): void {
+    const waiting: Expiring = {
+      deadline: this.now,
+      connection: call.connection,
+      onConnectionClosed: () => void this.expiring.delete(waiting),
+      expire: () => {
+        this.expiring.delete(waiting);
+        this.#execute(call);
+      },
+    };
+    this.expiring.add(waiting);
   }
 
   /**

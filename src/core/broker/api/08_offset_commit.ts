@@ -69,6 +69,9 @@ export function commitExisting(
   commit: Commit,
 ): void {
   const { request } = call;
+  // A commit from outside the group is audited.
+  if (request.generationIdOrMemberEpoch < 0 && broker.access.checkAuditBacklog(call) !== null)
+    return broker.postpone(call);
   // Only existing partitions go to the coordinator. `indexes` maps request topics to `existing`.
   const existing: CommitTopic[] = [];
   const errors: Map<PartitionIndex, number>[] = [];
@@ -85,12 +88,6 @@ export function commitExisting(
     return broker.reply(
       call,
       responseOf(() => ErrorCode.NONE),
-    );
-  // A commit from outside the group is audited. Every client retries this error.
-  if (request.generationIdOrMemberEpoch < 0 && broker.access.checkAuditBacklog(call) !== null)
-    return broker.reply(
-      call,
-      responseOf(() => ErrorCode.COORDINATOR_LOAD_IN_PROGRESS),
     );
   commit(existing, (code, codes, inDoubt = null) => {
     const sent = responseOf((topic, partition) => codes?.[topic]?.[partition] ?? code);
