@@ -34,7 +34,9 @@ const notFound = 404;
 const noContent = 204;
 const tooManyRequests = 429;
 const unavailable = 503;
-const unavailableRetriesMax = 5;
+const unknownOutcome = 504;
+/** Outlasts a change of controller. A request that has waited in vain for a majority takes longer. */
+const repeatMsMax = 10_000;
 
 /** The node did not respond in time. */
 class TimeoutError extends CommandError {}
@@ -167,8 +169,13 @@ interface CallOptions {
   /** Replaces the API's suggested next step with one for the CLI. */
   readonly next?: string | null;
   readonly timeoutMs?: number;
-  /** The request only reads. It is repeated while a quota or a busy node rejects it. */
+  /**
+   * The request is idempotent. It is repeated while a quota or a busy node rejects it, and if its
+   * outcome is unknown, as after a change of controller.
+   */
   readonly isRepeatable?: boolean;
+  /** The caller shows that it is waiting. */
+  readonly hasStatusLine?: boolean;
 }
 
 /** For the errors that any route can return. */
@@ -183,15 +190,14 @@ export async function callApi<T>(
   address: string,
   path: string,
   options: CallOptions = {},
-  unavailableCount = 0,
+  { deadline, isInDoubt } = { deadline: performance.now() + repeatMsMax, isInDoubt: false },
 ): Promise<T> {
   const { method = "GET", json, next = null, timeoutMs = requestTimeoutMs, isRepeatable } = options;
   const credentials = await httpCredentials(credentialsOf(target), address);
   let response: Response;
   let body: unknown;
   const hint = method === "GET" ? "" : "; a change needs a majority of the nodes";
-  // A search has its own status line.
-  const notice = isRepeatable
+  const notice = options.hasStatusLine
     ? undefined
     : setTimeout(() => printMessage(`waiting for ${address}${hint}`), noticeDelayMs);
   const signal = AbortSignal.timeout(timeoutMs);
@@ -210,24 +216,28 @@ export async function callApi<T>(
   } finally {
     clearTimeout(notice);
   }
-  if (response.ok) return body as T; // proof: the caller names the route's response type
-  const isUnavailable = response.status === unavailable && unavailableCount < unavailableRetriesMax;
-  if (isRepeatable && (isUnavailable || response.status === tooManyRequests)) {
+  const { status } = response;
+  const wasDeleted = isInDoubt && method === "DELETE" && status === notFound;
+  if (response.ok || wasDeleted) return body as T; // proof: the caller names the route's response type
+  const isThrottled = status === tooManyRequests;
+  const isTemporary = status === unavailable || status === unknownOutcome;
+  if (isRepeatable && (isThrottled || (isTemporary && performance.now() < deadline))) {
     await Bun.sleep(1000 * Number(response.headers.get("retry-after") ?? 1));
-    return callApi(target, address, path, options, unavailableCount + Number(isUnavailable));
+    return callApi(target, address, path, options, {
+      deadline: isThrottled ? performance.now() + repeatMsMax : deadline,
+      isInDoubt: isInDoubt || status === unknownOutcome,
+    });
   }
   const {
     type = "",
     message,
     detail = message ?? response.statusText,
   } = body as Record<string, string>; // proof: an RFC 9457 or registry error
-  const code = response.status === notFound ? CommandExit.notFound : CommandExit.rejected;
+  const code = status === notFound ? CommandExit.notFound : CommandExit.rejected;
   // The first sentence is the cause; the rest is advice for HTTP clients.
-  const advice = adviceFor(response.status, type) ?? next;
+  const advice = adviceFor(status, type) ?? next;
   const [what] = advice === null ? [detail] : detail.split(". ", 1);
-  const Failure = [unavailable, tooManyRequests].includes(response.status)
-    ? BusyError
-    : CommandError;
+  const Failure = [unavailable, tooManyRequests].includes(status) ? BusyError : CommandError;
   throw new Failure(code, what ?? detail, advice);
 }
 
@@ -352,6 +362,7 @@ async function alterNode(
   const address = await findHttpAddress(target);
   await callApi(target, address, `/v1/nodes/${what}`, {
     method,
+    isRepeatable: true,
     next: "list the nodes: pyralog cluster",
   });
   await showNodes(target, address, format);

@@ -22,6 +22,7 @@ export async function start(
   const address = await findHttpAddress(target);
   const options = {
     method: "POST",
+    isRepeatable: true,
     next: "pyralog health",
     ...(dryRun && { timeoutMs: dryRunTimeoutMs }),
   };
@@ -55,7 +56,10 @@ export async function cancel(target: ClusterTarget, format: Format): Promise<voi
   const address = await findHttpAddress(target);
   const before = await callApi<RebalanceDescription>(target, address, path);
   // Sent even if nothing seems to be running, because the node's metadata may be stale.
-  const after = await callApi<RebalanceDescription>(target, address, path, { method: "DELETE" });
+  const after = await callApi<RebalanceDescription>(target, address, path, {
+    method: "DELETE",
+    isRepeatable: true,
+  });
   if (after.state === "canceled" && after.finishedAt !== before.finishedAt)
     return showStatus(format, after);
   printMessage("nothing to cancel: no rebalance was running");
@@ -123,6 +127,7 @@ export async function setReplicas(
       );
     await callApi(target, address, `/v1/topics/${encodeURIComponent(name)}/replication-factor`, {
       method: "PUT",
+      isRepeatable: true,
       json: { replicationFactor },
       next: `pyralog cluster · pyralog topic config ${name}`,
     });

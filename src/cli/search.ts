@@ -158,6 +158,7 @@ class SearchRun {
         method: "POST",
         json,
         isRepeatable: true,
+        hasStatusLine: true,
       });
       if (isFirst && json.ranges === undefined) this.#reportLookup(topic, page);
       await this.#show(topic, page);

@@ -18,6 +18,7 @@ export async function finalize(
   const post = (query: string) =>
     callApi<UpgradeStatus>(target, address, `/v1/cluster/upgrade/finalize${query}`, {
       method: "POST",
+      isRepeatable: true,
       next: "pyralog cluster upgrade status",
     });
   const before = await post("?dryRun=true");
