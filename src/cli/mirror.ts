@@ -339,7 +339,12 @@ export async function rollback(flags: MirrorFlags, format: Format): Promise<void
     allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
     ignoresMembers: flags.ignoreMembers === true,
     ignoresStrays: flags.ignoreStrayRecords === true,
-    copySchemas: async () => void (flags.schemas && (await exportMissing(flags, flags.schemas))),
+    copySchemas: async () =>
+      flags.schemas
+        ? exportMissing(flags, flags.schemas)
+        : printMessage(
+            "warning: schemas that were registered since the promotion stay behind, and consumers cannot decode records that use them; add --schemas to copy them",
+          ),
     onProgress: statusPrinter(),
     log: printMessage,
   };

@@ -9,7 +9,7 @@ import { check } from "./responses.ts";
 
 /**
  * With `topicIds` (by name), the offsets of a deleted topic are dropped, and never apply to a new
- * topic of the same name. That needs version 10 of the request.
+ * topic of the same name. That needs version 10 of the request, and `retentionMs` version 4.
  */
 export async function commitOffsets(
   network: Network,
@@ -17,16 +17,18 @@ export async function commitOffsets(
   offsets: readonly (PartitionOffset & { readonly metadata?: string })[],
   member: { readonly id: string; readonly epoch: number },
   topicIds?: ReadonlyMap<string, TopicId>,
+  retentionMs = -1,
 ): Promise<void> {
   await network.atCoordinator(group, async (connection) => {
-    const version = connection.versionOf(apis.OffsetCommit, topicIds === undefined ? 9 : 10);
+    const versionMax = topicIds === undefined ? 9 : 10;
+    const version = connection.versionOf(apis.OffsetCommit, retentionMs < 0 ? versionMax : 4);
     const byTopic = Map.groupBy(offsets, ({ topic }) => topic);
     const response = await connection.request(apis.OffsetCommit, version, {
       groupId: group,
       generationIdOrMemberEpoch: member.epoch,
       memberId: member.id,
       groupInstanceId: null,
-      retentionTimeMs: -1,
+      retentionTimeMs: retentionMs,
       topics: [...byTopic].map(([name, each]) => ({
         name,
         topicId: topicIds?.get(name) ?? noTopicId,

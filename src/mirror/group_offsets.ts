@@ -18,6 +18,7 @@ import {
 import { ErrorCode } from "../base/error_code.ts";
 import { IncompleteListError, KafkaError } from "../client/client.ts";
 import { commitOffsets } from "../client/internal.ts";
+import { redriveGroupSuffix, redriveRetentionMs } from "../contracts/log/share.ts";
 import { mirrorGroup } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
 import { type Cluster, type Clusters, forEachConcurrently, type Selector } from "./cluster.ts";
@@ -206,10 +207,13 @@ export async function commitPositions(
   { network }: Cluster,
   { group, type, offsets }: GroupPositions,
 ): Promise<boolean> {
+  // OffsetFetch does not return the retention of an offset.
+  const retentionMs = group.endsWith(redriveGroupSuffix) ? redriveRetentionMs : -1;
   try {
     if (type === "share")
       await network.atCoordinator(group, (node) => alterShareOffsets(node, group, offsets));
-    else await commitOffsets(network, group, offsets, { id: "", epoch: -1 });
+    else
+      await commitOffsets(network, group, offsets, { id: "", epoch: -1 }, undefined, retentionMs);
     return true;
   } catch (error) {
     const code = error instanceof KafkaError ? error.code : null;

@@ -147,6 +147,22 @@ test("cutover: a share group keeps its start offset, its configs and its dead-le
     expect(valueOf(await next.admin.groups.configs(group), name)).toBe("dlq.jobs");
 });
 
+test("cutover: the copied progress of a redrive outlasts the retention of offsets", async () => {
+  for (const group of ["kept", "kept.redrive"]) await commit(next, group, "dlq.jobs", 1);
+  const stored = next.client.consumer([{ topic: "__consumer_offsets" }], { untilEnd: true });
+  const records = (await Array.fromAsync(stored)).flatMap((batch) => batch.records);
+  // Only version 1 of the value has an expiration time, as its last field.
+  const expirationOf = (group: string): number => {
+    const found = records.find(({ key }) =>
+      Buffer.from(key ?? []).includes(`${group}\0\bdlq.jobs`),
+    );
+    const value = Buffer.from(found?.value ?? []);
+    return value.readInt16BE() === 1 ? Number(value.readBigInt64BE(value.length - 8)) : -1;
+  };
+  expect(expirationOf("kept")).toBe(-1);
+  expect(expirationOf("kept.redrive")).toBeGreaterThan(Date.now() + 3650 * 86_400_000);
+});
+
 test.each(["retention.ms", "retention.bytes"])(
   "cutover: %s must not delete unread records",
   async (name) => {
@@ -251,6 +267,7 @@ test("cutover: a forgotten producer is reported, and stops a rollback", async ()
   );
   expect(await cli(command("rollback", "stray", "--ignore-stray-records"))).toMatchObject({
     code: 0,
+    err: expect.stringContaining("add --schemas"),
   });
   expect([await read(old, "stray"), await read(old, "stray", "past")]).toEqual(["abxcd", "d"]);
   await commit(old, "past", "stray", 5);

@@ -119,3 +119,8 @@ export const DeadLetterHeader = {
   /** Not in Kafka. The copy is from a transaction that may have been aborted. */
   uncommitted: "__dlq.errors.uncommitted",
 } as const;
+
+/** The consumer group with this suffix stores how far a share group's dead letters were sent back. */
+export const redriveGroupSuffix = ".redrive";
+/** Its offsets must outlast the dead letters. They are deleted with their topic. */
+export const redriveRetentionMs = 100 * 365 * 86_400_000;

@@ -6,7 +6,11 @@
 import { checkResult, describeConfigs, describeShareProgress } from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, offset as offsetOf, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
-import { DeadLetterHeader } from "../../contracts/log/share.ts";
+import {
+  DeadLetterHeader,
+  redriveGroupSuffix,
+  redriveRetentionMs,
+} from "../../contracts/log/share.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { Isolation } from "../../wire/markers.ts";
 import { buildBatch, type StoredRecord } from "../../wire/records.ts";
@@ -35,8 +39,6 @@ export interface RedriveResult {
 const topicConfig = "errors.deadletterqueue.topic.name";
 const pageBytes = 1024 * 1024;
 const pageRecords = 100;
-/** The progress must outlast the dead letters. It is deleted with their topic. */
-const cursorRetentionMs = 100 * 365 * 86_400_000;
 /** How often an append to a compacted partition may lose the race against its producers. */
 const attemptsMax = 50;
 const decoder = new TextDecoder();
@@ -73,7 +75,7 @@ export async function redrive(
     throw new Problem("rejected", `group "${group}" has no dead-letter topic. Set ${topicConfig}.`);
   const topic = session.topic(name);
   session.authorize("Read", "Topic", name);
-  const cursor = `${group}.redrive`;
+  const cursor = group + redriveGroupSuffix;
   session.authorize("Read", "Group", cursor);
   await awaitCoordinator(session, cursor);
   const partitions = Array.from(topic.slots, (_, index) => partitionIndex(index));
@@ -120,7 +122,7 @@ export async function redrive(
           cursor,
           { id: "", epoch: none },
           [[topic, offsets]],
-          cursorRetentionMs,
+          redriveRetentionMs,
         );
         checkResult(session, { errorCode }, `group ${cursor}`);
       }
