@@ -79,11 +79,13 @@ export class Hostile implements Workload {
     this.#attackCount += 1;
   }
 
+  /** Leaves out the state pool, where the entry of the tenant's producer outlasts its connection. */
   async #holdings(): Promise<{ pool: string; owner: string; held: number }[]> {
     const health = await this.#access.http("admin", "GET /v1/cluster/health");
     const nodes: { pools?: readonly Pool[] }[] = JSON.parse(health).nodes;
     return nodes
       .flatMap(({ pools }) => pools ?? [])
+      .filter(({ name }) => name !== "state")
       .flatMap(({ name, holders }) => holders.map((holder) => ({ pool: name, ...holder })))
       .filter(({ owner }) => /guest|tenant|127\.0\.0\.[23]$/.test(owner));
   }
