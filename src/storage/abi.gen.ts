@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xcb7c25e6;
+export const abiHash = 0xd9456680;
 
 export const Status = {
   ok: 0,
@@ -354,19 +354,9 @@ export const symbols = {
     args: ["i32", "buffer", "buffer_length", "buffer"],
     returns: "i32",
   },
-  // pyralog_socket_send(socket, before, before_length, records, records_length, after,
-  //   after_length, out)
+  // pyralog_socket_send(socket, vectors, vectors_length, count, out)
   pyralog_socket_send: {
-    args: [
-      "i32",
-      "buffer",
-      "buffer_length",
-      "buffer",
-      "buffer_length",
-      "buffer",
-      "buffer_length",
-      "buffer",
-    ],
+    args: ["i32", "buffer", "buffer_length", "u32", "buffer"],
     returns: "i32",
   },
   // pyralog_socket_set_user_timeout(socket, timeout_ms)
@@ -384,9 +374,9 @@ export const symbols = {
     args: ["buffer", "buffer_length", "buffer", "buffer_length", "buffer", "buffer_length"],
     returns: "i32",
   },
-  // pyralog_crc32c(seed, bytes, bytes_length)
+  // pyralog_crc32c(seed, bytes, bytes_length, start, end)
   pyralog_crc32c: {
-    args: ["u32", "buffer", "buffer_length"],
+    args: ["u32", "buffer", "buffer_length", "u32", "u32"],
     returns: "u32",
   },
   // pyralog_decompress(codec, source, source_length, target, target_length, out)

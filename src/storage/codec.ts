@@ -32,8 +32,7 @@ export function summarizeRecords(
 
 /** CRC-32C of `bytes[start..end)`, as an unsigned number. */
 export function nativeCrc32c(bytes: Uint8Array, start: number, end: number): number {
-  const range = end - start === bytes.byteLength ? bytes : bytes.subarray(start, end);
-  return library().pyralog_crc32c(0, range, range) >>> 0;
+  return library().pyralog_crc32c(0, bytes, bytes, start, end) >>> 0;
 }
 
 /** Decompresses LZ4 or Snappy and returns the filled prefix of `target`. */

@@ -1,6 +1,8 @@
 // System calls on the descriptors of sockets, which save a copy of large batches (ADR 16).
 
-import { layouts } from "./abi.gen.ts";
+import { ptr } from "bun:ffi";
+import { assert } from "../base/assert.ts";
+import { layouts, Status } from "./abi.gen.ts";
 import { library } from "./library.ts";
 
 const byteCount = new Uint32Array(new ArrayBuffer(layouts.ByteCount.size));
@@ -14,15 +16,26 @@ export function receiveFrom(socket: number, target: Uint8Array): number {
   return byteCount[0] ?? 0;
 }
 
-/** Sends the three buffers in order and returns how many bytes the socket accepted. */
-export function sendTo(
-  socket: number,
-  before: Uint8Array,
-  records: Uint8Array,
-  after: Uint8Array,
-): number {
-  const { pyralog_socket_send: send } = library();
-  send(socket, before, before, records, records, after, after, byteCount);
+/** `buffers_max` in zig/os/sockets.zig. */
+const vectorsMax = 256;
+const vectors = new Float64Array(2 * vectorsMax);
+
+/**
+ * Sends the parts in order with one system call, and returns how many bytes the socket accepted. The
+ * caller must send the rest in another way, also after an error.
+ */
+export function sendTo(socket: number, parts: readonly Uint8Array[]): number {
+  let count = 0;
+  for (const part of parts) {
+    if (count === vectorsMax) break;
+    if (part.byteLength === 0) continue;
+    vectors[2 * count] = ptr(part);
+    vectors[2 * count + 1] = part.byteLength;
+    count += 1;
+  }
+  const status = library().pyralog_socket_send(socket, vectors, vectors, count, byteCount);
+  // Using `parts` here keeps the collector from freeing them before the call.
+  assert(status === Status.ok && count <= parts.length, "the vectors fit in one call");
   return byteCount[0] ?? 0;
 }
 

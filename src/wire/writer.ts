@@ -30,7 +30,7 @@ export interface Hole {
 }
 
 /** Below this size, copying is cheaper than sending the records separately. */
-export const holeBytesMin = 32 * 1024;
+export const holeBytesMin = 8 * 1024;
 
 /** Returns a whole buffer of `sizeMin` to `sizeMax` bytes, with any contents. */
 type Allocate = (sizeMin: number, sizeMax: number) => Uint8Array;

@@ -97,11 +97,9 @@ test("wire: both checksums are the same (any bytes, in one piece or two)", () =>
     fc.nat(3000),
     (bytes, splitAt) => {
       const at = Math.min(splitAt, bytes.length);
-      const head = bytes.slice(0, at);
-      const tail = bytes.slice(at);
-      const seed = lib.pyralog_crc32c(0, head, head);
+      const seed = lib.pyralog_crc32c(0, bytes, bytes, 0, at);
       expect(crc32c(bytes, 0, at)).toBe(seed >>> 0);
-      expect(crc32c(bytes)).toBe(lib.pyralog_crc32c(seed, tail, tail) >>> 0);
+      expect(crc32c(bytes)).toBe(lib.pyralog_crc32c(seed, bytes, bytes, at, 4000) >>> 0);
     },
   );
   fc.assert(property, { seed: 63, numRuns: 300 });

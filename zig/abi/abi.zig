@@ -524,22 +524,23 @@ fn socket_receive(socket: i32, target: [*]u8, target_length: usize, out: *ByteCo
     return .ok;
 }
 
-/// Sends three buffers in one system call. The write may be partial.
+/// Sends the first `count` vectors in one system call. A vector is the address and the length of a
+/// buffer that the caller keeps alive, as two f64. The write may be partial.
 fn socket_send(
     socket: i32,
-    before: [*]const u8,
-    before_length: usize,
-    records: [*]const u8,
-    records_length: usize,
-    after: [*]const u8,
-    after_length: usize,
+    vectors: [*]const u8,
+    vectors_length: usize,
+    count: u32,
     out: *ByteCount,
 ) callconv(.c) Status {
-    out.* = .{ .bytes = sockets.send(socket, &.{
-        before[0..before_length],
-        records[0..records_length],
-        after[0..after_length],
-    }) };
+    const pairs = std.mem.bytesAsSlice([2]f64, vectors[0 .. vectors_length - vectors_length % 16]);
+    if (count > pairs.len or count > sockets.buffers_max) return .invalid;
+    var buffers: [sockets.buffers_max][]const u8 = undefined;
+    for (pairs[0..count], buffers[0..count]) |pair, *buffer| {
+        const bytes: [*]const u8 = @ptrFromInt(@as(usize, @intFromFloat(pair[0])));
+        buffer.* = bytes[0..@intFromFloat(pair[1])];
+    }
+    out.* = .{ .bytes = sockets.send(socket, buffers[0..count]) };
     return .ok;
 }
 
@@ -582,8 +583,10 @@ fn summary_at(bytes: []u8, index: usize) ?*record_batch.Summary {
     return @ptrCast(@alignCast(bytes[index * size ..].ptr));
 }
 
-fn crc32c(seed: u32, bytes: [*]const u8, bytes_length: usize) callconv(.c) u32 {
-    return @import("../codec/crc32c.zig").crc32c(seed, bytes[0..bytes_length]);
+/// The CRC-32C of the part of `bytes` that lies in [start, end).
+fn crc32c(seed: u32, bytes: [*]const u8, bytes_length: usize, start: u32, end: u32) callconv(.c) u32 {
+    const limit = @min(end, bytes_length);
+    return @import("../codec/crc32c.zig").crc32c(seed, bytes[@min(start, limit)..limit]);
 }
 
 /// `codec` is Kafka's id: 2 for Snappy, 3 for LZ4. Returns `invalid` for malformed input.
@@ -749,14 +752,7 @@ pub const functions = .{
     .{ "slot_memory", .{ "store", "out" }, &slot_memory },
     .{ "slot_take", .{ "store", "slot", "destination", "destination_length" }, &slot_take },
     .{ "socket_receive", .{ "socket", "target", "target_length", "out" }, &socket_receive },
-    .{
-        "socket_send",
-        .{
-            "socket",       "before", "before_length", "records", "records_length", "after",
-            "after_length", "out",
-        },
-        &socket_send,
-    },
+    .{ "socket_send", .{ "socket", "vectors", "vectors_length", "count", "out" }, &socket_send },
     .{ "socket_set_user_timeout", .{ "socket", "timeout_ms" }, &socket_set_user_timeout },
     .{
         "batch_check",
@@ -768,7 +764,7 @@ pub const functions = .{
         .{ "bytes", "bytes_length", "records", "records_length", "summary", "summary_length" },
         &records_check,
     },
-    .{ "crc32c", .{ "seed", "bytes", "bytes_length" }, &crc32c },
+    .{ "crc32c", .{ "seed", "bytes", "bytes_length", "start", "end" }, &crc32c },
     .{
         "decompress",
         .{ "codec", "source", "source_length", "target", "target_length", "out" },

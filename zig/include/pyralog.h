@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xcb7c25e6u
+#define PYRALOG_ABI_HASH 0xd9456680u
 
 typedef int32_t pyralog_status;
 
@@ -520,12 +520,9 @@ pyralog_status pyralog_socket_receive(
     struct pyralog_byte_count *out);
 pyralog_status pyralog_socket_send(
     int32_t socket,
-    const uint8_t *before,
-    size_t before_length,
-    const uint8_t *records,
-    size_t records_length,
-    const uint8_t *after,
-    size_t after_length,
+    const uint8_t *vectors,
+    size_t vectors_length,
+    uint32_t count,
     struct pyralog_byte_count *out);
 pyralog_status pyralog_socket_set_user_timeout(
     int32_t socket,
@@ -546,7 +543,9 @@ pyralog_status pyralog_records_check(
 uint32_t pyralog_crc32c(
     uint32_t seed,
     const uint8_t *bytes,
-    size_t bytes_length);
+    size_t bytes_length,
+    uint32_t start,
+    uint32_t end);
 pyralog_status pyralog_decompress(
     uint32_t codec,
     const uint8_t *source,

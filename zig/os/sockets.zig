@@ -14,17 +14,19 @@ pub fn receive(socket: i32, target: []u8) u32 {
 }
 
 /// Sends the buffers in order and returns the number of bytes that the socket accepted.
-pub fn send(socket: i32, buffers: *const [3][]const u8) u32 {
+pub fn send(socket: i32, buffers: []const []const u8) u32 {
     if (builtin.os.tag != .linux) return 0;
-    var vectors: [buffers.len]std.posix.iovec_const = undefined;
-    for (buffers, &vectors) |buffer, *vector| {
-        vector.* = .{ .base = buffer.ptr, .len = @min(buffer.len, bytes_max) };
+    var vectors: [buffers_max]std.posix.iovec_const = undefined;
+    var left: usize = bytes_max;
+    for (buffers, vectors[0..buffers.len]) |buffer, *vector| {
+        vector.* = .{ .base = buffer.ptr, .len = @min(buffer.len, left) };
+        left -= vector.len;
     }
     const message: c.msghdr_const = .{
         .name = null,
         .namelen = 0,
         .iov = &vectors,
-        .iovlen = vectors.len,
+        .iovlen = @intCast(buffers.len),
         .control = null,
         .controllen = 0,
         .flags = 0,
@@ -42,7 +44,9 @@ pub fn set_user_timeout(socket: i32, timeout_ms: u32) void {
     _ = c.setsockopt(socket, c.IPPROTO.TCP, option, &value, @sizeOf(c_int));
 }
 
-/// Per-buffer limit, which keeps the total within the return type.
+/// The most buffers of one `send`. Linux allows 1024.
+pub const buffers_max = 256;
+/// The most bytes of one call, which keeps their count within the return type.
 const bytes_max = 1 << 29;
 
 const testing = std.testing;

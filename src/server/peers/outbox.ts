@@ -1,5 +1,5 @@
 // The bounded send buffer of one peer connection. Small frames are coalesced into one write per
-// flush. A large part is written directly from its source, and only the unsent rest is copied.
+// flush. A large frame is written directly from its parts, and only the unsent rest is copied.
 //
 // One frame at a time, the *overdraft*, may exceed the connection's share of the budget. It takes no
 // room from the frames after it, or one large batch would get those of all other clients dropped.
@@ -19,8 +19,8 @@ import { descriptorOf } from "../runtime/descriptor.ts";
 const bytesMin = 16 * 1024;
 /** An empty buffer is not charged. It is kept up to 1/16 of the budget, within this range. */
 const retainedBytes = { min: 256 * 1024, max: 4 * 1024 * 1024 };
-/** Parts of at least this size are written without waiting for the flush. */
-const directWriteBytesMin = 64 * 1024;
+/** Frames of at least this size are written without waiting for the flush. */
+const directWriteBytesMin = 32 * 1024;
 /** A connection may always queue this much. */
 const unchargedBytesMax = 256 * 1024;
 /** For small frames, once batches have filled the allowance. */
@@ -109,9 +109,13 @@ export class Outbox {
     bytes[this.#end + 2] = length >>> 8;
     bytes[this.#end + 3] = length;
     this.#end += 4;
+    const isLarge = socket !== null && length >= directWriteBytesMin;
+    let sent = isLarge ? this.#sendNow(parts, socket) : 0;
     for (const part of parts) {
-      const isLarge = part.byteLength >= directWriteBytesMin;
-      const rest = isLarge && socket !== null ? this.#sendNow(part, socket) : part;
+      const skipped = Math.min(sent, part.byteLength);
+      sent -= skipped;
+      if (skipped === part.byteLength) continue;
+      const rest = skipped === 0 ? part : part.subarray(skipped);
       this.#reserve(rest.byteLength);
       this.#bytes.set(rest, this.#end);
       this.#end += rest.byteLength;
@@ -134,16 +138,26 @@ export class Outbox {
     this.#chargedBytes = bytes;
   }
 
-  /** Writes the buffered bytes followed by `part`, and returns the unsent rest of `part`. */
-  #sendNow(part: Uint8Array, socket: Socket<unknown>): Uint8Array {
-    if (!this.#isPlaintext) {
-      this.flush(socket);
-      return this.pending > 0 ? part : part.subarray(Math.max(0, socket.write(part)));
+  /** Writes the buffered bytes and then the parts. Returns how many bytes of the parts were sent. */
+  #sendNow(parts: readonly Uint8Array[], socket: Socket<unknown>): number {
+    if (this.#isPlaintext) {
+      const { pending } = this;
+      const buffered = this.#bytes.subarray(this.#start, this.#end);
+      const written = sendTo(descriptorOf(socket), [buffered, ...parts]);
+      if (written < pending) this.#start += written;
+      else this.#start = this.#end = 0;
+      return Math.max(0, written - pending);
     }
-    const before = this.#bytes.subarray(this.#start, this.#end);
-    const written = sendTo(descriptorOf(socket), before, part, empty);
-    this.#start += Math.min(written, before.byteLength);
-    return part.subarray(Math.max(0, written - before.byteLength));
+    // Each TLS write is a system call, so copying many parts is cheaper.
+    if (parts.length > 2) return 0;
+    this.flush(socket);
+    let sent = 0;
+    for (const part of this.pending > 0 ? [] : parts) {
+      const written = Math.max(0, socket.write(part));
+      sent += written;
+      if (written < part.byteLength) break;
+    }
+    return sent;
   }
 
   /** Writes as much as the socket accepts. */

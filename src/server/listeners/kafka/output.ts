@@ -14,7 +14,6 @@ const pooledBytesMax = 2 * 1024 * 1024;
 const poolBytesMax = 8 * 1024 * 1024;
 let poolBytes = 0;
 const pool: Writer[] = [];
-const noBytes = new Uint8Array(0);
 
 /**
  * The last buffer that was too large for the pool. A replaying consumer needs one per fetch, and the
@@ -76,19 +75,21 @@ export class Output {
     const { holes } = writer;
     if (holes === null) return;
     writer.holes = null;
-    let isWritable = this.#isPlaintext;
-    for (const [i, { position, source }] of holes.entries()) {
-      const end = position + source.byteLength;
-      if (isWritable) {
-        const before = writer.bytes.subarray(this.#sent, position);
-        const isLast = i === holes.length - 1;
-        const after = isLast ? writer.bytes.subarray(end, writer.position) : noBytes;
-        const count = sendTo(descriptorOf(this.#socket), before, source, after);
-        this.#sent += count;
-        this.sentBytes += count;
-        isWritable = this.#sent >= end;
-        if (isWritable) continue;
+    if (holes.length === 0) return;
+    if (this.#isPlaintext) {
+      const parts: Uint8Array[] = [];
+      let from = this.#sent;
+      for (const { position, source } of holes) {
+        parts.push(writer.bytes.subarray(from, position), source);
+        from = position + source.byteLength;
       }
+      parts.push(writer.written(from));
+      const count = sendTo(descriptorOf(this.#socket), parts);
+      this.#sent += count;
+      this.sentBytes += count;
+    }
+    for (const { position, source } of holes) {
+      if (position + source.byteLength <= this.#sent) continue;
       const done = Math.max(0, this.#sent - position);
       writer.bytes.set(done === 0 ? source : source.subarray(done), position + done);
     }
