@@ -33,12 +33,40 @@ interface Account {
   reserved: number;
 }
 
-interface OpenReservation extends Reservation {
+class OpenReservation implements Reservation {
   readonly owner: string;
-  amount: number;
-  isGranted: boolean;
   readonly onGranted: () => void;
+  amount: number;
+  isGranted = false;
+  readonly #pool: ReservationPool;
+
+  constructor(pool: ReservationPool, owner: string, amount: number, onGranted: () => void) {
+    this.#pool = pool;
+    this.owner = owner;
+    this.amount = amount;
+    this.onGranted = onGranted;
+  }
+
+  grow(amount: number): void {
+    if (!this.isGranted) return;
+    this.amount += amount;
+    this.#pool.charge(this.owner, amount);
+  }
+
+  release(): void {
+    if (!this.isGranted) return this.#pool.cancel(this);
+    this.isGranted = false;
+    this.#pool.charge(this.owner, -this.amount);
+  }
 }
+
+interface ReservationPool {
+  charge(owner: string, amount: number): void;
+  cancel(reservation: OpenReservation): void;
+}
+
+/** Accounts stay when they become empty, because most owners charge again at once. */
+const emptyAccountsMax = 64;
 
 export class Budget {
   /** The pool's own size, without loans. */
@@ -51,9 +79,13 @@ export class Budget {
   /** Called by a release while reservations wait. It must arrange a later `grantWaiting`. */
   onRoom: () => void = () => {};
   readonly #loan: () => number;
-  /** Only owners that hold something. */
   readonly #accounts = new Map<string, Account>();
   readonly #waiting = new FairQueue<string, OpenReservation>();
+  readonly #reservations: ReservationPool = {
+    charge: (owner, amount) => this.#charge(owner, amount, amount),
+    cancel: (reservation) => this.#cancel(reservation),
+  };
+  #emptyCount = 0;
   #used = 0;
   #reserved = 0;
 
@@ -88,7 +120,7 @@ export class Budget {
   /** The owners with what they hold, largest first. */
   holders(): { readonly owner: string; readonly held: number }[] {
     const all = Array.from(this.#accounts, ([owner, { held }]) => ({ owner, held }));
-    return all.sort((a, b) => b.held - a.held);
+    return all.filter(({ held }) => held > 0).sort((a, b) => b.held - a.held);
   }
 
   /** The most that the owner may add now, or once it has released `released`. */
@@ -109,7 +141,7 @@ export class Budget {
 
   /** Whether the owner has used up its allowance. One that holds nothing never has. */
   isExhausted(owner: string): boolean {
-    return this.#accounts.has(owner) && this.roomFor(owner) === 0;
+    return this.heldBy(owner) > 0 && this.roomFor(owner) === 0;
   }
 
   /** If this is false, the caller makes the owner wait, gives it less or rejects its request. */
@@ -125,14 +157,30 @@ export class Budget {
 
   /** Always succeeds, and a negative amount releases. */
   charge(owner: string, amount: number): void {
+    this.#charge(owner, amount, 0);
+  }
+
+  #charge(owner: string, amount: number, reserved: number): void {
     if (amount === 0) return;
-    const account = this.#accounts.get(owner) ?? { held: 0, reserved: 0 };
-    if (account.held === 0) this.#accounts.set(owner, account);
+    let account = this.#accounts.get(owner);
+    if (account === undefined) this.#accounts.set(owner, (account = { held: 0, reserved: 0 }));
+    else if (account.held === 0) this.#emptyCount -= 1;
     account.held += amount;
+    account.reserved += reserved;
     this.#used += amount;
+    this.#reserved += reserved;
     assert(account.held >= 0, "an owner releases no more than it holds");
-    if (account.held === 0) this.#accounts.delete(owner);
+    if (account.held === 0) this.#onEmpty();
+    // This may grant at once.
     if (amount < 0 && this.#waiting.size > 0) this.onRoom();
+  }
+
+  /** Drops the empty accounts once they are the majority, which keeps the cost per charge constant. */
+  #onEmpty(): void {
+    this.#emptyCount += 1;
+    if (this.#emptyCount <= Math.max(emptyAccountsMax, this.#accounts.size / 2)) return;
+    for (const [owner, { held }] of this.#accounts) if (held === 0) this.#accounts.delete(owner);
+    this.#emptyCount = 0;
   }
 
   /** Returns an empty holding. */
@@ -154,31 +202,16 @@ export class Budget {
    * Work that holds a reservation must not wait for a second one, or both could wait forever.
    */
   reserve(owner: string, amount: number, onGranted: () => void): Reservation {
-    const reservation: OpenReservation = {
-      owner,
-      amount,
-      onGranted,
-      isGranted: false,
-      grow: (growth) => {
-        if (!reservation.isGranted) return;
-        reservation.amount += growth;
-        this.#chargeReserved(owner, growth);
-      },
-      release: () => {
-        if (!reservation.isGranted) return this.#cancel(reservation);
-        reservation.isGranted = false;
-        this.#chargeReserved(owner, -reservation.amount);
-      },
-    };
-    if (this.#waiting.sizeOf(owner) === 0 && this.#canReserve(owner, amount))
-      this.#grant(reservation);
+    const reservation = new OpenReservation(this.#reservations, owner, amount, onGranted);
+    const isFirst = this.#waiting.size === 0 || this.#waiting.sizeOf(owner) === 0;
+    if (isFirst && this.#canReserve(owner, amount)) this.#grant(reservation);
     else this.#waiting.add(owner, reservation);
     return reservation;
   }
 
   #grant(reservation: OpenReservation): void {
     reservation.isGranted = true;
-    this.#chargeReserved(reservation.owner, reservation.amount);
+    this.#charge(reservation.owner, reservation.amount, reservation.amount);
   }
 
   /** A smaller reservation behind this one may fit. */
@@ -213,14 +246,5 @@ export class Budget {
     if (this.canCharge(owner, amount)) return true;
     if ((this.#accounts.get(owner)?.reserved ?? 0) > 0) return false;
     return this.#reserved === 0 || this.#reserved < this.limit;
-  }
-
-  #chargeReserved(owner: string, amount: number): void {
-    if (amount > 0) this.charge(owner, amount);
-    this.#reserved += amount;
-    const account = this.#accounts.get(owner);
-    if (account !== undefined) account.reserved += amount;
-    // This calls `onRoom`, which may grant at once.
-    if (amount < 0) this.charge(owner, amount);
   }
 }

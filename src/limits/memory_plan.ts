@@ -44,9 +44,6 @@ const percentages = {
 
 export type PoolName = keyof typeof percentages;
 
-/** The pools that borrow from `state`. */
-const borrowers = ["requests", "responses", "replication", "background", "connections"] as const;
-
 /** Sizes in bytes. */
 export interface MemoryPlan {
   readonly limit: number;
@@ -174,21 +171,26 @@ export function createBudgets({
   const privileged = new Set([nodeOwner, ...(authorization?.superUsers ?? [])]);
   const isPrivileged = (owner: string): boolean => privileged.has(owner);
   const { pools } = memory;
+  /** The pools that borrow from `state`. */
+  const borrowing: Budget[] = [];
   const lent = (): number => {
     let bytes = 0;
-    for (const name of borrowers) bytes += budgets[name].borrowed;
+    for (const pool of borrowing) bytes += pool.borrowed;
     return bytes;
   };
   const create = (name: PoolName): Budget => new Budget(pools[name], isPrivileged);
-  const createBorrower = (name: (typeof borrowers)[number]): Budget =>
-    new Budget(pools[name], isPrivileged, () => {
-      const { state, [name]: pool } = budgets;
-      return Math.max(0, Math.floor((state.capacity - state.used) / 2) - lent() + pool.borrowed);
-    });
-  const budgets: Budgets = {
+  const state = new Budget(pools.state, isPrivileged, () => -lent());
+  const createBorrower = (name: PoolName): Budget => {
+    const pool: Budget = new Budget(pools[name], isPrivileged, () =>
+      Math.max(0, Math.floor((state.capacity - state.used) / 2) - lent() + pool.borrowed),
+    );
+    borrowing.push(pool);
+    return pool;
+  };
+  return {
     requests: createBorrower("requests"),
     responses: createBorrower("responses"),
-    state: new Budget(pools.state, isPrivileged, () => -lent()),
+    state,
     replication: createBorrower("replication"),
     background: createBorrower("background"),
     connections: createBorrower("connections"),
@@ -197,5 +199,4 @@ export function createBudgets({
     remoteCache: create("remoteCache"),
     descriptors: new Budget(2 ** 20, isPrivileged),
   };
-  return budgets;
 }
