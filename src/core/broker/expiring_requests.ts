@@ -14,8 +14,11 @@ export interface Expiring {
 /** With more requests than this, one expires up to a tick late for each multiple of it. */
 export const expiringPerTickMax = 10_000;
 
+/** A tick indexes the recent requests if there are more. */
+const recentMax = 256;
+
 export class ExpiringRequests {
-  /** Added since the last tick. Most requests end before the next one, and are never indexed. */
+  /** Most requests end within milliseconds, and are never indexed. */
   readonly #recent = new Set<Expiring>();
   readonly #indexed = new Set<Expiring>();
   /** No set is empty. */
@@ -66,8 +69,13 @@ export class ExpiringRequests {
   }
 
   tick(now: number): void {
-    for (const request of this.#recent) this.#index(request);
-    if (this.#recent.size > 0) this.#recent.clear();
+    if (this.#recent.size > recentMax) {
+      for (const request of this.#recent) this.#index(request);
+      this.#recent.clear();
+    }
+    if (this.#recent.size > 0)
+      for (const request of this.#recent) if (request.deadline <= now) request.expire();
+    if (this.#indexed.size === 0) return;
     const cursor = this.#cursor ?? this.#indexed.values();
     this.#cursor = null;
     for (let i = 0; i < expiringPerTickMax; i += 1) {

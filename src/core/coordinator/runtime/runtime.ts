@@ -164,7 +164,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     let loading = false;
     let next: ShardLog<S, R, E> | undefined;
     for (const log of this.#allLogs()) {
-      if (!log.isLeader) continue;
+      if (log.isIdle || !log.isLeader) continue;
       log.tick();
       if (log.isLoading) loading = true;
       // A shard whose load failed does not block the others.
@@ -180,7 +180,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     for (let i = 0; i < logs.length; i += 1) {
       this.#sweptIndex = (this.#sweptIndex + 1) % logs.length;
       const log = elementAt(logs, this.#sweptIndex);
-      if (log.isLeader && log.sweep()) return;
+      if (log.sweep()) return;
     }
   }
 

@@ -173,6 +173,12 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     return this.#shard;
   }
 
+  /** Whether a tick would have no effect. */
+  get isIdle(): boolean {
+    const hasWork = this.#appends.length > 0 || this.#awaitsCommit || this.#waitingSince < Infinity;
+    return this.#state === "loaded" && !hasWork && this.#shard?.hasTimers === false;
+  }
+
   get isLoading(): boolean {
     return this.#state === "loading";
   }
@@ -267,7 +273,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
    */
   sweep(): boolean {
     const { length } = this.#appends;
-    if (this.#shard?.sweepDue(this.#host.now))
+    if (this.#shard?.sweepDue(this.#host.now) && this.isLeader)
       this.runInternal((shard, operation) => shard.sweep(operation));
     return this.#appends.length > length;
   }
