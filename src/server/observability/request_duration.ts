@@ -25,8 +25,9 @@ export class RequestDurations {
     }
     series.count += 1;
     series.sumMs += ms;
-    const at = bucketsMs.findIndex((bound) => ms <= bound);
-    if (at >= 0) series.counts[at] = f64At(series.counts, at) + 1;
+    let at = 0;
+    while (ms > (bucketsMs[at] ?? Infinity)) at += 1;
+    if (at < bucketsMs.length) series.counts[at] = f64At(series.counts, at) + 1;
   }
 
   /** The APIs that have been observed. */

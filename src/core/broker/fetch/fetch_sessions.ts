@@ -99,7 +99,13 @@ export class FetchSession {
   select(conditions: readonly unknown[]): FetchPartition[] {
     if (conditions.some((value, i) => value !== this.#conditions[i])) this.#activateAll();
     this.#conditions = conditions;
-    return [...this.#active].sort((a, b) => a.rank - b.rank);
+    const parts: FetchPartition[] = [];
+    let isSorted = true;
+    for (const part of this.#active) {
+      isSorted &&= part.rank >= (parts.at(-1)?.rank ?? 0);
+      parts.push(part);
+    }
+    return isSorted ? parts : parts.sort((a, b) => a.rank - b.rank);
   }
 
   markIdle(part: FetchPartition): void {

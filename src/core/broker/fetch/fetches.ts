@@ -655,6 +655,7 @@ export class Fetches {
     removeFrom(this.#byConnection, job.call.connection, job);
     const session = job.session;
     const responses: { topic: string; topicId: TopicId; partitions: PartitionResponse[] }[] = [];
+    const hints: PartitionResponse["currentLeader"][] = [];
     let last: (typeof responses)[number] | undefined;
     for (const part of job.parts) {
       const preferred = job.preferred?.get(part) ?? none;
@@ -663,7 +664,9 @@ export class Fetches {
         last = { topic: part.name, topicId: part.id, partitions: [] };
         responses.push(last);
       }
-      last.partitions.push(partitionResponse(job, part, preferred, this.#broker));
+      const partition = partitionResponse(job, part, preferred, this.#broker);
+      last.partitions.push(partition);
+      if (partition.errorCode !== ErrorCode.NONE) hints.push(partition.currentLeader);
       this.#recordMetrics(part);
       if (session === null) continue;
       // After an error, the next incremental response includes the partition again.
@@ -672,11 +675,6 @@ export class Fetches {
       if ((part.records?.byteLength ?? 0) > 0) session.moveToEnd(part);
     }
     if (session !== null) session.poll = null;
-    const hints = responses.flatMap(({ partitions }) =>
-      partitions.flatMap(({ errorCode, currentLeader }) =>
-        errorCode === 0 ? [] : [currentLeader],
-      ),
-    );
     const response: FetchResponse = {
       throttleTimeMs: 0,
       errorCode: ErrorCode.NONE,

@@ -2,7 +2,7 @@
 // into inputs. Data that is still in the staging ring is read synchronously. All other reads go to
 // the reader threads and complete in a later `poll`.
 
-import { freeBuffer } from "../../../base/arrays.ts";
+import { elementAt, freeBuffer } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { Budget } from "../../../limits/budget.ts";
 import { FairQueue } from "../../../limits/fair_queue.ts";
@@ -74,7 +74,8 @@ class ReadJob {
   chargedBytes = 0;
   constructor(request: number, count: number, reader: Reader | undefined) {
     this.request = request;
-    this.outcomes = new Array<ReadOutcome | null>(count).fill(null);
+    this.outcomes = [];
+    for (let i = 0; i < count; i += 1) this.outcomes.push(null);
     this.reader = reader;
   }
 
@@ -195,7 +196,7 @@ export class Disk {
     }
     this.replicas.retryTruncations();
     this.#retryQueued();
-    this.#retryTrims();
+    if (this.#pendingTrims.size > 0) this.#retryTrims();
     sink.onProgress();
   }
 
@@ -257,7 +258,8 @@ export class Disk {
     let left = bytesMax;
     let filled = 0;
     job.pendingParts = 1;
-    for (const [at, part] of parts.entries()) {
+    for (let at = 0; at < parts.length; at += 1) {
+      const part = elementAt(parts, at);
       if (this.#streams.find(part.slot) === null || this.replicas.hasPendingTruncation(part.slot)) {
         // The partition was just deleted, or has a truncation pending.
         job.outcomes[at] = { status: "failed", records: noBytes, nextOffset: part.offset };
@@ -496,6 +498,8 @@ export class Disk {
   }
 
   #retryQueued(): void {
+    const queuedCount = this.#queuedReads.size + this.#queuedLookups.size;
+    if (queuedCount === 0 && !this.replicas.hasQueued) return;
     for (let idleQueues = 0; idleQueues < 3; this.#nextQueue = (this.#nextQueue + 1) % 3) {
       const isSubmitted =
         this.#nextQueue === 2

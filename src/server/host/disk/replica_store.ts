@@ -128,11 +128,11 @@ export class ReplicaStore {
     this.#truncations.push({ slot, epoch, from });
   }
 
-  /** While a truncation waits for disk space, reads would return orphaned batches. */
   cancelTruncations(slot: Slot): void {
     this.#truncations = this.#truncations.filter((each) => each.slot !== slot);
   }
 
+  /** While a truncation waits for disk space, reads would return orphaned batches. */
   hasPendingTruncation(slot: Slot): boolean {
     return (
       this.#truncations.length > 0 &&
@@ -188,6 +188,10 @@ export class ReplicaStore {
         if (!this.#store.truncate(stream, truncation.epoch, truncation.from)) break;
       this.#truncations.shift();
     }
+  }
+
+  get hasQueued(): boolean {
+    return this.#queued.length + this.#fetches.size > 0;
   }
 
   /** Returns false if no query is queued or no reader slot is free. */
