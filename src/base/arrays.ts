@@ -82,3 +82,13 @@ export function freeBuffer({ buffer, byteLength }: ArrayBufferView): void {
   if (byteLength > 0 && buffer.byteLength >= freedBytesMin && buffer instanceof ArrayBuffer)
     buffer.transfer(0);
 }
+
+/** Removes the first `count` elements. For a short array, `shift` and `splice` take several times as long. */
+export function dropFirst(array: unknown[], count: number): void {
+  const kept = array.length - count;
+  if (kept > shortArrayMax) return void array.splice(0, count);
+  for (let i = 0; i < kept; i += 1) array[i] = array[i + count];
+  while (array.length > kept) array.pop();
+}
+
+const shortArrayMax = 32;

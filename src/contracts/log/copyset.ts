@@ -61,12 +61,14 @@ export function copysetCount(table: CopysetList): number {
 
 /** Offsets reach 2^53, and a shift operator would truncate them to 32 bits. */
 export function blockOf(shift: number, base: number): number {
-  return Math.floor(base / 2 ** shift);
+  // `**` would be a call into the runtime.
+  return Math.floor(base / (shift < 31 ? 1 << shift : 2 ** shift));
 }
 
 /** Returns the table index of the copyset for the batch with this base offset. */
 export function copysetIndex(placement: CopysetLayout, base: number): number {
-  return (blockOf(placement.shift, base) + placement.salt) % copysetCount(placement.table);
+  const count = copysetCount(placement.table);
+  return count === 1 ? 0 : (blockOf(placement.shift, base) + placement.salt) % count;
 }
 
 export function memberAt(table: CopysetList, copyset: number, position: number): NodeId {

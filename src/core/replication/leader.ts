@@ -12,7 +12,7 @@
 // batches that W distinct members of their copyset have stored; a bump is proposed exactly at the high
 // watermark; nothing commits while frozen.
 
-import { elementAt } from "../../base/arrays.ts";
+import { dropFirst, elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import {
   blockOf,
@@ -55,6 +55,8 @@ interface InFlight {
   readonly waiter: AppendWaiter | null;
   epoch: LeaderEpoch;
   placement: Placement;
+  /** Its index in the placement's table. */
+  copyset: number;
   /** One bit per copyset position; set by `stored`, cleared when that member registers again. */
   acks: number;
   /** By copyset position: the batch's mark in that member's send window, or `unsent`. */
@@ -71,6 +73,8 @@ interface Missed {
   readonly mark: number;
 }
 
+const noNodes: readonly NodeId[] = [];
+
 export class Leader {
   private readonly node: NodeId;
   private readonly incarnation: number;
@@ -85,13 +89,15 @@ export class Leader {
   /** Retained bytes of committed batches. */
   bytesHeld = 0;
   /** Members too far behind to retain batches for. Any acknowledgment removes a member. */
-  private readonly lagging = new Set<NodeId>();
+  private lagging: readonly NodeId[] = noNodes;
   private readonly missed = new Map<NodeId, Missed>();
   private openedAt: number;
   /** How long an epoch stays open although a member has a gap in it. */
   private gapEpochMs: number;
   private epoch: LeaderEpoch;
   private placement: Placement;
+  /** Whether `placement` has only this node. */
+  isSoleReplica: boolean;
   /** The next offset to assign. Raised by `append`. */
   private next: Offset;
   /** Raised by `stored` messages, never past `next`. It does not change while frozen. */
@@ -125,6 +131,7 @@ export class Leader {
     this.windows = windows;
     this.epoch = record.epoch;
     this.placement = record.placement;
+    this.isSoleReplica = isSoleMember(record.placement.table, node);
     this.next = offset(record.start);
     this.highWatermark = this.next;
     this.committedAt = now;
@@ -148,18 +155,15 @@ export class Leader {
   get isFrozen(): boolean {
     return this.state === "frozen";
   }
-  get isSoleReplica(): boolean {
-    return isSoleMember(this.placement.table, this.node);
-  }
   /** The estimated memory of the retained committed batches. */
   get heldSize(): number {
     return this.bytesHeld + this.committedCount * batchOverheadBytes;
   }
   get laggingCount(): number {
-    return this.lagging.size;
+    return this.lagging.length;
   }
   isLagging(node: NodeId): boolean {
-    return this.lagging.has(node);
+    return this.lagging.length > 0 && this.lagging.includes(node);
   }
 
   /** Whether the epoch is open and the in-flight window has capacity for a batch of this size. */
@@ -207,6 +211,7 @@ export class Leader {
       waiter,
       epoch,
       placement,
+      copyset: copysetIndex(placement, base),
       acks: 0,
       marks: unsentMarks(placement),
       firstSentAt: now,
@@ -214,7 +219,7 @@ export class Leader {
     };
     this.window.push(entry);
     this.bytesInFlight += bytes;
-    this.transmit(entry, now, effects);
+    if (batch !== null) this.transmit(entry, now, effects);
   }
 
   receive(
@@ -235,7 +240,7 @@ export class Leader {
     now: number,
     effects: ReplicationEffects,
   ): void {
-    this.lagging.delete(from);
+    if (this.isLagging(from)) this.lagging = this.lagging.filter((node) => node !== from);
     const lastBase = Math.max(message.base, message.kind === "stored" ? message.lastBase : 0);
     for (let index = this.indexOf(message.base); index < this.window.length; index += 1) {
       const entry = elementAt(this.window, index);
@@ -295,7 +300,7 @@ export class Leader {
           this.heldSize > heldBytesMax;
         if (!isOverdue && this.isAwaited(oldest)) return;
         for (const node of unacknowledgedBy(oldest)) {
-          this.lagging.add(node);
+          if (!this.isLagging(node)) this.lagging = [...this.lagging, node].sort((a, b) => a - b);
           if (!this.missed.has(node))
             effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
           if (oldest.epoch !== this.epoch) continue;
@@ -303,7 +308,7 @@ export class Leader {
           this.missed.set(node, { firstAt, lastAt: now, mark: this.windows.lastMarkOf(node) });
         }
       } else oldest.waiter?.replicated?.();
-      this.window.shift();
+      dropFirst(this.window, 1);
       this.committedCount -= 1;
       this.bytesHeld -= oldest.bytes;
     }
@@ -311,14 +316,14 @@ export class Leader {
 
   /** Whether a member that is not lagging has yet to acknowledge the batch. */
   private isAwaited(entry: InFlight): boolean {
-    if (this.lagging.size === 0) return true;
-    return unacknowledgedBy(entry).some((node) => !this.lagging.has(node));
+    if (this.lagging.length === 0) return true;
+    return unacknowledgedBy(entry).some((node) => !this.isLagging(node));
   }
 
   /** Sends the batch to each member that has never been sent it, or has lost it. */
   private transmit(entry: InFlight, now: number, effects: ReplicationEffects): void {
     const { table } = entry.placement;
-    const copyset = copysetIndex(entry.placement, entry.base);
+    const { copyset } = entry;
     for (let position = 0; position < table.width; position += 1)
       if (this.transmitTo(memberAt(table, copyset, position), position, entry, now, effects))
         entry.sentAt = now;
@@ -334,7 +339,7 @@ export class Leader {
   ): boolean {
     const { epoch, base, end, checksum, batch, marks } = entry;
     if (batch === null || (entry.acks & (1 << position)) !== 0) return false;
-    if (end <= this.highWatermark && this.lagging.has(to)) return false;
+    if (end <= this.highWatermark && this.isLagging(to)) return false;
     const previous = elementAt(marks, position);
     if (this.windows.isPending(to, previous)) return false;
     // A member may not know yet that the batch's epoch has ended. A high watermark from the next epoch
@@ -365,12 +370,20 @@ export class Leader {
 
   private probe(entry: InFlight, now: number, effects: ReplicationEffects): void {
     const { table } = entry.placement;
-    const copyset = copysetIndex(entry.placement, entry.base);
+    const { copyset } = entry;
     for (let position = 0; position < table.width; position += 1) {
       if ((entry.acks & (1 << position)) !== 0) continue;
       const mark = elementAt(entry.marks, position);
       this.windows.probe(memberAt(table, copyset, position), this.slot, mark, now, effects);
     }
+  }
+
+  /** False if a tick at `now` would have no effect, because every batch in flight is recent. */
+  isDue(now: number): boolean {
+    const { probeMs, laggingMs, leaderResignAfterMs } = this.limits;
+    if (!this.isOpen || this.isReleaseUrgent || this.lagging.length > 0) return true;
+    const waitedMs = now - (this.window[0]?.firstSentAt ?? now);
+    return waitedMs >= Math.min(probeMs, laggingMs, leaderResignAfterMs) || this.missed.size > 0;
   }
 
   tick(now: number, effects: ReplicationEffects, heldBytesMax = Infinity): void {
@@ -566,6 +579,7 @@ export class Leader {
     if (next.leader !== this.node || next.leaderIncarnation !== this.incarnation) return false;
     this.epoch = next.epoch;
     this.placement = next.placement;
+    this.isSoleReplica = isSoleMember(next.placement.table, this.node);
     this.state = "open";
     this.missed.clear();
     this.openedAt = now;
@@ -576,6 +590,7 @@ export class Leader {
       this.windows.resentBytes += entry.bytes * this.sentCount(entry);
       entry.epoch = next.epoch;
       entry.placement = next.placement;
+      entry.copyset = copysetIndex(next.placement, entry.base);
       entry.acks = 0;
       entry.marks = unsentMarks(next.placement);
       entry.firstSentAt = now;
@@ -633,12 +648,11 @@ function unsentMarks({ table }: Placement): number[] {
   return marks;
 }
 
-function positionIn({ placement, base }: InFlight, node: NodeId): number {
-  return positionOf(placement.table, copysetIndex(placement, base), node);
+function positionIn({ placement, copyset }: InFlight, node: NodeId): number {
+  return positionOf(placement.table, copyset, node);
 }
 
-function unacknowledgedBy({ placement, base, acks }: InFlight): readonly NodeId[] {
-  const copyset = copysetIndex(placement, base);
+function unacknowledgedBy({ placement, copyset, acks }: InFlight): readonly NodeId[] {
   const nodes: NodeId[] = [];
   for (let position = 0; position < placement.table.width; position += 1)
     if ((acks & (1 << position)) === 0) nodes.push(memberAt(placement.table, copyset, position));

@@ -5,7 +5,7 @@
 // counts toward the write quorum only if its epoch is at or above the fence when it is
 // acknowledged; a high watermark is adopted only after all earlier epochs are known.
 
-import { elementAt, f64At, ensureCapacity, i32At } from "../../base/arrays.ts";
+import { dropFirst, elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { hasMember, isSoleMember } from "../../contracts/log/copyset.ts";
 import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
@@ -20,6 +20,7 @@ import {
 } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { type MessageOf, noDigest, type PeerMessage, type StoreMessage } from "./messages.ts";
+import { Replica } from "./replica.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 /** The state of one partition when the store opens it. All of it is synced. */
@@ -81,8 +82,6 @@ interface PendingProbe {
   readonly durable: number;
 }
 
-const initialSlots = 4;
-
 interface EarlyMessage {
   readonly from: NodeId;
   readonly message: PeerMessage;
@@ -92,23 +91,8 @@ export class Member {
   private readonly node: NodeId;
   private readonly incarnation: number;
   private readonly limits: ReplicationLimits;
-  /** Epochs below the fence get no acknowledgments. Raised by `seal` and by new metadata. */
-  private fences = new Int32Array(initialSlots);
-  /** The highest fence written to the store, and the log position after its frame. */
-  private readonly fenceFrames = new Map<Slot, number>();
-  private readonly fencePositions = new Map<Slot, number>();
-  private highWatermarks = new Float64Array(initialSlots);
-  /** Batches of epochs up to this one may have been lost. Only partitions in limbo. */
-  private readonly limboEpochs = new Map<Slot, number>();
-  /** While this node leads as the sole replica: the offset up to which it has staged every batch. */
-  private soleEnds = new Float64Array(initialSlots);
-  /** Unsealed epochs that are known to end at the high watermark; see `recoverSoleEpoch`. */
-  private readonly soleEpochs = new Map<Slot, LeaderEpoch>();
-  /** The highest epoch of a batch that was on disk when the partition opened. */
-  private readonly storedEpochs = new Map<Slot, number>();
-  /** High watermarks of truncated records, until the metadata has them; see `dropDivergence`. */
-  private readonly diverged = new Map<Slot, number>();
-  private readonly metadata = new Map<Slot, PartitionEpochs>();
+  /** By slot. */
+  readonly replicas: (Replica | undefined)[] = [];
   private syncAcks: Ack[] = [];
   private writeAcks: Ack[] = [];
   /** The log positions at which every `store` so far is acknowledged. */
@@ -131,15 +115,20 @@ export class Member {
     this.limits = limits;
   }
 
+  /** Creates it on first use. */
+  replicaOf(slot: Slot): Replica {
+    // A far index would make the array sparse, and slow.
+    while (this.replicas.length <= slot) this.replicas.push(undefined);
+    return (this.replicas[slot] ??= new Replica(slot));
+  }
+
   /** Call once per stored partition, before applying its metadata. */
   restore({ slot, fence, epoch, highWatermark }: StoredStream): void {
-    this.grow(slot);
-    this.raiseFence(slot, Math.max(fence, epoch));
-    if (fence > 0) this.fenceFrames.set(slot, fence);
-    else this.fenceFrames.delete(slot);
-    if (epoch > 0) this.storedEpochs.set(slot, epoch);
-    else this.storedEpochs.delete(slot);
-    this.raiseHighWatermark(slot, highWatermark);
+    const replica = this.replicaOf(slot);
+    replica.raiseFence(Math.max(fence, epoch));
+    replica.storedFence = fence;
+    replica.storedEpoch = epoch;
+    replica.raiseHighWatermark(highWatermark);
   }
 
   /**
@@ -148,8 +137,9 @@ export class Member {
    * committed. Sealing it needs no disk access and so works on a full or corrupt disk.
    */
   recoverSoleEpoch(slot: Slot, epoch: LeaderEpoch, end: number): void {
-    this.raiseHighWatermark(slot, end);
-    this.soleEpochs.set(slot, epoch);
+    const replica = this.replicaOf(slot);
+    replica.raiseHighWatermark(end);
+    replica.soleEpoch = epoch;
   }
 
   /**
@@ -157,37 +147,36 @@ export class Member {
    * reports batches absent and no longer acknowledges writes.
    */
   enterLimbo(slot: Slot, current: number): void {
-    this.grow(slot);
-    this.limboEpochs.set(slot, Math.max(this.limboEpochOf(slot), current));
-    this.raiseFence(slot, current + 1);
+    const replica = this.replicaOf(slot);
+    replica.limboEpoch = Math.max(replica.limboEpoch, current);
+    replica.raiseFence(current + 1);
   }
 
   /** Corruption may have destroyed a stored fence, so epochs up to `current` are fenced. */
   onFenceLost(slot: Slot, current: number): void {
-    this.grow(slot);
-    this.raiseFence(slot, current + 1);
+    this.replicaOf(slot).raiseFence(current + 1);
   }
 
   /** Call once repair has finished for every partition that `isUnrepaired` does not select. */
   leaveLimbo(isUnrepaired: (slot: Slot) => boolean): void {
-    for (const slot of this.limboEpochs.keys())
-      if (!isUnrepaired(slot)) this.limboEpochs.delete(slot);
+    for (const replica of this.replicas)
+      if (replica !== undefined && !isUnrepaired(replica.slot)) replica.limboEpoch = 0;
   }
 
   limboEpochOf(slot: Slot): number {
-    return this.limboEpochs.get(slot) ?? 0;
+    return this.replicas[slot]?.limboEpoch ?? 0;
   }
 
   fenceOf(slot: Slot): number {
-    return i32At(this.fences, slot);
+    return this.replicas[slot]?.fence ?? 0;
   }
 
   highWatermarkOf(slot: Slot): Offset {
-    return offset(f64At(this.highWatermarks, slot));
+    return offset(this.replicas[slot]?.highWatermark ?? 0);
   }
 
   epochsOf(slot: Slot): PartitionEpochs | undefined {
-    return this.metadata.get(slot);
+    return this.replicas[slot]?.epochs;
   }
 
   /** Whether a batch from the epoch's leader is staged, but not yet acknowledged. */
@@ -198,9 +187,11 @@ export class Member {
   }
 
   remove(slot: Slot): void {
-    this.metadata.delete(slot);
-    this.soleEpochs.delete(slot);
-    this.diverged.delete(slot);
+    const replica = this.replicas[slot];
+    if (replica === undefined) return;
+    this.setEpochs(replica, undefined);
+    replica.soleEpoch = null;
+    replica.truncatedHighWatermark = 0;
     this.seals.delete(slot);
     this.sealDigests.delete(slot);
     this.takeEarly(slot);
@@ -215,10 +206,7 @@ export class Member {
 
   /** Prepares the slot of a removed partition for another one. */
   reset(slot: Slot): void {
-    for (const column of [this.fences, this.highWatermarks, this.soleEnds])
-      column.fill(0, slot, slot + 1);
-    for (const map of [this.fenceFrames, this.fencePositions, this.limboEpochs, this.storedEpochs])
-      map.delete(slot);
+    if (slot < this.replicas.length) this.replicas[slot] = undefined;
   }
 
   /** The id of the newest disk read. */
@@ -231,37 +219,42 @@ export class Member {
     return this.pending.keys().next().value ?? 0;
   }
 
-  get partitions(): ReadonlyMap<Slot, PartitionEpochs> {
-    return this.metadata;
-  }
-
   /** Applies a partition's metadata, in metadata log order. */
   applyEpochs(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
-    this.grow(slot);
-    const before = this.metadata.get(slot);
+    const replica = this.replicaOf(slot);
+    const before = replica.epochs;
     assert(
       before === undefined || before.current <= epochs.current,
       "the current epoch never decreases",
     );
-    this.metadata.set(slot, epochs);
-    this.dropDivergence(slot, before, epochs, effects);
+    this.setEpochs(replica, epochs);
+    this.dropDivergence(replica, before, epochs, effects);
     for (const { epoch, start, end } of epochs.epochs) {
-      if (end >= 0) this.raiseHighWatermark(slot, end);
+      if (end >= 0) replica.raiseHighWatermark(end);
       const previous = before === undefined ? undefined : epochRecord(before, epoch);
       assert(
         previous === undefined || previous.end < 0 || previous.end === end,
         "an epoch's end is set once",
       );
       if (start < 0 || epoch === 1 || (previous !== undefined && previous.start >= 0)) continue;
-      this.soleEnds[slot] = start;
+      replica.soleEnd = start;
       // Older epochs' batches from this offset on are orphans, even if those epochs are no longer
       // listed.
       effects.truncate(slot, leaderEpoch(epoch - 1), offset(start));
     }
     if (epochs.logStart > (before?.logStart ?? 0)) effects.trim(slot, epochs.logStart);
-    this.raiseHighWatermark(slot, epochs.logStart);
-    this.raiseFence(slot, epochs.current);
+    replica.raiseHighWatermark(epochs.logStart);
+    replica.raiseFence(epochs.current);
     this.replayEarly(slot, effects);
+  }
+
+  /** Derives what every batch needs, so that none has to search the epochs. */
+  private setEpochs(replica: Replica, epochs: PartitionEpochs | undefined): void {
+    const newest = epochs?.epochs.at(-1);
+    replica.epochs = epochs;
+    replica.knownEpoch = epochs === undefined ? -1 : knownEpochOf(epochs);
+    replica.isSole = newest !== undefined && isSoleMember(newest.placement.table, this.node);
+    replica.isAckedUnsynced = epochs?.durability === "os" && !epochs.isTransactional;
   }
 
   /**
@@ -277,40 +270,33 @@ export class Member {
    * it. After a restart, it ignores a stored high watermark at or below `divergedTo`.
    */
   private dropDivergence(
-    slot: Slot,
+    replica: Replica,
     before: PartitionEpochs | undefined,
     epochs: PartitionEpochs,
     effects: ReplicationEffects,
   ): void {
     const { divergedTo } = epochs;
     const unsealed = unsealedEpoch(epochs);
-    if (divergedTo === undefined || unsealed === undefined || this.soleEpochs.has(slot)) return;
-    const highWatermark = this.highWatermarkOf(slot);
+    if (divergedTo === undefined || unsealed === undefined || replica.soleEpoch !== null) return;
+    const { highWatermark } = replica;
     const committed = Math.max(unsealed.start, epochs.logStart);
     const highWatermarkEpoch =
-      before === undefined ? (this.storedEpochs.get(slot) ?? 0) : unsealedEpoch(before)?.epoch;
+      before === undefined ? replica.storedEpoch : unsealedEpoch(before)?.epoch;
     const isFromSealedEpoch = (highWatermarkEpoch ?? 0) < unsealed.epoch;
-    let truncatedHighWatermark = this.diverged.get(slot) ?? 0;
+    let { truncatedHighWatermark } = replica;
     if (isFromSealedEpoch && highWatermark > committed)
       truncatedHighWatermark = Math.max(truncatedHighWatermark, highWatermark);
     if (isFromSealedEpoch || (before === undefined && highWatermark <= divergedTo))
-      this.highWatermarks[slot] = committed;
-    if (truncatedHighWatermark <= divergedTo) return void this.diverged.delete(slot);
-    this.diverged.set(slot, truncatedHighWatermark);
-    effects.reportGap(slot, {
+      replica.highWatermark = committed;
+    const isRecorded = truncatedHighWatermark <= divergedTo;
+    replica.truncatedHighWatermark = isRecorded ? 0 : truncatedHighWatermark;
+    if (isRecorded) return;
+    effects.reportGap(replica.slot, {
       node: this.node,
       from: committed,
       epoch: 0,
       divergedTo: truncatedHighWatermark,
     });
-  }
-
-  /** A deposed leader may still commit with abandoned nodes, beyond the end of its epoch. */
-  private capAtEnd(slot: Slot, epoch: number, highWatermark: number): Offset {
-    const epochs = this.metadata.get(slot);
-    if (epochs?.divergedTo === undefined) return offset(highWatermark);
-    const next = epochs.epochs.find((each) => each.epoch > epoch && each.start >= 0);
-    return offset(Math.min(highWatermark, next?.start ?? Infinity));
   }
 
   /**
@@ -324,6 +310,7 @@ export class Member {
     this.releaseAcks(this.writeAcks, written, effects);
     this.releaseAcks(this.syncAcks, durable, effects);
     this.releaseProbes(effects);
+    if (this.seals.size === 0) return;
     for (const [slot, { from, message, logPosition }] of this.seals) {
       if (logPosition > durable) break;
       this.seals.delete(slot);
@@ -336,11 +323,9 @@ export class Member {
       case "store":
         return void this.store(from, message, effects);
       case "release":
-        if (this.deferIfEarly(from, message, message.epoch, effects)) return;
-        return this.raiseHighWatermark(
-          message.slot,
-          this.capAtEnd(message.slot, message.epoch, message.highWatermark),
-        );
+        if (message.epoch > this.replicaOf(message.slot).knownEpoch)
+          return this.deferEarly(from, message, effects);
+        return this.adoptHighWatermark(message.slot, message.epoch, message.highWatermark);
       case "window-probe":
         return this.onProbe(from, message, effects);
       case "seal":
@@ -355,29 +340,32 @@ export class Member {
   /** Returns whether the batch was staged. If not, the leader has to send it again. */
   store(from: NodeId, message: StoreMessage, effects: ReplicationEffects): boolean {
     const { slot, epoch, base, count } = message;
-    if (this.deferIfEarly(from, message, epoch, effects)) return false;
-    if (this.diverged.has(slot)) return false;
-    const highWatermark = this.capAtEnd(slot, epoch, message.highWatermark);
-    if (this.limboEpochOf(slot) >= epoch) {
+    const replica = this.replicaOf(slot);
+    if (epoch > replica.knownEpoch) {
+      this.deferEarly(from, message, effects);
+      return false;
+    }
+    if (replica.truncatedHighWatermark > 0) return false;
+    const highWatermark = capAtEnd(replica, epoch, message.highWatermark);
+    if (replica.limboEpoch >= epoch) {
       effects.send(from, { kind: "in-limbo", slot, epoch });
       return false;
     }
-    const fence = this.fenceOf(slot);
+    const { fence, soleEnd } = replica;
     // Epoch recovery never truncates below the high watermark, so a committed batch may pass the fence.
     const isCommitted = base + count <= highWatermark;
-    if (epoch < fence && !isCommitted && !this.isSealedIn(slot, epoch, base + count)) {
+    if (epoch < fence && !isCommitted && !isSealedIn(replica, epoch, base + count)) {
       effects.send(from, { kind: "fenced-off", slot, epoch, fence: leaderEpoch(fence) });
       return false;
     }
-    this.raiseFence(slot, epoch);
+    replica.raiseFence(epoch);
     // `recoverSoleEpoch` relies on a log without holes.
-    const isSole = from === this.node && epoch === fence && this.isSoleReplica(slot);
-    const soleEnd = f64At(this.soleEnds, slot);
+    const isSole = from === this.node && epoch === fence && replica.isSole;
     if (isSole && base > soleEnd) return false;
     const logPosition = effects.append(slot, epoch, highWatermark, message);
-    this.raiseHighWatermark(slot, highWatermark);
+    replica.raiseHighWatermark(highWatermark);
     if (logPosition === null) return false;
-    if (isSole && base === soleEnd) this.soleEnds[slot] = base + count;
+    if (isSole && base === soleEnd) replica.soleEnd = base + count;
     const kind = epoch >= fence ? "stored" : "backfilled";
     const by = leaderEpoch(0);
     this.ackWhenDurable(
@@ -392,6 +380,7 @@ export class Member {
         lastBase: offset(0),
         end: base + count,
       },
+      replica.isAckedUnsynced,
       effects,
     );
     return true;
@@ -418,11 +407,6 @@ export class Member {
     }
   }
 
-  private isSoleReplica(slot: Slot): boolean {
-    const current = this.metadata.get(slot)?.epochs.at(-1);
-    return current !== undefined && isSoleMember(current.placement.table, this.node);
-  }
-
   private recoveryStore(
     from: NodeId,
     message: MessageOf<"recovery-store">,
@@ -430,9 +414,9 @@ export class Member {
   ): void {
     const { slot, by, target, base } = message;
     if (this.rejectIfFenced(from, slot, by, effects)) return;
-    if (this.diverged.has(slot)) return;
+    const { epochs, truncatedHighWatermark } = this.replicaOf(slot);
+    if (truncatedHighWatermark > 0) return;
     // After the epoch is sealed, a late batch would be an orphan that is never truncated.
-    const epochs = this.metadata.get(slot);
     const isRecoveryKnown = epochs !== undefined && epochs.current >= by;
     if (isRecoveryKnown && unsealedEpoch(epochs)?.epoch !== target) return;
     // Metadata that a spare has yet to apply could make it delete the partition with this batch.
@@ -447,6 +431,7 @@ export class Member {
     const [epoch, lastBase, end] = [target, offset(0), base + message.count];
     this.ackWhenDurable(
       { logPosition, kind, slot, to: from, epoch, by, base, lastBase, end },
+      false,
       effects,
     );
   }
@@ -454,7 +439,7 @@ export class Member {
   private seal(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {
     const { slot, by } = message;
     if (this.rejectIfFenced(from, slot, by, effects)) return;
-    if (this.soleEpochs.get(slot) === message.target)
+    if (this.replicaOf(slot).soleEpoch === message.target)
       return this.sendSealed(from, message, noDigest, true, effects);
     const logPosition = this.stageFence(slot, by, effects);
     if (logPosition === null) return;
@@ -506,7 +491,7 @@ export class Member {
   ): void {
     assert(target < by, "an epoch is sealed by a later one");
     // An unclean election that this member has yet to learn of may have ended an earlier epoch.
-    const epochs = this.metadata.get(slot);
+    const epochs = this.epochsOf(slot);
     const isBehind = epochs !== undefined && (unsealedEpoch(epochs)?.epoch ?? 0) < target;
     effects.send(to, {
       kind: "sealed",
@@ -541,10 +526,7 @@ export class Member {
   }
 
   /** A retry of a batch that is already durable is acknowledged without waiting for the disk. */
-  private ackWhenDurable(ack: Ack, effects: ReplicationEffects): void {
-    const epochs = this.metadata.get(ack.slot);
-    const isWritten =
-      ack.kind !== "recovery-stored" && epochs?.durability === "os" && !epochs.isTransactional;
+  private ackWhenDurable(ack: Ack, isWritten: boolean, effects: ReplicationEffects): void {
     const queue = isWritten ? this.writeAcks : this.syncAcks;
     queue.push(ack);
     // No sync is requested for the batches of a recovery, so a probe must not wait for them.
@@ -560,39 +542,43 @@ export class Member {
     let count = 0;
     while (count < queue.length && elementAt(queue, count).logPosition <= reached) count += 1;
     if (count === 0) return;
-    const acks = queue.splice(0, count);
-    for (const ack of acks)
-      if (ack.kind === "stored" && this.isSealedIn(ack.slot, ack.epoch, ack.end))
-        ack.kind = "backfilled";
-    const canMerge = count > 1 && effects.hasWindowsAndRanges;
-    for (const ack of canMerge ? mergeRanges(acks) : acks) this.sendAck(ack, effects);
-  }
-
-  /**
-   * Whether the epoch ended at or above `end`. A seal can overtake a committed batch in the network or
-   * in the staging ring, and rejecting the batch would cause a resend.
-   */
-  private isSealedIn(slot: Slot, epoch: LeaderEpoch, end: number): boolean {
-    if (epoch >= this.fenceOf(slot)) return false;
-    const epochs = this.metadata.get(slot);
-    const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
-    return record?.lossPossible === false && end <= record.end;
+    const canMerge = effects.hasWindowsAndRanges;
+    const acks: Ack[] = [];
+    for (let index = 0; index < count; index += 1) {
+      const ack = elementAt(queue, index);
+      const replica = this.replicaOf(ack.slot);
+      if (ack.kind === "stored" && isSealedIn(replica, ack.epoch, ack.end)) ack.kind = "backfilled";
+      const isRange = canMerge && ack.kind === "stored";
+      const range = isRange && replica.rangeIndex >= 0 ? acks[replica.rangeIndex] : undefined;
+      if (range?.end === ack.base && range.epoch === ack.epoch) {
+        range.lastBase = ack.base;
+        range.end = ack.end;
+        continue;
+      }
+      if (isRange) replica.rangeIndex = acks.length;
+      acks.push(ack);
+    }
+    dropFirst(queue, count);
+    for (const ack of acks) {
+      this.replicaOf(ack.slot).rangeIndex = -1;
+      this.sendAck(ack, effects);
+    }
   }
 
   /** Raises the fence to `by` and stages its frame, unless that is already done. */
   private stageFence(slot: Slot, by: number, effects: ReplicationEffects): LogPosition | null {
-    this.raiseFence(slot, by);
-    if ((this.fenceFrames.get(slot) ?? 0) < by) {
+    const replica = this.replicaOf(slot);
+    replica.raiseFence(by);
+    if (replica.storedFence < by) {
       const logPosition = effects.fence(slot, leaderEpoch(by));
       if (logPosition === null) return null;
-      this.fenceFrames.set(slot, by);
-      this.fencePositions.set(slot, logPosition);
+      replica.storedFence = by;
+      replica.fencePosition = logPosition;
     }
-    return (this.fencePositions.get(slot) ?? 0) as LogPosition; // proof: only written above
+    return replica.fencePosition as LogPosition; // proof: only written above
   }
 
   rejectIfFenced(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {
-    this.grow(slot);
     const fence = this.fenceOf(slot);
     if (by >= fence) return false;
     const message = { kind: "preempted", slot, by: leaderEpoch(by) } as const;
@@ -602,31 +588,16 @@ export class Member {
 
   /** Takes a high watermark that was reached in `epoch`. */
   adoptHighWatermark(slot: Slot, epoch: number, highWatermark: number): void {
-    this.grow(slot);
-    if (this.isEpochKnown(slot, epoch))
-      this.raiseHighWatermark(slot, this.capAtEnd(slot, epoch, highWatermark));
-  }
-
-  /** A recovering epoch does not count, because its start offset is not decided. */
-  private isEpochKnown(slot: Slot, epoch: number): boolean {
-    const epochs = this.metadata.get(slot);
-    if (epochs === undefined || epoch > epochs.current) return false;
-    return epoch < epochs.current || epochRecord(epochs, epoch)?.state === "open";
+    const replica = this.replicaOf(slot);
+    if (epoch <= replica.knownEpoch)
+      replica.raiseHighWatermark(capAtEnd(replica, epoch, highWatermark));
   }
 
   /**
-   * Buffers the message and returns true if its epoch is not open in this node's metadata. Until
-   * then, orphans of older epochs are not truncated, and the message's high watermark would expose
-   * them.
+   * Buffers a message whose epoch is not open in this node's metadata. Until then, orphans of older
+   * epochs are not truncated, and the message's high watermark would expose them.
    */
-  private deferIfEarly(
-    from: NodeId,
-    message: PeerMessage,
-    epoch: number,
-    effects: ReplicationEffects,
-  ): boolean {
-    this.grow(message.slot);
-    if (this.isEpochKnown(message.slot, epoch)) return false;
+  private deferEarly(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
     // Over the limit the message is dropped, and the leader resends it.
     const bytes = this.earlyBytes + batchBytesOf(message);
     const { earlyMessagesMax, earlyBytesMax } = this.limits;
@@ -635,7 +606,6 @@ export class Member {
       this.earlyBytes = bytes;
     }
     effects.pullMetadata();
-    return true;
   }
 
   private replayEarly(slot: Slot, effects: ReplicationEffects): void {
@@ -665,49 +635,38 @@ export class Member {
   }
 
   assertInvariants(slot: Slot): void {
-    const epochs = this.metadata.get(slot);
-    if (epochs === undefined) return;
-    assert(this.fenceOf(slot) >= epochs.current, "the fence covers the current epoch");
-    assert(
-      this.fenceOf(slot) >= (this.fenceFrames.get(slot) ?? 0),
-      "the fence covers the stored one",
-    );
-    assert(this.fenceOf(slot) > this.limboEpochOf(slot), "epochs in limbo are fenced");
-    assert(this.highWatermarkOf(slot) >= epochs.logStart, "only committed batches are trimmed");
+    const replica = this.replicas[slot];
+    if (replica?.epochs === undefined) return;
+    const { epochs, fence } = replica;
+    assert(fence >= epochs.current, "the fence covers the current epoch");
+    assert(fence >= replica.storedFence, "the fence covers the stored one");
+    assert(fence > replica.limboEpoch, "epochs in limbo are fenced");
+    assert(replica.highWatermark >= epochs.logStart, "only committed batches are trimmed");
     assert(this.early.length > 0 || this.earlyBytes === 0, "early bytes belong to early messages");
-  }
-
-  private raiseFence(slot: Slot, epoch: number): void {
-    if (epoch > this.fenceOf(slot)) this.fences[slot] = epoch;
-  }
-
-  private raiseHighWatermark(slot: Slot, highWatermark: number): void {
-    if (highWatermark > f64At(this.highWatermarks, slot)) this.highWatermarks[slot] = highWatermark;
-  }
-
-  private grow(slot: Slot): void {
-    if (slot < this.fences.length) return;
-    this.soleEnds = ensureCapacity(this.soleEnds, slot + 1);
-    this.fences = ensureCapacity(this.fences, slot + 1);
-    this.highWatermarks = ensureCapacity(this.highWatermarks, slot + 1);
   }
 }
 
-/** Merges the `stored` acknowledgments of consecutive batches. */
-function mergeRanges(acks: readonly Ack[]): Ack[] {
-  const merged: Ack[] = [];
-  const ranges = new Map<Slot, Ack>();
-  for (const ack of acks) {
-    const range = ack.kind === "stored" ? ranges.get(ack.slot) : undefined;
-    if (range?.end === ack.base && range.epoch === ack.epoch) {
-      range.lastBase = ack.base;
-      range.end = ack.end;
-      continue;
-    }
-    if (ack.kind === "stored") ranges.set(ack.slot, ack);
-    merged.push(ack);
-  }
-  return merged;
+/** A recovering epoch does not count, because its start offset is not decided. */
+function knownEpochOf(epochs: PartitionEpochs): number {
+  const { current } = epochs;
+  return epochRecord(epochs, current)?.state === "open" ? current : current - 1;
+}
+
+/** A deposed leader may still commit with abandoned nodes, beyond the end of its epoch. */
+function capAtEnd({ epochs }: Replica, epoch: number, highWatermark: number): Offset {
+  if (epochs?.divergedTo === undefined) return offset(highWatermark);
+  const next = epochs.epochs.find((each) => each.epoch > epoch && each.start >= 0);
+  return offset(Math.min(highWatermark, next?.start ?? Infinity));
+}
+
+/**
+ * Whether the epoch ended at or above `end`. A seal can overtake a committed batch in the network or
+ * in the staging ring, and rejecting the batch would cause a resend.
+ */
+function isSealedIn({ epochs, fence }: Replica, epoch: LeaderEpoch, end: number): boolean {
+  if (epoch >= fence) return false;
+  const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
+  return record?.lossPossible === false && end <= record.end;
 }
 
 /** Copies the payload, which is valid only during the step. */

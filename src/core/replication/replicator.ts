@@ -27,10 +27,11 @@ import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
 import { MemberReads } from "./member_reads.ts";
-import type { PeerMessage } from "./messages.ts";
+import type { MessageOf, PeerMessage } from "./messages.ts";
 import { EpochRecovery, type RecoveryMemory } from "./epoch_recovery.ts";
 import { Repair } from "./repair.ts";
 import { RepairSource } from "./repair_source.ts";
+import type { Replica } from "./replica.ts";
 import { SendWindows } from "./send_windows.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
@@ -44,19 +45,6 @@ export interface NodeRecord {
   readonly isLimbo: boolean;
   /** In limbo, only topics with durability "os" are affected. Defaults to false. */
   readonly isSyncedDataIntact?: boolean;
-}
-
-interface ParkedBatch {
-  readonly count: number;
-  readonly checksum: number;
-  readonly batch: Uint8Array;
-  readonly waiter: AppendWaiter | null;
-}
-
-/** Batches of one partition that wait for an open epoch or for space in the leader's window. */
-interface Parked {
-  readonly batches: ParkedBatch[];
-  bytes: number;
 }
 
 export type ProduceResult = "accepted" | "full" | "not-leader";
@@ -82,9 +70,8 @@ export class Replicator {
   private readonly limits: ReplicationLimits;
   private readonly incarnations = new Map<NodeId, number>();
   private readonly offline = new Set<NodeId>();
-  private readonly leaders = new Map<Slot, Leader>();
-  /** Leaders that may have work in the next tick. */
-  private readonly busy = new Set<Slot>();
+  /** The partitions whose leader may have work in the next tick. */
+  private busy: Slot[] = [];
   /** Leaders whose high watermark waits for the round at `releaseAt`. */
   private readonly unreleased = new Set<Slot>();
   private releaseAt = 0;
@@ -94,10 +81,6 @@ export class Replicator {
     offsetBytes: 0,
     holders: new Set(),
   };
-  private readonly parked = new Map<Slot, Parked>();
-  /** The highest epoch that this process has led, and recovered. Neither is repeated. */
-  private readonly leaderEpochs = new Map<Slot, number>();
-  private readonly recoveryEpochs = new Map<Slot, number>();
   private isLimbo = false;
   private readonly isSyncedDataIntact: boolean;
   /**
@@ -131,7 +114,7 @@ export class Replicator {
   }
 
   leaderOf(slot: Slot): Leader | undefined {
-    return this.leaders.get(slot);
+    return this.member.replicas[slot]?.leader;
   }
   recoveryOf(slot: Slot): EpochRecovery | undefined {
     return this.recoveries.get(slot);
@@ -142,11 +125,11 @@ export class Replicator {
    * this node has no work in progress for it, and keeps its replica under any desired placement.
    */
   isIdle(slot: Slot): boolean {
-    if (this.recoveries.has(slot) || this.leaders.get(slot)?.isIdle === false) return false;
+    if (this.recoveries.has(slot) || this.leaderOf(slot)?.isIdle === false) return false;
     const known = this.member.epochsOf(slot);
     if (known === undefined) return true;
     if (known.reassignment !== null) return false;
-    if (this.leaders.has(slot)) return true;
+    if (this.leaderOf(slot) !== undefined) return true;
     return known.epochs.some(({ placement }) => hasReplica(placement, this.node));
   }
 
@@ -157,7 +140,7 @@ export class Replicator {
   /** The partitions whose epoch this node has opened, and that cannot commit at the moment. */
   *blockedSlots(): Iterable<Slot> {
     for (const slot of this.busy) {
-      const leader = this.leaders.get(slot);
+      const leader = this.leaderOf(slot);
       if (leader !== undefined && (!leader.isOpen || leader.isBelowQuorum(this.now))) yield slot;
     }
   }
@@ -186,8 +169,13 @@ export class Replicator {
 
   /** Has the partition's leader continue in a new epoch. */
   bump(slot: Slot, effects: ReplicationEffects): void {
-    this.busy.add(slot);
-    this.leaders.get(slot)?.freeze(this.now, effects);
+    this.markBusy(this.member.replicaOf(slot));
+    this.leaderOf(slot)?.freeze(this.now, effects);
+  }
+
+  private markBusy(replica: Replica): void {
+    if (!replica.isBusy) this.busy.push(replica.slot);
+    replica.isBusy = true;
   }
 
   /** The store has found corruption, so the partition is compared with other replicas again. */
@@ -213,7 +201,7 @@ export class Replicator {
       return;
     }
     if (before === undefined || before === incarnation) return;
-    for (const leader of this.leaders.values()) leader.discardAcks(node);
+    for (const replica of this.member.replicas) replica?.leader?.discardAcks(node);
     for (const recovery of this.recoveries.values()) recovery.discardResponses(node, effects);
   }
 
@@ -229,12 +217,13 @@ export class Replicator {
     if (isTarget && reassignment?.caughtUp.includes(this.node) === false)
       this.reassigning.add(slot);
     else this.reassigning.delete(slot);
-    this.busy.add(slot);
-    const leader = this.leaders.get(slot);
+    const replica = this.member.replicaOf(slot);
+    const { leader } = replica;
+    this.markBusy(replica);
     if (leader !== undefined && !leader.applyEpochs(epochs, this.now, effects)) {
       leader.close();
-      this.leaders.delete(slot);
-      this.dropParked(slot);
+      replica.leader = undefined;
+      this.dropParked(replica);
     }
     const recovery = this.recoveries.get(slot);
     const current = epochRecord(epochs, epochs.current);
@@ -249,9 +238,9 @@ export class Replicator {
       this.reportOfflineMembers(slot, epochs, recovery.targetEpoch, effects);
     const isLocalLeader =
       current.leader === this.node && current.leaderIncarnation === this.incarnation;
-    if (!isLocalLeader) this.dropParked(slot);
-    else this.takeRole(slot, epochs, effects);
-    this.appendParked(slot, effects);
+    if (!isLocalLeader) this.dropParked(replica);
+    else this.takeRole(replica, epochs, effects);
+    this.appendParked(replica, effects);
     this.assertInvariants(slot);
   }
 
@@ -271,7 +260,7 @@ export class Replicator {
 
   /** Checks each role of the partition, and that the roles agree with each other. */
   private assertInvariants(slot: Slot): void {
-    const leader = this.leaders.get(slot);
+    const leader = this.leaderOf(slot);
     const recovery = this.recoveries.get(slot);
     this.member.assertInvariants(slot);
     leader?.assertInvariants();
@@ -281,28 +270,28 @@ export class Replicator {
       "recovery ends before leadership starts",
     );
     const epoch = leader?.currentEpoch ?? recovery?.epoch;
-    if (epoch === undefined) assert(!this.parked.has(slot), "batches wait only on a leader");
+    if (epoch === undefined)
+      assert(!this.member.replicas[slot]?.parked, "batches wait only on a leader");
     else assert(epoch === this.member.epochsOf(slot)?.current, "a role is in the current epoch");
   }
 
-  private takeRole(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
+  private takeRole(replica: Replica, epochs: PartitionEpochs, effects: ReplicationEffects): void {
+    const { slot, leader } = replica;
     const current = epochRecord(epochs, epochs.current);
     assert(current !== undefined, "the newest epoch is in the chain");
-    const leader = this.leaders.get(slot);
     if (leader !== undefined) {
-      this.leaderEpochs.set(slot, leader.currentEpoch);
+      replica.ledEpoch = leader.currentEpoch;
       return;
     }
-    if (current.state === "open" && current.epoch > (this.leaderEpochs.get(slot) ?? 0)) {
-      this.leaderEpochs.set(slot, current.epoch);
-      const fresh = new Leader(this.node, slot, current, this.limits, this.windows, this.now);
-      this.leaders.set(slot, fresh);
-      fresh.applyEpochs(epochs, this.now, effects);
+    if (current.state === "open" && current.epoch > replica.ledEpoch) {
+      replica.ledEpoch = current.epoch;
+      replica.leader = new Leader(this.node, slot, current, this.limits, this.windows, this.now);
+      replica.leader.applyEpochs(epochs, this.now, effects);
     }
-    if (current.state === "recovering" && current.epoch > (this.recoveryEpochs.get(slot) ?? 0)) {
+    if (current.state === "recovering" && current.epoch > replica.recoveredEpoch) {
       const target = unsealedEpoch(epochs);
       assert(target !== undefined, "a recovering epoch has an unsealed predecessor");
-      this.recoveryEpochs.set(slot, current.epoch);
+      replica.recoveredEpoch = current.epoch;
       const recovery = new EpochRecovery(
         slot,
         current.epoch,
@@ -322,13 +311,14 @@ export class Replicator {
    * only if nothing was appended in it.
    */
   remove(slot: Slot): void {
-    this.leaders.get(slot)?.close();
-    this.leaders.delete(slot);
+    const replica = this.member.replicas[slot];
+    if (replica === undefined) return;
+    replica.leader?.close();
+    replica.leader = undefined;
     this.dropRecovery(slot);
-    this.dropParked(slot);
-    this.busy.delete(slot);
-    this.leaderEpochs.delete(slot);
-    this.recoveryEpochs.delete(slot);
+    this.dropParked(replica);
+    replica.ledEpoch = 0;
+    replica.recoveredEpoch = 0;
     this.reassigning.delete(slot);
     this.repair.remove(slot);
     this.member.remove(slot);
@@ -341,28 +331,44 @@ export class Replicator {
   }
 
   receive(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
-    this.dispatch(from, message, effects);
-    // These two arrive for every batch, and each changes only one role.
-    if (message.kind === "store") this.member.assertInvariants(message.slot);
-    else if (message.kind === "stored") this.leaders.get(message.slot)?.assertInvariants();
-    else this.assertInvariants(message.slot);
+    // These arrive for every batch, and each changes only one role.
+    switch (message.kind) {
+      case "store":
+        this.member.store(from, message, effects);
+        return this.member.assertInvariants(message.slot);
+      case "stored":
+      case "backfilled":
+        if (this.incarnations.get(from) !== message.incarnation) return;
+        return this.onStored(from, message, effects);
+      default:
+        this.dispatch(from, message, effects);
+        this.assertInvariants(message.slot);
+    }
+  }
+
+  private onStored(
+    from: NodeId,
+    message: MessageOf<"stored" | "backfilled">,
+    effects: ReplicationEffects,
+  ): void {
+    const replica = this.member.replicas[message.slot];
+    if (replica?.leader === undefined) return;
+    const { leader } = replica;
+    leader.receive(from, message, this.now, effects);
+    this.appendParked(replica, effects);
+    leader.assertInvariants();
   }
 
   private dispatch(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
     switch (message.kind) {
-      case "stored":
-      case "backfilled":
-        if (this.incarnations.get(from) !== message.incarnation) return;
-        this.leaders.get(message.slot)?.receive(from, message, this.now, effects);
-        return this.appendParked(message.slot, effects);
       case "window-update":
         return this.windows.onUpdate(from, message, this.now, (slot) =>
-          this.leaders.get(slot)?.sendWaiting(from, this.now, effects),
+          this.leaderOf(slot)?.sendWaiting(from, this.now, effects),
         );
       case "fenced-off":
       case "in-limbo":
-        this.busy.add(message.slot);
-        return this.leaders.get(message.slot)?.receive(from, message, this.now, effects);
+        this.markBusy(this.member.replicaOf(message.slot));
+        return this.leaderOf(message.slot)?.receive(from, message, this.now, effects);
       case "sealed":
       case "recovery-stored":
         if (this.incarnations.get(from) !== message.incarnation) return;
@@ -405,26 +411,7 @@ export class Replicator {
     this.reads.tick(elapsedMs, effects);
     this.tickedAt = time;
     const { now } = this;
-    const heldFraction = this.heldFraction(heldBytesMax);
-    let gaps = 0;
-    for (const slot of this.busy) {
-      const leader = this.leaders.get(slot);
-      if (leader?.isReleased === false) this.unreleased.add(slot);
-      if (leader === undefined || leader.isIdle) {
-        this.busy.delete(slot);
-        continue;
-      }
-      leader.tick(now, effects, heldFraction);
-      if (gaps < gapsPerTick && leader.hasGap(now, this.offline, effects)) {
-        gaps += 1;
-        leader.closeGap(now, effects);
-      }
-      this.appendParked(slot, effects);
-      this.assertInvariants(slot);
-      const wasOffline = leader.isQuorumOffline(lastTick);
-      if (leader.isBelowQuorum(now)) leader.onStall(now, this.onlineSurplus(slot), effects);
-      if (!wasOffline && leader.isQuorumOffline(now)) this.reportStall(slot, leader);
-    }
+    if (this.busy.length > 0) this.tickLeaders(lastTick, effects, heldBytesMax);
     for (const node of this.offline) this.windows.clearWaiting(node);
     this.releaseRound(effects);
     this.recover(now, effects);
@@ -435,10 +422,38 @@ export class Replicator {
     this.proposeCaughtUp(effects);
   }
 
+  /** Under steady load most busy leaders have nothing due, and cost only that check. */
+  private tickLeaders(lastTick: number, effects: ReplicationEffects, heldBytesMax: number): void {
+    const { now, busy } = this;
+    const heldFraction = this.heldFraction(heldBytesMax);
+    let gaps = 0;
+    this.busy = [];
+    for (const slot of busy) {
+      const replica = this.member.replicas[slot];
+      if (replica === undefined) continue;
+      const { leader } = replica;
+      replica.isBusy = false;
+      if (leader?.isReleased === false) this.unreleased.add(slot);
+      if (leader === undefined || leader.isIdle) continue;
+      this.markBusy(replica);
+      if (!leader.isDue(now) && replica.parked === null && heldFraction === Infinity) continue;
+      leader.tick(now, effects, heldFraction);
+      if (gaps < gapsPerTick && leader.hasGap(now, this.offline, effects)) {
+        gaps += 1;
+        leader.closeGap(now, effects);
+      }
+      this.appendParked(replica, effects);
+      this.assertInvariants(slot);
+      const wasOffline = leader.isQuorumOffline(lastTick);
+      if (leader.isBelowQuorum(now)) leader.onStall(now, this.onlineSurplus(slot), effects);
+      if (!wasOffline && leader.isQuorumOffline(now)) this.reportStall(replica, leader);
+    }
+  }
+
   /** Once per outage is enough, because `isFull` keeps new batches out while it lasts. */
-  private reportStall(slot: Slot, leader: Leader): void {
+  private reportStall({ parked }: Replica, leader: Leader): void {
     for (const waiter of leader.waiters()) waiter?.stalled?.();
-    for (const { waiter } of this.parked.get(slot)?.batches ?? []) waiter?.stalled?.();
+    for (const { waiter } of parked?.batches ?? []) waiter?.stalled?.();
   }
 
   /** The online replicas of the weakest copyset, less the write quorum. */
@@ -454,7 +469,7 @@ export class Replicator {
     if (this.now < this.releaseAt) return;
     for (const slot of this.unreleased.values().take(releasesPerTick)) {
       this.unreleased.delete(slot);
-      this.leaders.get(slot)?.release(this.now, effects);
+      this.leaderOf(slot)?.release(this.now, effects);
     }
     if (this.unreleased.size === 0) this.releaseAt = this.now + this.limits.highWatermarkRoundMs;
   }
@@ -464,7 +479,7 @@ export class Replicator {
     let total = 0;
     let holders = 0;
     for (const slot of this.busy) {
-      const bytes = this.leaders.get(slot)?.heldSize ?? 0;
+      const bytes = this.leaderOf(slot)?.heldSize ?? 0;
       total += bytes;
       holders += Math.sign(bytes);
     }
@@ -494,8 +509,9 @@ export class Replicator {
     if (now - this.limboCheckedAt < limits.retryIntervalMs) return;
     const isStalled = now - this.limboProgress.at >= limits.limboStallMs;
     let isRecorded = true;
-    for (const [slot, epochs] of this.member.partitions) {
-      const limboEpoch = this.member.limboEpochOf(slot);
+    for (const replica of this.member.replicas) {
+      if (replica?.epochs === undefined) continue;
+      const { slot, epochs, limboEpoch } = replica;
       if (this.repair.isComplete(slot, limboEpoch, epochs)) continue;
       if ((this.limboGaps.get(slot) ?? 0) >= limboEpoch) continue;
       if (!isStalled || !effects.hasSparesAndLimboGaps) return;
@@ -561,7 +577,7 @@ export class Replicator {
 
   /** Whether the partition's uncommitted batches can only wait for an offline replica. */
   isQuorumOffline(slot: Slot): boolean {
-    return this.offline.size > 0 && this.leaders.get(slot)?.isQuorumOffline(this.now) === true;
+    return this.offline.size > 0 && this.leaderOf(slot)?.isQuorumOffline(this.now) === true;
   }
 
   /**
@@ -570,8 +586,8 @@ export class Replicator {
    */
   isFull(slot: Slot, bytes: number): boolean {
     if (this.isQuorumOffline(slot)) return true;
-    const queue = this.parked.get(slot);
-    if (queue === undefined) return false;
+    const queue = this.member.replicas[slot]?.parked ?? null;
+    if (queue === null) return false;
     const { parkedBatchesMax, parkedBytesMax } = this.limits;
     return queue.batches.length >= parkedBatchesMax || queue.bytes + bytes > parkedBytesMax;
   }
@@ -587,8 +603,8 @@ export class Replicator {
     waiter: AppendWaiter,
     effects: ReplicationEffects,
   ): boolean {
-    const leader = this.leaders.get(slot);
-    if (leader?.isOpen !== true || !leader.isSoleReplica || this.parked.has(slot)) return false;
+    const { leader, parked } = this.member.replicaOf(slot);
+    if (leader?.isOpen !== true || !leader.isSoleReplica || parked !== null) return false;
     const { currentEpoch: epoch, committedTo: highWatermark, end: base } = leader;
     const checksum = 0; // Needed only on the wire.
     const store = {
@@ -618,36 +634,34 @@ export class Replicator {
     waiter: AppendWaiter | null,
     effects: ReplicationEffects,
   ): ProduceResult {
-    if (!this.leaders.has(slot) && !this.recoveries.has(slot)) return "not-leader";
+    const replica = this.member.replicaOf(slot);
+    const { leader } = replica;
+    if (leader === undefined && !this.recoveries.has(slot)) return "not-leader";
     if (this.isFull(slot, batch.byteLength)) return "full";
-    const leader = this.leaders.get(slot);
-    const parked = this.parked.get(slot);
-    if (leader !== undefined && parked === undefined && leader.canAppend(batch.byteLength)) {
-      this.busy.add(slot);
+    if (leader !== undefined && replica.parked === null && leader.canAppend(batch.byteLength)) {
+      this.markBusy(replica);
       leader.append(count, checksum, batch, waiter, this.now, effects);
       return "accepted";
     }
-    const queue = parked ?? { batches: [], bytes: 0 };
-    this.parked.set(slot, queue);
+    const queue = (replica.parked ??= { batches: [], bytes: 0 });
     queue.batches.push({ count, checksum, batch, waiter });
     queue.bytes += batch.byteLength;
     return "accepted";
   }
 
-  private appendParked(slot: Slot, effects: ReplicationEffects): void {
-    const queue = this.parked.get(slot);
-    const leader = this.leaders.get(slot);
-    if (queue === undefined || leader === undefined) return;
+  private appendParked(replica: Replica, effects: ReplicationEffects): void {
+    const { leader, parked: queue } = replica;
+    if (queue === null || leader === undefined) return;
     let sent = 0;
     for (const { count, checksum, batch, waiter } of queue.batches) {
       if (!leader.canAppend(batch.byteLength)) break;
-      this.busy.add(slot);
+      this.markBusy(replica);
       leader.append(count, checksum, batch, waiter, this.now, effects);
       queue.bytes -= batch.byteLength;
       sent += 1;
     }
     queue.batches.splice(0, sent);
-    if (queue.batches.length === 0) this.parked.delete(slot);
+    if (queue.batches.length === 0) replica.parked = null;
   }
 
   private dropRecovery(slot: Slot): void {
@@ -655,10 +669,10 @@ export class Replicator {
     this.recoveries.delete(slot);
   }
 
-  private dropParked(slot: Slot): void {
-    const queue = this.parked.get(slot);
-    if (queue === undefined) return;
-    this.parked.delete(slot);
+  private dropParked(replica: Replica): void {
+    const { slot, parked: queue } = replica;
+    if (queue === null) return;
+    replica.parked = null;
     for (const { waiter } of queue.batches) waiter?.failed(slot, null);
   }
 }

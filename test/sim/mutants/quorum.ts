@@ -195,9 +195,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "diverged-high-watermark-kept",
     description: "a returning replica keeps a high watermark of truncated records",
-    edits: [
-      ["src/core/replication/member.ts", "this.highWatermarks[slot] = committed;", "void 0;"],
-    ],
+    edits: [["src/core/replication/member.ts", "replica.highWatermark = committed;", "void 0;"]],
     test: [uncleanTests, "never used again"],
     violation,
   },

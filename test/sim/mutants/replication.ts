@@ -68,7 +68,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "a replica responds to a seal but keeps accepting batches of the old epoch",
     edits: [
       skipMemberAssertions,
-      ["src/core/replication/member.ts", "this.raiseFence(slot, by);", ""],
+      ["src/core/replication/member.ts", "replica.raiseFence(by);", ""],
     ],
     violation: /I8|I3|I2/,
   },
@@ -79,8 +79,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       skipMemberAssertions,
       [
         "src/core/replication/member.ts",
-        "this.raiseFence(slot, by);",
-        "if (this.node % 2 === 0) this.raiseFence(slot, by);",
+        "replica.raiseFence(by);",
+        "if (this.node % 2 === 0) replica.raiseFence(by);",
       ],
     ],
     violation: /I8|I3|I2/,
@@ -118,15 +118,11 @@ export const replicationBugs: readonly PlantedBug[] = [
       skipMemberAssertions,
       [
         "src/core/replication/member.ts",
-        "this.limboEpochs.set(slot, Math.max(this.limboEpochOf(slot), current)); this.raiseFence(slot, current + 1);",
-        "this.limboEpochs.set(slot, Math.max(this.limboEpochOf(slot), current));",
+        "replica.limboEpoch = Math.max(replica.limboEpoch, current); replica.raiseFence(current + 1);",
+        "replica.limboEpoch = Math.max(replica.limboEpoch, current);",
       ],
-      ["src/core/replication/member.ts", "this.raiseFence(slot, epochs.current);", ""],
-      [
-        "src/core/replication/member.ts",
-        "if (this.limboEpochOf(slot) >= epoch) {",
-        "if (epoch < 0) {",
-      ],
+      ["src/core/replication/member.ts", "replica.raiseFence(epochs.current);", ""],
+      ["src/core/replication/member.ts", "if (replica.limboEpoch >= epoch) {", "if (epoch < 0) {"],
     ],
     violation: /I8|I7|I3|I2/,
   },
@@ -339,22 +335,17 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "if (epochs === undefined || epoch > epochs.current) return false;",
-        "return true;",
+        "replica.knownEpoch = epochs === undefined ? -1 : knownEpochOf(epochs);",
+        "replica.knownEpoch = Infinity;",
       ],
+      ["src/core/replication/replica.ts", "knownEpoch = -1;", "knownEpoch = Infinity;"],
     ],
     violation: /I12|I7|has an epoch/,
   },
   {
     name: "recovering-is-learned",
     description: "a replica treats a recovering epoch as open",
-    edits: [
-      [
-        "src/core/replication/member.ts",
-        'return epoch < epochs.current || epochRecord(epochs, epoch)?.state === "open";',
-        "return true;",
-      ],
-    ],
+    edits: [["src/core/replication/member.ts", "? current : current - 1", "? current : current"]],
     violation: /I12|I7|I6|has an epoch/,
     overrides: { assign: 80, metadataDelay: 60, metadataStall: 5 },
   },
@@ -769,7 +760,7 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
         "let from = Math.max(this.target.start, this.epochs.logStart);",
         "let from: number = this.target.start;",
       ],
-      ["src/core/replication/member.ts", "this.raiseHighWatermark(slot, epochs.logStart);", ""],
+      ["src/core/replication/member.ts", "replica.raiseHighWatermark(epochs.logStart);", ""],
     ],
     test: [
       "src/core/replication/epoch_recovery.test.ts",
