@@ -68,9 +68,9 @@ export class DataPeers implements PeerSink, PeerNetwork {
     this.#peers.isolate(nodes);
   }
 
-  send(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
-    this.#unflushedBytes += head.byteLength + payload.byteLength;
-    this.#peers.send(to, payload.byteLength === 0 ? [head] : [head, payload]);
+  send(to: NodeId, parts: readonly Uint8Array[]): void {
+    for (const part of parts) this.#unflushedBytes += part.byteLength;
+    this.#peers.send(to, parts);
   }
 
   hasRoom(to: NodeId, bytes: number): boolean {
@@ -80,7 +80,8 @@ export class DataPeers implements PeerSink, PeerNetwork {
   /** All sockets that are readable in one turn of the event loop share one write to each peer. */
   flush(): void {
     if (this.#unflushedBytes >= deferredBytesMax) return this.#write();
-    if (this.#unflushedBytes === 0 || this.#isFlushScheduled) return;
+    if (this.#isFlushScheduled || (this.#unflushedBytes === 0 && !this.#host.node.isTurnOpen))
+      return;
     this.#isFlushScheduled = true;
     setImmediate(this.#endTurn);
   }
@@ -91,6 +92,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
   };
 
   #write(): void {
+    if (this.#host.node.isTurnOpen) this.#host.input({ kind: "end-of-turn" });
     this.#unflushedBytes = 0;
     this.#peers.flush();
   }

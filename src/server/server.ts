@@ -607,7 +607,7 @@ async function startTracer(
     sampleRatio: observability.tracing_sample_ratio,
     image: host.node.broker.image,
     log,
-    send: (to, frame) => host.transmit(to, frame, noBytes),
+    send: (to, frame) => host.transmit(to, [frame]),
   });
 }
 

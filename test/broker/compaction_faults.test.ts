@@ -254,8 +254,9 @@ test.each([
   const transmit = source.transmit.bind(source);
   const full = [
     spyOn(source, "canTransmit").mockReturnValue(false),
-    spyOn(source, "transmit").mockImplementation((to, head, payload) => {
-      if (payload.byteLength < mediumValue.length) transmit(to, head, payload);
+    spyOn(source, "transmit").mockImplementation((to, parts) => {
+      if (parts.slice(1).every(({ byteLength }) => byteLength < mediumValue.length))
+        transmit(to, parts);
     }),
   ];
   const { broker } = reader.node;

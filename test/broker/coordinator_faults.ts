@@ -3,6 +3,7 @@
 import { expect } from "bun:test";
 import { slot } from "../../src/base/ids.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
+import { concatBytes } from "../../src/base/arrays.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { idOf } from "./group_requests.ts";
@@ -12,10 +13,10 @@ import { leaderOf, startCluster, TestProducer } from "./transaction_requests.ts"
 export function delayMessages(node: ScriptedNode, action: () => unknown): () => void {
   const transmit = node.transmit.bind(node);
   const held: Parameters<typeof transmit>[] = [];
-  node.transmit = (to, head, payload) => {
-    if (decodeMessage(head, slot(0))?.kind === "transaction")
-      held.push([to, head.slice(), payload.slice()]);
-    else transmit(to, head, payload);
+  node.transmit = (to, parts) => {
+    if (decodeMessage(concatBytes(parts), slot(0))?.kind === "transaction")
+      held.push([to, [concatBytes(parts)]]);
+    else transmit(to, parts);
   };
   action();
   node.transmit = transmit;

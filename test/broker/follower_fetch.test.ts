@@ -148,8 +148,8 @@ describe("follower fetch", () => {
     cluster.tick(200);
     // The batches arrive, and the connection breaks with their high watermarks in flight.
     const transmit = leader.transmit.bind(leader);
-    const lossy = spyOn(leader, "transmit").mockImplementation((to, head, payload) => {
-      if (to !== 1 || payload.byteLength > 0) transmit(to, head, payload);
+    const lossy = spyOn(leader, "transmit").mockImplementation((to, parts) => {
+      if (to !== 1 || parts.length > 1) transmit(to, parts);
     });
     for (const index of led)
       leader.request("Produce", 9, produceRequest(batchOf(["a"]), { index }));

@@ -29,7 +29,7 @@ function command(node: ScriptedNode, of: Command): void {
 function cluster(): ScriptedNode {
   const node = startNode();
   // The other nodes are registered but never started. Reflecting pings makes them look reachable.
-  node.transmit = (from, header) => {
+  node.transmit = (from, [header = new Uint8Array(0)]) => {
     const kind = decodeMessage(header, 0 as Slot)?.kind;
     if (kind === "ping" || kind === "pong")
       node.post({ kind: "peer", from, message: header.slice() });

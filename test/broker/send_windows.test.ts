@@ -26,9 +26,9 @@ function produceDuringStall() {
     expect(response?.topics[0]?.partitions[0]?.errorCode).toBe(0);
   }
   const batchesSent = (): number =>
-    transmit.mock.calls.filter(
-      ([to, , payload]) => to === follower.machine.id && payload.byteLength === batch.byteLength,
-    ).length;
+    transmit.mock.calls
+      .flatMap(([to, parts]) => (to === follower.machine.id ? parts.slice(1) : []))
+      .filter(({ byteLength }) => byteLength === batch.byteLength).length;
   return { cluster, slot, follower, batchesSent };
 }
 
@@ -85,7 +85,9 @@ test.each([8 * 1024, 1 << 20])(
     for (const { machine, store } of followers) {
       expect(store.streamOf(slot).batches).toHaveLength(count);
       // Repair sends several batches in one message.
-      const sizes = sent.map(([to, , payload]) => (to === machine.id ? payload.byteLength : 0));
+      const sizes = sent
+        .flatMap(([to, parts]) => (to === machine.id ? parts.slice(1) : []))
+        .map(({ byteLength }) => byteLength);
       const batches = sizes.filter((size) => size % batch.byteLength === 0);
       const sentCount = batches.reduce((sum, size) => sum + size) / batch.byteLength;
       expect(sentCount, "batches are sent twice").toBe(count);

@@ -7,6 +7,7 @@ import { slot } from "../../src/base/ids.ts";
 import { shareBackoffsMax } from "../../src/limits/limits.ts";
 import { AcknowledgeType } from "../../src/contracts/log/share.ts";
 import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
+import { concatBytes } from "../../src/base/arrays.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { sampleQueues } from "../../src/server/observability/group_sampler.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
@@ -32,10 +33,10 @@ import { begin, leaderOf, slotOf, TestProducer } from "./transaction_requests.ts
 function holdMessages(node: ScriptedNode) {
   const transmit = node.transmit.bind(node);
   const held: Parameters<typeof transmit>[] = [];
-  node.transmit = (to, head, payload) => {
-    if (decodeMessage(head, slot(0))?.kind === "share")
-      held.push([to, head.slice(), payload.slice()]);
-    else transmit(to, head, payload);
+  node.transmit = (to, parts) => {
+    if (decodeMessage(concatBytes(parts), slot(0))?.kind === "share")
+      held.push([to, [concatBytes(parts)]]);
+    else transmit(to, parts);
   };
   return {
     held,
@@ -164,8 +165,7 @@ test("share state: scattered backoffs do not block a new record, and take four b
   expect(worker.take(1)).toBe(`${end}-${end}`);
   const saves = holdMessages(worker.node);
   const accepted = worker.startSettle(end, end, "accept");
-  const [[, head, payload] = []] = saves.held;
-  expect((head?.length ?? 0) + (payload?.length ?? 0)).toBeWithin(2 * end, 2 * end + 300);
+  expect(saves.held[0]?.[1][0]?.length).toBeWithin(2 * end, 2 * end + 300);
   saves.stop();
   saves.deliver();
   expect(worker.await(accepted)).toBe(ErrorCode.NONE);

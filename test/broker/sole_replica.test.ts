@@ -120,28 +120,37 @@ test("partition: a restarted single node opens partitions lazily, without writin
   expect(node.store.staged).toBe(tail);
 });
 
-test("partition: a follower takes nothing from a message with any corrupt byte", () => {
-  const cluster = new ScriptedCluster(3);
-  createTopic(cluster.node(1), "t", 1);
-  const from = cluster.image.leaderOf(first);
-  const follower = cluster.node(nodeId((from % 3) + 1));
-  let message: Uint8Array = new Uint8Array(0);
-  follower.step = (input) => {
-    if (input.kind === "peer") message = input.message.slice();
-  };
-  for (const value of ["a", "b"]) produceBatch(cluster.node(from), batchOf([value]));
-  const { staged: tail } = follower.store;
-  const deliver = (bytes: Uint8Array) => {
-    follower.node.step({ kind: "peer", from, message: bytes }, follower);
-    const highWatermark: number = follower.node.broker.partitions.highWatermarkOf(first);
-    return { highWatermark, isStored: follower.store.staged > tail };
-  };
-  for (const [at, byte] of message.entries())
-    expect(deliver(message.with(at, byte ^ 1))).toEqual({ highWatermark: 0, isStored: false });
-  const mismatches = follower.logs.filter(({ event }) => event === "peer-checksum-mismatch");
-  expect(mismatches).toHaveLength(message.length);
-  expect(deliver(message)).toEqual({ highWatermark: 1, isStored: true });
-});
+test.each([3, 4])(
+  "partition: a follower takes nothing from a message with any corrupt byte (level %d)",
+  (featureLevel) => {
+    const cluster = new ScriptedCluster(3, { featureLevel });
+    createTopic(cluster.node(1), "t", 1);
+    const from = cluster.image.leaderOf(first);
+    const follower = cluster.node(nodeId((from % 3) + 1));
+    let message: Uint8Array = new Uint8Array(0);
+    follower.step = (input) => {
+      if (input.kind === "peer") message = input.message.slice();
+    };
+    for (const value of ["a", "b"]) produceBatch(cluster.node(from), batchOf([value]));
+    const { staged: tail } = follower.store;
+    const deliver = (bytes: Uint8Array) => {
+      follower.node.step({ kind: "peer", from, message: bytes }, follower);
+      const highWatermark: number = follower.node.broker.partitions.highWatermarkOf(first);
+      return { highWatermark, isStored: follower.store.staged > tail };
+    };
+    // In a frame of rows, the store overwrites the batch's base offset and leader epoch.
+    const batchAt = message.length - batchOf(["b"]).length;
+    const isOverwritten = (at: number) => at >= 0 && at < 16 && (at < 8 || at >= 12);
+    const covered = [...message.entries()].filter(
+      ([at]) => featureLevel < 4 || !isOverwritten(at - batchAt),
+    );
+    for (const [at, byte] of covered)
+      expect(deliver(message.with(at, byte ^ 1))).toEqual({ highWatermark: 0, isStored: false });
+    const mismatches = follower.logs.filter(({ event }) => event === "peer-checksum-mismatch");
+    expect(mismatches).toHaveLength(covered.length);
+    expect(deliver(message)).toEqual({ highWatermark: 1, isStored: true });
+  },
+);
 
 test("partition: a time lookup fails at once when the only replica cannot be read", () => {
   const node = withTopic();

@@ -273,8 +273,8 @@ test.each(["timestamp lookup", "producer state load"])(
     // The other nodes respond that they have nothing, and then copy the batch.
     const transmit = cluster.node(node).transmit.bind(cluster.node(node));
     const lost = [messageTables["lookup-response"].type, messageTables["headers-response"].type];
-    cluster.node(node).transmit = (to, head, payload) => {
-      if (!lost.includes(head[0] ?? 0)) transmit(to, head, payload);
+    cluster.node(node).transmit = (to, parts) => {
+      if (!lost.includes(parts[0]?.[0] ?? 0)) transmit(to, parts);
     };
     if (kind === "timestamp lookup") listOffset(leader, 0);
     else produceBatch(leader, batch);

@@ -135,8 +135,8 @@ function fillDisks(nodes: readonly SimNode[]): void {
 function dropBatches({ process }: SimNode): void {
   const data = process?.data ?? fail("the node is running");
   const transmit = data.transmit.bind(data);
-  data.transmit = (to, head, payload) => {
-    if (payload.byteLength < 1000) transmit(to, head, payload);
+  data.transmit = (to, parts) => {
+    if (parts.slice(1).every(({ byteLength }) => byteLength < 1000)) transmit(to, parts);
   };
 }
 

@@ -179,10 +179,10 @@ export class ScriptedNode extends DataThread {
     else this.heldReads.push(read);
   }
 
-  override transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
+  override transmit(to: NodeId, parts: readonly Uint8Array[]): void {
     const { id, cluster } = this.machine;
     if (!cluster.network.isBlocked(addressOf(id, "data"), addressOf(to, "data")))
-      super.transmit(to, head, payload);
+      super.transmit(to, parts);
   }
 
   override reply(call: Call, response: unknown): void {

@@ -40,6 +40,7 @@ export interface BatchTracer {
   /** The leader is about to append a batch of this request at `base`. */
   onAppend(call: Call, slot: Slot, base: Offset): void;
   /** The next message to this follower is that batch. */
+  isTraced(slot: Slot, base: Offset): boolean;
   onSend(to: NodeId, slot: Slot, base: Offset): void;
   /** The message that a follower is handling has this batch, which it may stage in a later step. */
   onReceive(slot: Slot, base: Offset): void;
@@ -283,6 +284,8 @@ export type PartitionInput =
   | { readonly kind: "spans-read"; readonly request: number; readonly page: SpanPage }
   /** A message from another node, in send order. The bytes are valid only during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
+  /** A turn of the event loop ends. The host must send it soon after `DataNode.isTurnOpen` is set. */
+  | { readonly kind: "end-of-turn" }
   /** The connection from that node has closed, so some of its messages may be lost. */
   | { readonly kind: "peer-closed"; readonly from: NodeId }
   | { readonly kind: "chunk-task-done"; readonly request: number; readonly result: ChunkResult }
@@ -400,14 +403,14 @@ export interface Effects {
     sync: boolean,
     batch: Uint8Array,
   ): LogPosition | null;
-  /** Computes a CRC-32C, with hardware support where the host has it. */
-  crc32c(bytes: Uint8Array): number;
+  /** The unsigned CRC-32C of `bytes[start..end)`, with hardware support where the host has it. */
+  crc32c(bytes: Uint8Array, start: number, end: number): number;
   /** Derives the keys that are stored for a password (RFC 5802, section 3). */
   scramKeys(mechanism: ScramMechanism, saltedPassword: Uint8Array): ScramKeys;
   /** Permanently discards batches at or above `from` that belong to `epoch` or an older one. */
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
-  /** Sends a message to another node, best effort. Both buffers are copied during the call. */
-  transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
+  /** Sends the parts to another node as one frame, best effort. They are not used after the call. */
+  transmit(to: NodeId, parts: readonly Uint8Array[]): void;
   /** False if the send buffer for the node has no room for a message of this size. */
   canTransmit(to: NodeId, bytes: number): boolean;
   /** Opens or creates the partition's stream, in constant time. Completed by `opened`. */

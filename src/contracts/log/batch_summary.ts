@@ -67,3 +67,6 @@ export interface BatchRejection {
   readonly message: string;
   readonly recordErrors?: readonly { readonly batchIndex: number; readonly message: string }[];
 }
+
+/** The summaries of a request that has no batches, or has not been validated yet. */
+export const noSummaries = new Float64Array(0);

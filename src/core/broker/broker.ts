@@ -105,6 +105,7 @@ export class Broker implements Environment, PartitionListener {
   now = 0;
   wall = 0;
 
+  readonly #pools: readonly Budgets[keyof Budgets][];
   #effects: Effects | null = null;
   readonly #execute: (call: Call) => void;
   readonly proposals = new Callbacks<Outcome>();
@@ -119,6 +120,7 @@ export class Broker implements Environment, PartitionListener {
     this.#execute = execute;
     this.settings = settings;
     this.budgets = createBudgets(settings);
+    this.#pools = Object.values(this.budgets);
     this.ranges = ranges;
     this.image = new ClusterImage(settings);
     this.random = new Random(settings.seed, 1);
@@ -260,7 +262,7 @@ export class Broker implements Environment, PartitionListener {
     assert(now >= this.now, "monotonic time never decreases");
     this.now = now;
     this.wall = wall;
-    for (const pool of Object.values(this.budgets)) pool.grantWaiting();
+    for (const pool of this.#pools) pool.grantWaiting();
     this.work.tick();
     this.partitions.tick(intervalMs);
     this.oversized.tick();

@@ -95,6 +95,7 @@ export {
   quorumRecoveryLevel,
   resumablePassLevel,
   retentionLevel,
+  rowFrameLevel,
   sendWindowLevel,
   packedShareStateLevel,
   shareGroupLevel,

@@ -14,6 +14,11 @@ export class DataNode {
     this.broker = new Broker(settings, ranges, rulesByKey, (call) => this.#execute(call));
   }
 
+  /** Whether messages to other nodes wait for an `end-of-turn` input. */
+  get isTurnOpen(): boolean {
+    return this.broker.partitions.peers.isTurnOpen;
+  }
+
   step(input: Input, effects: Effects): void {
     this.broker.begin(effects);
     if (input.kind !== "request") this.broker.handle(input);

@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import { BatchBuffers } from "./batch_buffers.ts";
 
 test("batch buffers: a copy has the batch's bytes, and wastes at most an eighth", () => {
-  const buffers = new BatchBuffers();
+  const buffers = new BatchBuffers({ isTurnOpen: false });
   for (const size of [61, 1023, 1024, 1025, 16_383, 16_385, 1_000_001]) {
     const batch = new Uint8Array(size).fill(size % 251);
     const copy = buffers.copy(batch);
@@ -13,7 +13,7 @@ test("batch buffers: a copy has the batch's bytes, and wastes at most an eighth"
 });
 
 test("batch buffers: a released buffer serves one batch of a similar size", () => {
-  const buffers = new BatchBuffers();
+  const buffers = new BatchBuffers({ isTurnOpen: false });
   const first = buffers.copy(new Uint8Array(16_000));
   buffers.release(first, Infinity);
   expect(buffers.copy(new Uint8Array(16_100)).buffer).toBe(first.buffer);
@@ -21,7 +21,7 @@ test("batch buffers: a released buffer serves one batch of a similar size", () =
 });
 
 test("batch buffers: unused buffers are freed above the limit, and when the leader is idle", () => {
-  const buffers = new BatchBuffers();
+  const buffers = new BatchBuffers({ isTurnOpen: false });
   const copies = [16, 32, 32, 128].map((kib) => buffers.copy(new Uint8Array(kib * 1024)));
   const sizes = (): number[] => copies.map(({ byteLength }) => byteLength / 1024);
   for (const copy of copies) buffers.release(copy, 64 * 1024);
@@ -29,4 +29,17 @@ test("batch buffers: unused buffers are freed above the limit, and when the lead
   expect(sizes()).toEqual([0, 32, 32, 0]);
   buffers.tick(2000);
   expect(sizes()).toEqual([0, 0, 0, 0]);
+});
+
+test("batch buffers: a buffer that a frame may refer to is not reused or freed before the turn ends", () => {
+  const frames = { isTurnOpen: true };
+  const buffers = new BatchBuffers(frames);
+  const [small, large] = [buffers.copy(new Uint8Array(16_000)), buffers.copy(new Uint8Array(1e6))];
+  for (const copy of [small, large]) buffers.release(copy, 64 * 1024);
+  expect(buffers.copy(new Uint8Array(16_000)).buffer).not.toBe(small.buffer);
+  expect(large.byteLength).toBe(1e6);
+  frames.isTurnOpen = false;
+  buffers.endTurn(64 * 1024);
+  expect(buffers.copy(new Uint8Array(16_000)).buffer).toBe(small.buffer);
+  expect(large.byteLength).toBe(0);
 });

@@ -1,5 +1,10 @@
 // Buffers for the batches that a leader retains until all replicas have them. They are reused, because
-// the page faults of a new buffer cost several times as much as the copy into it.
+// the page faults of a new buffer cost several times as much as the copy into it. Frames are sent
+// straight from them, so none is reused or freed while a frame may refer to it:
+//
+// 1. The leader resends a batch, which waits in a frame for the end of the turn.
+// 2. In the same turn, the first acknowledgment arrives after all, and the leader releases the buffer.
+// 3. A new batch must not get that buffer before the frame has left.
 
 import { elementAt, freeBuffer } from "../../base/arrays.ts";
 
@@ -11,11 +16,20 @@ const stepsLog2 = 3;
 const idleMs = 1000;
 
 export class BatchBuffers {
+  /** The simulator replaces it, to overwrite each batch that is no longer in use. */
+  onUnused: (copy: Uint8Array) => void = () => {};
   /** Unused buffers by size. */
   readonly #free = new Map<number, ArrayBufferLike[]>();
   #freeBytes = 0;
   #wasUsed = false;
   #checkAt = 0;
+  readonly #frames: { readonly isTurnOpen: boolean };
+  /** Released during the open turn. */
+  readonly #waiting: Uint8Array[] = [];
+
+  constructor(frames: { readonly isTurnOpen: boolean }) {
+    this.#frames = frames;
+  }
 
   copy(batch: Uint8Array): Uint8Array {
     const { byteLength } = batch;
@@ -32,6 +46,8 @@ export class BatchBuffers {
 
   /** Takes back a result of `copy`, and keeps it while at most `freeBytesMax` are unused. */
   release(copy: Uint8Array, freeBytesMax: number): void {
+    if (this.#frames.isTurnOpen) return void this.#waiting.push(copy);
+    this.onUnused(copy);
     if (copy.byteLength < pooledBytesMin) return;
     const { buffer } = copy;
     const size = buffer.byteLength;
@@ -42,6 +58,12 @@ export class BatchBuffers {
     if (buffers === undefined) this.#free.set(size, [buffer]);
     else buffers.push(buffer);
     this.#freeBytes += size;
+  }
+
+  /** Call when the frames have left. */
+  endTurn(freeBytesMax: number): void {
+    for (let copy = this.#waiting.pop(); copy !== undefined; copy = this.#waiting.pop())
+      this.release(copy, freeBytesMax);
   }
 
   tick(now: number): void {

@@ -6,14 +6,13 @@ test("commit waiters: run once, by offset and then in arrival order", () => {
   const waiters = new CommitWaiters();
   const events: string[] = [];
   for (const [i, end] of [5, 3, 9, 5, 3].entries())
-    waiters.add(slot(0), offset(end), {
+    waiters.add(offset(end), {
       committed: () => void events.push(`committed ${i}`),
       failed: () => void events.push(`failed ${i}`),
     });
-  waiters.commit(slot(0), offset(5));
+  waiters.commit(offset(5));
   waiters.fail(slot(0));
   expect(events).toEqual([...[1, 4, 0, 3].map((i) => `committed ${i}`), "failed 2"]);
-  expect(waiters.has(slot(0))).toBe(false);
 });
 
 test("commit waiters: a new waiter is not compared with each earlier one", () => {
@@ -21,7 +20,7 @@ test("commit waiters: a new waiter is not compared with each earlier one", () =>
   let comparisons = 0;
   for (const value of [2, 1]) {
     const end = { valueOf: () => (++comparisons, value) } as unknown as Offset;
-    for (let i = 0; i < 1000; i += 1) waiters.add(slot(0), end, { committed() {}, failed() {} });
+    for (let i = 0; i < 1000; i += 1) waiters.add(end, { committed() {}, failed() {} });
   }
   expect(comparisons).toBeLessThan(10 * 2000);
 });

@@ -34,22 +34,11 @@ import {
   toLogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import {
-  batchOverheadBytes,
-  diskStallMs,
-  openWaitMsMax,
-  repairBytesPerMs,
-} from "../../limits/limits.ts";
+import { diskStallMs, openWaitMsMax, repairBytesPerMs } from "../../limits/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
-import { crcOf, stampAppendTime, stampBatch } from "../../wire/batch.ts";
+import { crcOf, stampAppendTime } from "../../wire/batch.ts";
 import { deletionMarkLevel, type MetadataChange } from "../metadata/metadata.ts";
-import {
-  type Leader,
-  type AppendWaiter,
-  type Proposal,
-  replicationLimitsOf,
-  Replicator,
-} from "../replication/replication.ts";
+import { type Proposal, replicationLimitsOf, Replicator } from "../replication/replication.ts";
 import { BatchBuffers } from "./batch_buffers.ts";
 import { type CommitWaiter, CommitWaiters } from "./commit_waiters.ts";
 import { ChunkReplicas } from "./compaction/chunk_replicas.ts";
@@ -65,6 +54,7 @@ import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { LogOffsets } from "./log_offsets.ts";
+import { type AppendContext, type OpenPartition, PendingAppend } from "./pending_append.ts";
 import { PeerChannel } from "./peer_channel.ts";
 import { type AnyMessage, isReplicationMessage, kindsWithoutReplica } from "./peer_messages.ts";
 import { ProducerLoader } from "./producers/producer_loader.ts";
@@ -131,6 +121,7 @@ export class Partitions {
   readonly diskWatch = new DiskWatch();
   readonly features = new Features();
   readonly peers: PeerChannel;
+  readonly buffers: BatchBuffers;
   readonly streams: StreamStates;
   readonly producers: ProducerStates;
   readonly transactions: PartitionTransactions;
@@ -154,7 +145,7 @@ export class Partitions {
   readonly #listener: PartitionListener;
   readonly #deposed: DeposedAppends;
   readonly #offsets = new LogOffsets();
-  readonly #buffers = new BatchBuffers();
+  readonly #appends: AppendContext;
   readonly #host: ReplicationHost;
   readonly #backlog: StoreBacklog;
   readonly #loader: ProducerLoader;
@@ -164,10 +155,8 @@ export class Partitions {
   /** The metadata index at which the throttles were last configured. */
   #throttlesIndex = 0;
   #progress = { written: toLogPosition(0), durable: toLogPosition(0) };
-  /** Leaders of open partitions. A local partition has none until its first append. */
-  readonly #leaders = new Map<Slot, Leader>();
-  /** Open partitions whose new batches are stored only on other nodes. */
-  readonly #storedElsewhere = new Set<Slot>();
+  /** By slot. */
+  readonly #open: (OpenPartition | undefined)[] = [];
   /** For a node in limbo: the epochs at registration of partitions whose stream is not open yet. */
   readonly #epochsAtRegistration = new Map<Slot, PartitionEpochs>();
   /**
@@ -176,7 +165,6 @@ export class Partitions {
    */
   readonly #reconfigured = new Set<Slot>();
   readonly #openWaiters = new Map<Slot, { readonly since: number; readonly waiters: OnReady[] }>();
-  readonly #commitWaiters = new CommitWaiters();
   readonly #retention: Retention;
   readonly #trims: TrimProposals;
 
@@ -186,6 +174,7 @@ export class Partitions {
     const unowned = this.features.register(new UnownedBatches(env, this));
     const peers = new PeerChannel(env, (slot) => unowned.ownedSince(slot));
     this.peers = peers;
+    this.buffers = new BatchBuffers(peers);
     this.streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
     this.unclean = new UncleanElections(env);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
@@ -223,6 +212,9 @@ export class Partitions {
     features.register(new DefaultsReporter(env));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
+    const [offsets, buffers, deposed] = [this.#offsets, this.buffers, this.#deposed];
+    const { recent } = this.reads;
+    this.#appends = { env, listener, offsets, features, buffers, recent, deposed };
   }
 
   /** Whether the metadata names this node as the leader. The partition may not be open yet. */
@@ -253,10 +245,10 @@ export class Partitions {
   }
   /** Whether the appends to an open partition are stored only on this node's disk. */
   isSoleReplica(slot: Slot): boolean {
-    return this.#leaders.get(slot)?.isSoleReplica ?? true;
+    return this.#open[slot]?.leader.isSoleReplica ?? true;
   }
   isLagging(slot: Slot, node: NodeId): boolean {
-    return this.#leaders.get(slot)?.isLagging(node) === true;
+    return this.#open[slot]?.leader.isLagging(node) === true;
   }
   /** Whether the partition's uncommitted batches can only wait for an offline replica. */
   isQuorumOffline(slot: Slot): boolean {
@@ -372,59 +364,31 @@ export class Partitions {
   ): Offset {
     const replicator = this.#started;
     this.#applyConfigs(slot);
-    if (!this.#leaders.has(slot)) this.#applyEpochs(slot);
-    const assigned = this.#offsets.assign(slot, count);
-    const bytes = batch.byteLength;
+    const partition = this.#openPartitionOf(slot);
+    const base = this.#offsets.assign(slot, count);
+    const [end, bytes] = [offset(base + count), batch.byteLength];
     this.#listener.onAppend(slot, recordCount, bytes);
-    let copy = logAppendTime === -1 ? null : this.#withAppendTime(batch, logAppendTime);
-    const { replication } = this.#env.budgets;
-    let charged = 0;
-    // A committed batch can wait for a slow follower. It must not keep its request in memory.
-    let pending: CommitWaiter | null = waiter;
-    const outcome: AppendWaiter = {
-      owner,
-      committed: (_, base, end) => {
-        replication.charge(owner, -charged);
-        assert(base === assigned, "the replicator assigns the same offsets");
-        if (copy !== null && this.#storedElsewhere.has(slot)) {
-          stampBatch(viewOf(copy), 0, base, this.epochOf(slot));
-          this.reads.recent.add(slot, base, end, copy);
-          copy = null; // The cache owns it now.
-        }
-        assert(pending !== null, "a batch commits once");
-        this.#commit(slot, base, end, bytes, pending);
-        pending = null;
-      },
-      failed: (_, sentIn) => {
-        replication.charge(owner, -charged);
-        assert(pending !== null, "a committed batch does not fail");
-        if (pending.afterSeal === undefined) pending.failed(slot);
-        else if (sentIn === null) pending.afterSeal.discarded(slot);
-        else this.#deposed.add(slot, sentIn, assigned, pending.afterSeal);
-      },
-      stalled: () => {
-        pending?.stalled?.();
-        this.#commitWaiters.stall(slot, offset(assigned + count));
-      },
-      replicated: () => {
-        if (copy !== null) this.#buffers.release(copy, replication.capacity / 4);
-      },
-    };
-    if (!replicator.produceInPlace(slot, count, copy ?? batch, outcome, this.#host)) {
-      copy ??= this.#buffers.copy(batch);
-      charged = bytes + batchOverheadBytes;
-      replication.charge(owner, charged);
-      const checksum = crcOf(copy);
-      const result = replicator.produce(slot, count, checksum, copy, outcome, this.#host);
+    const pending = new PendingAppend(this.#appends, partition, base, end, bytes, waiter, owner);
+    if (logAppendTime !== -1) pending.copy = this.#withAppendTime(batch, logAppendTime);
+    if (!replicator.produceInPlace(slot, count, pending.copy ?? batch, pending, this.#host)) {
+      const copy = pending.retain(batch);
+      const result = replicator.produce(slot, count, crcOf(copy), copy, pending, this.#host);
       assert(result === "accepted", "a checked append is accepted");
     }
-    return assigned;
+    return base;
+  }
+
+  #openPartitionOf(slot: Slot): OpenPartition {
+    if (this.#open[slot] === undefined) this.#applyEpochs(slot);
+    const partition = this.#open[slot];
+    assert(partition !== undefined, "an open partition has a leader");
+    return partition;
   }
 
   #withAppendTime(batch: Uint8Array, time: number): Uint8Array {
-    const copy = this.#buffers.copy(batch);
+    const copy = this.buffers.copy(batch);
     stampAppendTime(copy, viewOf(copy), 0, time, (bytes, start, end) =>
-      this.#env.effects.crc32c(bytes.subarray(start, end)),
+      this.#env.effects.crc32c(bytes, start, end),
     );
     return copy;
   }
@@ -435,20 +399,12 @@ export class Partitions {
    */
   whenCommitted(slot: Slot, end: Offset, waiter: CommitWaiter): void {
     assert(end > this.highWatermarkOf(slot) && end <= this.endOf(slot), "the offset is in flight");
-    this.#commitWaiters.add(slot, end, waiter);
-  }
-
-  #commit(slot: Slot, base: Offset, end: Offset, bytes: number, waiter: CommitWaiter): void {
-    this.#offsets.commit(slot, base, end);
-    for (const feature of this.features.watchingCommits) feature.onCommitted?.(slot, bytes);
-    this.#listener.fetches.wake(slot, bytes);
-    waiter.committed();
-    this.#commitWaiters.commit(slot, end);
+    (this.#openPartitionOf(slot).commitWaiters ??= new CommitWaiters()).add(end, waiter);
   }
 
   /** Starts the epoch bump that makes an open partition transactional. Repeat it until that happens. */
   makeTransactional(slot: Slot): void {
-    if (!this.#leaders.has(slot)) this.#applyEpochs(slot);
+    if (this.#open[slot] === undefined) this.#applyEpochs(slot);
     this.#host.transactional.add(slot);
     this.#started.bump(slot, this.#host);
   }
@@ -465,10 +421,10 @@ export class Partitions {
         this.disk.written = input.written;
         this.#progress = input;
         this.#replicator?.onDiskProgress(input.written, input.durable, this.#host);
-        return this.#backlog.drain(this.#receiveDeferred);
+        return this.#backlog.drain(this.#receive);
       case "disk-state":
         this.disk.isWritable = input.isWritable;
-        return this.#backlog.drain(this.#receiveDeferred);
+        return this.#backlog.drain(this.#receive);
       case "disk-space":
         this.disk.totalBytes = input.totalBytes;
         this.disk.freeBytes = input.freeBytes;
@@ -489,19 +445,18 @@ export class Partitions {
         if (this.isLocal(input.slot)) return;
         this.#replicator?.onCorruption(input.slot);
         return this.isr.report(input.slot, { node: this.#env.settings.nodeId, from: 0, epoch: 0 });
-      case "peer": {
-        const message = this.peers.decode(input.from, input.message);
-        if (message === null || this.#backlog.defer(input.from, message, input.message)) return;
-        return this.#receive(input.from, message);
-      }
+      case "peer":
+        return this.peers.receive(input.from, input.message, this.#receiveOrDefer);
+      case "end-of-turn":
+        this.peers.endTurn();
+        return this.buffers.endTurn(this.#env.budgets.replication.capacity / 4);
       default:
         return this.features.handle(input);
     }
   }
 
-  readonly #receiveDeferred = (from: NodeId, bytes: Uint8Array): void => {
-    const message = this.peers.decode(from, bytes);
-    if (message !== null) this.#receive(from, message);
+  readonly #receiveOrDefer = (from: NodeId, message: AnyMessage): void => {
+    if (!this.#backlog.defer(from, message)) this.#receive(from, message);
   };
 
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
@@ -512,6 +467,11 @@ export class Partitions {
       if (!kindsWithoutReplica.has(message.kind)) return;
     }
     this.hasServed = true;
+    if (message.kind === "stored") return this.#started.receive(from, message, this.#host);
+    if (message.kind === "store") {
+      this.#replicator?.receive(from, message, this.#host);
+      return this.followerFetch.onLeaderMessage(message.slot, message.batch.byteLength);
+    }
     if (!isReplicationMessage(message) || message.kind === "read-response") {
       this.features.receive(from, message);
       if ("request" in message) this.peers.requests.receive(from, message);
@@ -520,12 +480,9 @@ export class Partitions {
     switch (message.kind) {
       case "release":
         if (this.followerFetch.respondToProbe(from, message))
-          return this.#leaders.get(message.slot)?.addReader(from);
+          return this.#open[message.slot]?.leader.addReader(from);
         this.#replicator?.receive(from, message, this.#host);
         return this.followerFetch.onLeaderMessage(message.slot, 0);
-      case "store":
-        this.#replicator?.receive(from, message, this.#host);
-        return this.followerFetch.onLeaderMessage(message.slot, message.batch.byteLength);
       case "window-probe":
       case "window-update":
         return this.#replicator?.receive(from, message, this.#host);
@@ -556,7 +513,7 @@ export class Partitions {
       const count = reconfiguredPerTick[this.#host.isProposing ? "proposing" : "normal"];
       for (const slot of this.#reconfigured.values().take(count)) this.#applyConfigs(slot);
     }
-    this.#buffers.tick(now);
+    this.buffers.tick(now);
     for (const feature of this.features.all) feature.tick?.();
     const { capacity, used } = this.#env.budgets.replication;
     this.#replicator.tick(now, this.#host, intervalMs, Math.max(capacity / 2, capacity - used));
@@ -628,6 +585,7 @@ export class Partitions {
     this.#reservedSlots = slotCount;
     this.#offsets.reserve(slotCount);
     this.streams.reserve(slotCount);
+    while (this.#open.length < slotCount) this.#open.push(undefined);
     for (const feature of this.features.all) feature.onSlotsAdded?.(slotCount);
   }
 
@@ -738,7 +696,7 @@ export class Partitions {
   }
 
   #applyConfigs(slot: Slot): void {
-    if (this.#reconfigured.has(slot)) this.#applyRole(slot);
+    if (this.#reconfigured.size > 0 && this.#reconfigured.has(slot)) this.#applyRole(slot);
   }
 
   #reconcile(slot: Slot): void {
@@ -765,15 +723,15 @@ export class Partitions {
     // Until a local partition's first append in an epoch, its replication state follows from the
     // metadata. Dropping it keeps an idle partition down to a few array elements.
     const isUnwritten = this.endOf(slot) === this.#env.image.targetStartOf(slot);
-    if (isUnwritten && this.isLocal(slot) && this.#leaders.get(slot)?.isOpen === true) {
-      this.#leaders.delete(slot);
+    if (isUnwritten && this.isLocal(slot) && this.#open[slot]?.leader.isOpen === true) {
+      this.#open[slot] = undefined;
       this.#replicator.remove(slot);
     }
   }
 
   #applyEpochs(slot: Slot): void {
     const epochs = this.#env.image.epochsOf(slot);
-    const previous = this.#leaders.get(slot);
+    const previous = this.#open[slot]?.leader;
     this.#started.applyEpochs(slot, epochs, this.#host);
     this.#prioritizeGap(slot);
     const leader = this.#started.leaderOf(slot);
@@ -783,10 +741,16 @@ export class Partitions {
     if (!this.isLeader(slot)) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     if (leader === undefined) return;
     assert(this.logStartOf(slot) <= leader.committedTo, "only committed records are trimmed");
-    this.#leaders.set(slot, leader);
+    const partition = (this.#open[slot] ??= {
+      leader,
+      isStoredElsewhere: false,
+      commitWaiters: null,
+    });
+    assert(partition.leader === leader, "a partition closes when its leader ends");
     const { table } = epochs.epochs.at(-1)?.placement ?? epochs.placement;
-    if (!hasMember(table, this.#env.settings.nodeId)) this.#storedElsewhere.add(slot);
-    else if (this.#storedElsewhere.delete(slot)) this.reads.recent.drop(slot);
+    const isMember = hasMember(table, this.#env.settings.nodeId);
+    if (isMember && partition.isStoredElsewhere) this.reads.recent.drop(slot);
+    partition.isStoredElsewhere = !isMember;
     if (isSame) this.#offsets.bump(slot, epochs.current);
     else this.#becomeLeader(slot, epochs, leader.end);
     assert(
@@ -806,7 +770,6 @@ export class Partitions {
       const fields = { fromOffset: sealed.end, epoch: sealed.epoch, because };
       logPartition(this.#env, slot, "error", "records-may-be-lost", fields);
     }
-    assert(!this.#commitWaiters.has(slot), "no commit waiter outlives its leadership");
     this.#offsets.open(slot, current, end);
     if (current > 1) this.electionCount += 1;
     for (const feature of this.features.all) feature.onLeadershipGained?.(slot);
@@ -817,9 +780,9 @@ export class Partitions {
   #stepDown(slot: Slot, code: number): void {
     if (!this.#offsets.isOpen(slot)) return;
     this.#offsets.close(slot);
-    this.#leaders.delete(slot);
-    this.#storedElsewhere.delete(slot);
-    this.#commitWaiters.fail(slot);
+    const commitWaiters = this.#open[slot]?.commitWaiters;
+    this.#open[slot] = undefined;
+    commitWaiters?.fail(slot);
     for (const feature of this.features.all) feature.onLeadershipLost?.(slot, code);
     this.#host.transactional.delete(slot);
     this.#reportChange(slot);

@@ -1,12 +1,16 @@
 // Sends and receives partition messages. A message to this node is queued as a value and delivered
 // before the step ends. A message to another node is encoded, addressed by topic id and checksummed.
+// Those of the hot path wait for the end of the turn, and share a frame (row_frames.ts). All messages
+// to one node leave in the order in which they were sent.
 
 import { noBytes, viewOf } from "../../base/arrays.ts";
-import { type NodeId, type Slot, topicId } from "../../base/ids.ts";
+import { type NodeId, type Slot, type TopicId, topicId } from "../../base/ids.ts";
 import { crc32c } from "../../wire/crc32c.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
+import { rowFrameLevel } from "../metadata/metadata.ts";
 import {
   type AnyMessage,
+  batchCrcStart,
   canProveAbsence,
   decodeFrame,
   encodeMessage,
@@ -15,15 +19,24 @@ import {
 } from "./peer_messages.ts";
 import type { Environment } from "./environment.ts";
 import { PeerRequests } from "./peer_requests.ts";
+import {
+  readRowFrame,
+  rowFrameBytesMax,
+  rowFrameType,
+  RowFrameWriter,
+  type RowMessage,
+} from "./row_frames.ts";
 
-/** A record batch's own CRC-32C covers it from this position on. */
-const batchCrcStart = 21;
+type Deliver = (from: NodeId, message: AnyMessage) => void;
 
 export class PeerChannel {
   readonly requests: PeerRequests;
+  /** Whether a message has been queued since the last `endTurn`. Its batch may still be referred to. */
+  isTurnOpen = false;
   readonly #env: Environment;
   readonly #ownedSince: (slot: Slot) => number;
   #loopback: AnyMessage[] = [];
+  readonly #frames = new Map<NodeId, RowFrameWriter>();
   /** The header that is being encoded or decoded. */
   readonly #header = new Uint8Array(messageHeaderBytes);
   readonly #headerView = viewOf(this.#header);
@@ -34,26 +47,67 @@ export class PeerChannel {
     this.requests = new PeerRequests(env, (to, message) => this.send(to, message));
   }
 
-  /** Messages to other nodes may be lost, so senders retry. */
+  /**
+   * Messages to other nodes may be lost, so senders retry. The batch of a `store` must stay valid while
+   * `isTurnOpen`. Any other payload is copied.
+   */
   send(to: NodeId, message: AnyMessage): void {
-    const { image, settings, effects } = this.#env;
+    const { image, settings } = this.#env;
     if (to === settings.nodeId) return void this.#loopback.push(message);
-    const topic = image.slotTopic(message.slot);
+    const topic = image.slotTopic(message.slot)?.id;
     if (topic === undefined) return;
+    let frame = this.#frames.get(to);
+    if (!this.#isRow(message)) {
+      if (frame !== undefined) this.#transmit(to, frame);
+      return this.#sendAlone(to, message, topic);
+    }
+    if (frame === undefined) this.#frames.set(to, (frame = new RowFrameWriter()));
+    frame.add(message, topic, image.slotPartition(message.slot));
+    this.isTurnOpen = true;
+    if (frame.isFull) this.#transmit(to, frame);
+  }
+
+  /** False if the send buffer for the node would drop a message with a payload of this size. */
+  canSend(to: NodeId, bytes: number): boolean {
+    const queuedBytes = this.#frames.get(to)?.bytes ?? 0;
+    return this.#env.effects.canTransmit(to, queuedBytes + messageHeaderBytes + bytes);
+  }
+
+  endTurn(): void {
+    for (const [to, frame] of this.#frames) this.#transmit(to, frame);
+    this.isTurnOpen = false;
+  }
+
+  /** The trace context of a batch applies to the whole next frame. */
+  #isRow(message: AnyMessage): message is RowMessage {
+    const { image, effects } = this.#env;
+    if (image.featureLevel < rowFrameLevel) return false;
+    if (message.kind !== "store") return message.kind === "stored" || message.kind === "release";
+    const isTraced = effects.tracer?.isTraced(message.slot, message.base) === true;
+    return message.batch.byteLength < rowFrameBytesMax && !isTraced;
+  }
+
+  #transmit(to: NodeId, frame: RowFrameWriter): void {
+    const { effects } = this.#env;
+    if (frame.bytes > 0) effects.transmit(to, frame.take(effects));
+  }
+
+  #sendAlone(to: NodeId, message: AnyMessage, topic: TopicId): void {
+    const { image, effects } = this.#env;
     const payload = encodeMessage(message, this.#headerView);
     this.#headerView.setUint32(envelope.partition, image.slotPartition(message.slot), true);
-    writeUuid(this.#header, envelope.topicId, topic.id);
+    writeUuid(this.#header, envelope.topicId, topic);
     if (canProveAbsence(message))
       this.#headerView.setFloat64(envelope.ownedSince, this.#ownedSince(message.slot), true);
     const batchCrc = message.kind === "store" ? message.checksum : null;
     const checksum = this.#checksum(this.#header, payload, batchCrc);
     this.#headerView.setInt32(envelope.checksum, checksum, true);
     if (message.kind === "store") effects.tracer?.onSend(to, message.slot, message.base);
-    effects.transmit(to, this.#header, payload);
+    effects.transmit(to, payload.byteLength === 0 ? [this.#header] : [this.#header, payload]);
   }
 
   /** Delivers this node's messages to itself, including those sent during delivery. */
-  drainLoopback(deliver: (from: NodeId, message: AnyMessage) => void): void {
+  drainLoopback(deliver: Deliver): void {
     while (this.#loopback.length > 0) {
       const messages = this.#loopback;
       this.#loopback = [];
@@ -62,11 +116,33 @@ export class PeerChannel {
   }
 
   /**
-   * Returns null for a message that is corrupt, malformed, for an unknown partition, or that needs newer
-   * metadata. No field is read before the checksum is verified. The payload is a view of `bytes`.
+   * Delivers the messages of a frame. It drops one that is corrupt, malformed, for an unknown partition,
+   * or that needs newer metadata. No field is used before its checksum is verified. A payload is a view
+   * of `bytes`.
    */
-  decode(from: NodeId, bytes: Uint8Array): AnyMessage | null {
-    if (bytes.byteLength < messageHeaderBytes) return this.#reject("peer-message-malformed", from);
+  receive(from: NodeId, bytes: Uint8Array, deliver: Deliver): void {
+    const { tracer } = this.#env.effects;
+    const accept = (message: AnyMessage): void => {
+      if (message.kind === "store") tracer?.onReceive(message.slot, message.base);
+      else if (message.kind === "stored")
+        tracer?.onAcknowledged(from, message.slot, message.base, message.lastBase);
+      deliver(from, message);
+    };
+    const fault =
+      bytes[0] === rowFrameType
+        ? readRowFrame(bytes, this.#env, accept)
+        : this.#readAlone(bytes, accept);
+    if (fault === null) return;
+    const event = fault === "corrupt" ? "peer-checksum-mismatch" : "peer-message-malformed";
+    const remedy = "the message was dropped; check that node's version, memory and network";
+    this.#env.effects.log("error", event, { from, remedy });
+  }
+
+  #readAlone(
+    bytes: Uint8Array,
+    deliver: (message: AnyMessage) => void,
+  ): "malformed" | "corrupt" | null {
+    if (bytes.byteLength < messageHeaderBytes) return "malformed";
     // Copying the header is cheaper than creating views of it.
     const header = this.#header;
     const view = this.#headerView;
@@ -74,24 +150,15 @@ export class PeerChannel {
     const payload =
       bytes.byteLength > messageHeaderBytes ? bytes.subarray(messageHeaderBytes) : noBytes;
     const checksum = this.#checksum(header, payload, null);
-    if (checksum !== view.getInt32(envelope.checksum, true))
-      return this.#reject("peer-checksum-mismatch", from);
+    if (checksum !== view.getInt32(envelope.checksum, true)) return "corrupt";
     const topic = this.#env.image.topicById(topicId(readUuid(view, envelope.topicId)));
     const slot: Slot | undefined = topic?.slotOf(view.getUint32(envelope.partition, true));
     if (slot === undefined) return null;
     const message = decodeFrame({ header: view, payload }, slot);
-    if (message?.kind === "store") this.#env.effects.tracer?.onReceive(slot, message.base);
-    if (message?.kind === "stored")
-      this.#env.effects.tracer?.onAcknowledged(from, slot, message.base, message.lastBase);
-    if (message === null) return this.#reject("peer-message-malformed", from);
+    if (message === null) return "malformed";
     const ownedSince = canProveAbsence(message) ? view.getFloat64(envelope.ownedSince, true) : 0;
     const { index, isLoadingSnapshot } = this.#env.image;
-    return ownedSince > (isLoadingSnapshot ? 0 : index) ? null : message;
-  }
-
-  #reject(event: string, from: NodeId): null {
-    const remedy = "the message was dropped; check that node's version, memory and network";
-    this.#env.effects.log("error", event, { from, remedy });
+    if (ownedSince <= (isLoadingSnapshot ? 0 : index)) deliver(message);
     return null;
   }
 
@@ -100,6 +167,6 @@ export class PeerChannel {
     const split = Math.min(batchCrcStart, payload.byteLength);
     const front = crc32c(payload, 0, split, crc32c(header, 0, envelope.checksum));
     if (split === payload.byteLength) return front | 0;
-    return front ^ (batchCrc ?? this.#env.effects.crc32c(payload.subarray(split)));
+    return front ^ (batchCrc ?? this.#env.effects.crc32c(payload, split, payload.byteLength));
   }
 }

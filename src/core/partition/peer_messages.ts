@@ -31,6 +31,8 @@ import { type PeerMessage, replicationTables } from "../replication/replication.
 import type { StableRange } from "./transactions/transaction_index.ts";
 
 export const messageHeaderBytes = 68;
+/** A record batch's own CRC-32C covers it from this position on. */
+export const batchCrcStart = 21;
 /** Positions of the header fields that `PeerChannel` writes and reads. */
 export const envelope = { partition: 4, topicId: 8, ownedSince: 48, checksum: 64 } as const;
 
@@ -48,7 +50,8 @@ const encoder = new TextEncoder();
 
 /** Names an owner in a lookup-request, chunk-request, stable-request or transaction record. */
 export function hashOwner(effects: Pick<Effects, "crc32c">, owner: string): number {
-  return effects.crc32c(encoder.encode(owner)) >>> 0;
+  const bytes = encoder.encode(owner);
+  return effects.crc32c(bytes, 0, bytes.byteLength);
 }
 
 const timestamp = integer(Number.MIN_SAFE_INTEGER);
@@ -171,6 +174,8 @@ export const messageTables = {
       spans: numbers(({ length }) => length % spanStride === 0),
     },
   },
+
+  // Type 42 is a frame of several messages (row_frames.ts).
 };
 
 type Tables = typeof messageTables;

@@ -26,7 +26,6 @@ import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
 import type { IsrReporter } from "./isr_reporter.ts";
 import type { PeerChannel } from "./peer_channel.ts";
-import { messageHeaderBytes } from "./peer_messages.ts";
 import type { StreamStates } from "./stream_states.ts";
 
 const resignationLogIntervalMs = 5000;
@@ -83,7 +82,7 @@ export class ReplicationHost implements ReplicationEffects {
   }
 
   canSend(to: NodeId, bytes: number): boolean {
-    return this.#env.effects.canTransmit(to, messageHeaderBytes + bytes);
+    return this.#peers.canSend(to, bytes);
   }
 
   append(

@@ -5,7 +5,7 @@ import { FairQueue } from "../../limits/fair_queue.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { type Steps, waitFor } from "../../base/steps.ts";
 import type { Environment } from "./environment.ts";
-import { messageHeaderBytes } from "./peer_messages.ts";
+import type { PeerChannel } from "./peer_channel.ts";
 
 /** For one node. `canSend` does not bound this, because a send buffer accepts one frame of any size. */
 const bytesPerTickMax = 8 * 1024 * 1024;
@@ -18,14 +18,16 @@ interface Wait {
 
 export class SendWaits {
   readonly #env: Environment;
+  readonly #peers: PeerChannel;
   readonly #queues = new Map<NodeId, FairQueue<Slot, Wait>>();
 
-  constructor(env: Environment) {
+  constructor(env: Environment, peers: PeerChannel) {
+    this.#peers = peers;
     this.#env = env;
   }
 
   canSend(to: NodeId, bytes: number): boolean {
-    return bytes === 0 || this.#env.effects.canTransmit(to, messageHeaderBytes + bytes);
+    return bytes === 0 || this.#peers.canSend(to, bytes);
   }
 
   /** Returns false if the deadline, in monotonic ms, has passed. */

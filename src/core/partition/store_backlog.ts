@@ -2,19 +2,20 @@
 // sent again (ADR 99). The leaders' send windows bound the backlog, and so does the `replication` pool. To
 // the replication protocol, this is only a delay in the network.
 
-import type { NodeId } from "../../base/ids.ts";
+import type { NodeId, TopicId } from "../../base/ids.ts";
 import { creditRequiredMax } from "../../limits/limits.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import type { Environment } from "./environment.ts";
 import type { AnyMessage } from "./peer_messages.ts";
 
 /** The heap that a message takes besides its bytes. */
-const entryOverheadBytes = 256;
+const entryOverheadBytes = 320;
 
 interface Entry {
   readonly from: NodeId;
-  /** Still encoded, because its partition may be deleted and its slot reused while it waits. */
-  readonly bytes: Uint8Array;
+  readonly message: AnyMessage;
+  /** The partition may be deleted, and its slot reused, while the message waits. */
+  readonly topic: TopicId | undefined;
   readonly batchBytes: number;
 }
 
@@ -29,33 +30,33 @@ export class StoreBacklog {
   }
 
   /**
-   * Returns false if the message can be handled now. Otherwise copies its encoded `bytes`, or drops it
+   * Returns false if the message can be handled now. Otherwise copies it, or drops it
    * if there is no memory. A probe must not overtake the batches before it.
    */
-  defer(from: NodeId, message: AnyMessage, bytes: Uint8Array): boolean {
+  defer(from: NodeId, message: AnyMessage): boolean {
     if (message.kind !== "store" && message.kind !== "window-probe") return false;
     const batchBytes = message.kind === "store" ? message.batch.byteLength : 0;
     if (this.#entries.length === 0 && !this.#mustWait(batchBytes)) return false;
     const { replication } = this.#env.budgets;
-    const size = bytes.byteLength + entryOverheadBytes;
+    const size = batchBytes + entryOverheadBytes;
     if (!replication.canCharge(accountOf(from), size)) return true;
     replication.charge(accountOf(from), size);
-    this.#entries.push({ from, bytes: new Uint8Array(bytes), batchBytes });
+    const copy =
+      message.kind === "store" ? { ...message, batch: new Uint8Array(message.batch) } : message;
+    const topic = this.#env.image.slotTopic(message.slot)?.id;
+    this.#entries.push({ from, message: copy, topic, batchBytes });
     return true;
   }
 
   /** Call when the disk has made progress. Leaves half of the credit to this node's own clients. */
-  drain(deliver: (from: NodeId, bytes: Uint8Array) => void): void {
+  drain(deliver: (from: NodeId, message: AnyMessage) => void): void {
     if (this.#entries.length === 0) return;
     const creditMin = this.#disk.credit / 2;
     let count = 0;
-    for (const { from, bytes, batchBytes } of this.#entries) {
+    for (const { from, message, topic, batchBytes } of this.#entries) {
       if (this.#mustWait(batchBytes) || this.#disk.credit < creditMin) break;
-      this.#env.budgets.replication.charge(
-        accountOf(from),
-        -(bytes.byteLength + entryOverheadBytes),
-      );
-      deliver(from, bytes);
+      this.#env.budgets.replication.charge(accountOf(from), -(batchBytes + entryOverheadBytes));
+      if (this.#env.image.slotTopic(message.slot)?.id === topic) deliver(from, message);
       count += 1;
     }
     this.#entries.splice(0, count);

@@ -24,7 +24,7 @@ const flushing = `
     flush() { console.log("flushed"); }, resume() {}, close() {},
   };
   const connection = host.addConnection(client);
-  host.request({ connection, order: 0, apiKey: 18, version: 3, correlationId: 0, clientId: "t", host: "", port: 0,
+  host.request({ summaries: new Float64Array(0), connection, order: 0, apiKey: 18, version: 3, correlationId: 0, clientId: "t", host: "", port: 0,
     clientAddress: "t", request: { clientSoftwareName: "t", clientSoftwareVersion: "1" }, summaries: new Float64Array(0), receivedMs: 0 });
   console.log("step over");
   host.flush();

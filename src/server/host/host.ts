@@ -69,7 +69,6 @@ import type { RemoteWorker } from "../background/tiered_storage/remote_worker.ts
 const produceKey = 0;
 /** The rest of a longer time between two ticks is a stall. */
 const countedTickMsMax = 2000;
-const noSummaries = new Float64Array(0);
 
 /** A Call with its arrival time. */
 export interface ReceivedCall extends Call {
@@ -109,8 +108,8 @@ export interface ControlPort {
 
 /** The data thread's connections to other nodes. */
 export interface PeerNetwork {
-  /** Copies both parts. The message is dropped if the node is unreachable. */
-  send(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
+  /** Sends or copies the parts as one frame. It is dropped if the node is unreachable. */
+  send(to: NodeId, parts: readonly Uint8Array[]): void;
   hasRoom(to: NodeId, bytes: number): boolean;
   /** Writes the queued messages before the event loop waits again. */
   flush(): void;
@@ -358,7 +357,7 @@ export class Host implements Effects {
   }
 
   /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
-  request(received: Omit<ReceivedCall, "summaries">): void {
+  request(received: ReceivedCall): void {
     const call = this.tracer?.onRequest(received) ?? received;
     if (!this.quotas.isActive) return this.#submit(call);
     const start = performance.now();
@@ -366,10 +365,9 @@ export class Host implements Effects {
     this.quotas.chargeTime(call, performance.now() - start);
   }
 
-  #submit(call: Omit<ReceivedCall, "summaries">): void {
-    if (call.apiKey !== produceKey)
-      return this.input({ kind: "request", call: { ...call, summaries: noSummaries } });
-    this.validator.validate(call as Omit<ProduceCall, "summaries">); // proof: the API key
+  #submit(call: ReceivedCall): void {
+    if (call.apiKey !== produceKey) return this.input({ kind: "request", call });
+    this.validator.validate(call as ProduceCall); // proof: the API key
   }
 
   #whenWritable(owner: string, bytes: number, submit: () => void, needsSlice = true): void {
@@ -436,8 +434,8 @@ export class Host implements Effects {
     this.closedConnections.record(this.now(), reason, peer, details);
   }
 
-  crc32c(bytes: Uint8Array): number {
-    return nativeCrc32c(bytes, 0, bytes.byteLength);
+  crc32c(bytes: Uint8Array, start: number, end: number): number {
+    return nativeCrc32c(bytes, start, end);
   }
 
   append(
@@ -460,9 +458,9 @@ export class Host implements Effects {
     this.disk.replicas.truncate(slot, epoch, from);
   }
 
-  transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
+  transmit(to: NodeId, parts: readonly Uint8Array[]): void {
     countActivity(this.activity, Activity.work);
-    this.peers?.send(to, head, payload);
+    this.peers?.send(to, parts);
   }
 
   canTransmit(to: NodeId, bytes: number): boolean {

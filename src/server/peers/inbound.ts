@@ -68,8 +68,7 @@ export class InboundConnection implements FrameSink {
 
   receive(chunk: Uint8Array): void {
     if (this.#closed) return;
-    // Convert the Buffer, whose `slice` does not copy.
-    this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
+    this.#decoder.push(chunk);
     if (this.peer === null) return;
     if (this.#transport.self.tls === null) this.#decoder.pull(this.#read);
     this.#transport.sink.onIdle?.();

@@ -90,7 +90,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
       socket: {
         handshake: (socket, success, error) => socket.data?.onTlsHandshake(success, error),
         open: (socket) => this.#accept(socket),
-        data: (socket, chunk) => socket.data?.receive(chunk),
+        data: (socket, chunk) => socket.data?.receive(new Uint8Array(chunk)),
         drain: (socket) => socket.data?.flush(),
         close: (socket) => socket.data?.onClosed(),
         error: (socket) => socket.data?.close(),

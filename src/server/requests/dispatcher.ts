@@ -1,5 +1,6 @@
 // Turns a request from the gateway or from a peer into the same Call that a Kafka frame becomes.
 
+import { noSummaries } from "../../contracts/log/batch_summary.ts";
 import type { Address } from "../../base/address.ts";
 import { assert } from "../../base/assert.ts";
 import { none } from "../../base/ids.ts";
@@ -140,6 +141,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       identity: caller.identity,
       traceparent: caller.traceparent ?? null,
       request: body,
+      summaries: noSummaries,
       expectedEnd: request.expectedEnd ?? none,
       atMostOnce: request.atMostOnce ?? false,
       allowsKeyedProducers: true,

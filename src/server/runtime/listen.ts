@@ -13,7 +13,8 @@ export interface ListenOptions<Data> {
   readonly tls: Bun.TLSOptions | null;
   /** Called before the connection is reset. Only with mutual TLS. */
   onHandshakeTooLarge(socket: Socket<Data>): void;
-  readonly socket: SocketHandler<Data>;
+  /** Receives ArrayBuffers, because Bun takes longer to find that of a Buffer than to read a request. */
+  readonly socket: SocketHandler<Data, "arraybuffer">;
 }
 
 interface Handshake<Data> {
@@ -26,7 +27,8 @@ type RawSocket<Data> = Socket<Handshake<Data> | null | undefined>;
 
 /** Throws the system's error if the address cannot be bound. */
 export function listen<Data>(options: ListenOptions<Data>): TCPSocketListener<unknown> {
-  const { hostname, port, tls, socket } = options;
+  const { hostname, port, tls } = options;
+  const socket = handlersOf(options);
   if (tls?.requestCert === true) return listenWithMutualTls(options, tls);
   return Bun.listen<Data>({
     hostname,
@@ -36,11 +38,17 @@ export function listen<Data>(options: ListenOptions<Data>): TCPSocketListener<un
   });
 }
 
+function handlersOf<Data>({ socket }: ListenOptions<Data>): SocketHandler<Data> {
+  const handlers: unknown = { ...socket, binaryType: "arraybuffer" };
+  return handlers as SocketHandler<Data>; // proof: Bun's types for listeners ignore `binaryType`
+}
+
 function listenWithMutualTls<Data>(
   options: ListenOptions<Data>,
   tls: Bun.TLSOptions,
 ): TCPSocketListener<unknown> {
-  const { hostname, port, socket: handlers } = options;
+  const { hostname, port } = options;
+  const handlers = handlersOf(options);
   const open = (accepted: RawSocket<Data>): void => {
     // A connection that was reset in the backlog has no address.
     if (!accepted.remoteAddress) return accepted.terminate();

@@ -182,6 +182,29 @@ export const clusterBugs: readonly PlantedBug[] = [
     overrides: { nodes: 3, faults: "bitFlips", workloads: "" },
   },
   {
+    name: "row-checksum-ignored",
+    description: "a corrupt row or batch of a replication frame is accepted",
+    edits: [
+      ["src/core/partition/row_frames.ts", "!== view.getUint32(rowsEnd, true)", "=== -1"],
+      ["src/core/partition/row_frames.ts", "!== message.checksum", "=== -1"],
+    ],
+    violation: /malformed|never sent|changed from/,
+    overrides: { nodes: 3, faults: "bitFlips", workloads: "" },
+  },
+  {
+    name: "batch-released-at-commit",
+    description: "the leader reuses a batch's buffer while a slow follower still needs it",
+    edits: [
+      [
+        "src/core/partition/pending_append.ts",
+        "waiter.committed();",
+        "waiter.committed(); this.replicated(); this.copy = null;",
+      ],
+    ],
+    violation: /peer-checksum-mismatch|malformed/,
+    overrides: { nodes: 3, workloads: "" },
+  },
+  {
     name: "sole-replica-leaves-hole",
     description: "a sole replica stores a batch after failing to store its predecessor",
     edits: [["src/core/replication/member.ts", "isSole && base > soleEnd", "false"]],

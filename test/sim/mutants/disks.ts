@@ -15,6 +15,19 @@ export const diskBugs: readonly ScriptedBug[] = [
     violation: /\(fail\) second failure/,
   },
   {
+    name: "probe-overtakes-frame",
+    description: "a probe leaves before the batches that wait for the end of the turn",
+    edits: [
+      [
+        "src/core/partition/peer_channel.ts",
+        "if (frame !== undefined) this.#transmit(to, frame);",
+        "",
+      ],
+    ],
+    test: ["test/broker/row_frames.test.ts", "does not overtake"],
+    violation: failedExpectation,
+  },
+  {
     name: "full-ring-drops-batches",
     description: "a follower drops the batches that do not fit in its staging ring",
     edits: [

@@ -10,7 +10,7 @@ export const pauseBugs: readonly ScriptedBug[] = [
     name: "deposed-leader-fails-at-once",
     description:
       "a deposed leader rejects a batch that its successor recovers, so it is stored twice",
-    edits: [["src/core/partition/partition.ts", "pending.afterSeal === undefined", "true"]],
+    edits: [["src/core/partition/pending_append.ts", "waiter.afterSeal === undefined", "true"]],
     test: [clusterTests, "a batch that its successor recovered .per_partition"],
     violation: /\+ +"errorCode": 6/,
   },

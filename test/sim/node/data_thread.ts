@@ -83,6 +83,7 @@ export class DataThread implements Effects {
   #lastTickMs = 0;
   #requestCount = 0;
   #repairDigests = 0;
+  #isTurnEndScheduled = false;
 
   constructor(machine: SimNode, settings: Settings) {
     this.machine = machine;
@@ -90,6 +91,7 @@ export class DataThread implements Effects {
     this.store = machine.drive.log;
     this.chunkTasks = new ChunkTasks(machine.drive.chunks);
     this.node = new DataNode(settings);
+    this.node.broker.partitions.buffers.onUnused = (batch) => batch.fill(0xdb);
     this.loop = new EventLoop(machine.cluster.clock);
     this.transport = new Transport(machine, "data", this);
     this.#disk = new Disk(this.store, {
@@ -128,6 +130,11 @@ export class DataThread implements Effects {
     this.node.step(input, this);
     this.store.poisonReadBuffers();
     if (this.store.staged > this.store.written) this.flush();
+    if (input.kind === "end-of-turn") this.#isTurnEndScheduled = false;
+    if (this.node.isTurnOpen && !this.#isTurnEndScheduled) {
+      this.#isTurnEndScheduled = true;
+      this.post({ kind: "end-of-turn" });
+    }
     if (input.kind === "metadata")
       for (const { node } of this.image.nodes()) this.transport.addPeer(node);
   }
@@ -357,18 +364,16 @@ export class DataThread implements Effects {
     });
   }
 
-  crc32c(bytes: Uint8Array): number {
-    return crc32c(bytes);
+  crc32c(bytes: Uint8Array, start: number, end: number): number {
+    return crc32c(bytes, start, end);
   }
 
   canTransmit(): boolean {
     return true;
   }
 
-  transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
-    const message = new Uint8Array(head.byteLength + payload.byteLength);
-    message.set(head);
-    message.set(payload, head.byteLength);
+  transmit(to: NodeId, parts: readonly Uint8Array[]): void {
+    const message = new Uint8Array(Bun.concatArrayBuffers([...parts]));
     const { random } = this.machine.cluster;
     if (random.chance(this.machine.bitFlipsPerMille)) {
       const index = random.below(message.byteLength);

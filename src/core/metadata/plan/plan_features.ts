@@ -60,6 +60,8 @@ export const deletionMarkLevel = 3;
 export const retentionLevel = 4;
 /** From this level, every node enforces controller_mutation_rate (KIP-599). */
 export const mutationQuotaLevel = 4;
+/** From this level, the batches and acknowledgments of a turn share one frame (ADR 120). */
+export const rowFrameLevel = 4;
 
 /** Returns why a topic cannot have the mirror's configs yet, or null. */
 export function validateMirrorLevel(

@@ -93,7 +93,7 @@ export class ChunkReplicas implements PartitionFeature {
     this.#lease = lease;
     this.#env = env;
     this.#peers = peers;
-    this.#sendWaits = new SendWaits(env);
+    this.#sendWaits = new SendWaits(env, peers);
     this.io = new ChunkIo(env, peers, (slot, id) => this.#lossReporter(slot, id));
   }
 

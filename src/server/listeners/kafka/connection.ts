@@ -15,6 +15,7 @@ import { type Address, unmapAddress } from "../../../base/address.ts";
 import type { Reservation } from "../../../limits/budget.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { bytesPerConnection, type TableConnection } from "../../admission/connection_table.ts";
+import { dropFirst } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   connectionBytesInFlightMax,
@@ -29,6 +30,7 @@ import {
 } from "../../../limits/limits.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { anonymous } from "../../../base/principals.ts";
+import { noSummaries } from "../../../contracts/log/batch_summary.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type AnyApi, apiOf, isFetch } from "../../../wire/apis.ts";
 import { decodeRequest } from "../../../wire/codec.ts";
@@ -279,6 +281,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     return !this.#isClosed && (this.#output.pendingBytes > 0 || this.#isProducing);
   }
 
+  /** Takes over the chunk, which must not be a Buffer, whose `slice` does not copy. */
   onData(chunk: Uint8Array): void {
     if (this.#isClosed) return;
     this.#host.wake();
@@ -287,8 +290,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.lastActive = this.#host.now();
     this.#host.counters.bytesIn += chunk.byteLength;
     this.#hasStartedThisTurn = this.#isYielding;
-    // Convert to a plain Uint8Array, because `slice` on a Buffer does not copy.
-    this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
+    this.#decoder.push(chunk);
     this.#pull();
     this.updateReading();
   }
@@ -430,8 +432,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     let body = bytes;
     let from = header.bodyStart;
     let to = end;
-    if (api.key !== produceKey) {
-      // The receive buffer is reused, and only Produce is finished with it when the step returns.
+    if (api.key !== produceKey && !isFetch(api.key)) {
+      // The receive buffer is reused. Produce is finished with it after the step, and a fetch has no bytes.
       body = bytes.slice(from, to);
       from = 0;
       to = body.byteLength;
@@ -451,7 +453,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const order = this.#nextRequest;
     const reservation = this.#startRequest(api.key, end - start);
     // Strings are copied from the body, but batches are not.
-    const copiedBytes = api.key === produceKey ? 0 : to;
+    const copiedBytes = api.key === produceKey ? 0 : to - from;
     reservation?.grow((elementsMax - elements.left) * requestElementBytes + copiedBytes);
     const call = {
       connection: this.id,
@@ -468,11 +470,12 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       clientAddress: this.peer,
       isKafkaConnection: true,
       request,
+      summaries: noSummaries,
       receivedMs,
       reservation,
     };
     if (sasl !== null && (sasl.isExchanging || api.name === "SaslHandshake"))
-      return this.#onSaslRequest(sasl, { ...call, summaries: new Float64Array(0) }, end - start);
+      return this.#onSaslRequest(sasl, call, end - start);
     if (this.#host.failures?.rejects(this, api, call)) return;
     this.#host.request(this.throttle.onRequest(call));
   }
@@ -584,7 +587,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   #completeRequest(): void {
     this.#nextResponse += 1;
     this.lastActive = this.#host.now();
-    const request = this.#inFlight.shift();
+    const request = this.#inFlight[0];
+    dropFirst(this.#inFlight, 1);
     assert(request !== undefined, "a response has a request");
     this.#bytesInFlight -= request.bytes;
     request.reservation?.release();
@@ -604,7 +608,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   /** Pauses or resumes the socket. */
   updateReading(): void {
     if (this.#isClosed) return;
-    const [decoder, memory] = [this.#decoder, this.#memory];
+    const decoder = this.#decoder;
+    const memory = this.#memory;
     const canReceive = this.#canReceive(decoder.partialFrameBytes);
     const { hasReservation } = memory;
     memory.setUnread(decoder.backlogBytes + (hasReservation ? 0 : decoder.assemblyBytes));

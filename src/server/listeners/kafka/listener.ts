@@ -131,7 +131,7 @@ export class KafkaListener {
           const connection = socket.data;
           if (connection === undefined) return;
           this.#heldBack.delete(connection);
-          connection.onData(chunk);
+          connection.onData(new Uint8Array(chunk));
           host.flush();
         },
         drain: (socket) => {

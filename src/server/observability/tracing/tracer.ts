@@ -156,6 +156,10 @@ export class Tracer implements BatchTracer {
     );
   }
 
+  isTraced(slot: Slot, base: Offset): boolean {
+    return this.#batches.get(slot)?.has(base) === true;
+  }
+
   onSend(to: NodeId, slot: Slot, base: Offset): void {
     const batch = this.#batches.get(slot)?.get(base);
     if (batch === undefined) return;
