@@ -29,6 +29,7 @@ describe("counts", () => {
   const counts = (append: number, write: number): Counts => ({
     instructions: { append },
     calls: { write },
+    core: {},
   });
 
   test("counts: tolerates 1% more or fewer instructions and 5% more system calls", () => {
@@ -45,7 +46,7 @@ describe("counts", () => {
   });
 
   test("counts: reports a missing, new or previously zero figure", () => {
-    const found: Counts = { instructions: { scan: 1 }, calls: { write: 1 } };
+    const found: Counts = { instructions: { scan: 1 }, calls: { write: 1 }, core: {} };
     expect(deviations(counts(1, 0), found)).toHaveLength(3);
   });
 });

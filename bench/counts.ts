@@ -1,5 +1,5 @@
 // Performance checks that do not depend on machine load, so CI can run them: storage engine
-// instructions under callgrind, and system calls per batch under strace.
+// instructions under callgrind, system calls per batch under strace, and the core's work per batch.
 //
 //   bun run bench counts             exits with 1 if a count differs too much from counts.json
 //   bun run bench counts --update    rewrites counts.json; commit it with the change
@@ -31,6 +31,8 @@ export interface Counts {
   readonly instructions: Figures;
   /** System calls per batch, with one request in flight and durability `fsync`. */
   readonly calls: Figures;
+  /** Statements, Map and Set operations, and peer frames on three nodes; see core_counts.ts. */
+  readonly core: Figures;
 }
 
 async function countInstructions(): Promise<Figures> {
@@ -79,6 +81,11 @@ async function countCalls(): Promise<Figures> {
   }
 }
 
+async function countCore(): Promise<Figures> {
+  const text = await output([process.execPath, join(import.meta.dir, "core_counts.ts")]);
+  return JSON.parse(text) as Figures; // proof: that script prints numbers by name
+}
+
 /** Describes each count that is out of tolerance, missing or new. */
 export function deviations(committed: Counts, actual: Counts): readonly string[] {
   const problems: string[] = [];
@@ -99,12 +106,17 @@ export function deviations(committed: Counts, actual: Counts): readonly string[]
   };
   compare("instructions", instructionTolerance, true);
   compare("calls", callTolerance, false);
+  compare("core", callTolerance, true);
   return problems;
 }
 
 /** Returns the exit code. */
 export async function benchCounts(update: boolean): Promise<number> {
-  const actual: Counts = { instructions: await countInstructions(), calls: await countCalls() };
+  const actual: Counts = {
+    instructions: await countInstructions(),
+    calls: await countCalls(),
+    core: await countCore(),
+  };
   console.log(JSON.stringify({ case: "counts", arch: process.arch, ...actual }));
   // proof: only the code below writes this file
   const all = JSON.parse(readFileSync(file, "utf8")) as Readonly<Record<string, Counts>>;
