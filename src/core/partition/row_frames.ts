@@ -43,7 +43,7 @@ export class RowFrameWriter {
   /** The topic ID that each row already has. Most frames repeat those of the last one. */
   readonly #topics: (TopicId | null)[] = [];
   #rowCount = 0;
-  /** The first is a placeholder for the rows. */
+  /** `take` replaces the first with the rows that are in use. */
   #parts: Uint8Array[] = [this.#head];
 
   get isFull(): boolean {
