@@ -86,7 +86,8 @@ export function freeBuffer({ buffer, byteLength }: ArrayBufferView): void {
 /** Removes the first `count` elements. For a short array, `shift` and `splice` take several times as long. */
 export function dropFirst(array: unknown[], count: number): void {
   const kept = array.length - count;
-  if (kept > shortArrayMax) return void array.splice(0, count);
+  // Only `shift` does not move the elements of a long array.
+  if (kept > shortArrayMax) return void (count === 1 ? array.shift() : array.splice(0, count));
   for (let i = 0; i < kept; i += 1) array[i] = array[i + count];
   while (array.length > kept) array.pop();
 }

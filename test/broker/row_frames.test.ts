@@ -56,3 +56,12 @@ test("row frames: a window probe does not overtake the batches before it", () =>
   expect(batches.length * elementAt(batches, 0).byteLength).toBeGreaterThanOrEqual(2 << 20);
   cluster.runUntilIdle();
 });
+
+test("row frames: without room in the send buffer, each acknowledgment is small enough for its reserve", () => {
+  const { cluster, led, produce } = setUp();
+  spyOn(cluster.node(2), "canTransmit").mockReturnValue(false);
+  const transmit = spyOn(cluster.node(2), "transmit");
+  produce(led);
+  cluster.runUntilIdle();
+  expect(transmit.mock.calls.map(([, parts]) => parts[0]?.length)).toEqual(led.map(() => 68));
+});

@@ -39,8 +39,8 @@ export interface Caller {
 export interface BatchTracer {
   /** The leader is about to append a batch of this request at `base`. */
   onAppend(call: Call, slot: Slot, base: Offset): void;
-  /** The next message to this follower is that batch. */
   isTraced(slot: Slot, base: Offset): boolean;
+  /** The next message to this follower is that batch. */
   onSend(to: NodeId, slot: Slot, base: Offset): void;
   /** The message that a follower is handling has this batch, which it may stage in a later step. */
   onReceive(slot: Slot, base: Offset): void;

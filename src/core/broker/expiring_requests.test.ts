@@ -24,3 +24,21 @@ test("expiring requests: a disconnect visits only its own, and a tick a bounded 
   requests.onConnectionClosed(8);
   expect(closed).toEqual([7, 9]);
 });
+
+test("expiring requests: one that is added again when it expires waits for the next tick", () => {
+  const requests = new ExpiringRequests();
+  let runs = 0;
+  const postpone = (): void => {
+    const request: Expiring = {
+      deadline: 0,
+      expire() {
+        requests.delete(request);
+        if (++runs < 100) postpone();
+      },
+    };
+    requests.add(request);
+  };
+  postpone();
+  for (const now of [0, 10]) requests.tick(now);
+  expect(runs).toBe(2);
+});

@@ -73,8 +73,10 @@ export class ExpiringRequests {
       for (const request of this.#recent) this.#index(request);
       this.#recent.clear();
     }
-    if (this.#recent.size > 0)
-      for (const request of this.#recent) if (request.deadline <= now) request.expire();
+    // A request that expires may add another one, which waits for the next tick.
+    const due: Expiring[] = [];
+    for (const request of this.#recent) if (request.deadline <= now) due.push(request);
+    for (const request of due) if (this.#recent.has(request)) request.expire();
     if (this.#indexed.size === 0) return;
     const cursor = this.#cursor ?? this.#indexed.values();
     this.#cursor = null;

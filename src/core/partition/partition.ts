@@ -721,7 +721,7 @@ export class Partitions {
     if (!this.streams.isAssigned(slot)) return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     this.#applyEpochs(slot);
     // Until a local partition's first append in an epoch, its replication state follows from the
-    // metadata. Dropping it keeps an idle partition down to a few array elements.
+    // metadata. Dropping it leaves an idle partition only its `Replica`.
     const isUnwritten = this.endOf(slot) === this.#env.image.targetStartOf(slot);
     if (isUnwritten && this.isLocal(slot) && this.#open[slot]?.leader.isOpen === true) {
       this.#open[slot] = undefined;

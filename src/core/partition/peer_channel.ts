@@ -62,9 +62,14 @@ export class PeerChannel {
       return this.#sendAlone(to, message, topic);
     }
     if (frame === undefined) this.#frames.set(to, (frame = new RowFrameWriter()));
+    // A full send buffer drops a large frame, but has a reserve for small ones.
+    const bytes = message.kind === "store" ? message.batch.byteLength : 0;
+    const size = frame.bytes + messageHeaderBytes + bytes;
+    const fits = this.#env.effects.canTransmit(to, size);
+    if (!fits) this.#transmit(to, frame);
     frame.add(message, topic, image.slotPartition(message.slot));
     this.isTurnOpen = true;
-    if (frame.isFull) this.#transmit(to, frame);
+    if (frame.isFull || !fits) this.#transmit(to, frame);
   }
 
   /** False if the send buffer for the node would drop a message with a payload of this size. */
