@@ -1,40 +1,102 @@
-// Measures one native consumer that reads 1 MB batches of one partition from the page cache.
+// Measures a consumer that reads recent records. Like the Java client, it has one Fetch in flight, asks
+// for 1 MiB per partition and 50 MiB in all, and moves the partitions that returned records to the end
+// of its next request.
 
-import { startCpuMeter } from "../harness/cpu.ts";
+import * as api from "../../test/harness/kafka/apis.ts";
+import { Connection } from "../../test/harness/kafka/connection.ts";
+import { startCpuMeter, startDataThreadMeter } from "../harness/cpu.ts";
+import { DelayProxy } from "../harness/delay_proxy.ts";
 import type { Options } from "../harness/options.ts";
-import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
-import { type Server, withTopic } from "../harness/servers.ts";
-import { workloadOf } from "../harness/workloads.ts";
-import { consume, produce } from "../load/rdkafka.ts";
+import { compare, type Side, warmUp } from "../harness/rounds.ts";
+import { deleteAllRecords, type Server, waitForIdle, withTopic } from "../harness/servers.ts";
+import { batchOf, connectProducers } from "../load/saturate.ts";
 
-const topic = "consume";
-/** By default, librdkafka pauses for a second whenever its queue is full. */
-const settings = ["fetch.queue.backoff.ms=1"];
+const [partitions, roundTripMs] = [50, 50];
+const [recordsPerBatch, recordBytes] = [16, 1000];
+const fetchOptions = { maxWaitMs: 500, minBytes: 1, partitionMaxBytes: 1 << 20 };
 
-function sideOf({ name, system }: Server, count: number): Side {
-  return {
-    name,
-    async measure() {
-      const meter = startCpuMeter(system);
-      const load = { address: system.address, topic, partition: 0, count, settings };
-      const { records, bytes, seconds } = await consume(load);
-      const cpu = meter();
-      return {
-        records_per_s: records / seconds,
-        cpu_s_per_gb: cpu.seconds / (bytes / 1e9),
-        jit_share: cpu.jitShare,
-      };
-    },
-  };
+/** Reads from `offsets` to the high watermarks, and returns the number of requests. */
+async function readAll(
+  connection: Connection,
+  topic: string,
+  offsets: Map<number, number>,
+  batchBytes: number,
+) {
+  let fetches = 0;
+  for (; offsets.size > 0; fetches += 1) {
+    for (const [index, result] of await api.fetchPartitions(
+      connection,
+      topic,
+      offsets,
+      fetchOptions,
+    )) {
+      if (result.error !== 0) throw new Error(`Fetch ${topic} returned error ${result.error}`);
+      const records = Math.floor(result.bytes.length / batchBytes) * recordsPerBatch;
+      if (records === 0) continue;
+      const next = api.resultFor(offsets, index) + records;
+      offsets.delete(index);
+      if (next < result.highWatermark) offsets.set(index, next);
+    }
+  }
+  return fetches;
 }
 
-export async function benchConsume(servers: readonly Server[], options: Options): Promise<void> {
-  const workload = workloadOf("large-batches", options);
-  await withTopic(servers, topic, 1, async () => {
-    for (const { system } of servers)
-      await produce({ ...workload, address: system.address, topic });
-    const sides = servers.map((server) => sideOf(server, workload.count));
-    await warmUpJit(sides, options, 8);
-    await compare(sides, options, { ...workload });
+async function compareConsumers(
+  servers: readonly Server[],
+  options: Options,
+  proxy?: DelayProxy,
+): Promise<void> {
+  const topic = options.caseName;
+  const wanted = options.count ?? (options.quick ? 10_000 : 200_000);
+  const batchesEach = Math.ceil(wanted / recordsPerBatch / partitions);
+  const bytes = batchesEach * partitions * recordsPerBatch * recordBytes;
+  const batch = batchOf(recordsPerBatch, recordBytes);
+  // A single local read takes only a few ticks of the CPU clock.
+  const reads = proxy === undefined ? 4 : 1;
+  const sideOf = ({ name, system }: Server): Side => {
+    const address = proxy?.forward(system.address) ?? system.address;
+    let [start, end] = [0, 0];
+    return {
+      name,
+      async prepare(round) {
+        await deleteAllRecords(system, topic);
+        using producers = await connectProducers(system.address, topic, batch);
+        await producers.run(batchesEach);
+        [start, end] = [end, end + batchesEach * recordsPerBatch];
+        if (round >= 0) await waitForIdle(system);
+      },
+      async measure() {
+        const connection = await Connection.open(address);
+        const [meter, dataThreads] = [startCpuMeter(system), startDataThreadMeter(system)];
+        const startMs = performance.now();
+        let fetches = 0;
+        for (let read = 0; read < reads; read += 1) {
+          const offsets = new Map(Array.from({ length: partitions }, (_, index) => [index, start]));
+          fetches += await readAll(connection, topic, offsets, batch.length);
+        }
+        const [ms, gigabytes] = [performance.now() - startMs, (reads * bytes) / 1e9];
+        connection.close();
+        return {
+          mb_per_s: (gigabytes * 1e6) / ms,
+          cpu_s_per_gb: meter().seconds / gigabytes,
+          ...(!name.startsWith("kafka") && { data_threads_s_per_gb: dataThreads() / gigabytes }),
+          fetches: fetches / reads,
+        };
+      },
+    };
+  };
+  await withTopic(servers, topic, partitions, async () => {
+    const sides = servers.map(sideOf);
+    await warmUp(sides, options.quick ? 0 : 2);
+    await compare(sides, options);
   });
+}
+
+export function benchConsume(servers: readonly Server[], options: Options): Promise<void> {
+  return compareConsumers(servers, options);
+}
+
+export async function benchDistant(servers: readonly Server[], options: Options): Promise<void> {
+  using proxy = new DelayProxy(roundTripMs / 2);
+  await compareConsumers(servers, options, proxy);
 }

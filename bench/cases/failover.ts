@@ -6,17 +6,15 @@
 // timeout. They report the time until a write on a new connection is acknowledged. In the
 // `controller` workloads, the leader is also Pyralog's controller.
 
-import { freshClusterSide } from "../harness/fresh_clusters.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { produce } from "../../test/harness/kafka/apis.ts";
 import { singleRecordBatch } from "../../test/harness/kafka/batch.ts";
-import { type SteadyLoad, steadyEtcd, steadyProducer, steadyRate } from "../load/steady.ts";
+import { steadyProducer } from "../load/steady.ts";
 import type { Options } from "../harness/options.ts";
 import type { Member, System } from "../systems/system.ts";
 import { type SystemName, startSystem } from "../systems/systems.ts";
-import { compare } from "../harness/rounds.ts";
+import { compare, type Side } from "../harness/rounds.ts";
 import { controllerOf } from "../harness/servers.ts";
-import { etcdLeader } from "../systems/etcd.ts";
 
 const topic = "failover";
 const recoveredMsMax = 60_000;
@@ -35,7 +33,7 @@ function memberOf(system: System, node: number): Member {
 }
 
 /** Picks a partition whose leader is, or is not, the controller. */
-async function kafkaTarget(system: System, isController: boolean): Promise<Target> {
+async function findTarget(system: System, isController: boolean): Promise<Target> {
   const client = await KafkaClient.connect(system.address);
   try {
     await client.createTopic(
@@ -79,38 +77,32 @@ async function firstWrite(system: System, { partition, victim }: Target): Promis
   return millis;
 }
 
-async function measureGap(name: SystemName, system: System, workload: string): Promise<number> {
-  const kill = (victim: Member) => () => victim.kill("SIGKILL");
-  const survivor = (victim: Member) =>
-    system.members.find((member) => member !== victim)?.address ?? "";
-  const measure = async (victim: Member, load: Promise<SteadyLoad>) =>
-    (await load).gapAfter(kill(victim));
-  if (name === "etcd") {
-    const victim = await etcdLeader(system);
-    return measure(victim, steadyEtcd(survivor(victim)));
-  }
-  const target = await kafkaTarget(system, workload.endsWith("controller"));
+async function measureGap(system: System, workload: string): Promise<number> {
+  const target = await findTarget(system, workload.endsWith("controller"));
   if (workload.startsWith("freeze")) {
     target.victim.kill("SIGSTOP");
     return firstWrite(system, target);
   }
   const addresses = system.members.map(({ address }) => address);
-  return measure(target.victim, steadyProducer(addresses, topic, target.partition));
+  const load = await steadyProducer(addresses, topic, target.partition);
+  return load.gapAfter(() => target.victim.kill("SIGKILL"));
 }
 
 export async function benchFailover(options: Options): Promise<void> {
   for (const workload of options.workloads) {
-    const sideOf = (name: SystemName) =>
-      freshClusterSide({
-        name,
-        start: () => startSystem(name, options),
-        measure: async (system) => ({ gap_ms: await measureGap(name, system, workload) }),
-      });
+    const sideOf = (name: SystemName): Side => ({
+      name,
+      async measure() {
+        const system = await startSystem(name, options);
+        try {
+          return { gap_ms: await measureGap(system, workload) };
+        } finally {
+          await system.stop();
+        }
+      },
+    });
     // The other workloads are specific to Pyralog.
     const others = workload === "kill-leader" ? options.systems : [];
-    await compare([sideOf("pyralog"), ...others.map(sideOf)], options, {
-      workload,
-      rate: steadyRate,
-    });
+    await compare([sideOf("pyralog"), ...others.map(sideOf)], options, workload);
   }
 }

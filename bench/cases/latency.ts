@@ -5,6 +5,7 @@ import { join } from "node:path";
 import {
   Child,
   freePort,
+  output,
   removeScratchDir,
   scratchDir,
   waitUntil,
@@ -13,12 +14,29 @@ import { startCpuMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
 import { leaderOf, type Server, withTopic } from "../harness/servers.ts";
-import { latencyFigures, measureLatency } from "../load/open_loop.ts";
+import { percentile } from "../harness/stats.ts";
 import { nativeProgram } from "../native/native.ts";
 
 const topic = "latency";
-/** At the full rate, a Kafka cluster on a small machine would show its queues instead. */
-const clusterRateShare = 0.5;
+const recordBytes = 100;
+/** The first requests of new connections are not counted. */
+const skipped = 20;
+
+async function measure(address: string, rate: number, count: number) {
+  const numbers = [recordBytes, rate, skipped + count].map(String);
+  const text = await output([await nativeProgram("open_loop"), address, topic, ...numbers]);
+  const micros = text
+    .trimEnd()
+    .split("\n")
+    .slice(skipped)
+    .map((line) => Number(line) / 1000);
+  return {
+    p50_us: percentile(micros, 0.5),
+    p90_us: percentile(micros, 0.9),
+    p99_us: percentile(micros, 0.99),
+    max_us: percentile(micros, 1),
+  };
+}
 
 /** Its file is on the same file system as the nodes' data. Returns its address. */
 async function startMinimalServer(cleanup: AsyncDisposableStack): Promise<string> {
@@ -33,26 +51,20 @@ async function startMinimalServer(cleanup: AsyncDisposableStack): Promise<string
 }
 
 export async function benchLatency(servers: readonly Server[], options: Options): Promise<void> {
-  const rate = Math.ceil(options.rate * (options.nodes > 1 ? clusterRateShare : 1));
+  // At the higher rate, a Kafka cluster on a small machine would show its queues instead.
+  const rate = options.nodes === 1 ? 500 : 250;
   const count = options.count ?? (options.quick ? 100 : 4 * rate);
-  const measure = async (address: string, speedup = 1) =>
-    latencyFigures(
-      await measureLatency({
-        address,
-        topic,
-        sizeBytes: 100,
-        requestsPerSecond: speedup * rate,
-        count: speedup * count + 20,
-        warmupCount: 20,
-      }),
-    );
   const sides = servers.map(
     ({ name, system }): Side => ({
       name,
       async measure(round) {
         const { address } = await leaderOf(system, topic);
+        const speedup = round < 0 ? 4 : 1;
         const meter = startCpuMeter(system);
-        return { ...(await measure(address, round < 0 ? 4 : 1)), jit_share: meter().jitShare };
+        return {
+          ...(await measure(address, speedup * rate, speedup * count)),
+          jit_share: meter().jitShare,
+        };
       },
     }),
   );
@@ -61,8 +73,8 @@ export async function benchLatency(servers: readonly Server[], options: Options)
     await using cleanup = new AsyncDisposableStack();
     if (options.nodes === 1) {
       const address = await startMinimalServer(cleanup);
-      sides.push({ name: "minimal", measure: () => measure(address) });
+      sides.push({ name: "minimal", measure: () => measure(address, rate, count) });
     }
-    await compare(sides, options, { rate, count });
+    await compare(sides, options);
   });
 }

@@ -25,5 +25,5 @@ export async function benchStartup(options: Options): Promise<void> {
       return { startup_ms: millis, rss_mb: rssBytes / 1e6 };
     },
   });
-  await compare([sideOf("pyralog"), ...options.systems.map(sideOf)], options, { idleMs });
+  await compare([sideOf("pyralog"), ...options.systems.map(sideOf)], options);
 }

@@ -6,7 +6,7 @@ import { Pki } from "../../test/harness/servers/pki.ts";
 import type { Options } from "../harness/options.ts";
 import { withServers } from "../harness/servers.ts";
 import type { NodeConfig } from "../systems/system.ts";
-import { benchSaturation } from "./saturation.ts";
+import { saturate } from "./saturation.ts";
 
 function pyralogSettings(pki: Pki, address: string): readonly string[] {
   return Object.entries({
@@ -43,13 +43,12 @@ export async function benchTls(options: Options): Promise<void> {
     tlsAddresses.getOrInsertComputed(plaintext, () => `127.0.0.1:${freePort()}`);
   const secured = {
     ...options,
-    workloads: ["16k-batches"],
     memberSettings: ({ port }: NodeConfig) => pyralogSettings(pki, addressOf(`127.0.0.1:${port}`)),
     kafkaMemberSettings: (node: NodeConfig) =>
       kafkaSettings(pki, addressOf(`127.0.0.1:${node.port}`), node),
   };
   const credentials = { ca: pki.ca, cert: pki.read("node.crt"), key: pki.read("node.key") };
   await withServers(secured, (ours, others) =>
-    benchSaturation([ours, ...others], secured, { credentials, addressOf }),
+    saturate([ours, ...others], options, "16k-batches", { tls: { credentials, addressOf } }),
   ).finally(() => removeScratchDir(folder));
 }

@@ -88,7 +88,7 @@ export async function benchTypical(servers: readonly Server[], options: Options)
         });
       }
       await warmUpJit(sides, options, 25 * options.nodes);
-      await compare(sides, options, { workload, rate, count, partitions, groups });
+      await compare(sides, options, workload);
     });
   }
 }

@@ -23,7 +23,6 @@ import { start as startKafka } from "../systems/kafka.ts";
 import type { System } from "../systems/system.ts";
 import { start as startNode } from "../systems/pyralog.ts";
 import { descriptorCount } from "../../test/harness/process/proc.ts";
-import { saveResult } from "../report/results.ts";
 import { median, rounded, slope } from "../harness/stats.ts";
 
 const partitions = 6;
@@ -316,7 +315,6 @@ async function main(): Promise<number> {
       ...verdict,
       command: ["bun bench/endurance/soak.ts", ...args].join(" "),
     });
-    if (options.subject === "pyralog") saveResult("soak", line);
     console.log(line);
     return verdict.flat ? 0 : 1;
   } finally {

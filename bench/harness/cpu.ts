@@ -5,7 +5,7 @@ import { treeOf } from "../../test/harness/process/proc.ts";
 import type { System } from "../systems/system.ts";
 
 /** The compiler threads of HotSpot and JavaScriptCore. */
-export const jitThread = /^(C[12] Compiler|JITWorker)/;
+const jitThread = /^(C[12] Compiler|JITWorker)/;
 
 /** Returns the name and CPU seconds of each running thread of a process, by thread ID. */
 export function threadCpuSeconds(pid: number): Map<number, { name: string; seconds: number }> {
@@ -24,34 +24,15 @@ export function threadCpuSeconds(pid: number): Map<number, { name: string; secon
   return threads;
 }
 
-export type ThreadGroup = "data" | "storage" | "control" | "other";
-
-/** The CPU seconds of a Pyralog process's running threads, without the JIT compiler. */
-function groupSeconds(pid: number): Map<number, { group: ThreadGroup; seconds: number }> {
-  const groupOf = (id: number, name: string): ThreadGroup => {
-    if (id === pid) return "data";
-    if (name === "pyralog-control") return "control";
-    return name.startsWith("pyralog-") ? "storage" : "other";
-  };
-  const threads = [...threadCpuSeconds(pid)].filter(([, { name }]) => !jitThread.test(name));
-  return new Map(
-    threads.map(([id, { name, seconds }]) => [id, { group: groupOf(id, name), seconds }]),
-  );
+/** Returns a function that reports the CPU seconds of all main threads since this call. */
+export function startDataThreadMeter({ members }: System): () => number {
+  const total = () =>
+    members.reduce((sum, { pid }) => sum + (threadCpuSeconds(pid).get(pid)?.seconds ?? NaN), 0);
+  const start = total();
+  return () => total() - start;
 }
 
-/** Returns a function that reports each process's CPU seconds since this call. */
-export function startGroupMeter(pids: readonly number[]): () => Record<ThreadGroup, number>[] {
-  const before = new Map(pids.flatMap((pid) => [...groupSeconds(pid)]));
-  return () =>
-    pids.map((pid) => {
-      const cpu = { data: 0, storage: 0, control: 0, other: 0 };
-      for (const [id, { group, seconds }] of groupSeconds(pid))
-        cpu[group] += seconds - (before.get(id)?.seconds ?? 0);
-      return cpu;
-    });
-}
-
-export function processesOf({ members }: System): number[] {
+function processesOf({ members }: System): number[] {
   return members.flatMap(({ pid }) => treeOf(pid));
 }
 

@@ -2,24 +2,30 @@
 // netem, at the cost of copying every byte in this process.
 
 import { connect, createServer, type Server, type Socket } from "node:net";
-
-/** The address that nodes advertise so that their peers connect through the proxy. */
-export const proxyHost = "127.0.0.2";
+import { freePort } from "../../test/harness/process/child.ts";
+import { parseAddress } from "../../test/harness/kafka/connection.ts";
 
 export class DelayProxy implements Disposable {
-  /** Applies to each direction. Timers round it up. */
-  delayMs = 0;
+  readonly #delayMs: number;
   readonly #servers: Server[] = [];
   readonly #sockets = new Set<Socket>();
 
-  /** Forwards `proxyHost:port` to `127.0.0.1:port`. */
-  forward(port: number): void {
+  /** The delay applies to each direction. Timers round it up. */
+  constructor(delayMs: number) {
+    this.#delayMs = delayMs;
+  }
+
+  /** Returns an address whose connections are forwarded to `address`. */
+  forward(address: string): string {
+    const { hostname: host, port } = parseAddress(address);
     const server = createServer({ noDelay: true }, (client) => {
-      const upstream = connect({ host: "127.0.0.1", port, noDelay: true });
+      const upstream = connect({ host, port, noDelay: true });
       this.#relay(client, upstream);
       this.#relay(upstream, client);
     });
-    this.#servers.push(server.listen(port, proxyHost));
+    const ownPort = freePort();
+    this.#servers.push(server.listen(ownPort, host));
+    return `${host}:${ownPort}`;
   }
 
   #relay(from: Socket, to: Socket): void {
@@ -31,9 +37,8 @@ export class DelayProxy implements Disposable {
       to.destroy();
     });
     from.on("data", (bytes: Buffer) => {
-      if (this.delayMs === 0 && delayed.length === 0) return void to.write(bytes);
       delayed.push(bytes);
-      setTimeout(() => to.write(delayed.shift() ?? ""), this.delayMs);
+      setTimeout(() => to.write(delayed.shift() ?? ""), this.#delayMs);
     });
   }
 

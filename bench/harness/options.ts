@@ -2,15 +2,13 @@
 
 import { resolve } from "node:path";
 import { parseArgs } from "node:util";
-import type { Durability } from "../systems/system.ts";
+import type { Result } from "../report/results.ts";
 import type { SystemName } from "../systems/systems.ts";
 import { UsageError } from "./usage_error.ts";
 
 /** The options of one case on one cluster size. `optionsUsage` describes them. */
 export interface Options {
   readonly caseName: string;
-  /** The command line, which is saved with the result. */
-  readonly command: string;
   readonly workloads: readonly string[];
   readonly nodes: number;
   /** The systems to compare Pyralog with. */
@@ -19,12 +17,12 @@ export interface Options {
   readonly baseline: string | undefined;
   readonly pairs: number;
   readonly count: number | undefined;
-  readonly rate: number;
   readonly warmUpSeconds: number | undefined;
-  readonly durability: Durability;
   readonly settings: readonly string[];
   readonly gateTries: number;
   readonly quick: boolean;
+  /** Receives each result, instead of stdout. */
+  readonly save?: (result: Result) => void;
 }
 
 /** What a case supports. */
@@ -39,18 +37,15 @@ export interface Choices {
 
 export const optionsUsage = `  --workload A,B     run only these workloads
   --nodes A,B        run only these cluster sizes; the replication factor is at most 3
-  --vs A,B           none, kafka (its defaults), kafka-fsync (flush.messages=1), etcd,
-                     or os (Pyralog without fsync)
-  --executable PATH  the Pyralog executable to measure (dist/pyralog); the result is not saved
-  --baseline PATH    compare with another Pyralog executable; the result is not saved
+  --vs A,B           none, kafka (its defaults) or kafka-fsync (flush.messages=1)
+  --executable PATH  the Pyralog executable to measure (dist/pyralog)
+  --baseline PATH    compare with another Pyralog executable
   --pairs N          rounds, in each of which every system runs once (5)
-  --count N          size of a run: records, requests, groups or partitions
-  --rate N           requests per second of latency probes (500)
+  --count N          size of a run: records, requests or partitions
   --warm-up N        longest JIT warm-up per system and workload, in seconds
-  --durability os    Pyralog acknowledges without fsync
-  --set KEY=VALUE    a Pyralog setting; may be repeated; the result is not saved
+  --set KEY=VALUE    a Pyralog setting; may be repeated
   --gate N           checks for a quiet machine before each run (3)
-  --quick            a smoke test: one small round; the result is not saved`;
+  --quick            a smoke test: one small round`;
 
 function parse(args: readonly string[]) {
   const text = { type: "string" } as const;
@@ -66,9 +61,7 @@ function parse(args: readonly string[]) {
         baseline: text,
         pairs: text,
         count: text,
-        rate: text,
         "warm-up": text,
-        durability: text,
         gate: text,
         set: { type: "string", multiple: true },
         quick: { type: "boolean" },
@@ -86,7 +79,7 @@ export function parseOptions(
 ): Options[] {
   const { values, positionals } = parse(args);
   const { executable, baseline, quick = false } = values;
-  const number = (name: "pairs" | "count" | "rate" | "warm-up" | "gate") => {
+  const number = (name: "pairs" | "count" | "warm-up" | "gate") => {
     const text = values[name];
     if (text === undefined) return undefined;
     if (/^[1-9]\d*$/.test(text)) return Number(text);
@@ -96,7 +89,7 @@ export function parseOptions(
   return positionals.flatMap((caseName) => {
     if (!Object.hasOwn(cases, caseName)) throw new UsageError(`unknown case ${caseName}`);
     const { workloads = ["default"], nodes = [1], vs = [] } = cases[caseName] ?? {};
-    const select = <T>(name: "workload" | "nodes" | "vs" | "durability", choices: readonly T[]) =>
+    const select = <T>(name: "workload" | "nodes" | "vs", choices: readonly T[]) =>
       values[name]?.split(",").map((text) => {
         const found = choices.find((each) => String(each) === text);
         if (found !== undefined) return found;
@@ -113,7 +106,6 @@ export function parseOptions(
     }
     return (select("nodes", nodes) ?? nodes).map((size) => ({
       caseName,
-      command: ["bun run bench", ...args].join(" "),
       workloads: (isExempt ? undefined : select("workload", workloads)) ?? workloads,
       nodes: size,
       systems: systems.filter((name) => name !== "none"),
@@ -121,9 +113,7 @@ export function parseOptions(
       baseline: baseline && resolve(baseline),
       pairs: number("pairs") ?? (quick ? 1 : 5),
       count: number("count"),
-      rate: number("rate") ?? 500,
       warmUpSeconds: number("warm-up") ?? (quick ? 0 : undefined),
-      durability: select<Durability>("durability", ["fsync", "os"])?.[0] ?? "fsync",
       settings: values.set ?? [],
       gateTries: number("gate") ?? (quick ? 0 : 3),
       quick,

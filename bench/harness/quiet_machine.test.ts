@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import { waitForQuiet, contentionBetween } from "./quiet_machine.ts";
+import { contentionBetween } from "./quiet_machine.ts";
 import {
   descriptorCount,
   parseMachineTimes,
@@ -9,29 +9,7 @@ import {
   treeRssBytes,
 } from "../../test/harness/process/proc.ts";
 
-function samples(...values: readonly number[]): () => Promise<number> {
-  let next = 0;
-  return () => {
-    next += 1;
-    return Promise.resolve(values[next - 1] ?? Number.NaN);
-  };
-}
-
 describe("gate", () => {
-  test("gate: a run starts at the first sample below 8 %", async () => {
-    expect(await waitForQuiet(5, samples(0.5, 0.09, 0.05))).toEqual({
-      pressure: 0.05,
-      quiet: true,
-    });
-  });
-
-  test("gate: after the last attempt the run starts anyway and is marked as contended", async () => {
-    expect(await waitForQuiet(3, samples(0.5, 0.4, 0.3, 0))).toEqual({
-      pressure: 0.3,
-      quiet: false,
-    });
-  });
-
   test("gate: the foreign share is other processes' CPU time over elapsed time", () => {
     const start = { wallSeconds: 10, busySeconds: 100, stealSeconds: 1, ownSeconds: 50 };
     const end = { wallSeconds: 12, busySeconds: 103, stealSeconds: 1.5, ownSeconds: 52 };

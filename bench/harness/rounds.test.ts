@@ -14,8 +14,7 @@ test("rounds: sides alternate, and each is prepared before it is measured", asyn
   const runs = await runRounds([side("A"), side("B")], { pairs: 3, gateTries: 0 });
   const order = ["A0", "B0", "B1", "A1", "A2", "B2"];
   expect(calls).toEqual(order.flatMap((name) => [`prepare ${name}`, `measure ${name}`]));
-  // Without a check for a quiet machine, no run counts as quiet.
-  expect(runs.get("B")).toEqual([0, 1, 2].map((round) => ({ figures: { round }, quiet: false })));
+  expect(runs.get("B")).toMatchObject([0, 1, 2].map((round) => ({ figures: { round } })));
 });
 
 test.each([

@@ -6,10 +6,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
 import { sampleCpu, waitForQuiet, contentionBetween, foreignShareMax } from "./quiet_machine.ts";
-import { rounded } from "./stats.ts";
+import { median, pairRatios, rounded } from "./stats.ts";
 import { describeMachine } from "../../test/harness/process/machine.ts";
 import type { Options } from "./options.ts";
-import { medianOf, ratioOf, type Result, saveResult } from "../report/results.ts";
+import { type Result, samplesOf, warmJitShare } from "../report/results.ts";
 
 /** The measurements of one run. Each name ends with its unit. */
 export type Figures = Readonly<Record<string, number>>;
@@ -47,12 +47,12 @@ export async function runRounds(
       await side.prepare?.(round);
       // Flush the previous run's dirty pages so that this run does not pay for them.
       await Bun.spawn(["sync"]).exited;
-      const gate = await waitForQuiet(options.gateTries);
+      await waitForQuiet(options.gateTries);
       warmMemory(side.fillsBytes ?? 0);
       const start = sampleCpu();
       const figures = await side.measure(round);
       const contention = contentionBetween(start, sampleCpu());
-      const quiet = gate.quiet && contention.foreign <= foreignShareMax;
+      const quiet = contention.foreign <= foreignShareMax;
       runs.get(side.name)?.push({ figures, quiet });
       logRun(`round ${round + 1}${quiet ? "" : " (contended)"}`, side, figures);
     }
@@ -93,9 +93,6 @@ export async function warmUp(sides: readonly Side[], runs: number): Promise<void
   for (const side of sides) for (let run = 1; run <= runs; run += 1) await warmUpRun(side, run);
 }
 
-/** A server is warm once JIT compilation takes less than this share of its CPU. */
-export const warmJitShare = 0.1;
-
 /** Runs each side until its `jit_share` figure is low twice in a row, or until the time limit. */
 export async function warmUpJit(
   sides: readonly Side[],
@@ -121,50 +118,37 @@ function columns(runs: readonly Run[]): Record<string, number[]> {
   );
 }
 
-type Parameters = Result["parameters"] & { readonly workload?: string };
-
-/** Prints the result, and saves it unless the run was a smoke test or an experiment. */
-export function publish(
-  runs: ReadonlyMap<string, readonly Run[]>,
+/** Runs the rounds, and reports the result and the ratios of the first side to the others. */
+export async function compare(
+  sides: readonly Side[],
   options: Options,
-  { workload = "default", ...parameters }: Parameters = {},
-): void {
-  const { caseName, nodes, durability, command } = options;
+  workload = "default",
+): Promise<void> {
+  const { caseName, nodes, pairs, save } = options;
+  const runs = await runRounds(sides, options);
   const all = [...runs.values()];
   const rounds = all[0] ?? [];
   const result: Result = {
     case: caseName,
     workload,
     nodes,
-    durability,
     ...describeMachine(tmpdir()),
-    command,
-    parameters,
-    rounds: rounds.length,
-    quiet_rounds: rounds.filter((_, i) => all.every((side) => side[i]?.quiet ?? true)).length,
+    rounds: pairs,
+    quiet_rounds: rounds.filter((_, i) => all.every((side) => side[i]?.quiet)).length,
     sides: Object.fromEntries([...runs].map(([name, side]) => [name, columns(side)])),
   };
   const [first = "", ...others] = runs.keys();
   for (const other of others) {
     for (const figure of Object.keys(rounds[0]?.figures ?? {})) {
-      const ratio = rounded(ratioOf(result, first, other, figure));
-      if (!Number.isFinite(ratio) || figure === "jit_share") continue;
-      const medians = [first, other].map((side) => `${side} ${medianOf(result, side, figure)}`);
-      const title = `${caseName} ${workload}, ${nodes}-node`;
-      console.error(`${title}: ${figure} ratio ${ratio} (${medians.join(", ")})`);
+      const [ours, theirs] = [samplesOf(result, first, figure), samplesOf(result, other, figure)];
+      if (theirs.length === 0 || figure === "jit_share") continue;
+      const ratio = rounded(median(pairRatios(ours, theirs)));
+      const medians = `${first} ${rounded(median(ours))}, ${other} ${rounded(median(theirs))}`;
+      console.error(
+        `${caseName} ${workload}, ${nodes}-node: ${figure} ratio ${ratio} (${medians})`,
+      );
     }
   }
-  const line = JSON.stringify(result);
-  const isExperiment = options.settings.length > 0 || (options.executable ?? options.baseline);
-  if (!options.quick && !isExperiment) saveResult(caseName, line);
-  console.log(line);
-}
-
-/** Runs the rounds and publishes the result. */
-export async function compare(
-  sides: readonly Side[],
-  options: Options,
-  parameters?: Parameters,
-): Promise<void> {
-  publish(await runRounds(sides, options), options, parameters);
+  if (save === undefined) console.log(JSON.stringify(result));
+  else save(result);
 }

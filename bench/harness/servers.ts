@@ -40,24 +40,13 @@ export async function withServers<T>(
   }
 }
 
-/**
- * Creates `topic` and deletes `previous`, then syncs so that one side's dirty pages are not written
- * back during the next side's run.
- */
-export async function replaceTopic(
-  system: System,
-  topic: string,
-  partitions: number,
-  previous: string | undefined,
-): Promise<void> {
-  const client = await KafkaClient.connect(system.address);
-  try {
-    if (previous !== undefined) await client.deleteTopic(previous);
-    await client.createTopic(topic, partitions, system.topicConfigs, system.replicationFactor);
-  } finally {
-    client.close();
+/** Waits up to 2.4 s for deletion and compilation to end. Each interval spans a retention check. */
+export async function waitForIdle(system: System): Promise<void> {
+  for (let tries = 0; tries < 4; tries += 1) {
+    const start = system.cpuSeconds();
+    await Bun.sleep(600);
+    if (system.cpuSeconds() - start < 0.08 * system.members.length) return;
   }
-  await Bun.spawn(["sync"]).exited;
 }
 
 /** Creates `topic` on every server, runs `body` and deletes the topic. */
@@ -67,7 +56,12 @@ export async function withTopic(
   partitions: number,
   body: () => Promise<void>,
 ): Promise<void> {
-  for (const { system } of servers) await replaceTopic(system, topic, partitions, undefined);
+  for (const { system } of servers) {
+    const client = await KafkaClient.connect(system.address);
+    await client
+      .createTopic(topic, partitions, system.topicConfigs, system.replicationFactor)
+      .finally(() => client.close());
+  }
   await body();
   for (const { system } of servers) {
     const client = await KafkaClient.connect(system.address);

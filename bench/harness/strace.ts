@@ -1,4 +1,4 @@
-// Counts or delays the system calls of a running process, with strace.
+// Counts the system calls of a running process, with strace.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -37,39 +37,6 @@ export async function traceCalls<T>(
     await tracer.stop();
     removeScratchDir(folder);
   }
-}
-
-/**
- * Delays the return of each write and sync of these writer threads, or of the first `count` of each,
- * until it is disposed. With `fsync` durability, one call both writes and syncs a commit group.
- */
-export async function delaySyncs(
-  threads: readonly number[],
-  { delayMs, count }: { readonly delayMs: number; readonly count?: number },
-): Promise<AsyncDisposable> {
-  const folder = scratchDir("strace");
-  const when = count === undefined ? "" : `:when=1..${count}`;
-  const inject = `inject=pwritev2,fdatasync:delay_exit=${delayMs * 1000}${when}`;
-  const command = [
-    needTool("strace", "strace"),
-    "-o",
-    "/dev/null",
-    "-e",
-    "trace=pwritev2,fdatasync",
-  ];
-  const tracer = new Child({
-    command: [...command, ...(delayMs > 0 ? ["-e", inject] : []), "-p", threads.join()],
-    logPath: join(folder, "strace.log"),
-  });
-  await waitUntil("strace attaches", tracer, attachDeadlineMs, () =>
-    tracer.log().match(/attached/g)?.length === threads.length ? true : undefined,
-  );
-  return {
-    async [Symbol.asyncDispose]() {
-      await tracer.stop();
-      removeScratchDir(folder);
-    },
-  };
 }
 
 /**

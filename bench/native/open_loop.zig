@@ -3,22 +3,15 @@
 //! coordinated omission. Four connections from 127.0.0.2 to 127.0.0.5 take turns, because a node
 //! skips its time slices while all clients have one address.
 //!
-//!   open_loop ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT WARMUP_COUNT [--spread TOPICS PARTITIONS]
-//!
-//! `--spread`: the last character of TOPIC runs from 0 to TOPICS - 1, each with PARTITIONS
-//! partitions. Four in five requests cycle through all partitions in scattered order, and the rest
-//! go to the hottest 1%.
+//!   open_loop ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT
 //!
 //! One thread sends and receives. It sleeps in ppoll until 50 us before the next request is due and
-//! spins from there, because a sleeping thread wakes up that much late. One JSON line on stdout.
+//! spins from there, because a sleeping thread wakes up that much late. At the end, it prints the
+//! latency of each request in nanoseconds, one per line.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const c = std.c;
-const measure = @import("measure.zig");
-const Histogram = measure.Histogram;
-const now_ns = measure.now_ns;
-const printf = measure.printf;
 
 const ns_per_s = std.time.ns_per_s;
 const spin_ns = 50 * std.time.ns_per_us;
@@ -33,9 +26,11 @@ fn fail(message: [*:0]const u8) noreturn {
     std.process.exit(1);
 }
 
-var latency: Histogram = .{};
-/// The send delay that the generator itself adds.
-var lateness: Histogram = .{};
+fn now_ns() u64 {
+    var now: c.timespec = undefined;
+    assert(c.clock_gettime(.MONOTONIC, &now) == 0);
+    return @as(u64, @intCast(now.sec)) * ns_per_s + @as(u64, @intCast(now.nsec));
+}
 
 /// Appends big-endian values to a buffer.
 const Writer = struct {
@@ -75,8 +70,6 @@ fn varint_size(value: usize) usize {
 
 const correlation_at = 8;
 const client_id = "open_loop";
-/// The topic name follows the header, transactional ID, acks, timeout, topic count and name length.
-const topic_at = correlation_at + 4 + 2 + client_id.len + 2 + 2 + 4 + 4 + 2;
 
 /// Half random, half constant: neither a best nor a worst case for anything that compresses.
 fn fill_value(value: []u8) void {
@@ -104,7 +97,6 @@ fn request_frame(buffer: []u8, topic: []const u8, size: usize) []u8 {
     writer.int(i16, -1); // acks
     writer.int(i32, 30_000); // timeout
     writer.int(i32, 1); // topics
-    assert(writer.size + 2 == topic_at);
     writer.string(topic);
     writer.int(i32, 1); // partitions
     writer.int(i32, 0); // partition
@@ -138,38 +130,6 @@ fn request_frame(buffer: []u8, topic: []const u8, size: usize) []u8 {
     std.mem.writeInt(u32, buffer[crc_at..][0..4], crc, .big);
     std.mem.writeInt(i32, buffer[0..4], @intCast(writer.size - 4), .big);
     return buffer[0..writer.size];
-}
-
-/// Where the requests go.
-const Spread = struct {
-    topics: u64,
-    /// Partitions per topic.
-    partitions: u64,
-
-    const hot_share = 5;
-    /// Prime, so its multiples cycle through any smaller number of partitions.
-    const stride = 1_000_003;
-
-    fn partition_of(spread: Spread, index: u64) u64 {
-        const all = spread.topics * spread.partitions;
-        if (index % hot_share == 0) return index / hot_share * stride % @max(1, all / 100);
-        return (index - index / hot_share - 1) * stride % all;
-    }
-};
-
-test "spread: four in five requests visit every partition before repeating" {
-    const spread: Spread = .{ .topics = 10, .partitions = 100 };
-    var seen: [1000]u8 = @splat(0);
-    var hot: u64 = 0;
-    for (0..1250) |index| {
-        const partition = spread.partition_of(index);
-        if (index % 5 == 0) {
-            try std.testing.expect(partition < 10);
-            hot += 1;
-        } else seen[partition] += 1;
-    }
-    try std.testing.expectEqual(250, hot);
-    for (seen) |count| try std.testing.expectEqual(1, count);
 }
 
 fn connect_to(address: []const u8, index: u32) c.fd_t {
@@ -211,9 +171,8 @@ const Run = struct {
     frame: []u8,
     topic_size: usize,
     count: u64,
-    warmup: u64,
+    latencies_ns: []u64,
     interval_ns: u64,
-    spread: Spread,
     sent: u64 = 0,
     completed: u64 = 0,
     start_ns: u64 = 0,
@@ -223,7 +182,7 @@ const Run = struct {
         var last_response_ns = run.start_ns;
         while (run.completed < run.count) {
             const now = now_ns();
-            if (run.sent < run.count and now >= run.due_ns()) run.send(now);
+            if (run.sent < run.count and now >= run.due_ns()) run.send();
             const completed = run.completed;
             run.wait();
             if (run.completed > completed) last_response_ns = now;
@@ -235,33 +194,16 @@ const Run = struct {
         return run.start_ns + run.sent * run.interval_ns;
     }
 
-    fn send(run: *Run, now: u64) void {
-        const due = run.due_ns();
-        if (run.sent >= run.warmup) lateness.add(now - due);
-        run.address_request();
-        run.send_all(run.frame);
-        run.sent += 1;
-    }
-
-    fn send_all(run: *Run, bytes: []const u8) void {
-        const fd = run.connections[run.sent % connection_count].fd;
-        var start: usize = 0;
-        while (start < bytes.len) {
-            const transferred = c.send(fd, bytes[start..].ptr, bytes.len - start, 0);
-            if (transferred <= 0) fail("the server closed the connection");
-            start += @intCast(transferred);
-        }
-    }
-
-    /// Correlation id, topic and partition; the checksum of the batch covers none of them.
-    fn address_request(run: *Run) void {
+    fn send(run: *Run) void {
         std.mem.writeInt(u32, run.frame[correlation_at..][0..4], @truncate(run.sent), .big);
-        if (run.spread.topics * run.spread.partitions == 1) return;
-        const partition = run.spread.partition_of(run.sent);
-        const name_end = topic_at + run.topic_size;
-        run.frame[name_end - 1] = '0' + @as(u8, @intCast(partition / run.spread.partitions));
-        const number: u32 = @intCast(partition % run.spread.partitions);
-        std.mem.writeInt(u32, run.frame[name_end + 4 ..][0..4], number, .big);
+        const fd = run.connections[run.sent % connection_count].fd;
+        var rest = run.frame;
+        while (rest.len > 0) {
+            const transferred = c.send(fd, rest.ptr, rest.len, 0);
+            if (transferred <= 0) fail("the server closed the connection");
+            rest = rest[@intCast(transferred)..];
+        }
+        run.sent += 1;
     }
 
     fn receive(run: *Run, connection: *Connection) void {
@@ -292,7 +234,7 @@ const Run = struct {
             _ = dprintf(2, "open_loop: Produce returned error %d\n", @as(c_int, code));
             std.process.exit(1);
         }
-        if (request >= run.warmup) latency.add(now - run.start_ns - request * run.interval_ns);
+        run.latencies_ns[request] = now - run.start_ns - request * run.interval_ns;
         run.completed += 1;
     }
 
@@ -314,23 +256,10 @@ const Run = struct {
     }
 };
 
-fn print_result(run: *const Run, elapsed_ns: u64) void {
-    _ = printf("{\"count\":%llu,", latency.total);
-    const rate = @as(f64, @floatFromInt(run.count * ns_per_s)) / @as(f64, @floatFromInt(elapsed_ns));
-    _ = printf("\"requests_per_s\":%.0f,", rate);
-    latency.print_percentiles();
-    measure.print_us("send_late_p50_us", lateness.percentile(0.5));
-    measure.print_us("send_late_p99_us", lateness.percentile(0.99));
-    _ = printf("\"histogram_ns\":");
-    latency.print_buckets();
-    _ = printf("}\n");
-}
-
 var run_state: Run = undefined;
 var frame_buffer: [record_size_max + 1024]u8 = undefined;
 
-const usage = "ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT WARMUP_COUNT " ++
-    "[--spread TOPICS PARTITIONS]";
+const usage = "ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT";
 
 fn number_of(text: ?[]const u8) u64 {
     return std.fmt.parseInt(u64, text orelse fail(usage), 10) catch fail(usage);
@@ -344,29 +273,17 @@ pub fn main(init: std.process.Init.Minimal) void {
     const size = number_of(arguments.next());
     const rate = number_of(arguments.next());
     const count = number_of(arguments.next());
-    const warmup = number_of(arguments.next());
-    if (size > record_size_max or rate == 0 or count <= warmup) fail(usage);
-    if (topic.len == 0 or topic.len > 249) fail(usage);
-    const choice = arguments.next() orelse "";
-    var spread: Spread = .{ .topics = 1, .partitions = 1 };
-    if (std.mem.eql(u8, choice, "--spread")) {
-        spread = .{
-            .topics = number_of(arguments.next()),
-            .partitions = number_of(arguments.next()),
-        };
-        if (spread.topics == 0 or spread.topics > 10 or spread.partitions == 0) fail(usage);
-    } else if (choice.len > 0) fail(usage);
+    if (size > record_size_max or rate == 0 or topic.len > 249) fail(usage);
     run_state = .{
         .frame = request_frame(&frame_buffer, topic, size),
         .topic_size = topic.len,
         .count = count,
-        .warmup = warmup,
+        .latencies_ns = std.heap.c_allocator.alloc(u64, count) catch fail("out of memory"),
         .interval_ns = ns_per_s / rate,
-        .spread = spread,
     };
     for (&run_state.connections, 0..) |*connection, index| {
         connection.* = .{ .fd = connect_to(address, @intCast(index)), .expected = index };
     }
     run_state.loop();
-    print_result(&run_state, now_ns() - run_state.start_ns);
+    for (run_state.latencies_ns) |value| _ = c.printf("%llu\n", value);
 }

@@ -2,10 +2,9 @@
 
 import * as Plot from "@observablehq/plot";
 import { parseHTML } from "linkedom";
-import { warmJitShare } from "../harness/rounds.ts";
 import { median } from "../harness/stats.ts";
-import { medianOf } from "./results.ts";
-import { formatNumber, type Row } from "./rows.ts";
+import { format } from "./markdown.ts";
+import type { Row } from "./rows.ts";
 
 export interface Panel {
   readonly title: string;
@@ -31,7 +30,7 @@ function drawPanel({ title, rows }: Panel, index: number, height: number): strin
         value: median(samples) / scale,
         low: Math.min(...samples) / scale,
         high: Math.max(...samples) / scale,
-        text: formatNumber(median(samples), unit),
+        text: format(median(samples)) + unit,
       }));
   });
   const position = { fy: "label", y: "color" };
@@ -65,26 +64,19 @@ function drawPanel({ title, rows }: Panel, index: number, height: number): strin
 }
 
 /** Draws panels side by side. They must have the same row labels. */
-export function drawChart(panels: readonly Panel[]): string {
+export function drawChart(panels: readonly Panel[], caption: string): string {
   const rows = panels[0]?.rows ?? [];
   const plotHeight = titleHeight + rowHeight * rows.length + 8;
   const [width, height] = [labelWidth + panelWidth * panels.length, legendHeight + plotHeight + 24];
   const key = (x: number, color: string, text: string) =>
     `<rect x="${x}" y="17" width="12" height="12" fill="${color}"/><text x="${x + 18}" y="28">${text}</text>`;
-  const sources = new Set(
-    rows.flatMap(({ result }) =>
-      result ? [`${result.commit.slice(0, 8)} on ${result.cpus} shared cores`] : [],
-    ),
-  );
-  const isCold = rows.some(({ result }) => medianOf(result, "kafka", "jit_share") >= warmJitShare);
-  const warning = isCold ? " In some rows, the JVM was still warming up." : "";
   return `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" color="${colors.text}" fill="currentColor">
 <title>${panels.map(({ title }) => title).join("; ")}</title>
 <rect width="${width}" height="${height}" rx="8" fill="${colors.background}"/>
 ${key(labelWidth, colors.ours, "Pyralog, default settings (fsync)")}
 ${key(labelWidth + panelWidth, colors.theirs, "Apache Kafka, default settings (no fsync)")}
 ${panels.map((panel, index) => drawPanel(panel, index, plotHeight)).join("\n")}
-<text x="${width / 2}" y="${height - 12}" font-size="11" text-anchor="middle">Medians and ranges; each row has its own scale. Commit ${[...sources].join(", ")}.${warning}</text>
+<text x="${width / 2}" y="${height - 12}" font-size="11" text-anchor="middle">Medians and ranges; each row has its own scale. ${caption}</text>
 </svg>
 `;
 }

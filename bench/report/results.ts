@@ -1,19 +1,16 @@
-// The saved results: one JSON line per measurement in bench/results/<case>.jsonl, oldest first.
+// The results of a release: one JSON line per measurement.
 
-import { appendFileSync, existsSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import { readFileSync } from "node:fs";
+import { elementAt } from "../../src/base/arrays.ts";
 import type { Machine } from "../../test/harness/process/machine.ts";
-import { median, pairRatios } from "../harness/stats.ts";
-import type { Durability } from "../systems/system.ts";
+import { median, sum } from "../harness/stats.ts";
+
+export const resultsPath = "bench/results.jsonl";
 
 export interface Result extends Machine {
   readonly case: string;
   readonly workload: string;
   readonly nodes: number;
-  /** Pyralog's setting. */
-  readonly durability: Durability;
-  readonly command: string;
-  readonly parameters: Readonly<Record<string, unknown>>;
   readonly rounds: number;
   /** Rounds that no other process disturbed. */
   readonly quiet_rounds: number;
@@ -21,49 +18,51 @@ export interface Result extends Machine {
   readonly sides: Readonly<Record<string, Readonly<Record<string, readonly number[]>>>>;
 }
 
-const pathOf = (caseName: string) => join(import.meta.dir, "../results", `${caseName}.jsonl`);
-
-export function saveResult(caseName: string, line: string): void {
-  appendFileSync(pathOf(caseName), `${line}\n`);
+/** For example, "typical/1-group/3" or "startup/1". */
+export function keyOf(result: Pick<Result, "case" | "workload" | "nodes">): string {
+  return [result.case, result.workload, result.nodes]
+    .filter((part) => part !== "default")
+    .join("/");
 }
 
-/** Returns the newest result that includes `side`, preferring those with the default durability. */
-export function latest(
-  caseName: string,
-  workload = "default",
-  nodes?: number,
-  side?: string,
-): Result | undefined {
-  if (!existsSync(pathOf(caseName))) return undefined;
-  const results = readFileSync(pathOf(caseName), "utf8")
-    .trimEnd()
-    .split("\n")
-    .map((line) => JSON.parse(line) as Result) // proof: `publish` writes these lines
-    .filter((each) => each.workload === workload && each.nodes === (nodes ?? each.nodes))
-    .filter((each) => side === undefined || side in each.sides);
-  return results.findLast(({ durability }) => durability === "fsync") ?? results.at(-1);
+export function readResults(path: string): Result[] {
+  const lines = readFileSync(path, "utf8").trimEnd().split("\n");
+  return lines.map((line) => JSON.parse(line) as Result); // proof: `release` writes these lines
 }
 
-export function samplesOf(
-  result: Result | undefined,
-  side: string,
-  figure: string,
-): readonly number[] {
-  return result?.sides[side]?.[figure] ?? [];
+export function samplesOf(result: Result, side: string, figure: string): readonly number[] {
+  return result.sides[side]?.[figure] ?? [];
 }
 
-/** Returns NaN if the figure was not measured. */
-export function medianOf(result: Result | undefined, side: string, figure: string): number {
-  return median(samplesOf(result, side, figure));
+/** What the pages are generated from. */
+export interface Measurements {
+  /** Names the commit and the machine. */
+  readonly source: string;
+  /** Throws if the figure was not measured. */
+  samples(key: string, figure: string, side?: string): readonly number[];
+  median(key: string, figure: string, side?: string): number;
+  /** Whether JIT compilation still took much of the side's CPU. */
+  isCold(key: string, side: string): boolean;
 }
 
-/** Returns the median over the rounds of `side / other`, or NaN if either was not measured. */
-export function ratioOf(
-  result: Result | undefined,
-  side: string,
-  other: string,
-  figure: string,
-): number {
-  const [upper, lower] = [samplesOf(result, side, figure), samplesOf(result, other, figure)];
-  return upper.length === lower.length ? median(pairRatios(upper, lower)) : Number.NaN;
+export function measurementsOf(results: readonly Result[]): Measurements {
+  const byKey = new Map(results.map((result) => [keyOf(result), result]));
+  const find = (key: string, figure: string, side: string) => byKey.get(key)?.sides[side]?.[figure];
+  const samples = (key: string, figure: string, side = "pyralog") => {
+    const found = find(key, figure, side);
+    if (found === undefined) throw new Error(`${key} has no ${figure} of ${side}`);
+    return found;
+  };
+  const { commit, cpus, cpu, memory_gb, fs } = elementAt(results, 0);
+  const rounds = sum(results.map((result) => result.rounds));
+  const disturbed = rounds - sum(results.map((result) => result.quiet_rounds));
+  return {
+    source: `All figures come from \`bun run bench release\` at commit ${commit.slice(0, 8)}, on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
+    samples,
+    median: (key, figure, side) => median(samples(key, figure, side)),
+    isCold: (key, side) => median(find(key, "jit_share", side) ?? [0]) >= warmJitShare,
+  };
 }
+
+/** A server is warm once JIT compilation takes less than this share of its CPU. */
+export const warmJitShare = 0.1;

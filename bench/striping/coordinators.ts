@@ -1,10 +1,12 @@
-// What a leader without a disk for records can do: the partitions of one dedicated coordinator, and the
-// CPU that ten nodes use for each record.
+// Finds how many partitions one dedicated coordinator leads when disks are the limit.
 
-import { checkLoad, sum } from "../capacity/model.ts";
-import { jitThread, threadCpuSeconds } from "../harness/cpu.ts";
-import { median, percentile } from "../harness/stats.ts";
-import { BurstProducer } from "../load/bursts.ts";
+import { elementAt } from "../../src/base/arrays.ts";
+import { produceBody, resultFor, sendProduce } from "../../test/harness/kafka/apis.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { Connection } from "../../test/harness/kafka/connection.ts";
+import { threadCpuSeconds } from "../harness/cpu.ts";
+import { percentile } from "../harness/stats.ts";
+import { batchOf } from "../load/saturate.ts";
 import { LimitedCluster } from "./limited_cluster.ts";
 import type { Outcome } from "./scenarios.ts";
 
@@ -22,24 +24,42 @@ const shapes = [
   { bandwidth: 15e6, storageNodes: 6 },
 ];
 
-/** The CPU seconds of a node's data thread, and of all its threads except the compiler's. */
-function cpuOf({ operator }: LimitedCluster, id: number) {
-  const { pid } = operator.cluster.server(id);
-  const threads = threadCpuSeconds(pid);
-  const working = [...threads.values()].filter(({ name }) => !jitThread.test(name));
-  return {
-    data: threads.get(pid)?.seconds ?? Number.NaN,
-    all: sum(working.map(({ seconds }) => seconds)),
-  };
+/**
+ * Sends one batch per second on each connection, evenly spaced, however slow the cluster is. Returns the
+ * milliseconds from when each was due until its acknowledgment, or Infinity if it was rejected.
+ */
+async function latencies(connections: readonly Connection[], topic: string): Promise<number[]> {
+  const bytes = batchOf(batch.recordsPerBatch, batch.recordBytes);
+  const bodies = connections.map((_, index) => produceBody(topic, index, bytes, -1));
+  const pending: Promise<number>[] = [];
+  const startMs = performance.now();
+  for (let i = 0; i < connections.length * stepSeconds; i += 1) {
+    const [index, dueMs] = [i % connections.length, startMs + (i * 1000) / connections.length];
+    if (dueMs > performance.now()) await Bun.sleep(dueMs - performance.now());
+    pending.push(
+      sendProduce(elementAt(connections, index), elementAt(bodies, index)).then(
+        (results) => (resultFor(results, index).error === 0 ? performance.now() - dueMs : Infinity),
+        () => Infinity,
+      ),
+    );
+  }
+  return await Promise.all(pending);
 }
 
 /** Loads the first `partitions` of a topic. `cores` is the data thread of the last node. */
-async function step(cluster: LimitedCluster, topic: string, partitions: number) {
-  const { address } = cluster.operator.cluster.server(1);
-  using producer = await BurstProducer.connect(address, topic, partitions);
-  const before = cpuOf(cluster, cluster.disks.size).data;
-  const p99Ms = percentile(await producer.latencies(batch, stepSeconds), 0.99);
-  const cores = (cpuOf(cluster, cluster.disks.size).data - before) / stepSeconds;
+async function step({ operator, disks }: LimitedCluster, topic: string, partitions: number) {
+  const { address } = operator.cluster.server(1);
+  const client = await KafkaClient.connect(address);
+  const { nodes, leaders } = await client.leaders(topic).finally(() => client.close());
+  const connections = await Promise.all(
+    leaders.slice(0, partitions).map((leader) => Connection.open(nodes.get(leader) ?? address)),
+  );
+  const { pid } = operator.cluster.server(disks.size);
+  const dataSeconds = () => threadCpuSeconds(pid).get(pid)?.seconds ?? Number.NaN;
+  const before = dataSeconds();
+  const p99Ms = percentile(await latencies(connections, topic), 0.99);
+  const cores = (dataSeconds() - before) / stepSeconds;
+  for (const connection of connections) connection.close();
   console.error(
     `  ${topic}: ${partitions} partitions, p99 ${Math.round(p99Ms)} ms, ${cores.toFixed(3)} cores`,
   );
@@ -67,6 +87,29 @@ async function findPartitions(cluster: LimitedCluster, topic: string, bound: num
   return best;
 }
 
+/** Returns the partitions that one node of each kind leads. */
+export async function comparePartitions(bandwidth: number, storageNodes: number) {
+  const settingsOf = (id: number) => ({ "server.coordinator_only": id > storageNodes });
+  const limits = { diskMegabytes: 2048, diskBytesPerSecond: 0 };
+  await using cluster = await LimitedCluster.start(storageNodes + 1, limits, { settingsOf });
+  const bound = Math.floor((storageNodes * bandwidth) / 3 / partitionBytesPerSecond);
+  let isDiskBound = true;
+  for (const strategy of ["per_partition", "per_record_coordinator"]) {
+    await cluster.createTopic(strategy, bound, strategy);
+    isDiskBound = (await warmUp(cluster, strategy, bound)) && isDiskBound;
+  }
+  for (const disk of cluster.disks.values()) disk.limit(bandwidth);
+  const plain = await findPartitions(cluster, "per_partition", bound);
+  const dedicated = await findPartitions(cluster, "per_record_coordinator", bound);
+  const figures = {
+    storage_nodes: storageNodes,
+    per_partition: plain.partitions / storageNodes,
+    coordinator: dedicated.partitions,
+    coordinator_cores: dedicated.cores,
+  };
+  return { figures, isDiskBound, isMeasured: plain.partitions > 0 && dedicated.partitions > 0 };
+}
+
 export async function coordinator(): Promise<Outcome> {
   const figures: Record<string, number> = {
     partition_bytes_per_s: partitionBytesPerSecond,
@@ -74,62 +117,15 @@ export async function coordinator(): Promise<Outcome> {
   };
   let [isMeasured, isDiskBound] = [true, true];
   for (const { bandwidth, storageNodes } of shapes) {
-    const settingsOf = (id: number) => ({ "server.coordinator_only": id > storageNodes });
-    const limits = { diskMegabytes: 2048, diskBytesPerSecond: 0 };
-    await using cluster = await LimitedCluster.start(storageNodes + 1, limits, { settingsOf });
-    const bound = Math.floor((storageNodes * bandwidth) / 3 / partitionBytesPerSecond);
-    const strategies = ["per_partition", "per_record_coordinator"];
-    for (const strategy of strategies) {
-      await cluster.createTopic(strategy, bound, strategy);
-      isDiskBound = (await warmUp(cluster, strategy, bound)) && isDiskBound;
-    }
-    for (const disk of cluster.disks.values()) disk.limit(bandwidth);
-    const plain = await findPartitions(cluster, "per_partition", bound);
-    const dedicated = await findPartitions(cluster, "per_record_coordinator", bound);
-    isMeasured &&= plain.partitions > 0 && dedicated.partitions > 0;
-    figures[`${bandwidth}.storage_nodes`] = storageNodes;
-    figures[`${bandwidth}.per_partition`] = plain.partitions / storageNodes;
-    figures[`${bandwidth}.coordinator`] = dedicated.partitions;
-    figures[`${bandwidth}.coordinator_cores`] = dedicated.cores;
+    const found = await comparePartitions(bandwidth, storageNodes);
+    isMeasured &&= found.isMeasured;
+    isDiskBound &&= found.isDiskBound;
+    for (const [name, value] of Object.entries(found.figures))
+      figures[`${bandwidth}.${name}`] = value;
   }
   const checks = {
     "every bandwidth has a load within the p99 limit": isMeasured,
     "unlimited disks keep the highest load within it": isDiskBound,
   };
   return { figures, checks };
-}
-
-/** Ten nodes lead four partitions each, with as much load as the machine's cores allow. */
-export async function cpu(): Promise<Outcome> {
-  const [nodes, partitions, batches] = [10, 40, 300];
-  const limits = { diskMegabytes: 1024, diskBytesPerSecond: 100e6 };
-  await using cluster = await LimitedCluster.start(nodes, limits);
-  await cluster.createTopic("t", partitions, "per_record_coordinator");
-  await Bun.sleep(1000);
-  const { address } = cluster.operator.cluster.server(1);
-  using producer = await BurstProducer.connect(address, "t", partitions);
-  const used = (threads: "data" | "all"): number =>
-    sum(Array.from(cluster.disks.keys(), (id) => cpuOf(cluster, id)[threads]));
-  const records = partitions * batches * checkLoad.recordsPerBatch;
-  const rounds = [];
-  for (let round = 0; round < 10; round += 1) {
-    const [data, all] = [used("data"), used("all")];
-    const { seconds } = await producer.saturate(checkLoad, batches);
-    rounds.push({ seconds, data: used("data") - data, all: used("all") - all });
-    console.error(
-      `  round ${round + 1}: ${Math.round((1e9 * (used("data") - data)) / records)} ns`,
-    );
-  }
-  // The first rounds include compilation.
-  const warm = rounds.slice(5);
-  const dataNs = warm.map(({ data }) => (1e9 * data) / records);
-  const figures = {
-    records_per_s: records / median(warm.map(({ seconds }) => seconds)),
-    cores: median(warm.map(({ all, seconds }) => all / seconds)),
-    data_thread_ns_per_record: median(dataNs),
-    data_thread_ns_min: Math.min(...dataNs),
-    data_thread_ns_max: Math.max(...dataNs),
-    all_threads_ns_per_record: (1e9 * median(warm.map(({ all }) => all))) / records,
-  };
-  return { figures, checks: {} };
 }

@@ -4,7 +4,8 @@
 import { Argument, Command } from "commander";
 import { exitOnSignals } from "../../test/harness/process/child.ts";
 import { rounded } from "../harness/stats.ts";
-import { coordinator, cpu } from "./coordinators.ts";
+import { coordinator } from "./coordinators.ts";
+import { writeStripingPage } from "./page.ts";
 import { saveFigures } from "./results.ts";
 import { faults, growth, type Outcome, rate, size, skew, skewOfKafka } from "./scenarios.ts";
 
@@ -16,12 +17,11 @@ const scenarios: Readonly<Record<string, () => Promise<Outcome>>> = {
   "skew-kafka": skewOfKafka,
   faults,
   coordinator,
-  cpu,
 };
 
 const program = new Command("bun run striping")
   .addArgument(new Argument("<scenarios...>").choices(Object.keys(scenarios)))
-  .option("--save", "keep the figures for `bun run bench page`")
+  .option("--save", "put the figures in docs/concepts/copyset_strategies.md")
   .parse();
 
 exitOnSignals();
@@ -36,6 +36,9 @@ for (const [name, scenario] of Object.entries(scenarios)) {
   for (const [promise, isKept] of Object.entries(checks))
     console.log(`  ${isKept ? "ok" : "FAILED"}: ${promise}`);
   isPassed &&= Object.values(checks).every(Boolean);
-  if (program.opts<{ save?: true }>().save) saveFigures(name, figures);
+  if (program.opts<{ save?: true }>().save) {
+    saveFigures(name, figures);
+    writeStripingPage();
+  }
 }
 process.exit(isPassed ? 0 : 1);

@@ -1,10 +1,14 @@
 // Generates the figures and charts of docs/concepts/copyset_strategies.md.
 
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import * as Plot from "@observablehq/plot";
 import { parseHTML } from "linkedom";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { copysetsOf } from "../../src/core/metadata/placement/failure_domains.ts";
+import { root } from "../../test/harness/tools/tools.ts";
+import { table } from "../report/markdown.ts";
 import { figuresOf } from "./results.ts";
 
 const striped = "per_record_coordinator";
@@ -12,12 +16,6 @@ const colors = ["#e8590c", "#1971c2", "#8c959f"];
 const format = (value = Number.NaN, digits = 2): string =>
   Number(value.toPrecision(digits)).toLocaleString("en-US");
 const megabytes = (bytes = Number.NaN): string => format(bytes / 1e6, 3);
-
-function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
-  return [header, header.map(() => ":--"), ...rows]
-    .map((row) => `| ${row.join(" | ")} |`)
-    .join("\n");
-}
 
 function draw(title: string, options: Plot.PlotOptions): string {
   const [width, height] = [720, 320];
@@ -61,7 +59,7 @@ function skewChart(): string {
 }
 
 /** The measured points, and the model that extends them. */
-export function coordinatorCurve() {
+function coordinatorCurve() {
   const figures = figuresOf("coordinator");
   const points = Object.keys(figures)
     .filter((key) => key.endsWith(".coordinator"))
@@ -251,17 +249,18 @@ With disks of ${megabytes(of("rate", "disk_bytes_per_s"))} MB/s, a striped parti
   };
 }
 
-/** Returns the files by their path in docs/. `page` is the current text of the page. */
-export function stripingFiles(page: string): Record<string, string> {
+export function writeStripingPage(): void {
+  const page = "docs/concepts/copyset_strategies.md";
   const replace = (text: string, [name, body]: [string, string]): string =>
     text.replace(
       new RegExp(`(?<=<!-- generated: ${name} -->\n).*?(?=<!-- end -->)`, "s"),
       () => `\n${body}\n\n`,
     );
-  return {
-    "concepts/copyset_strategies.md": Object.entries(sections()).reduce(replace, page),
-    "performance/striping_loss.svg": lossChart(),
-    "performance/striping_skew.svg": skewChart(),
-    "performance/striping_coordinator.svg": coordinatorChart(),
+  const files = {
+    [page]: Object.entries(sections()).reduce(replace, readFileSync(join(root, page), "utf8")),
+    "docs/performance/striping_loss.svg": lossChart(),
+    "docs/performance/striping_skew.svg": skewChart(),
+    "docs/performance/striping_coordinator.svg": coordinatorChart(),
   };
+  for (const [path, text] of Object.entries(files)) writeFileSync(join(root, path), text);
 }

@@ -5,8 +5,7 @@ import { elementAt } from "../../src/base/arrays.ts";
 import { Client } from "../../src/client/client.ts";
 import type { NodeDescription } from "../../src/server/listeners/http/api.ts";
 import { KafkaCluster } from "../../test/harness/servers/kafka_cluster.ts";
-import { sum } from "../capacity/model.ts";
-import { median } from "../harness/stats.ts";
+import { median, sum } from "../harness/stats.ts";
 import { Disk, LimitedCluster } from "./limited_cluster.ts";
 import { bufferBytes, Writer } from "./writer.ts";
 

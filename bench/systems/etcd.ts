@@ -1,4 +1,4 @@
-// Runs Debian's etcd as a reference for Raft throughput and failover.
+// Runs Debian's etcd as a reference for Raft throughput.
 
 import { join } from "node:path";
 import { scratchDir } from "../../test/harness/process/child.ts";

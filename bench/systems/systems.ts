@@ -3,28 +3,17 @@
 import { freePort, freePorts } from "../../test/harness/process/child.ts";
 import { prepare as prepareEtcd } from "./etcd.ts";
 import { prepare as prepareKafka } from "./kafka.ts";
-import {
-  type Durability,
-  type System,
-  type LaunchConfig,
-  type NodeConfig,
-  startCluster,
-} from "./system.ts";
+import { type System, type LaunchConfig, type NodeConfig, startCluster } from "./system.ts";
 import { prepare as prepareNode } from "./pyralog.ts";
 
-/** `os` is Pyralog with durability `os`, and `baseline` is another Pyralog executable. */
-export type SystemName = "pyralog" | "baseline" | "os" | "kafka" | "kafka-fsync" | "etcd";
-
-/** Pyralog's copyset strategies. */
-export const strategies = ["per_record_coordinator", "per_record_hybrid", "per_partition"] as const;
-export type Strategy = (typeof strategies)[number];
+/** `baseline` is another Pyralog executable. */
+export type SystemName = "pyralog" | "baseline" | "kafka" | "kafka-fsync" | "etcd";
 
 export interface SystemOptions {
   /** Replaces this checkout's build. */
   readonly executable?: string | undefined;
   /** The executable of the `baseline` system. */
   readonly baseline?: string | undefined;
-  readonly durability: Durability;
   /** Pyralog settings as `section.key=value`. */
   readonly settings: readonly string[];
   /** Further settings of one cluster member, for Pyralog and for Kafka. */
@@ -54,22 +43,17 @@ function prepareMember(
   config?: NodeConfig,
 ): LaunchConfig {
   const node = config === undefined ? {} : { node: config };
-  const { durability, executable, baseline, memberSettings, kafkaMemberSettings } = options;
+  const { executable, baseline, memberSettings, kafkaMemberSettings } = options;
   const settings = [...options.settings, ...((config && memberSettings?.(config)) ?? [])];
   const extra = { ...kafkaExtra, ...(config && kafkaMemberSettings?.(config)) };
   switch (name) {
     case "pyralog":
-      return prepareNode({ executable, durability, settings, port, ...node });
+      return prepareNode({ executable, settings, port, ...node });
     case "baseline":
       if (baseline === undefined) throw new Error("pass the executable with --baseline PATH");
       return {
-        ...prepareNode({ executable: baseline, durability, settings, port, ...node }),
+        ...prepareNode({ executable: baseline, settings, port, ...node }),
         name,
-      };
-    case "os":
-      return {
-        ...prepareNode({ executable, durability: "os", settings, port, ...node }),
-        name: "os",
       };
     case "kafka":
     case "kafka-fsync":

@@ -44,7 +44,7 @@ export interface GroupConsumerOptions extends ConsumerOptions {
 
 type NamedPartition = GroupPartition & PartitionId;
 
-export function heartbeatTransport(network: Network, retryMs: number): HeartbeatTransport {
+function heartbeatTransport(network: Network, retryMs: number): HeartbeatTransport {
   const api = apis.ConsumerGroupHeartbeat;
   return {
     send: (request) =>

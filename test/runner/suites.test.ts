@@ -32,8 +32,12 @@ test("runner: suites have unique names, need only earlier suites, and run script
 });
 
 test("runner: selecting a file also selects the setup it needs, transitively", () => {
-  const jobs = selectJobs(suites, ["plain"], ["./bench/main.test.ts"]);
-  expect(jobs.map(({ target }) => target)).toEqual(["library", "build", "bench/main.test.ts"]);
+  const jobs = selectJobs(suites, ["plain"], ["./bench/harness/options.test.ts"]);
+  expect(jobs.map(({ target }) => target)).toEqual([
+    "library",
+    "build",
+    "bench/harness/options.test.ts",
+  ]);
 });
 
 test("runner: the scheduler fills both pools and honors needs, locks and lanes", async () => {

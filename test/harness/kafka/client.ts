@@ -2,7 +2,6 @@
 // functions there, these throw on error codes.
 
 import * as api from "./apis.ts";
-import { readBatches } from "./batch.ts";
 import { Connection } from "./connection.ts";
 import { until } from "../until.ts";
 
@@ -86,30 +85,6 @@ export class KafkaClient {
       );
       for (const index of chunk) expectSuccess(`Produce ${topic}`, api.resultFor(results, index));
     }
-  }
-
-  /** Reads each partition from offset 0 to its high watermark and returns the total batch count. */
-  async countBatches(topic: string, partitions: number): Promise<number> {
-    let total = 0;
-    for (const chunk of chunksOf(partitions)) {
-      const offsets = new Map(chunk.map((index) => [index, 0]));
-      while (offsets.size > 0) {
-        const before = total;
-        const options = { maxWaitMs: 1000, minBytes: 1 };
-        const results = await api.fetchPartitions(this.connection, topic, offsets, options);
-        for (const [index, offset] of offsets) {
-          const result = expectSuccess(`Fetch ${topic}`, api.resultFor(results, index));
-          const batches = readBatches(result.bytes);
-          total += batches.length;
-          const next = (batches.at(-1)?.lastOffset ?? offset - 1) + 1;
-          if (next < result.highWatermark) offsets.set(index, next);
-          else offsets.delete(index);
-        }
-        if (total === before && offsets.size > 0)
-          throw new Error(`Fetch ${topic} made no progress`);
-      }
-    }
-    return total;
   }
 
   /** Returns the offset at `timestamp` for each of the first `partitions` partitions. */

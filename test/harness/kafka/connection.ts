@@ -100,14 +100,6 @@ export class Connection {
     this.#send(key, version, body.done());
   }
 
-  /** Combines the requests that `send` makes into one socket write. */
-  inOneWrite<T>(send: () => T): T {
-    this.#socket.cork();
-    const result = send();
-    this.#socket.uncork();
-    return result;
-  }
-
   /** Reads nothing for this long, like a consumer that is busy with its records. */
   stall(ms: number): void {
     this.#socket.pause();

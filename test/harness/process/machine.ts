@@ -47,7 +47,14 @@ export function freeBytes(folder: string): number {
 export function describeMachine(folder: string): Machine {
   const [processor] = cpus();
   // New results and documentation do not change the code being measured.
-  const pathspec = ["--untracked-files=no", "--", ":/", ":!/bench/results", ":!/docs"];
+  const pathspec = [
+    "--untracked-files=no",
+    "--",
+    ":/",
+    ":!/bench/results.jsonl",
+    ":!*.md",
+    ":!/docs",
+  ];
   const changed = git("status", "--porcelain", ...pathspec) === "" ? "" : "+";
   return {
     at: new Date().toISOString(),

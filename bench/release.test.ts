@@ -1,0 +1,31 @@
+// Smoke tests of the benchmarks. Speed is never asserted.
+
+import { expect, test } from "bun:test";
+import { join } from "node:path";
+import { output } from "../test/harness/process/child.ts";
+import { cacheDir } from "../test/harness/tools/tools.ts";
+
+const limitMs = 900_000;
+const bench = (...args: readonly string[]) =>
+  output([process.execPath, join(import.meta.dir, "main.ts"), ...args, "--quick"]);
+
+test(
+  "[long] bench: release measures every figure of the pages",
+  async () => {
+    await bench("release");
+    for (const page of ["performance", "capacity"]) {
+      const text = await Bun.file(join(cacheDir, `release/quick/docs/${page}.md`)).text();
+      expect(text).not.toMatch(/NaN|undefined/);
+    }
+  },
+  limitMs,
+);
+
+test(
+  "[long] bench: tls measures the data threads",
+  async () => {
+    const { sides } = JSON.parse(await bench("tls", "--vs", "none"));
+    expect(sides.pyralog.data_threads_s_per_gb[0]).toBeGreaterThan(0);
+  },
+  limitMs,
+);

@@ -1,0 +1,50 @@
+// Generates every file that quotes the results of a release.
+
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { root } from "../../test/harness/tools/tools.ts";
+import { capacityPage } from "./capacity.ts";
+import { format } from "./markdown.ts";
+import { performanceChart, performancePage } from "./performance.ts";
+import { type Measurements, measurementsOf, readResults, resultsPath } from "./results.ts";
+import { rowOf } from "./rows.ts";
+
+/** Each figure is the text of the link that follows certain words. */
+function readme(measured: Measurements): string {
+  const milliseconds = (key: string, figure: string) =>
+    `about ${format(measured.median(key, figure), 2)} ms`;
+  const { ratio } = rowOf(measured, "", "typical/1-group/1", "cores");
+  const figures = {
+    "consume the first record in": milliseconds("test-start/1", "first_record_ms"),
+    "Writes typically resume": milliseconds("failover/kill-leader/3", "gap_ms"),
+    "a node takes": `${format(ratio, 2)} times the CPU`,
+  };
+  return Object.entries(figures).reduce(
+    (text, [words, figure]) => {
+      const link = new RegExp(`(?<=${words} \\[)[^\\]]+`);
+      if (!link.test(text)) throw new Error(`README.md has no link after "${words}"`);
+      return text.replace(link, figure);
+    },
+    readFileSync(join(root, "README.md"), "utf8"),
+  );
+}
+
+/** Returns the text of each file by its path. */
+export function pagesOf(measured: Measurements): Record<string, string> {
+  return {
+    "README.md": readme(measured),
+    "docs/performance.md": performancePage(measured),
+    "docs/performance/kafka.svg": performanceChart(measured),
+    "docs/capacity.md": capacityPage(measured),
+  };
+}
+
+/** Generates the pages in `folder` from the results there. */
+export function writePages(folder = root): void {
+  const measured = measurementsOf(readResults(join(folder, resultsPath)));
+  for (const [path, text] of Object.entries(pagesOf(measured))) {
+    mkdirSync(dirname(join(folder, path)), { recursive: true });
+    writeFileSync(join(folder, path), text);
+    console.error(`wrote ${join(folder, path)}`);
+  }
+}
