@@ -16,7 +16,7 @@ import { compileJava } from "../conformance/clients/java_driver.ts";
 import { Child, exitOnSignals, output } from "../harness/process/child.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { kafkaLibs } from "../harness/tools/kafka_jars.ts";
-import { cacheDir, needJava, needTool, root } from "../harness/tools/tools.ts";
+import { cacheDir, needJava, needTool, root, shortRunJavaFlags } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 import { Operator } from "../operations/operator.ts";
 import { pythonPath } from "../registry/tools.ts";
@@ -35,7 +35,7 @@ await output([needTool("go", "golang-go"), "build", "-buildvcs=false", "-o", fra
 });
 const libs = kafkaLibs();
 const classes = await compileJava(join(import.meta.dir, "consumers/Follow.java"), libs);
-const java = [needJava(17), "-XX:TieredStopAtLevel=1", "-cp", `${classes}:${libs}/*`, "Follow"];
+const java = [needJava(17), ...shortRunJavaFlags, "-cp", `${classes}:${libs}/*`, "Follow"];
 const librdkafka = [needTool("python3", "python3"), join(import.meta.dir, "consumers/follow.py")];
 const env = { PYTHONPATH: pythonPath() };
 

@@ -6,7 +6,7 @@ import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Client, ConsumedRecord } from "../../src/client/client.ts";
 import { Child, waitUntil } from "../harness/process/child.ts";
-import { pipInstall } from "../registry/tools.ts";
+import { pipInstall } from "../harness/tools/tools.ts";
 import { applications } from "./exactly_once/applications.ts";
 
 /** A cluster, and the login of its user "admin". */

@@ -1,9 +1,8 @@
 // The third-party clients, oracles and schemas of the registry's system tests, installed into `.cache`.
 
 import { join } from "node:path";
-import { npmInstall } from "../harness/tools/confluent.ts";
 import { mavenLibs } from "../harness/tools/kafka_jars.ts";
-import { cached, needTool, run } from "../harness/tools/tools.ts";
+import { cached, needTool, npmInstall, pipInstall, run } from "../harness/tools/tools.ts";
 
 const pythonPackages = [
   "confluent-kafka[schemaregistry,avro,json,protobuf]==2.16.2",
@@ -15,15 +14,7 @@ const pythonPackages = [
 const javaScriptVersion = "1.10.1";
 const openTelemetryVersion = "1.11.0-alpha";
 
-export function pipInstall(packages: readonly string[]): string {
-  return cached(`registry-python-${Bun.hash(packages.join()).toString(36)}`, (scratch) => {
-    const pip = [needTool("python3", "python3-pip"), "-m", "pip", "install", "-q", "--no-compile"];
-    run([...pip, "--target", scratch, ...packages], scratch);
-    return scratch;
-  });
-}
-
-/** The value of PYTHONPATH. The gRPC tests share it, because pip is slow to resolve grpcio. */
+/** The value of PYTHONPATH. The gRPC tests share it. */
 export function pythonPath(): string {
   return pipInstall(pythonPackages);
 }
@@ -31,7 +22,7 @@ export function pythonPath(): string {
 /** The folder from which Node resolves `@confluentinc/schemaregistry`. */
 export function javaScriptClient(): string {
   return cached(`confluent-schemaregistry-${javaScriptVersion}`, (scratch) => {
-    npmInstall(needTool("npm", "npm"), scratch, {
+    npmInstall(scratch, {
       "@confluentinc/schemaregistry": javaScriptVersion,
     });
     return scratch;

@@ -6,20 +6,14 @@ import { output } from "../../harness/process/child.ts";
 import { node } from "../../harness/servers/pyralog.ts";
 import { Server } from "../../harness/servers/server.ts";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
-import { needJava } from "../../harness/tools/tools.ts";
+import { needJava, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 
 test("tools: kafka-acls.sh and kafka-configs.sh manage ACLs, quotas and credentials", async () => {
   const server = await Server.start(
     { node: { "security.authorization": "on", "security.super_users": "User:ANONYMOUS" } },
     node,
   );
-  const java = [
-    needJava(17),
-    "-XX:TieredStopAtLevel=1",
-    "-XX:+UseSerialGC",
-    "-cp",
-    `${kafkaLibs()}/*`,
-  ];
+  const java = [needJava(17), ...shortRunJavaFlags, "-cp", `${kafkaLibs()}/*`];
   const tool = (main: string) => (args: string) =>
     output([...java, main, "--bootstrap-server", server.address, ...args.split(" ")], {
       timeoutMs: 120_000,

@@ -12,7 +12,7 @@ import { admin, login } from "../../harness/servers/secured.ts";
 import { confluentPackage } from "../../harness/tools/confluent.ts";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { kcat } from "../../harness/tools/kcat.ts";
-import { needJava, needTool } from "../../harness/tools/tools.ts";
+import { needJava, needTool, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { compileJava } from "./java_driver.ts";
 
 const methods = [...saslMechanisms, "mTLS"] as const;
@@ -62,7 +62,7 @@ async function java(...args: readonly string[]): Promise<string> {
     kafkaLibs(),
   );
   return output([
-    ...[needJava(17), "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"],
+    ...[needJava(17), ...shortRunJavaFlags],
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
     `-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=${node.issuer.url}/token`,
     ...["-cp", `${classes}:${kafkaLibs()}/*`, ...args],

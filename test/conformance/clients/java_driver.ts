@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
-import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
+import { cached, needJava, needTool, run, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { lineSession } from "./line_driver.ts";
 import type { Session } from "./scenario.ts";
 
@@ -11,7 +11,18 @@ export async function compileJava(source: string, libs: string): Promise<string>
   const key = Bun.hash(await Bun.file(source).bytes()).toString(36);
   return cached(`java-driver-${key}`, (scratch) => {
     const compiler = needTool("javac", "openjdk-17-jdk-headless");
-    run([compiler, "-cp", `${libs}/*`, "-d", scratch, source], scratch);
+    run(
+      [
+        compiler,
+        ...shortRunJavaFlags.map((flag) => `-J${flag}`),
+        "-cp",
+        `${libs}/*`,
+        "-d",
+        scratch,
+        source,
+      ],
+      scratch,
+    );
     return scratch;
   });
 }
@@ -26,6 +37,14 @@ export async function javaSession(
   const quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
   const classes = await compileJava(join(import.meta.dir, "ClientDriver.java"), libs);
   const classPath = `${classes}:${libs}/*`;
-  const driver = [needJava(17), "-Xmx256M", quiet, "-cp", classPath, "ClientDriver"];
+  const driver = [
+    needJava(17),
+    ...shortRunJavaFlags,
+    "-Xmx256M",
+    quiet,
+    "-cp",
+    classPath,
+    "ClientDriver",
+  ];
   return lineSession([...driver, address, rack, `${partitionBytes}`]);
 }

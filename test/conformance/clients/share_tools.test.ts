@@ -6,7 +6,7 @@ import { Client } from "../../../src/client/client.ts";
 import { Child, removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { Cluster } from "../../harness/servers/cluster.ts";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
-import { needJava } from "../../harness/tools/tools.ts";
+import { needJava, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { until } from "../../harness/until.ts";
 
 const [group, topic, partitions] = ["workers", "jobs", 3];
@@ -29,8 +29,7 @@ test("[long] share groups: Kafka's tools consume, reject, describe, reset and de
   const start = (name: string, args: string): Child => {
     const command = [
       needJava(17),
-      "-XX:TieredStopAtLevel=1",
-      "-XX:+UseSerialGC",
+      ...shortRunJavaFlags,
       "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
       "-cp",
       `${kafkaLibs()}/*`,

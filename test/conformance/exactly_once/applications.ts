@@ -9,7 +9,13 @@ import {
   mavenLibs,
   mirrorMakerLibs,
 } from "../../harness/tools/kafka_jars.ts";
-import { needJava, needTool, root, transpileForNode } from "../../harness/tools/tools.ts";
+import {
+  needJava,
+  needTool,
+  root,
+  shortRunJavaFlags,
+  transpileForNode,
+} from "../../harness/tools/tools.ts";
 import { compileJava } from "../clients/java_driver.ts";
 
 export interface Application {
@@ -47,8 +53,7 @@ export async function java(name: string, libs: string): Promise<string[]> {
 export function jvm(classPath: string, mainClass: string): string[] {
   const flags = [
     "-Xmx512M",
-    "-XX:TieredStopAtLevel=1",
-    "-XX:+UseSerialGC",
+    ...shortRunJavaFlags,
     "-Djava.io.tmpdir=.",
     "-Dorg.slf4j.simpleLogger.showDateTime=true",
     "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",

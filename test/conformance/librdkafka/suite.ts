@@ -16,7 +16,7 @@ import { admin, saslSettings } from "../../harness/servers/secured.ts";
 import { kafkaLibs, kafkaVersion } from "../../harness/tools/kafka_jars.ts";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
-import { confluentPackage } from "../../harness/tools/confluent.ts";
+import { librdkafkaTests } from "../../harness/tools/confluent.ts";
 import { Server } from "../../harness/servers/server.ts";
 
 type EntryClass = (typeof classes)[number];
@@ -252,7 +252,7 @@ async function runRunner(
   log: number,
   subtest?: string,
 ): Promise<Outcome[]> {
-  const { librdkafka, libraryPath } = confluentPackage();
+  const { librdkafka, libraryPath } = librdkafkaTests();
   const tests = join(librdkafka, "tests");
   const folder = scratchDir("librdkafka");
   try {

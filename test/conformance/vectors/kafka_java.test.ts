@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
-import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
+import { cached, needJava, needTool, run, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import type { FieldSpec } from "../../../proto/schema.ts";
 import { encodeMessage } from "../../../src/wire/codec.ts";
 import {
@@ -38,7 +38,18 @@ function classes(libs: string): string {
   const key = Bun.hash(readFileSync(source)).toString(36);
   return cached(`java-codec-${key}`, (scratch) => {
     const compiler = needTool("javac", "openjdk-17-jdk-headless");
-    run([compiler, "-cp", `${libs}/*`, "-d", scratch, source], scratch);
+    run(
+      [
+        compiler,
+        ...shortRunJavaFlags.map((flag) => `-J${flag}`),
+        "-cp",
+        `${libs}/*`,
+        "-d",
+        scratch,
+        source,
+      ],
+      scratch,
+    );
     return scratch;
   });
 }
@@ -52,11 +63,14 @@ class Oracle {
     const libs = kafkaLibs();
     const quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
     const classPath = `${classes(libs)}:${libs}/*`;
-    this.#child = Bun.spawn([needJava(17), "-Xmx256M", quiet, "-cp", classPath, "KafkaCodec"], {
-      stdin: "pipe",
-      stdout: "pipe",
-      stderr: "inherit",
-    });
+    this.#child = Bun.spawn(
+      [needJava(17), ...shortRunJavaFlags, "-Xmx256M", quiet, "-cp", classPath, "KafkaCodec"],
+      {
+        stdin: "pipe",
+        stdout: "pipe",
+        stderr: "inherit",
+      },
+    );
     this.#lines = this.#read();
   }
 

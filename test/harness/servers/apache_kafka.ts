@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { freePort } from "../process/child.ts";
 import { probeBroker } from "../kafka/client.ts";
 import { kafkaLibs } from "../tools/kafka_jars.ts";
-import { needJava, run } from "../tools/tools.ts";
+import { needJava, run, shortRunJavaFlags } from "../tools/tools.ts";
 import type { Launcher, ServerKind, ServerOptions } from "./server.ts";
 
 /** A fixed cluster ID (16 bytes in base64url) saves starting a JVM to generate one. */
@@ -64,10 +64,8 @@ export const broker: ServerKind = {
     const config = join(folder, "server.properties");
     const { id = 1, controllerPort = freePort() } = options.kafkaNode ?? {};
     const firstPort = freePort();
-    // A test does not run long enough to repay the optimizing compiler or a concurrent collector.
     const java17 = [
-      "-XX:TieredStopAtLevel=1",
-      "-XX:+UseSerialGC",
+      ...shortRunJavaFlags,
       "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
       "-cp",
       `${libs}/*`,

@@ -10,7 +10,7 @@ import {
 } from "../../../src/object_store/object_store.ts";
 import { Child, freePort, removeScratchDir, scratchDir, waitUntil } from "../process/child.ts";
 import { needSystemTier } from "../tier.ts";
-import { cached, needCondaTool, needTool, run } from "../tools/tools.ts";
+import { cached, needCondaTool, needTool, pipInstall, run } from "../tools/tools.ts";
 
 export const backends = ["s3", "az", "gs", "file"] as const;
 export type Backend = (typeof backends)[number];
@@ -75,23 +75,7 @@ const launchers: Readonly<Record<Exclude<Backend, "file">, Launch>> = {
   },
   gs(_, port) {
     const python = needTool("python3", "python3-pip");
-    const prefix = cached("gcp-storage-emulator-2026.7.19", (scratch) => {
-      run(
-        [
-          python,
-          "-m",
-          "pip",
-          "install",
-          "--no-compile",
-          "-q",
-          "--target",
-          scratch,
-          "gcp-storage-emulator==2026.7.19",
-        ],
-        scratch,
-      );
-      return scratch;
-    });
+    const prefix = pipInstall(["gcp-storage-emulator==2026.7.19"]);
     const flags = `start --host 127.0.0.1 --port ${port} --in-memory --default-bucket ${bucket}`;
     return {
       command: [python, "-m", "gcp_storage_emulator", ...flags.split(" ")],

@@ -1,34 +1,71 @@
-// Builds librdkafka, its test suite and Confluent's Node add-on from one npm package, into
-// `.cache`.
+// Builds Confluent's Node add-on, and librdkafka's test suite, from one npm package into `.cache`.
 
-import { appendFileSync, existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import {
+  appendFileSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { dirname, extname, join } from "node:path";
 import { needSystemTier } from "../tier.ts";
-import { cached, installPackages, needTool, run } from "./tools.ts";
+import { cached, installPackages, needTool, npmInstall, pipInstall, run } from "./tools.ts";
 
 const confluentVersion = "1.10.1";
+/** The version whose sources are in the npm package. */
+const librdkafkaVersion = "2.15.1";
 const nodeGypVersion = "11.5.0";
 
 export interface ConfluentPackage {
   /** Folder from which Node resolves `@confluentinc/kafka-javascript`. */
   readonly home: string;
-  /** librdkafka's tree; `tests/test-runner` is its test suite. */
+  /** librdkafka's tree. */
   readonly librdkafka: string;
   /** Value of LD_LIBRARY_PATH for everything that links librdkafka of this tree. */
   readonly libraryPath: string;
 }
 
-/** The first call takes about 350 MB and two CPU-minutes. */
+/** The Node add-on. It links the librdkafka of Confluent's Python wheel, which needs no build. */
 export function confluentPackage(): ConfluentPackage {
   needSystemTier("a C compiler");
-  const home = cached(`confluent-kafka-javascript-${confluentVersion}`, (scratch) => {
-    console.error(`building librdkafka's tests and the Node add-on ${confluentVersion}: minutes`);
-    const npm = needTool("npm", "npm");
+  const home = cached(`confluent-addon-${confluentVersion}`, (scratch) => {
+    console.error(`building Confluent's Node add-on ${confluentVersion}`);
     needCompiler();
-    npmInstall(npm, scratch, {
+    npmInstall(scratch, {
       "@confluentinc/kafka-javascript": confluentVersion,
       "node-gyp": nodeGypVersion,
     });
+    const paths = layout(scratch);
+    const wheel = pipInstall(["--no-deps", `confluent-kafka==${librdkafkaVersion}`]);
+    const libraries = join(wheel, "confluent_kafka.libs");
+    const [source, cpp] = [join(paths.librdkafka, "src"), join(paths.librdkafka, "src-cpp")];
+    for (const name of readdirSync(libraries)) {
+      symlinkSync(join(libraries, name), join(source, name));
+      if (name.startsWith("librdkafka")) symlinkSync(name, join(source, "librdkafka.so"));
+    }
+    writeFileSync(join(paths.librdkafka, "config.h"), "");
+    mergeSourcesInto(join(cpp, "ConfImpl.cpp"));
+    const link = ["-L../src", "-lrdkafka", "-o", "librdkafka++.so"];
+    run(["g++", "-shared", "-fPIC", "-I../src", "ConfImpl.cpp", ...link], cpp);
+    buildAddon(paths);
+    return scratch;
+  });
+  return layout(home);
+}
+
+/** Builds librdkafka and its `tests/test-runner`. The first call takes two CPU-minutes. */
+export function librdkafkaTests(): ConfluentPackage {
+  needSystemTier("a C compiler");
+  const home = cached(`librdkafka-tests-${librdkafkaVersion}`, (scratch) => {
+    console.error(`building the tests of librdkafka ${librdkafkaVersion}: minutes`);
+    needCompiler();
+    // Without the last two the build succeeds and silently leaves zstd and JSON tests out.
+    needHeader("openssl/ssl.h", "libssl-dev");
+    needHeader("zlib.h", "zlib1g-dev");
+    needHeader("zstd.h", "libzstd-dev");
+    needHeader("rapidjson/document.h", "rapidjson-dev");
+    npmInstall(scratch, { "@confluentinc/kafka-javascript": confluentVersion });
     const paths = layout(scratch);
     allowOneBroker(join(paths.librdkafka, "tests"));
     // The tests do not need a fast library, and disabling optimization halves the build time.
@@ -39,7 +76,6 @@ export function confluentPackage(): ConfluentPackage {
     shortenBuild(paths.librdkafka);
     run(["make", "-j2", "libs"], paths.librdkafka);
     run(["make", "-j2", "-C", "tests", "build"], paths.librdkafka);
-    buildAddon(paths);
     return scratch;
   });
   return layout(home);
@@ -57,11 +93,6 @@ function layout(home: string): ConfluentPackage {
 function needCompiler(): void {
   for (const program of ["gcc", "g++", "make"]) needTool(program, "build-essential");
   needTool("python3", "python3");
-  // Without the last two the build succeeds and silently leaves zstd and JSON tests out.
-  needHeader("openssl/ssl.h", "libssl-dev");
-  needHeader("zlib.h", "zlib1g-dev");
-  needHeader("zstd.h", "libzstd-dev");
-  needHeader("rapidjson/document.h", "rapidjson-dev");
 }
 
 /** Installs the Debian package that provides `header` if it is missing. */
@@ -70,20 +101,6 @@ function needHeader(header: string, debianPackage: string): void {
   const folders = ["/usr/include", `/usr/include/${triplet}`, "/usr/local/include"];
   if (folders.some((folder) => existsSync(join(folder, header)))) return;
   installPackages(header, debianPackage);
-}
-
-/** Installs into a separate folder to keep these packages out of bun.lock. */
-export function npmInstall(
-  npm: string,
-  folder: string,
-  packages: Readonly<Record<string, string>>,
-): void {
-  writeFileSync(
-    join(folder, "package.json"),
-    JSON.stringify({ name: "cache", version: "0.0.0", private: true, dependencies: packages }),
-  );
-  // Install scripts would fetch a binary from outside the registry.
-  run([npm, "install", "--ignore-scripts", "--no-audit", "--no-fund"], folder);
 }
 
 /**
@@ -151,7 +168,6 @@ function mergeSourcesInto(target: string): void {
   }
 }
 
-/** Links against the test suite's librdkafka, so that it is built only once. */
 function buildAddon(paths: ConfluentPackage): void {
   const prefix = join(dirname(needTool("node", "nodejs")), "..");
   const headers = existsSync(join(prefix, "include/node/node.h")) ? [`--nodedir=${prefix}`] : [];

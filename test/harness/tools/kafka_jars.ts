@@ -2,7 +2,7 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { cached, needJava, needTool, run } from "./tools.ts";
+import { cached, needJava, needTool, run, shortRunJavaFlags } from "./tools.ts";
 
 export const kafkaVersion = "4.4.0";
 /** connect-mirror is not published for 4.4.0. */
@@ -54,7 +54,8 @@ export function mavenLibs(name: string, artifacts: readonly Artifact[]): string 
         `<dependencies>${dependencies.join("")}</dependencies></project>`,
     );
     const libs = join(scratch, "libs");
-    run([maven, "-q", "-B", "dependency:copy-dependencies", `-DoutputDirectory=${libs}`], scratch);
+    const goal = ["dependency:copy-dependencies", `-DoutputDirectory=${libs}`];
+    run(["env", `MAVEN_OPTS=${shortRunJavaFlags.join(" ")}`, maven, "-q", "-B", ...goal], scratch);
     return libs;
   });
 }

@@ -20,7 +20,8 @@ export function installPackages(requirement: string, debianPackages: string): vo
   console.error(`${requirement} is missing: ${command}`);
   // Test files run in parallel, and apt-get fails if another instance holds its lock.
   mkdirSync(cacheDir, { recursive: true });
-  run(["flock", "-o", join(cacheDir, "apt.lock"), "-c", `apt-get update -q && ${command}`], root);
+  const script = `${command} || { apt-get update -q && ${command}; }`;
+  run(["flock", "-o", join(cacheDir, "apt.lock"), "-c", script], root);
 }
 
 /** Returns the path of `program`, installing it if necessary. Throws in the plain test tier. */
@@ -41,6 +42,9 @@ export function needJava(major: number): string {
   const install = `apt-get install -y --no-install-recommends openjdk-${major}-jre-headless`;
   throw new Error(`java ${major} or newer is needed, ${java} is ${found}; get it with: ${install}`);
 }
+
+/** A test does not run long enough to repay the optimizing compiler or a concurrent collector. */
+export const shortRunJavaFlags = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 /** Runs a command to completion. Throws with its output on a nonzero exit code. */
 export function run(command: readonly string[], cwd: string): void {
@@ -82,6 +86,30 @@ export function needCondaTool(program: string, spec: string): string {
       throw new Error(`${program} comes from conda-forge; install micromamba`);
     run(["micromamba", "create", "-qy", "-p", "./env", "-c", "conda-forge", spec], scratch);
     return join(scratch, "env/bin", program);
+  });
+}
+
+/** Installs into a separate folder to keep these packages out of bun.lock. */
+export function npmInstall(folder: string, packages: Readonly<Record<string, string>>): void {
+  writeFileSync(
+    join(folder, "package.json"),
+    JSON.stringify({ name: "cache", version: "0.0.0", private: true, dependencies: packages }),
+  );
+  // Install scripts would fetch a binary from outside the registry. Callers edit the files, so they
+  // must not be hard links into Bun's cache.
+  run([process.execPath, "install", "--ignore-scripts", "--backend=copyfile"], folder);
+}
+
+/**
+ * Installs packages from PyPI, and returns the value of PYTHONPATH. Their programs are in its `bin`.
+ * It uses uv because pip takes half a CPU-minute to resolve a few dozen packages.
+ */
+export function pipInstall(requirements: readonly string[]): string {
+  return cached(`python-${Bun.hash(requirements.join()).toString(36)}`, (scratch) => {
+    const uv = [needCondaTool("uv", "uv=0.12.21"), "pip", "install", "--quiet"];
+    const python = ["--python", needTool("python3", "python3")];
+    run([...uv, ...python, "--target", scratch, ...requirements], scratch);
+    return scratch;
   });
 }
 

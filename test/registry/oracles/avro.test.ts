@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { tasks } from "../../../src/registry/formats/tasks.ts";
-import { needJava, needTool } from "../../harness/tools/tools.ts";
+import { needJava, needTool, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { source } from "../sources.ts";
 import { javaLibs, packagedSchemas, runLines } from "../tools.ts";
 import { avroPairs, respell, withForwardReference } from "./avro_pairs.ts";
@@ -69,7 +69,7 @@ function explainReadError({ readError = "", isInDefault }: Verdict): string | un
 
 async function compareWithJava(cases: readonly (readonly [reader: Texts, writer: Texts])[]) {
   needTool("javac", "openjdk-17-jdk-headless");
-  const java = [needJava(17), "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xss512k"];
+  const java = [needJava(17), ...shortRunJavaFlags, "-Xss512k"];
   const lines = await runLines(
     [...java, "-cp", `${javaLibs()}/*`, join(import.meta.dir, "AvroOracle.java")],
     cases.map((pair) => JSON.stringify(pair)),

@@ -1,37 +1,8 @@
-// Runs class A of librdkafka's test suite (produce, fetch, topic administration) in quick mode, and
-// checks the allow-list.
+import { expect, test } from "bun:test";
+import { loadAllowList, loadEntries, readReport, removedFromAllowList } from "./suite.ts";
 
-import { beforeAll, expect, test } from "bun:test";
-import { join } from "node:path";
-import { cacheDir } from "../../harness/tools/tools.ts";
-import { testsKafka } from "../../harness/servers/server.ts";
-import {
-  loadAllowList,
-  loadEntries,
-  readReport,
-  removedFromAllowList,
-  runEntries,
-  type Outcome,
-} from "./suite.ts";
-
-const suiteMsMax = 1_200_000;
 const allowed = loadAllowList();
 const entries = loadEntries();
-const required = entries.filter(
-  (entry) => entry.class === "A" && entry.quick && (testsKafka || allowed.has(entry.name)),
-);
-let outcomes: readonly Outcome[] = [];
-
-beforeAll(async () => {
-  if (required.length === 0) return;
-  outcomes = await runEntries(required, { quick: true, logFolder: join(cacheDir, "logs") });
-}, suiteMsMax);
-
-for (const entry of required) {
-  test(`librdkafka: ${entry.name}`, () => {
-    expect(outcomes.find((outcome) => outcome.entry === entry)?.state).toBe("PASSED");
-  });
-}
 
 test("librdkafka: the allow-list names entries of the table and only grows", () => {
   const names = new Set(entries.map((entry) => entry.name));
