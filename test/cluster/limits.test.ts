@@ -70,7 +70,7 @@ async function expectStored(servers: readonly Server[], batch: Buffer): Promise<
   });
 }
 
-test("limits: one node stores a 99 MiB batch and a request of 90 batches, across a crash", async () => {
+test("[long] limits: one node stores a 99 MiB batch and a request of 90 batches, across a crash", async () => {
   const server = await Server.start({ node: { "storage.segment_max_size": 256 * mebibyte } });
   try {
     const connection = await Connection.open(server.address);

@@ -88,33 +88,33 @@ test("cluster: every node serves every partition and group over IPv6", async () 
 });
 
 test.each([
-  ["0.0.0.0", "127.0.0.1"],
-  ["[::]", "[::1]"],
-])("cluster: nodes bound to %s advertise %s", async (kafkaHost, peerHost) => {
+  ["", "0.0.0.0", "127.0.0.1"],
+  ["[long] ", "[::]", "[::1]"],
+])("%scluster: nodes bound to %s advertise %s", async (_, kafkaHost, peerHost) => {
   const node = { "server.http_addr": `${peerHost}:0`, "security.insecure_listeners": "kafka" };
   cluster = await Cluster.start(3, { kafkaHost, peerHost, node });
   await exerciseEveryNode(peerHost);
 });
 
-test.each(["127.0.0.1", "[::1]"])(
-  "[system] cluster: every node serves every partition and group with TLS (%s)",
-  async (host) => {
-    const folder = scratchDir("cluster-tls");
-    try {
-      const { cert, key } = createCertificate(folder, "node");
-      const node = {
-        "server.http_addr": `${host}:0`,
-        "security.tls.cert": cert,
-        "security.tls.key": key,
-      };
-      cluster = await Cluster.start(3, { kafkaHost: host, peerHost: host, node });
-      expect(listenerOf(1, "HTTP")).toStartWith("https://");
-      await exerciseEveryNode(host, cert);
-    } finally {
-      removeScratchDir(folder);
-    }
-  },
-);
+test.each([
+  ["[system]", "127.0.0.1"],
+  ["[long]", "[::1]"],
+])("%s cluster: every node serves every partition and group with TLS (%s)", async (_, host) => {
+  const folder = scratchDir("cluster-tls");
+  try {
+    const { cert, key } = createCertificate(folder, "node");
+    const node = {
+      "server.http_addr": `${host}:0`,
+      "security.tls.cert": cert,
+      "security.tls.key": key,
+    };
+    cluster = await Cluster.start(3, { kafkaHost: host, peerHost: host, node });
+    expect(listenerOf(1, "HTTP")).toStartWith("https://");
+    await exerciseEveryNode(host, cert);
+  } finally {
+    removeScratchDir(folder);
+  }
+});
 
 test.each([true, false])("cluster: server.http2 = %p decides about HTTP/2", async (http2) => {
   const node = { "server.http_addr": "127.0.0.1:0", "server.http2": http2 };

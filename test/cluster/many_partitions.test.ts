@@ -35,7 +35,7 @@ async function writeAll(value: string): Promise<void> {
   expect(failed).toBe(0);
 }
 
-test("cluster: ten thousand partitions are writable again after a node has died", async () => {
+test("[long] cluster: ten thousand partitions are writable again after a node has died", async () => {
   await writeAll("before");
   await cluster.server(cluster.controller === 1 ? 2 : 1).kill9();
   await writeAll("after");

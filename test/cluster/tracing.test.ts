@@ -200,9 +200,12 @@ test("tracing: a collector that hangs and then dies does not affect clients", as
   await stopAll();
 });
 
-test.each(["grpc", "http"] as const)(
-  "[system] tracing: a real receiver shows one produce as one trace over three nodes (%s)",
-  async (transport) => {
+test.each([
+  ["[system]", "grpc"],
+  ["[long]", "http"],
+] as const)(
+  "%s tracing: a real receiver shows one produce as one trace over three nodes (%s)",
+  async (_, transport) => {
     // Port 4317 selects gRPC. A loopback address of our own keeps it free.
     const host = `127.43.${(process.pid >> 8) & 255}.${process.pid & 255}`;
     const ports = { grpc: transport === "grpc" ? 4317 : freePort(), http: freePort() };

@@ -13,6 +13,7 @@ function filesIn(folder: string, names: string): readonly string[] {
 /**
  * Arguments for the test runner, one list for each run. To save time, this leaves out most tests of
  * real clusters. Tests that read, type-check or edit the sources cannot run on instrumented code.
+ * A suite's name selects only its plain tests, and a file's name also selects a file of another tier.
  */
 export const defaultRuns: readonly (readonly string[])[] = [
   ["--tier=system", "console", ...filesIn("cli", "dev"), ...filesIn("cluster", "object_stores")],
@@ -20,9 +21,12 @@ export const defaultRuns: readonly (readonly string[])[] = [
     ...["src", "broker", "test/sim/explore", "http", "cli", "server"],
     ...filesIn("access", "audit cluster routes"),
     ...filesIn("authentication", "config http sasl"),
+    ...filesIn("cli", "bench running test_cluster transfer"),
     ...filesIn("client", "admin_retries client faults hanging_transactions"),
     ...filesIn("cluster", "disaster_recovery group_consumers mirror operations tracing"),
     ...filesIn("e2e", "executable kafka_listener metrics shutdown"),
+    ...filesIn("http", "search"),
     ...filesIn("registry", "access api formats hostile restore store"),
+    ...filesIn("server", "registry_requests rpc_memory"),
   ],
 ];

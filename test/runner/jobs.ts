@@ -1,5 +1,5 @@
 // Turns a selection of tiers, suites and paths into jobs. A job is one process: a command, or the
-// tests of one file in one tier. A crash in native code therefore affects only one file.
+// tests of one tier in one file, or in several files of a suite with `sharesProcess`.
 
 import { readFileSync } from "node:fs";
 import { join, relative, resolve } from "node:path";
@@ -11,11 +11,21 @@ import type { Suite } from "./suites.ts";
 export interface Job {
   readonly suite: Suite;
   readonly tier: Suite["tier"];
-  /** The test file, relative to the repository root, or the name of a command suite. */
+  /** Names the job and its log: a test file, a command suite, or `SUITE-N` for several files. */
   readonly target: string;
+  /** Relative to the repository root. Empty for a command. */
+  readonly files: readonly string[];
 }
 
 const taggedTiers = ["system", "long"] as const;
+/** More files repay the JIT better, but one long job would leave a core idle at the end of a run. */
+const sharedFilesMax = 32;
+/** Other files' garbage distorts a heap measurement, and a spy on a built-in slows later files. */
+const needsOwnProcess = /\bBun\.gc\(|\bspyOn\((Map|Number|RegExp|\w+Array)\b/;
+
+function sourceOf(file: string): string {
+  return readFileSync(join(root, file), "utf8");
+}
 
 /**
  * Returns the matching files, sorted. A pattern that starts with `!` removes files. Throws if a
@@ -35,25 +45,48 @@ export function filesOf(patterns: readonly string[]): readonly string[] {
 
 /** The tiers, other than the suite's own, whose tag occurs in the source of `file`. */
 function tagsIn(suite: Suite, file: string): readonly Tier[] {
-  const source = readFileSync(join(root, file), "utf8");
+  const source = sourceOf(file);
   return taggedTiers.filter((tier) => tier !== suite.tier && source.includes(`[${tier}]`));
 }
 
 /**
- * Returns the `--test-name-pattern` that selects the job's tests, or null for the whole file. A tag
+ * Returns the `--test-name-pattern` that selects the job's tests, or null for all tests. A tag
  * is excluded only if another job of the same file includes it, so every test runs in some tier.
  */
-export function namePatternOf({ suite, tier, target }: Job): string | null {
+export function namePatternOf({ suite, tier, files }: Job): string | null {
   if (tier !== suite.tier) return `\\[${tier}\\]`;
-  const tags = tagsIn(suite, target);
+  const tags = [...new Set(files.flatMap((file) => tagsIn(suite, file)))];
   return tags.length === 0 ? null : `^(?!.*\\[(${tags.join("|")})\\])`;
 }
 
 function jobsOf(suite: Suite): readonly Job[] {
-  if (suite.kind === "command") return [{ suite, tier: suite.tier, target: suite.name }];
+  if (suite.kind === "command") return [{ suite, tier: suite.tier, target: suite.name, files: [] }];
   return filesOf(suite.patterns).flatMap((target) =>
-    [suite.tier, ...tagsIn(suite, target)].map((tier) => ({ suite, tier, target })),
+    [suite.tier, ...tagsIn(suite, target)].map((tier) => ({
+      suite,
+      tier,
+      target,
+      files: [target],
+    })),
   );
+}
+
+/** Merges the jobs of one suite that may share a process. The merged jobs come first. */
+function shareProcesses(jobs: readonly Job[]): readonly Job[] {
+  const shared = jobs.filter(
+    ({ suite, tier, target }) =>
+      suite.sharesProcess && tier === suite.tier && !needsOwnProcess.test(sourceOf(target)),
+  );
+  const [first, second] = shared;
+  if (first === undefined || second === undefined) return jobs;
+  const count = Math.ceil(shared.length / sharedFilesMax);
+  const size = Math.ceil(shared.length / count);
+  const merged = Array.from({ length: count }, (_, i) => ({
+    ...first,
+    target: `${first.suite.name}-${i + 1}`,
+    files: shared.slice(i * size, (i + 1) * size).map(({ target }) => target),
+  }));
+  return [...merged, ...jobs.filter((job) => !shared.includes(job))];
 }
 
 /**
@@ -84,5 +117,7 @@ export function selectJobs(
   for (const { suite } of selected) {
     for (const job of all) if (suite.needs?.includes(job.suite.name)) selected.add(job);
   }
-  return all.filter((job) => selected.has(job));
+  return suites.flatMap((suite) =>
+    shareProcesses(all.filter((job) => job.suite === suite && selected.has(job))),
+  );
 }

@@ -18,7 +18,7 @@ function runFile(source: string, tier: Tier = "plain") {
     import { needTool } from "${root}/test/harness/tools/tools.ts";`;
   writeFileSync(path, header + source);
   const suite = { kind: "files", tier: "plain", name: "a", description: "", patterns: [] } as const;
-  const job = { suite, tier, target: relative(root, path) };
+  const job = { suite, tier, target: "a", files: [relative(root, path)] };
   return runJob(job, { bun: process.execPath, zig: "" }, { lane: 0, lanes: 1, plainPath: folder });
 }
 

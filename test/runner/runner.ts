@@ -63,8 +63,25 @@ function commandOf(job: Job, tools: Toolchain, reportPath: string): readonly str
     ...[tools.bun, "test", `--timeout=${(job.suite.background ? 10 : 3) * minuteMs}`],
     ...["--reporter=junit", `--reporter-outfile=${reportPath}`],
     ...(pattern === null ? [] : ["--pass-with-no-tests", `--test-name-pattern=${pattern}`]),
-    `./${job.target}`,
+    ...job.files.map((file) => `./${file}`),
   ];
+}
+
+/**
+ * The optimizing JIT tiers cost more CPU than they save in a process that lives for seconds, such as
+ * a test's node. Commands and the long tier run with the options of production.
+ */
+function jitOptionsOf({ suite, tier }: Job): Record<string, string> {
+  if (suite.kind === "command" || tier === "long") return {};
+  const threshold = "15000";
+  return {
+    BUN_JSC_useFTLJIT: "0",
+    ...(!suite.sharesProcess && {
+      BUN_JSC_thresholdForOptimizeAfterWarmUp: threshold,
+      BUN_JSC_thresholdForOptimizeAfterLongWarmUp: threshold,
+      BUN_JSC_thresholdForOptimizeSoon: threshold,
+    }),
+  };
 }
 
 interface JobResult extends Counts {
@@ -89,12 +106,8 @@ export async function runJob(
       PYTHONDONTWRITEBYTECODE: "",
       // Without this, the first `zig build` spends minutes optimizing its own build runner.
       ZIG_DEBUG_CMD: "1",
-      // The top JIT tier costs more CPU than it saves in a short test. The nodes of the plain and long
-      // tiers, and the counts, run with it as in production.
-      ...(suite.kind === "files" &&
-        (tier === "system" || (tier === "plain" && suite.background)) && {
-          BUN_JSC_useFTLJIT: "0",
-        }),
+      ...jitOptionsOf(job),
+      ...suite.env,
       TEST_TIER: tier,
       TEST_LANE: `${lane}`,
       TEST_LANES: `${lanes}`,

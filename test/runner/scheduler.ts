@@ -4,8 +4,9 @@
 import type { Job } from "./jobs.ts";
 
 /**
- * Runs every job, honoring `needs` and `lock`. At most `width` background jobs and `width + 1` others
- * run at a time, and `run` gets a lane in [0, 2 * width) that no other running job has.
+ * Runs every job, honoring `needs` and `lock`. At most `width` background jobs run at a time, and
+ * one lane is kept for them until they have all started. `run` gets a lane in [0, 2 * width) that no
+ * other running job has.
  */
 export async function schedule(
   jobs: readonly Job[],
@@ -17,16 +18,17 @@ export async function schedule(
   const freeLanes = Array.from({ length: 2 * width }, (_, lane) => lane);
   const canStart = ({ suite: { needs, lock, background } }: Job): boolean => {
     const active = [...running.keys()];
+    const keptLanes = [...pending].some(({ suite }) => suite.background) ? 1 : 0;
     return (
       active.filter(({ suite }) => suite.background === background).length <
-        (background ? width : width + 1) &&
+        (background ? width : 2 * width - keptLanes) &&
       (lock === undefined || active.every(({ suite }) => suite.lock !== lock)) &&
       ![...pending, ...active].some(({ suite }) => needs?.includes(suite.name))
     );
   };
   while (pending.size + running.size > 0) {
     for (const job of pending) {
-      const lane = canStart(job) ? freeLanes.shift() : undefined;
+      const lane = freeLanes.length > 0 && canStart(job) ? freeLanes.shift() : undefined;
       if (lane === undefined) continue;
       pending.delete(job);
       const done = run(job, lane).then(() => {

@@ -40,6 +40,14 @@ test("runner: selecting a file also selects the setup it needs, transitively", (
   ]);
 });
 
+test("runner: every file is in one job of its suite's tier, alone if it measures the heap", () => {
+  const jobs = selectJobs(suites, ["plain"], ["broker"]);
+  const files = filesOf(["test/broker/**/*.test.ts"]);
+  expect(jobs.flatMap((job) => job.files).sort()).toEqual([...files]);
+  expect(jobs.length).toBeLessThan(files.length / 4);
+  expect(jobs.map(({ target }) => target)).toContain("test/broker/group_memory.test.ts");
+});
+
 test("runner: the scheduler fills both pools and honors needs, locks and lanes", async () => {
   const jobs = selectJobs(suites, tiers, []);
   const running = new Map<number, Job>();

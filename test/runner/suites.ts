@@ -1,4 +1,5 @@
-// The table of test suites. Suites start in table order, so the slowest come first.
+// The table of test suites. Suites start in table order, so the slowest come first, and so do those
+// whose files run one at a time under a lock.
 
 import type { Tier } from "../harness/tier.ts";
 
@@ -16,6 +17,12 @@ interface SuiteOptions {
   readonly background?: true;
   /** Jobs that name the same lock never run at the same time. */
   readonly lock?: "machine" | "sandbox" | "cluster" | "dev-ports";
+  /**
+   * Runs many files in one process, which loads and compiles the code under test once. For tests
+   * that leave no timer, socket or spy behind.
+   */
+  readonly sharesProcess?: true;
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 export type Suite = SuiteOptions &
@@ -24,19 +31,19 @@ export type Suite = SuiteOptions &
     | { readonly kind: "command"; readonly command: string }
   );
 
-type Scheduling = Pick<SuiteOptions, "needs" | "background" | "lock">;
+type Options = Omit<SuiteOptions, "name" | "description" | "tier">;
 
 function suitesOf(tier: Suite["tier"]) {
   return {
     /** Runs `bun test` on each test file in `paths` (folders or globs, separated by spaces; `!` excludes). */
-    files: (name: string, description: string, paths: string, options?: Scheduling): Suite => {
+    files: (name: string, description: string, paths: string, options?: Options): Suite => {
       const patterns = paths
         .split(" ")
         .map((path) => (path.endsWith(".ts") ? path : `${path}/**/*.test.ts`));
       return { kind: "files", tier, name, description, patterns, ...options };
     },
     /** Runs one `bun` or `zig` command, split at spaces. */
-    command: (name: string, description: string, command: string, options?: Scheduling): Suite => {
+    command: (name: string, description: string, command: string, options?: Options): Suite => {
       return { kind: "command", tier, name, description, command, ...options };
     },
   };
@@ -50,6 +57,9 @@ const long = suitesOf("long");
 const background = { background: true } as const;
 const library = { needs: ["library"] };
 const cpuBound = { ...library, ...background };
+const inProcess = { ...cpuBound, sharesProcess: true } as const;
+/** Each thread of the TypeScript compiler would resolve the same types again. */
+const typeChecker = { ...background, env: { GOMAXPROCS: "1", GOGC: "400", GOMEMLIMIT: "3GiB" } };
 const executable = { needs: ["build"] };
 const zigBuild = { needs: ["zig-build"], ...background };
 /** Uses loop devices and network namespaces. The runner gives these jobs their own mount namespace. */
@@ -60,10 +70,23 @@ const sandbox = { needs: ["archive"], lock: "sandbox" } as const;
 const devPorts = { ...executable, lock: "dev-ports" } as const;
 /** One file for each main path through a cluster. The other files are in the system tier. */
 const clusterBasics = `test/cluster/{${[
-  ...["group_consumers", "membership", "metadata", "operations", "records"],
-  ...["request_path", "startup_without_quorum"],
+  ...["membership", "metadata", "records", "request_path", "startup_without_quorum"],
 ].join()}}.test.ts`;
+const pureModules = "src/{admin,base,contracts,core,limits,text,wire}";
 const inProcessFuzzers = "test/fuzz/{requests,wire}.test.ts";
+/** The slow files of folders that are otherwise in the plain tier. */
+const slowFiles = [
+  "test/access/routes.test.ts",
+  "test/client/package.test.ts",
+  "test/e2e/{concurrent_fetch,limits,memory_limits}.test.ts",
+  "test/fuzz/live.test.ts",
+  "test/http/search.test.ts",
+  "test/registry/{hostile,repetition,restore}.test.ts",
+  "test/server/{registry_requests,rpc_memory}.test.ts",
+];
+const notSlow = slowFiles.map((pattern) => `!${pattern}`).join(" ");
+const slowCommands = "test/cli/{bench,running,test_cluster,transfer}.test.ts";
+const exhaustiveCodecs = "test/wire/codec.test.ts";
 const featureClusters = "test/{access,authentication,registry}/cluster.test.ts";
 /** `zig build test` prints stack traces, but first compiles its build runner. */
 const zigTests = "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline";
@@ -75,13 +98,11 @@ export const suites: readonly Suite[] = [
   setup.command("build", "dist/pyralog", "bun release/build/build.ts", library),
   setup.command("zig-build", "Zig's build runner", "zig build --list-steps", background),
   setup.command("kafka-jars", "Apache Kafka", `${prepare} kafka`),
-  setup.command("confluent", "librdkafka and its tests", `${prepare} confluent`, background),
-  setup.command(
-    "archive",
-    "the release archive",
-    `bun run release linux-${process.arch}`,
-    zigBuild,
-  ),
+  setup.command("confluent", "Confluent's Node add-on", `${prepare} confluent`, background),
+  setup.command("archive", "the release archive", `bun run release linux-${process.arch}`, {
+    ...zigBuild,
+    env: { FAST_GZIP: "1" },
+  }),
 
   plain.command("zig", "Zig unit tests", zigTests, background),
   plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format", background),
@@ -89,9 +110,9 @@ export const suites: readonly Suite[] = [
     "lint",
     "oxlint",
     "bun node_modules/oxlint/bin/oxlint --type-aware --quiet",
-    background,
+    typeChecker,
   ),
-  plain.command("types", "tsc", "bun node_modules/typescript/bin/tsc", background),
+  plain.command("types", "tsc", "bun node_modules/typescript/bin/tsc --checkers 1", typeChecker),
   plain.command(
     "knip",
     "unused files, exports and packages",
@@ -106,29 +127,25 @@ export const suites: readonly Suite[] = [
   ),
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
 
-  plain.files("sim", "simulators", "test/sim !test/sim/{mutants,scaling}", cpuBound),
-  plain.files("broker", "broker on in-memory disks", "test/broker", cpuBound),
+  plain.files("sim", "simulators", "test/sim !test/sim/{explore,mutants,scaling}", inProcess),
+  plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),
+  plain.files("broker", "broker on in-memory disks", "test/broker", inProcess),
+  plain.files("core", "tests next to the code without I/O", `proto ${pureModules}`, inProcess),
   plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
   plain.files("engine", "Zig against TypeScript", "test/zig", cpuBound),
-  plain.files("wire", "protocol codecs", "test/wire", cpuBound),
+  plain.files("wire", "protocol codecs", `test/wire !${exhaustiveCodecs}`, cpuBound),
+  system.files("wire-full", "every version of every message", exhaustiveCodecs, cpuBound),
   system.files("fuzz-in-process", "malformed requests and messages", inProcessFuzzers, {
     ...executable,
     ...background,
   }),
-  system.command("abi", "generated ABI files are current", "bun run abi --check", zigBuild),
   system.files("toolchain", "flags of build.zig", "test/toolchain", zigBuild),
 
   system.files(
-    "chaos",
-    "power loss, kill -9 and full disks",
-    "test/chaos/node test/chaos/{cluster,volume}.test.ts",
-    machine,
-  ),
-  system.command(
-    "disk-use",
-    "30 seconds of mixed retention",
-    "bun bench/endurance/disk_use.ts --seconds 30 --retention-seconds 8 --mb-per-s 10",
-    machine,
+    "cluster-full",
+    "faults, limits, recovery and security of clusters",
+    `test/cluster ${featureClusters} !${clusterBasics}`,
+    { ...executable, lock: "cluster" },
   ),
   system.files("docs", "the examples in the README and the guides", "test/docs/examples.test.ts", {
     ...sandbox,
@@ -141,34 +158,47 @@ export const suites: readonly Suite[] = [
     `bun test/release/smoke.ts linux-${process.arch}`,
     sandbox,
   ),
+  system.files(
+    "chaos",
+    "power loss, kill -9 and full disks",
+    "test/chaos/node test/chaos/{cluster,volume}.test.ts",
+    machine,
+  ),
+  system.command(
+    "disk-use",
+    "30 seconds of mixed retention",
+    "bun bench/endurance/disk_use.ts --seconds 30 --retention-seconds 8 --mb-per-s 10",
+    machine,
+  ),
+  system.files("console", "the web console in Chromium", "test/console", devPorts),
+  system.files("cli-full", "slow commands", slowCommands, devPorts),
+  plain.files("cli", "command line", `test/cli !${slowCommands}`, devPorts),
   system.files("differential", "generated requests against Apache Kafka", "test/differential", {
     needs: ["build", "kafka-jars"],
   }),
   system.files("conformance", "Apache Kafka and third-party clients", "test/conformance", {
     needs: ["build", "kafka-jars", "confluent"],
   }),
-  system.files(
-    "cluster-full",
-    "faults, limits, recovery and security of clusters",
-    `test/cluster ${featureClusters} !${clusterBasics}`,
-    { ...executable, lock: "cluster" },
-  ),
   plain.files("cluster", "multi-node clusters", clusterBasics, executable),
   system.files("bench", "benchmark harness", "bench", executable),
-  plain.files("e2e", "Kafka protocol against the executable", "test/e2e", executable),
-  plain.files("http", "HTTP and RPC APIs", "test/http", executable),
-  plain.files("golden", "data written by each release", "test/golden", executable),
-  plain.files("registry", "schema registry", `test/registry !${featureClusters}`, executable),
+  system.files("node-full", "large inputs and limits of one node", slowFiles.join(" "), executable),
+  plain.files("e2e", "Kafka protocol against the executable", `test/e2e ${notSlow}`, executable),
+  plain.files("http", "HTTP and RPC APIs", `test/http ${notSlow}`, executable),
+  system.files("golden", "data written by each release", "test/golden", executable),
+  plain.files(
+    "registry",
+    "schema registry",
+    `test/registry !${featureClusters} ${notSlow}`,
+    executable,
+  ),
   plain.files(
     "access",
     "ACLs, quotas and the audit log",
-    `test/access !${featureClusters}`,
+    `test/access !${featureClusters} ${notSlow}`,
     executable,
   ),
-  system.files("console", "the web console in Chromium", "test/console", devPorts),
-  plain.files("cli", "command line", "test/cli", devPorts),
-  plain.files("client", "client library", "test/client", executable),
-  plain.files("fuzz", "malformed input", `test/fuzz !${inProcessFuzzers}`, executable),
+  plain.files("client", "client library", `test/client ${notSlow}`, executable),
+  plain.files("fuzz", "malformed input", `test/fuzz !${inProcessFuzzers} ${notSlow}`, executable),
   plain.files(
     "corruption",
     "bit flips and the history checker",
@@ -182,14 +212,11 @@ export const suites: readonly Suite[] = [
     executable,
   ),
   plain.files("isolation", "hostile clients on each listener", "test/hostile", executable),
-  plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
-  system.command("counts", "instruction and system call counts", "bun run bench counts", {
-    needs: ["build", "zig-build"],
-  }),
+  plain.files("server", "startup, shutdown, reload and TLS", `test/server ${notSlow}`, executable),
   plain.files(
     "unit",
-    "tests next to the code",
-    "src proto test/runner test/harness test/coverage",
+    "the other tests next to the code",
+    `src test/runner test/harness test/coverage !${pureModules}`,
     library,
   ),
 
@@ -200,6 +227,10 @@ export const suites: readonly Suite[] = [
     "test/sim/scaling",
     cpuBound,
   ),
+  long.command("abi", "generated ABI files are current", "bun run abi --check", zigBuild),
+  long.command("counts", "instruction and system call counts", "bun run bench counts", {
+    needs: ["build", "zig-build"],
+  }),
   long.command("long-zig", "Zig unit tests with every seed and position", zigTests, background),
   long.command("long-fuzz-zig", "Zig parsers", "bun test/fuzz/zig.ts", zigBuild),
   long.command("long-fuzz-wire", "protocol codecs", "bun run fuzz", library),
@@ -207,7 +238,7 @@ export const suites: readonly Suite[] = [
   long.command("long-fuzz-live", "requests over sockets", "bun test/fuzz/live.ts", executable),
   long.command("long-openapi", "generated HTTP requests", "bun run openapi", executable),
   long.command("long-librdkafka", "all librdkafka test classes", "bun run conformance", {
-    needs: ["build", "kafka-jars", "confluent"],
+    needs: ["build", "kafka-jars"],
   }),
   long.command(
     "long-availability",

@@ -105,15 +105,18 @@ for (const [tag, seeds] of [
     }
   });
 
-test("cluster: 50 nodes survive crashes and partitions", () => {
+test.each([
+  ["", 12],
+  ["[long] ", 50],
+])("%scluster: %d nodes survive crashes and partitions", (_, nodes) => {
   const overrides = {
-    nodes: 50,
+    nodes,
     faults: "crash,partition",
     durationMs: 1000,
     faultIntervalMs: 200,
   };
   expect(simulate(1, overrides).traffic.filter(({ control }) => control.bytesIn > 0)).toHaveLength(
-    50,
+    nodes,
   );
 });
 

@@ -9,13 +9,13 @@ import { cli } from "../../harness/process/cli.ts";
 import { Cluster } from "../../harness/servers/cluster.ts";
 import { confluentPackage } from "../../harness/tools/confluent.ts";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
-import { needJava, needTool } from "../../harness/tools/tools.ts";
+import { needJava, needTool, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { until } from "../../harness/until.ts";
 
 const [group, topic, partitions] = ["billing", "orders", 6];
 const waitMs = 180_000;
 
-test("group migration: Java and librdkafka read each record once through an upgrade, a failover and a downgrade", async () => {
+test("[long] group migration: Java and librdkafka read each record once through an upgrade, a failover and a downgrade", async () => {
   await using cleanup = new AsyncDisposableStack();
   const folder = cleanup.adopt(scratchDir("migration"), removeScratchDir);
   const cluster = await Cluster.start(3, {
@@ -43,8 +43,7 @@ test("group migration: Java and librdkafka read each record once through an upgr
   };
   const java = [
     needJava(17),
-    "-XX:TieredStopAtLevel=1",
-    "-XX:+UseSerialGC",
+    ...shortRunJavaFlags,
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
     "-cp",
     `${kafkaLibs()}/*`,

@@ -4,9 +4,13 @@ import { test } from "bun:test";
 import { applications } from "./applications.ts";
 import { runExactlyOnce } from "./scenario.ts";
 
-test.each(["java", "librdkafka", "kafkajs"] as const)(
-  "exactly once: %s survives the loss of its coordinator and its own restart",
-  async (name) => {
+test.each([
+  ["", "java"],
+  ["", "librdkafka"],
+  ["[long] ", "kafkajs"],
+] as const)(
+  "%sexactly once: %s survives the loss of its coordinator and its own restart",
+  async (_, name) => {
     await runExactlyOnce(applications[name], {
       nodes: 3,
       strategy: "per_partition",

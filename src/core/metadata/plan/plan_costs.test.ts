@@ -79,18 +79,21 @@ function idOf(cluster: MetadataFixture) {
   return topic.id;
 }
 
-for (const validateOnly of [false, true]) {
+for (const [tag, validateOnly] of [
+  ["[system]", false],
+  ["[long]", true],
+] as const) {
   const wide = (partitions: number, strategy: string) =>
     times(78, (i) => topicOf(i, partitions, 31 - (i % 8), strategy));
 
-  test(`planning: new topics stop at the entry size (validateOnly: ${validateOnly})`, () => {
+  test(`${tag} planning: new topics stop at the entry size (validateOnly: ${validateOnly})`, () => {
     const topics = wide(128, hybrid);
     expect(runBounded(clusterWith([]), { kind: "create-topics", topics, validateOnly })).toEqual(
       tooLarge,
     );
   });
 
-  test(`planning: new partitions stop at the entry size (validateOnly: ${validateOnly})`, () => {
+  test(`${tag} planning: new partitions stop at the entry size (validateOnly: ${validateOnly})`, () => {
     const topics = times(78, (i) => ({ name: `t${i}`, count: 128, assignments: null }));
     const cluster = clusterWith(wide(1, hybrid));
     expect(runBounded(cluster, { kind: "create-partitions", topics, validateOnly })).toEqual(
@@ -98,7 +101,7 @@ for (const validateOnly of [false, true]) {
     );
   });
 
-  test(`planning: a new strategy stops at the entry size (validateOnly: ${validateOnly})`, () => {
+  test(`${tag} planning: a new strategy stops at the entry size (validateOnly: ${validateOnly})`, () => {
     for (const topics of [wide(128, "per_partition"), [topicOf(0, 3000, 31, "per_partition")]]) {
       const changes = topics.map(({ name }) => change("topic", name, strategyConfig, hybrid));
       expect(
