@@ -75,7 +75,8 @@ function needBashCompletion(): void {
 }
 
 for (const { name, debian, files, args } of shells) {
-  test(`[system] cli: Tab completes commands, options and topics (${name})`, async () => {
+  const tag = name === "bash" ? "[system]" : "[long]";
+  test(`${tag} cli: Tab completes commands, options and topics (${name})`, async () => {
     if (name === "bash") needBashCompletion();
     const home = join(folder, name);
     for (const [file, text] of Object.entries(files)) {

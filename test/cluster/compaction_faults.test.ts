@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { runCompactionScenario, strategies } from "../chaos/compaction.ts";
 
-test("compaction: a node that missed the tombstones brings no key back, in any strategy", async () => {
+test("[long] compaction: a node that missed the tombstones brings no key back, in any strategy", async () => {
   const summary = await runCompactionScenario({
     strategies,
     records: 30_000,

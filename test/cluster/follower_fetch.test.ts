@@ -126,7 +126,7 @@ test("[system] cluster: kcat reads every record once while the leader and the fo
   }
 });
 
-test("[system] cluster: the Java client reads every record once while the leader and the follower die", async () => {
+test("[long] cluster: the Java client reads every record once while the leader and the follower die", async () => {
   const topic = "leader-moves-java";
   await client.admin.createTopic({ name: topic, partitions: 1 });
   const leader = await leaderOf(topic);

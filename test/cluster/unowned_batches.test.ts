@@ -15,7 +15,7 @@ interface Row {
   readonly totalBytes: number;
 }
 
-test("cluster: a lower replication factor frees one replica of a striped topic", async () => {
+test("[long] cluster: a lower replication factor frees one replica of a striped topic", async () => {
   const fixture = await ClusterFixture.start(4, 1, {
     "replication.rebuild_delay_ms": 600_000,
     "storage.segment_max_size": segmentBytes,

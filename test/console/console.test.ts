@@ -376,7 +376,7 @@ test("console: delete a group, a subject, a quota, an ACL and a user", async () 
   expect((await node.call("GET", "/v1/users")).items).toMatchObject([{ name: "admin" }]);
 });
 
-test("console: the demo recovers from a killed, a partitioned and a paused node", async () => {
+test("[long] console: the demo recovers from a killed, a partitioned and a paused node", async () => {
   await ui.page.close();
   await using demo = await startDemo();
   const foreign = await send(`${demo.base}/dev/kill/1`, "POST", undefined, {

@@ -16,14 +16,19 @@ function filesIn(folder: string, names: string): readonly string[] {
  * A suite's name selects only its plain tests, and a file's name also selects a file of another tier.
  */
 export const defaultRuns: readonly (readonly string[])[] = [
-  ["--tier=system", "console", ...filesIn("cli", "dev"), ...filesIn("cluster", "object_stores")],
+  [
+    ...["--tier=system", "broker-full", "src/core/metadata"],
+    ...filesIn("cli", "dev"),
+    ...filesIn("cluster", "object_stores"),
+  ],
+  ["--tier=system", "--tier=long", "console", ...filesIn("cluster", "operations tracing")],
   [
     ...["src", "broker", "test/sim/explore", "http", "cli", "server"],
     ...filesIn("access", "audit cluster routes"),
     ...filesIn("authentication", "config http sasl"),
     ...filesIn("cli", "bench running test_cluster transfer"),
     ...filesIn("client", "admin_retries client faults hanging_transactions"),
-    ...filesIn("cluster", "disaster_recovery group_consumers mirror operations tracing"),
+    ...filesIn("cluster", "disaster_recovery group_consumers mirror"),
     ...filesIn("e2e", "executable kafka_listener metrics shutdown"),
     ...filesIn("http", "search"),
     ...filesIn("registry", "access api formats hostile restore store"),

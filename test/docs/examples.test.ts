@@ -10,8 +10,8 @@ import { guides, stepsOf } from "./markdown.ts";
 import { runPage } from "./page_run.ts";
 
 const pageMsMax = 600_000;
-/** Compiling franz-go and the standard library takes a CPU-minute on a fresh machine. */
-const longPages = ["docs/clients/go.md"];
+/** These pages download or compile a client for up to a CPU-minute on a fresh machine. */
+const longPages = ["docs/clients/java.md", "docs/clients/go.md"];
 const folder = scratchDir("docs-archive");
 const name = `pyralog-v${version}-linux-${process.arch}`;
 const unpacked = join(folder, name);

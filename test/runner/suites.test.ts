@@ -41,8 +41,8 @@ test("runner: selecting a file also selects the setup it needs, transitively", (
 });
 
 test("runner: every file is in one job of its suite's tier, alone if it measures the heap", () => {
-  const jobs = selectJobs(suites, ["plain"], ["broker"]);
   const files = filesOf(["test/broker/**/*.test.ts"]);
+  const jobs = selectJobs(suites, ["plain"], files);
   expect(jobs.flatMap((job) => job.files).sort()).toEqual([...files]);
   expect(jobs.length).toBeLessThan(files.length / 4);
   expect(jobs.map(({ target }) => target)).toContain("test/broker/group_memory.test.ts");

@@ -78,7 +78,7 @@ const inProcessFuzzers = "test/fuzz/{requests,wire}.test.ts";
 const slowFiles = [
   "test/access/routes.test.ts",
   "test/client/package.test.ts",
-  "test/e2e/{concurrent_fetch,limits,memory_limits}.test.ts",
+  "test/e2e/{batch_validation,concurrent_fetch,limits,memory_limits}.test.ts",
   "test/fuzz/live.test.ts",
   "test/http/search.test.ts",
   "test/registry/{hostile,repetition,restore}.test.ts",
@@ -86,6 +86,10 @@ const slowFiles = [
 ];
 const notSlow = slowFiles.map((pattern) => `!${pattern}`).join(" ");
 const slowCommands = "test/cli/{bench,running,test_cluster,transfer}.test.ts";
+const slowBroker = `test/broker/{${[
+  ...["compaction_costs", "compaction_memory", "compaction_oversized", "compaction_steps"],
+  ...["remote_compaction", "remote_costs", "remote_limits", "remote_manifests", "remote_replay"],
+].join()}}.test.ts`;
 const exhaustiveCodecs = "test/wire/codec.test.ts";
 const featureClusters = "test/{access,authentication,registry}/cluster.test.ts";
 /** `zig build test` prints stack traces, but first compiles its build runner. */
@@ -129,7 +133,8 @@ export const suites: readonly Suite[] = [
 
   plain.files("sim", "simulators", "test/sim !test/sim/{explore,mutants,scaling}", inProcess),
   plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),
-  plain.files("broker", "broker on in-memory disks", "test/broker", inProcess),
+  plain.files("broker", "broker on in-memory disks", `test/broker !${slowBroker}`, inProcess),
+  system.files("broker-full", "compaction and tiered storage at scale", slowBroker, inProcess),
   plain.files("core", "tests next to the code without I/O", `proto ${pureModules}`, inProcess),
   plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
   plain.files("engine", "Zig against TypeScript", "test/zig", cpuBound),

@@ -120,7 +120,7 @@ test.each([
   );
 });
 
-test("cluster: the trace hash depends only on the seed, not on tracing or the process", () => {
+test("[system] cluster: the trace hash depends only on the seed, not on tracing or the process", () => {
   const run = simulate(7, { nodes: 3 });
   expect(simulate(7, { nodes: 3 }, () => {})).toEqual(run);
   expect(simulate(8, { nodes: 3 }).traceHash).not.toBe(run.traceHash);
