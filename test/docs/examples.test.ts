@@ -11,7 +11,7 @@ import { runPage } from "./page_run.ts";
 
 const pageMsMax = 600_000;
 /** These pages download or compile a client for up to a CPU-minute on a fresh machine. */
-const longPages = ["docs/clients/java.md", "docs/clients/go.md"];
+const longPages = ["docs/clients/java.md", "docs/clients/go.md", "docs/clients/rpc.md"];
 const folder = scratchDir("docs-archive");
 const name = `pyralog-v${version}-linux-${process.arch}`;
 const unpacked = join(folder, name);

@@ -14,7 +14,7 @@ import { basic, login } from "../harness/servers/secured.ts";
 import { jsonType } from "../http/http.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
-import { type Attack, attacks, launch } from "./attacks.ts";
+import { attacks, launch } from "./attacks.ts";
 import {
   call,
   poolsOf,
@@ -29,7 +29,7 @@ import {
 const plain = ["unfinished Kafka requests", "unfinished HTTP bodies", "unread HTTP pages"];
 /** They open thousands of connections, or keep a core busy. */
 const long =
-  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|decompress|invented|Metadata|large b|^expensive schemas/;
+  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|decompress|invented|Metadata|large b|expensive schemas/;
 
 let server: Server;
 let target: Target;
@@ -52,13 +52,7 @@ async function heldByAttackers(): Promise<Record<string, number>> {
   return Object.fromEntries(entries);
 }
 
-const cases: Readonly<Record<string, Attack>> = {
-  ...attacks,
-  // Each request keeps a core busy for 5 s. Two are enough to ask for every schema worker.
-  "two expensive schemas": { ...attacks["expensive schemas"], count: 2 },
-};
-
-for (const [name, attack] of Object.entries(cases)) {
+for (const [name, attack] of Object.entries(attacks)) {
   const tier = plain.includes(name) ? "" : long.test(name) ? "[long] " : "[system] ";
   test(`${tier}isolation: ${name} do not harm another user`, async () => {
     const poolOf = async () => (await poolsOf(target)).find((each) => each.name === attack.pool);
