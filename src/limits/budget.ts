@@ -38,9 +38,9 @@ class OpenReservation implements Reservation {
   readonly onGranted: () => void;
   amount: number;
   isGranted = false;
-  readonly #pool: ReservationPool;
+  readonly #pool: Budget;
 
-  constructor(pool: ReservationPool, owner: string, amount: number, onGranted: () => void) {
+  constructor(pool: Budget, owner: string, amount: number, onGranted: () => void) {
     this.#pool = pool;
     this.owner = owner;
     this.amount = amount;
@@ -50,19 +50,14 @@ class OpenReservation implements Reservation {
   grow(amount: number): void {
     if (!this.isGranted) return;
     this.amount += amount;
-    this.#pool.charge(this.owner, amount);
+    this.#pool.charge(this.owner, amount, amount);
   }
 
   release(): void {
-    if (!this.isGranted) return this.#pool.cancel(this);
+    if (!this.isGranted) return this.#pool.leaveQueue(this);
     this.isGranted = false;
-    this.#pool.charge(this.owner, -this.amount);
+    this.#pool.charge(this.owner, -this.amount, -this.amount);
   }
-}
-
-interface ReservationPool {
-  charge(owner: string, amount: number): void;
-  cancel(reservation: OpenReservation): void;
 }
 
 /** Accounts stay when they become empty, because most owners charge again at once. */
@@ -81,10 +76,6 @@ export class Budget {
   readonly #loan: () => number;
   readonly #accounts = new Map<string, Account>();
   readonly #waiting = new FairQueue<string, OpenReservation>();
-  readonly #reservations: ReservationPool = {
-    charge: (owner, amount) => this.#charge(owner, amount, amount),
-    cancel: (reservation) => this.#cancel(reservation),
-  };
   #emptyCount = 0;
   #used = 0;
   #reserved = 0;
@@ -155,12 +146,8 @@ export class Budget {
     this.lastRejected = owner;
   }
 
-  /** Always succeeds, and a negative amount releases. */
-  charge(owner: string, amount: number): void {
-    this.#charge(owner, amount, 0);
-  }
-
-  #charge(owner: string, amount: number, reserved: number): void {
+  /** Always succeeds, and a negative amount releases. Only a `Reservation` passes `reserved`. */
+  charge(owner: string, amount: number, reserved = 0): void {
     if (amount === 0) return;
     let account = this.#accounts.get(owner);
     if (account === undefined) this.#accounts.set(owner, (account = { held: 0, reserved: 0 }));
@@ -202,7 +189,7 @@ export class Budget {
    * Work that holds a reservation must not wait for a second one, or both could wait forever.
    */
   reserve(owner: string, amount: number, onGranted: () => void): Reservation {
-    const reservation = new OpenReservation(this.#reservations, owner, amount, onGranted);
+    const reservation = new OpenReservation(this, owner, amount, onGranted);
     const isFirst = this.#waiting.size === 0 || this.#waiting.sizeOf(owner) === 0;
     if (isFirst && this.#canReserve(owner, amount)) this.#grant(reservation);
     else this.#waiting.add(owner, reservation);
@@ -211,11 +198,11 @@ export class Budget {
 
   #grant(reservation: OpenReservation): void {
     reservation.isGranted = true;
-    this.#charge(reservation.owner, reservation.amount, reservation.amount);
+    this.charge(reservation.owner, reservation.amount, reservation.amount);
   }
 
-  /** A smaller reservation behind this one may fit. */
-  #cancel(reservation: OpenReservation): void {
+  /** Only for a `Reservation`. A smaller one behind it may fit. */
+  leaveQueue(reservation: OpenReservation): void {
     if (this.#waiting.size === 0) return;
     this.#waiting.cancel(reservation);
     this.onRoom();

@@ -30,9 +30,8 @@ const rowsMax = 128;
 export const rowFrameBytesMax = 256 * 1024;
 const magicAt = 16;
 
-const storeType = messageTables.store.type;
-const storedType = messageTables.stored.type;
-const releaseType = messageTables.release.type;
+const { store, stored, release } = messageTables;
+const types = { store: store.type, stored: stored.type, release: release.type };
 
 /** Collects the messages for one node. It refers to their batches until `take`. */
 export class RowFrameWriter {
@@ -60,30 +59,21 @@ export class RowFrameWriter {
     this.bytes += row === 0 ? headerBytes + rowBytes + checksumBytes : rowBytes;
     view.setUint32(at + 16, partition, true);
     view.setInt32(at + 24, message.epoch, true);
+    view.setUint32(at + 20, types[message.kind], true);
+    view.setUint32(at + 28, message.kind === "store" ? message.batch.byteLength : 0, true);
+    if (message.kind === "release") return this.#fill(at, 0, message.highWatermark, 0);
     if (message.kind === "stored")
-      return this.#fill(at, storedType, 0, message.base, message.lastBase, message.incarnation);
-    if (message.kind === "release")
-      return this.#fill(at, releaseType, 0, 0, message.highWatermark, 0);
+      return this.#fill(at, message.base, message.lastBase, message.incarnation);
     const { batch, base, highWatermark, count } = message;
-    this.#fill(at, storeType, batch.byteLength, base, highWatermark, count);
+    this.#fill(at, base, highWatermark, count);
     this.#parts.push(batch);
     this.bytes += batch.byteLength;
   }
 
-  #fill(
-    at: number,
-    type: number,
-    size: number,
-    first: number,
-    second: number,
-    third: number,
-  ): void {
-    const view = this.#view;
-    view.setUint32(at + 20, type, true);
-    view.setUint32(at + 28, size, true);
-    view.setFloat64(at + 32, first, true);
-    view.setFloat64(at + 40, second, true);
-    view.setFloat64(at + 48, third, true);
+  #fill(at: number, first: number, second: number, third: number): void {
+    this.#view.setFloat64(at + 32, first, true);
+    this.#view.setFloat64(at + 40, second, true);
+    this.#view.setFloat64(at + 48, third, true);
   }
 
   /** Returns the parts of the frame, which are valid until the next `add`, and starts a new one. */
@@ -153,7 +143,7 @@ function readRow(
   const third = view.getFloat64(at + 48, true);
   if (epoch < 0 || !isUnsigned(base) || !isUnsigned(second) || !isUnsigned(third)) return null;
   switch (view.getUint32(at + 20, true)) {
-    case storeType: {
+    case types.store: {
       const isValid = third > 0 && third < 2 ** 32 && isUnsigned(base + third);
       if (!isValid || end - start < batchHeaderBytes) return null;
       const [checksum, batch] = [batchCrc(view, start), bytes.subarray(start, end)];
@@ -168,9 +158,9 @@ function readRow(
         batch,
       };
     }
-    case storedType:
+    case types.stored:
       return { kind: "stored", slot, epoch, base, lastBase: second, incarnation: third };
-    case releaseType:
+    case types.release:
       return { kind: "release", slot, epoch, highWatermark: second };
     default:
       return null;

@@ -82,6 +82,8 @@ interface PendingProbe {
   readonly durable: number;
 }
 
+const noRange = offset(0);
+
 interface EarlyMessage {
   readonly from: NodeId;
   readonly message: PeerMessage;
@@ -368,21 +370,9 @@ export class Member {
     if (isSole && base === soleEnd) replica.soleEnd = base + count;
     const kind = epoch >= fence ? "stored" : "backfilled";
     const by = leaderEpoch(0);
-    this.ackWhenDurable(
-      {
-        logPosition,
-        kind,
-        slot,
-        to: from,
-        epoch,
-        by,
-        base,
-        lastBase: offset(0),
-        end: base + count,
-      },
-      replica.isAckedUnsynced,
-      effects,
-    );
+    const end = base + count;
+    const ack: Ack = { logPosition, kind, slot, to: from, epoch, by, base, lastBase: noRange, end };
+    this.ackWhenDurable(ack, replica.isAckedUnsynced, effects);
     return true;
   }
 
@@ -428,12 +418,9 @@ export class Member {
         : effects.append(slot, target, offset(0), message);
     if (logPosition === null) return;
     const kind = "recovery-stored";
-    const [epoch, lastBase, end] = [target, offset(0), base + message.count];
-    this.ackWhenDurable(
-      { logPosition, kind, slot, to: from, epoch, by, base, lastBase, end },
-      false,
-      effects,
-    );
+    const [epoch, end] = [target, base + message.count];
+    const ack: Ack = { logPosition, kind, slot, to: from, epoch, by, base, lastBase: noRange, end };
+    this.ackWhenDurable(ack, false, effects);
   }
 
   private seal(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {

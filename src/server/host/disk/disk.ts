@@ -2,7 +2,7 @@
 // into inputs. Data that is still in the staging ring is read synchronously. All other reads go to
 // the reader threads and complete in a later `poll`.
 
-import { elementAt, freeBuffer } from "../../../base/arrays.ts";
+import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { Budget } from "../../../limits/budget.ts";
 import { FairQueue } from "../../../limits/fair_queue.ts";
@@ -41,7 +41,6 @@ import type { LookupTask } from "../../validation/batch_tasks.ts";
 import { runOnWorker, tryInline } from "../../validation/task_scheduler.ts";
 import { Streams } from "./streams.ts";
 
-const noBytes = new Uint8Array(0);
 const firstStream = 1;
 /** Initial size of the buffer that ring reads are copied into. */
 const readBufferBytes = 2 * 1024 * 1024;
