@@ -1,5 +1,6 @@
 import { describe, expect, test } from "bun:test";
-import { type Counts, deviations } from "./counts.ts";
+import committed from "./counts.json" with { type: "json" };
+import { countCore, type Counts, deviations } from "./counts.ts";
 import { parseCalls, groupsOf } from "./harness/strace.ts";
 
 const table = `7 pwritev2(9, [...], 1, 4096, RWF_DSYNC) = 4096
@@ -44,6 +45,10 @@ describe("counts", () => {
     expect(deviations(committed, counts(1000, 2.11))).toHaveLength(1);
     expect(deviations(committed, counts(1000, 0))).toHaveLength(1);
   });
+
+  test("counts: the core's work per batch and tick is that of counts.json (bench counts --update)", async () => {
+    expect(deviations(committed.x64, { ...committed.x64, core: await countCore() })).toEqual([]);
+  }, 60_000);
 
   test("counts: reports a missing, new or previously zero figure", () => {
     const found: Counts = { instructions: { scan: 1 }, calls: { write: 1 }, core: {} };

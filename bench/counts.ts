@@ -81,7 +81,7 @@ async function countCalls(): Promise<Figures> {
   }
 }
 
-async function countCore(): Promise<Figures> {
+export async function countCore(): Promise<Figures> {
   const text = await output([process.execPath, join(import.meta.dir, "core_counts.ts")]);
   return JSON.parse(text) as Figures; // proof: that script prints numbers by name
 }
