@@ -450,7 +450,8 @@ describe("wire: views and writers", () => {
       writer.holes = [];
       encodeResponse(apis.Fetch, version, writer, response(source));
       expect(writer.holes.length).toBe(2);
-      for (const hole of writer.holes) writer.bytes.set(hole.source, hole.position);
+      expect(writer.position).toBeLessThan(holeBytesMin);
+      writer.fillHoles();
       expect([...writer.written()]).toEqual([...copied.written()]);
       writer.reset();
       expect<unknown>(writer.holes).toBe(null);

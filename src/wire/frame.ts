@@ -132,7 +132,8 @@ export function encodeResponseFrame<Q extends Fields, R extends Fields>(
     writer.limit = messageBytesMax;
   }
   // The limit also applies if the writer already had enough capacity.
-  if (writer.position - start <= bytesMax) return true;
+  if (writer.position + writer.holeBytes <= Math.min(messageBytesMax, start + bytesMax))
+    return true;
   writer.position = start;
   return false;
 }
@@ -184,7 +185,7 @@ export function encodeRequestFrame<Q extends Fields, R extends Fields>(
 }
 
 function endFrame(writer: Writer, start: number): void {
-  const length = writer.position - start - framePrefixBytes;
+  const length = writer.position + writer.holeBytes - start - framePrefixBytes;
   assert(length > 0, "a frame holds at least its header");
   writer.view.setInt32(start, length);
 }

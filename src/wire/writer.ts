@@ -23,7 +23,7 @@ export function tryEncode<T>(encode: () => T): T | null {
   }
 }
 
-/** Space reserved for a `records` field whose bytes were not copied. */
+/** The bytes of a `records` field that belong at `position`, and take no space in the writer yet. */
 export interface Hole {
   readonly position: number;
   readonly source: Uint8Array;
@@ -49,6 +49,8 @@ export class Writer {
    * sends them from their source.
    */
   holes: Hole[] | null = null;
+  /** The total size of the holes. */
+  holeBytes = 0;
   readonly #allocate: Allocate;
 
   constructor(size = 1024, allocate = allocateNew) {
@@ -59,7 +61,27 @@ export class Writer {
 
   reset(): void {
     this.position = 0;
+    this.dropHoles();
+  }
+
+  dropHoles(): void {
     this.holes = null;
+    this.holeBytes = 0;
+  }
+
+  /** Inserts the holes' bytes, growing at most once. Those before `skipTo` in the result are not copied. */
+  fillHoles(skipTo = 0): void {
+    let [end, shift] = [this.position, this.holeBytes];
+    this.reserve(end, shift);
+    this.position += shift;
+    for (const { position, source } of this.holes?.toReversed() ?? []) {
+      this.bytes.copyWithin(position + shift, position, end);
+      shift -= source.length;
+      const skipped = Math.min(source.length, Math.max(0, skipTo - position - shift));
+      this.bytes.set(source.subarray(skipped), position + shift + skipped);
+      end = position;
+    }
+    this.dropHoles();
   }
 
   /** A view of the output from `start`, valid until the next write or reset. */
@@ -186,9 +208,9 @@ export class Writer {
 
   #records(position: number, source: Uint8Array): number {
     if (this.holes === null || source.length < holeBytesMin) return this.#copy(position, source);
-    this.reserve(position, source.length);
     this.holes.push({ position, source });
-    return position + source.length;
+    this.holeBytes += source.length;
+    return position;
   }
 
   #copy(position: number, source: Uint8Array): number {

@@ -73,26 +73,20 @@ export class Output {
   fillHoles(): void {
     const writer = this.writer();
     const { holes } = writer;
-    if (holes === null) return;
-    writer.holes = null;
-    if (holes.length === 0) return;
-    if (this.#isPlaintext) {
-      const parts: Uint8Array[] = [];
-      let from = this.#sent;
-      for (const { position, source } of holes) {
-        parts.push(writer.bytes.subarray(from, position), source);
-        from = position + source.byteLength;
-      }
-      parts.push(writer.written(from));
-      const count = sendTo(descriptorOf(this.#socket), parts);
-      this.#sent += count;
-      this.sentBytes += count;
-    }
+    if (holes === null || holes.length === 0) return writer.dropHoles();
+    const parts: Uint8Array[] = [];
+    let from = this.#sent;
     for (const { position, source } of holes) {
-      if (position + source.byteLength <= this.#sent) continue;
-      const done = Math.max(0, this.#sent - position);
-      writer.bytes.set(done === 0 ? source : source.subarray(done), position + done);
+      parts.push(writer.bytes.subarray(from, position), source);
+      from = position;
     }
+    parts.push(writer.written(from));
+    const count = this.#isPlaintext ? sendTo(descriptorOf(this.#socket), parts) : 0;
+    this.#sent += count;
+    this.sentBytes += count;
+    if (this.#sent < writer.position + writer.holeBytes) return writer.fillHoles(this.#sent);
+    writer.dropHoles();
+    this.#sent = writer.position;
   }
 
   append(bytes: Uint8Array): void {
