@@ -80,8 +80,8 @@ export class DataPeers implements PeerSink, PeerNetwork {
   /** All sockets that are readable in one turn of the event loop share one write to each peer. */
   flush(): void {
     if (this.#unflushedBytes >= deferredBytesMax) return this.#write();
-    if (this.#isFlushScheduled || (this.#unflushedBytes === 0 && !this.#host.node.isTurnOpen))
-      return;
+    const hasOutput = this.#unflushedBytes > 0 || this.#host.node.isTurnOpen;
+    if (!hasOutput || this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     setImmediate(this.#endTurn);
   }

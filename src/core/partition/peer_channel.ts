@@ -64,8 +64,7 @@ export class PeerChannel {
     if (frame === undefined) this.#frames.set(to, (frame = new RowFrameWriter()));
     // A full send buffer drops a large frame, but has a reserve for small ones.
     const bytes = message.kind === "store" ? message.batch.byteLength : 0;
-    const size = frame.bytes + messageHeaderBytes + bytes;
-    const fits = this.#env.effects.canTransmit(to, size);
+    const fits = this.#env.effects.canTransmit(to, frame.bytes + messageHeaderBytes + bytes);
     if (!fits) this.#transmit(to, frame);
     frame.add(message, topic, image.slotPartition(message.slot));
     this.isTurnOpen = true;

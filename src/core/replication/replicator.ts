@@ -606,17 +606,8 @@ export class Replicator {
     const { leader, parked } = this.member.replicaOf(slot);
     if (leader?.isOpen !== true || !leader.isSoleReplica || parked !== null) return false;
     const { currentEpoch: epoch, committedTo: highWatermark, end: base } = leader;
-    const checksum = 0; // Needed only on the wire.
-    const store = {
-      kind: "store",
-      slot,
-      epoch,
-      highWatermark,
-      base,
-      count,
-      checksum,
-      batch,
-    } as const;
+    const [kind, checksum] = ["store", 0] as const; // Only the wire needs a checksum.
+    const store = { kind, slot, epoch, highWatermark, base, count, checksum, batch };
     if (!this.member.store(this.node, store, effects)) return false;
     leader.append(count, checksum, null, waiter, this.now, effects);
     return true;

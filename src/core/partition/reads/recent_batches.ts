@@ -2,7 +2,7 @@
 // that a caught-up consumer needs no read from a peer. Eviction is first in, first out across all
 // partitions.
 
-import { elementAt } from "../../../base/arrays.ts";
+import { elementAt, noBytes } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Budget } from "../../../limits/budget.ts";
@@ -22,8 +22,6 @@ const evictedEntriesMax = 1024;
 
 /** Each entry costs several hundred bytes of heap, which is more than a small batch itself. */
 const batchCountMax = 32_768;
-
-const noBytes = new Uint8Array(0);
 
 export class RecentBatches {
   readonly #pool: () => Budget;

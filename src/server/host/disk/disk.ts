@@ -64,7 +64,7 @@ export interface Reader {
 /** Collects the parts of one `read` effect. */
 class ReadJob {
   readonly request: number;
-  readonly outcomes: (ReadOutcome | null)[];
+  readonly outcomes: (ReadOutcome | null)[] = [];
   /** The read slots that `outcomes` point into. */
   readonly heldSlots: number[] = [];
   /** Undefined for the node's own reads. */
@@ -73,7 +73,6 @@ class ReadJob {
   chargedBytes = 0;
   constructor(request: number, count: number, reader: Reader | undefined) {
     this.request = request;
-    this.outcomes = [];
     for (let i = 0; i < count; i += 1) this.outcomes.push(null);
     this.reader = reader;
   }
