@@ -1,6 +1,6 @@
 // Unclean elections (ADR 63). A stopped node's control thread keeps voting, so any number may stop.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { OffsetForLeaderEpochResponse } from "../../proto/kafka/23_offset_for_leader_epoch.ts";
 import type { ElectLeadersResponse } from "../../proto/kafka/43_elect_leaders.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -8,7 +8,14 @@ import { offset, type Slot } from "../../src/base/ids.ts";
 import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
 import { metadata } from "./admin_requests.ts";
-import { baseOffsets, batchOf, fetchPartition, listOffset, produceBatch } from "./data_requests.ts";
+import {
+  baseOffsets,
+  batchOf,
+  fetchPartition,
+  fetchRequest,
+  listOffset,
+  produceBatch,
+} from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
 /** Offsets 0 and 1 are on all three replicas. The survivor has missed offsets 2 to 5. */
@@ -183,3 +190,29 @@ test("unclean election: resumes although the log starts within a lost batch", ()
   elect();
   expect([isOpen(), cluster.image.targetStartOf(slot)]).toEqual([true, offset(4)]);
 });
+
+test.each(["kept", "removed"])(
+  "unclean election: a read that spans it does not give its old limit to a peer (replica %s)",
+  (replica) => {
+    const { cluster, slot, leader, failing, elect } = start(6);
+    const node = cluster.node(leader);
+    // A stalled read would otherwise go to the peers before the election.
+    node.node.broker.partitions.diskWatch.tick = () => {};
+    node.heldReads = [];
+    const fetch = node.send("Fetch", 12, fetchRequest(2));
+    cluster.runUntilIdle();
+    for (const id of cluster.nodes.keys()) if (id !== leader) cluster.partition(id, leader);
+    for (const id of failing) if (id !== leader) cluster.kill(id);
+    for (const id of failing) cluster.fence(id);
+    cluster.tick(500, 50);
+    expect(elect()).toBe(ErrorCode.NONE);
+    if (replica === "removed") {
+      cluster.commit({ kind: "drain", node: leader, isMachine: false });
+      cluster.tickUntil(() => !node.node.broker.partitions.isStored(slot));
+    }
+    const send = spyOn(node.node.broker.partitions.peers, "send");
+    node.releaseReads();
+    expect(send.mock.calls.filter(([, { kind }]) => kind === "read")).toEqual([]);
+    expect(node.responseTo(fetch)).toBeDefined();
+  },
+);

@@ -288,32 +288,6 @@ export const clusterBugs: readonly PlantedBug[] = [
     },
   },
   {
-    name: "truncated-limit-adopted",
-    description: "a read that spans an unclean election gives its old limit to a peer",
-    edits: [
-      [
-        "src/core/partition/reads/reads.ts",
-        "part.limit > this.#highWatermarkOf(part.slot)",
-        "false",
-      ],
-    ],
-    violation: /U4/,
-    overrides: {},
-  },
-  {
-    name: "removed-replica-limit-adopted",
-    description: "a removed replica checks a read's limit against its truncated high watermark",
-    edits: [
-      [
-        "src/core/partition/partition.ts",
-        "this.highWatermarkOf(slot) : offset(0);",
-        "this.highWatermarkOf(slot) : this.highWatermarkOf(slot);",
-      ],
-    ],
-    violation: /U4/,
-    overrides: {},
-  },
-  {
     name: "lost-disk-keeps-its-vote",
     description: "a replaced disk stays in the Raft configuration",
     edits: [
@@ -417,6 +391,32 @@ export const clusterBugs: readonly PlantedBug[] = [
 
 /** Too few seeds reach these. */
 export const scriptedClusterBugs: readonly ScriptedBug[] = [
+  {
+    name: "truncated-limit-adopted",
+    description: "a read that spans an unclean election gives its old limit to a peer",
+    edits: [
+      [
+        "src/core/partition/reads/reads.ts",
+        "part.limit > this.#highWatermarkOf(part.slot)",
+        "false",
+      ],
+    ],
+    test: ["test/broker/unclean_election.test.ts", "old limit to a peer .replica kept"],
+    violation: /"kind": "read"/,
+  },
+  {
+    name: "removed-replica-limit-adopted",
+    description: "a removed replica checks a read's limit against its truncated high watermark",
+    edits: [
+      [
+        "src/core/partition/partition.ts",
+        "this.highWatermarkOf(slot) : offset(0);",
+        "this.highWatermarkOf(slot) : this.highWatermarkOf(slot);",
+      ],
+    ],
+    test: ["test/broker/unclean_election.test.ts", "old limit to a peer .replica removed"],
+    violation: /"kind": "read"/,
+  },
   {
     name: "deposed-leader-rejects-sequence",
     description: "a deposed leader returns a fatal sequence error from stale state",
