@@ -5,8 +5,8 @@ import { readFileSync, rmSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { runStep } from "../build/progress.ts";
 
-/** Level 10 saves 1.1 MB over level 9. Level 12 saves no more. Tests ask for a faster one. */
-const level = process.env["FAST_GZIP"] === "1" ? 1 : 10;
+/** Level 10 saves 1.1 MB over level 9. Level 12 saves no more. */
+const level = 10;
 
 /** Packs `folder` under its own name into `output`, a .tar.gz. */
 export async function pack(folder: string, output: string, date: Date): Promise<void> {

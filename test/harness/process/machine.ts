@@ -1,6 +1,6 @@
 // Describes the machine and commit that a measurement was taken on.
 
-import { readFileSync, statfsSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { arch, cpus, release, totalmem } from "node:os";
 import { zigVersion } from "../../../release/build/toolchain.ts";
 import { root } from "../tools/tools.ts";
@@ -37,11 +37,6 @@ function fileSystemOf(folder: string): string {
     }
   }
   return found;
-}
-
-export function freeBytes(folder: string): number {
-  const { bavail, bsize } = statfsSync(folder);
-  return bavail * bsize;
 }
 
 export function describeMachine(folder: string): Machine {
