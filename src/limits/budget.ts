@@ -50,13 +50,13 @@ class OpenReservation implements Reservation {
   grow(amount: number): void {
     if (!this.isGranted) return;
     this.amount += amount;
-    this.#pool.charge(this.owner, amount, amount);
+    this.#pool.chargeReserved(this.owner, amount);
   }
 
   release(): void {
     if (!this.isGranted) return this.#pool.leaveQueue(this);
     this.isGranted = false;
-    this.#pool.charge(this.owner, -this.amount, -this.amount);
+    this.#pool.chargeReserved(this.owner, -this.amount);
   }
 }
 
@@ -146,19 +146,16 @@ export class Budget {
     this.lastRejected = owner;
   }
 
-  /** Always succeeds, and a negative amount releases. Only a `Reservation` passes `reserved`. */
-  charge(owner: string, amount: number, reserved = 0): void {
+  /** Always succeeds, and a negative amount releases. */
+  charge(owner: string, amount: number): void {
     if (amount === 0) return;
     let account = this.#accounts.get(owner);
     if (account === undefined) this.#accounts.set(owner, (account = { held: 0, reserved: 0 }));
     else if (account.held === 0) this.#emptyCount -= 1;
     account.held += amount;
-    account.reserved += reserved;
     this.#used += amount;
-    this.#reserved += reserved;
     assert(account.held >= 0, "an owner releases no more than it holds");
     if (account.held === 0) this.#onEmpty();
-    // This may grant at once.
     if (amount < 0 && this.#waiting.size > 0) this.onRoom();
   }
 
@@ -198,7 +195,7 @@ export class Budget {
 
   #grant(reservation: OpenReservation): void {
     reservation.isGranted = true;
-    this.charge(reservation.owner, reservation.amount, reservation.amount);
+    this.chargeReserved(reservation.owner, reservation.amount);
   }
 
   /** Only for a `Reservation`. A smaller one behind it may fit. */
@@ -233,5 +230,15 @@ export class Budget {
     if (this.canCharge(owner, amount)) return true;
     if ((this.#accounts.get(owner)?.reserved ?? 0) > 0) return false;
     return this.#reserved === 0 || this.#reserved < this.limit;
+  }
+
+  /** Only for a `Reservation`. */
+  chargeReserved(owner: string, amount: number): void {
+    if (amount > 0) this.charge(owner, amount);
+    this.#reserved += amount;
+    const account = this.#accounts.get(owner);
+    if (account !== undefined) account.reserved += amount;
+    // This calls `onRoom`, which may grant at once.
+    if (amount < 0) this.charge(owner, amount);
   }
 }

@@ -103,7 +103,12 @@ export const suites: readonly Suite[] = [
   setup.command("zig-build", "Zig's build runner", "zig build --list-steps", background),
   setup.command("kafka-jars", "Apache Kafka", `${prepare} kafka`),
   setup.command("confluent", "Confluent's Node add-on", `${prepare} confluent`, background),
-  setup.command("archive", "the release archive", `bun run release linux-${process.arch}`, zigBuild),
+  setup.command(
+    "archive",
+    "the release archive",
+    `bun run release linux-${process.arch}`,
+    zigBuild,
+  ),
 
   plain.command("zig", "Zig unit tests", zigTests, background),
   plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format", background),
