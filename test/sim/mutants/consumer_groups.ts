@@ -10,21 +10,21 @@ export const consumerGroupBugs: readonly PlantedBug[] = [
     name: "assign-unreleased-partition",
     description: "a member gets a partition that another member still owns",
     edits: [[`${folder}/reconcile.ts`, ".filter(isFree)", ""]],
-    violation: /has two owners|partition has one owner/,
+    violation: /has two owners|partition has one holder/,
     overrides,
   },
   {
     name: "revocation-not-awaited",
     description: "any heartbeat counts as the confirmation of a revocation",
     edits: [[`${folder}/reconcile.ts`, "if (mayOwn(current.revoking))", "if (false)"]],
-    violation: /has two owners|partition has one owner/,
+    violation: /has two owners|partition has one holder/,
     overrides,
   },
   {
     name: "revoking-partition-is-free",
     description: "a partition counts as free while its owner is revoking it",
     edits: [[`${folder}/consumer_group.ts`, "assigned.union(revoking)", "assigned"]],
-    violation: /has two owners|partition has one owner/,
+    violation: /has two owners|partition has one holder/,
     overrides,
   },
   {
@@ -33,7 +33,7 @@ export const consumerGroupBugs: readonly PlantedBug[] = [
     edits: [
       [`${folder}/migration.ts`, "new Assignment(assigned.list(), epoch)", "new Assignment()"],
     ],
-    violation: /has two owners|partition has one owner/,
+    violation: /has two owners|partition has one holder/,
     overrides,
   },
   {
@@ -46,7 +46,7 @@ export const consumerGroupBugs: readonly PlantedBug[] = [
         "const member = group.members.get(memberId); if (!member) return 0;",
       ],
     ],
-    violation: /has two owners|partition has one owner/,
+    violation: /has two owners|partition has one holder/,
     overrides,
   },
   {
