@@ -1,7 +1,8 @@
 // A node that returns behind the retained metadata log gets no clients until it has applied the
 // controller's snapshot (ADR 85).
 
-import { expect, setDefaultTimeout, test } from "bun:test";
+import { expect, setDefaultTimeout, spyOn, test } from "bun:test";
+import { MetadataReplica } from "../../src/core/controller/metadata_replica.ts";
 import { addressOf } from "./node/transport.ts";
 import { SteadyCluster } from "./scaling/steady_cluster.ts";
 import { fail } from "./violation.ts";
@@ -62,4 +63,28 @@ test("snapshots: a returning node does not replay a short log of many deleted pa
   heal();
   cluster.runUntil("the node to be unfenced", () => stateOf() === "active");
   expect(data.node.broker.image.slotCount).toBeLessThanOrEqual(3000);
+});
+
+test("catch-up: a deposed controller forgets the entries that its successor overwrote", () => {
+  const cluster = new SteadyCluster(3).start();
+  const createTopic = (name: string) =>
+    ({
+      kind: "create-topics",
+      topics: [{ name, partitions: 1, ...defaults }],
+      validateOnly: false,
+    }) as const;
+  const old = cluster.controller ?? fail("there is a controller");
+  const control = old.process?.control ?? fail("it is running");
+  const others = cluster.nodes.filter((node) => node !== old).map(({ id }) => id);
+  const heal = cluster.network.partition([old.id], others, "both");
+  control.propose(createTopic("lost"), () => {});
+  cluster.runUntil("the entry", () => control.core.image.topicByName("lost") !== undefined);
+  // Long enough for the proposal to expire, so that it is not sent to the successor.
+  cluster.runFor(40_000);
+  cluster.commit(createTopic("kept"));
+  // A tick would drop the entry too, but the commit can arrive first.
+  using _ = spyOn(MetadataReplica.prototype, "dropOverwritten").mockReturnValue();
+  heal();
+  cluster.runFor(3000);
+  expect(Array.from(control.core.image.topics(), ({ name }) => name)).toEqual(["kept"]);
 });

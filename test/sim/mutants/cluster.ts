@@ -239,19 +239,6 @@ export const clusterBugs: readonly PlantedBug[] = [
     overrides: { nodes: 1, faults: "", workloads: "groups" },
   },
   {
-    name: "uncommitted-metadata-kept",
-    description: "a deposed controller keeps metadata that its successor overwrote",
-    edits: [
-      [
-        "src/core/controller/metadata_replica.ts",
-        "if (hasDiverged) this.#rebuild(raft, index - 1);",
-        "",
-      ],
-    ],
-    violation: /metadata-gap|metadata diverged|snapshot/,
-    overrides: { nodes: 3, faults: "partition", workloads: "admin" },
-  },
-  {
     name: "controller-ignores-log-tail",
     description: "a new controller plans without the uncommitted entries that it inherited",
     edits: [["src/core/controller/metadata_replica.ts", "index <= raft.last;", "index < 0;"]],
@@ -436,6 +423,19 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
     edits: [["src/core/controller/controller.ts", "return !isApplied || ", "return "]],
     test: ["test/sim/snapshot_catch_up.test.ts", "stays fenced"],
     violation: /Expected: "fenced"/,
+  },
+  {
+    name: "uncommitted-metadata-kept",
+    description: "a deposed controller keeps metadata that its successor overwrote",
+    edits: [
+      [
+        "src/core/controller/metadata_replica.ts",
+        "if (hasDiverged) this.#rebuild(raft, index - 1);",
+        "",
+      ],
+    ],
+    test: ["test/sim/snapshot_catch_up.test.ts", "successor overwrote"],
+    violation: /metadata-gap|"lost"/,
   },
   {
     name: "joining-node-not-redirected",
