@@ -403,3 +403,19 @@ test("striping: dedicated coordinators lead their partitions, and store nothing"
   expect([5, 6].map((id) => cluster.node(id).store.writtenBytes)).toEqual([0, 0]);
   expect(cluster.readAll()).toEqual([9, 9, 9, 9]);
 });
+
+test("striping: a dedicated coordinator gets no replica while no other node can lead", () => {
+  const cluster = new StripedCluster(5, { coordinators: [5] });
+  cluster.fill(2);
+  const storage = [1, 2, 3, 4];
+  for (const id of storage) cluster.fence(id);
+  cluster.configure("topic", "pyralog.copyset.strategy", "per_partition");
+  expect(nodesetOf(cluster.image.placementOf(cluster.slot).table)).not.toContain(nodeId(5));
+  // The partition does not depend on the node that was chosen to lead it.
+  const chosen = cluster.image.placementOf(cluster.slot).table.members[0];
+  for (const id of storage) if (id !== chosen) cluster.unfence(id);
+  cluster.tickUntil(() => cluster.image.epochStateOf(cluster.slot) === "open");
+  cluster.fill(1);
+  expect(cluster.readAll()).toEqual([3]);
+  expect(cluster.node(5).store.writtenBytes).toBe(0);
+});

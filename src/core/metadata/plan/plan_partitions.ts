@@ -554,7 +554,8 @@ function changeStrategy(
   const placers = new Map<number, Placer>();
   const nodes = [...image.nodes()];
   const storageCount = storageNodes(nodes).length;
-  const successors = leaderPool(nodes, configs.copysetStrategy).filter(canLead);
+  const pool = leaderPool(nodes, configs.copysetStrategy);
+  const successors = pool.some(canLead) ? pool.filter(canLead) : pool;
   for (const [i, each] of topic.slots.entries()) {
     if (changes.size.isTooLarge) return;
     const slot = each as Slot; // proof: the image stores only valid slots
