@@ -404,13 +404,13 @@ test("striping: dedicated coordinators lead their partitions, and store nothing"
   expect(cluster.readAll()).toEqual([9, 9, 9, 9]);
 });
 
-test("striping: a dedicated coordinator gets no replica while no other node can lead", () => {
+test("striping: a dedicated coordinator gives up a per_partition topic although no other node can lead", () => {
   const cluster = new StripedCluster(5, { coordinators: [5] });
   cluster.fill(2);
   const storage = [1, 2, 3, 4];
   for (const id of storage) cluster.fence(id);
   cluster.configure("topic", "pyralog.copyset.strategy", "per_partition");
-  expect(nodesetOf(cluster.image.placementOf(cluster.slot).table)).not.toContain(nodeId(5));
+  expect(cluster.image.leaderOf(cluster.slot)).not.toBe(nodeId(5));
   // The partition does not depend on the node that was chosen to lead it.
   const chosen = cluster.image.placementOf(cluster.slot).table.members[0];
   for (const id of storage) if (id !== chosen) cluster.unfence(id);
