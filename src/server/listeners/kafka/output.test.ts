@@ -16,7 +16,11 @@ Store.of(library.path, 0); // Loads the native library.
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 /** Writes responses with records of these sizes. Returns whether a late reader gets them intact. */
-async function isDeliveredIntact(sizes: readonly number[], plain: boolean): Promise<boolean> {
+async function isDeliveredIntact(
+  sizes: readonly number[],
+  plain: boolean,
+  isOneResponse = false,
+): Promise<boolean> {
   const expected: Uint8Array[] = [];
   const chunks: Uint8Array[] = [];
   let output: Output | undefined;
@@ -30,7 +34,7 @@ async function isDeliveredIntact(sizes: readonly number[], plain: boolean): Prom
         for (const [i, size] of sizes.entries()) {
           const records = new Uint8Array(size).fill(i + 1);
           const writer = output.writer();
-          writer.holes = [];
+          writer.holes ??= [];
           writer.position = writer.sizedRecords(writer.position, records);
           writer.position = writer.sizedBytes(writer.position, Uint8Array.of(i));
           const length = new DataView(new ArrayBuffer(4));
@@ -40,6 +44,7 @@ async function isDeliveredIntact(sizes: readonly number[], plain: boolean): Prom
             records.slice(),
             Uint8Array.of(0, 0, 0, 1, i),
           );
+          if (isOneResponse && i < sizes.length - 1) continue;
           output.fillHoles();
           // The caller may reuse this memory now.
           records.fill(0xee);
@@ -77,6 +82,11 @@ test("output: large and small records arrive intact at a slow reader", async () 
     for (const sizes of [[100_000], [10, 40_000, 10], [large, large, 5, large, large]])
       expect(await isDeliveredIntact(sizes, plain)).toBe(true);
   }
+});
+
+test("output: a response with more records than one system call takes arrives intact", async () => {
+  const sizes = Array.from({ length: 200 }, (_, i) => 9000 + i);
+  for (const plain of [true, false]) expect(await isDeliveredIntact(sizes, plain, true)).toBe(true);
 });
 
 test("server: a large buffer is reused, but a slow client holds only what its response needs", () => {
