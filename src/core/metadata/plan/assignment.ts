@@ -210,8 +210,8 @@ class Rebalancer {
     spares: readonly NodeId[],
     variants: number,
   ): Placement {
-    const isMember = retained.includes(leader);
-    const members = isMember || retained.length === 0 ? [leader] : [];
+    // A dedicated coordinator is not a spare, so it does not join the copyset that it leads.
+    const members = (retained.length > 0 ? retained : spares).includes(leader) ? [leader] : [];
     members.push(...retained.filter((node) => node !== leader));
     while (members.length < copyset.length) {
       const eligible = leastCrowded(members, spares, this.#locationOf);

@@ -6,6 +6,7 @@ import {
 } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { leaderEpoch, nodeId, noTopicId, offset, partitionIndex } from "../../../base/ids.ts";
+import { rebalance } from "./assignment.ts";
 import { findLeaderTransfers } from "./plan_partitions.ts";
 import { buildImage, snapshotOf, MetadataFixture } from "../fixture.ts";
 import {
@@ -98,6 +99,23 @@ describe("metadata: leader and placement changes", () => {
     });
     expect(image.isReassigning(slot)).toBe(false);
     expect(place([leader, first, online])).toMatchObject({ partitions: [{ code: 0 }] });
+  });
+
+  test("a dedicated coordinator does not replace a member of the copyset that it leads", () => {
+    const { fixture, slot, image } = one("per_partition", 5);
+    const members = replicasOf(fixture, slot);
+    const [spare = 0, leader = 0] = [1, 2, 3, 4, 5].filter((node) => !members.includes(node));
+    // No command leads to this state on purpose.
+    const groups = image.assignmentGroups().map((group) => ({ ...group, leader: nodeId(leader) }));
+    image.assignmentGroups = () => groups;
+    const nodes = [...image.nodes()].map((node) => ({
+      ...node,
+      isCoordinatorOnly: node.node === leader,
+      state: members.includes(node.node) ? ("draining" as const) : node.state,
+    }));
+    const placed = rebalance(image, nodes).moves[0]?.tables.flatMap((table) => [...table.members]);
+    expect(placed).toContain(nodeId(spare));
+    expect(placed).not.toContain(nodeId(leader));
   });
 
   test("canceling a reassignment must not stop the writes", () => {
