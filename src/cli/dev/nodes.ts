@@ -74,10 +74,11 @@ function findFreePort(preferred: number, taken: Set<number>): number {
 }
 
 /**
- * A single node uses the standard ports. In a larger cluster they are prefixed with the node id.
+ * A single node uses the standard ports, and a larger cluster 19092, 19192 and so on. All are below
+ * 32768, from where Linux may give a port to any outgoing connection while the node is stopped.
  */
 function defaultPorts(node: number, count: number): NodePorts {
-  const first = count === 1 ? 0 : node * 10_000;
+  const first = count === 1 ? 0 : 10_000 + (node - 1) * portTries;
   return { node, kafka: first + 9092, http: first + 8080, peer: count === 1 ? 0 : first + 7070 };
 }
 
