@@ -73,7 +73,7 @@ async function expectQueueToContinue(cluster: GoldenCluster): Promise<void> {
 
 async function expectMirrorToFailOver(cluster: GoldenCluster): Promise<void> {
   expect(await cluster.http("GET", "/v1/mirrors")).toMatchObject({
-    items: [{ topic: "mirrored", progress: 1 }],
+    items: expect.arrayContaining([expect.objectContaining({ topic: "mirrored", progress: 1 })]),
   });
   const sent = cluster.client.producer().send({ topic: "mirrored", value: "v" });
   expect(await sent.catch((error: unknown) => error)).toMatchObject({
@@ -137,9 +137,9 @@ test.each(archives)(
   testMsMax,
 );
 
-test.each(archives)(
-  "golden: a new cluster restores from the bucket in %s",
-  async (archive) => {
+test.each(archives.sort().map((archive, i) => [i === 0 ? "" : "[long] ", archive]))(
+  "%sgolden: a new cluster restores from the bucket in %s",
+  async (_, archive) => {
     const [folder, { state }] = await unpack(archive, "./bucket", "./expected.json");
     await using cluster = await GoldenCluster.start(folder);
     expect(await cli(["restore", "--http", cluster.httpUrl])).toMatchObject({ code: 0 });

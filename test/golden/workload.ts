@@ -11,7 +11,7 @@ import { Connection } from "../harness/kafka/connection.ts";
 import { joinGroup, syncGroup } from "../harness/kafka/groups.ts";
 import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { freePortRange, scratchDir } from "../harness/process/child.ts";
-import { RunningCli } from "../harness/process/cli.ts";
+import { cli, RunningCli } from "../harness/process/cli.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import {
@@ -148,7 +148,10 @@ function readAcl(principal: string, resourceName: string): Acl {
 export async function addUser({ client: { admin } }: GoldenCluster, name: string): Promise<void> {
   await admin.users.setPassword(name, user.password);
   await admin.acls.create([readAcl(`User:${name}`, "per_")]);
-  await admin.quotas.alter({ user: name }, { producer_byte_rate: 1e6, request_percentage: 62.5 });
+  await admin.quotas.alter(
+    { user: name },
+    { producer_byte_rate: 1e6, request_percentage: 62.5, controller_mutation_rate: 50 },
+  );
 }
 
 /** Adds about 1 MB to the metadata log without changing the metadata. */
@@ -238,12 +241,14 @@ export async function runCoordinators(cluster: GoldenCluster): Promise<void> {
   await machine.stop();
 }
 
-/** Copies a topic whose first transaction was aborted, so that an empty batch spans its offsets. */
+/** Copies a topic whose first transaction was aborted, so that an empty batch spans its offsets, and promotes another. */
 export async function mirrorTopic(cluster: GoldenCluster): Promise<void> {
   const source = await Server.start({ kafka: { "log.retention.ms": -1 } });
   const network = openNetwork([source.address]);
   await using client = new Client({ bootstrap: [source.address] });
   await client.admin.createTopic({ name: "mirrored" });
+  await client.admin.createTopic({ name: "promoted" });
+  await client.producer().send({ topic: "promoted", value: "v" });
   for (const outcome of ["abort", "commit"] as const) {
     const producer = new TransactionalProducer(network, outcome);
     await producer.init();
@@ -251,14 +256,19 @@ export async function mirrorTopic(cluster: GoldenCluster): Promise<void> {
     await producer.end(outcome);
   }
   const { address } = cluster.nodes.server(1);
-  const mirror = new RunningCli(["mirror", "--from", source.address, "--bootstrap", address]);
+  const clusters = ["--from", source.address, "--bootstrap", address];
+  const mirror = new RunningCli(["mirror", ...clusters]);
   try {
     await until("the mirror has reported a complete copy", async () => {
       const { items } = (await cluster.http("GET", "/v1/mirrors")) as {
         items: { state: string }[];
       };
-      return items[0]?.state === "synced" && (await cluster.read("mirrored")).length === 2;
+      const synced = items.filter(({ state }) => state === "synced");
+      return synced.length === 2 && (await cluster.read("mirrored")).length === 2;
     });
+    const promote = ["mirror", "promote", "--topics", "promoted", "--quiet-period", "1ms"];
+    const { code, err } = await cli([...promote, ...clusters]);
+    if (code !== 0) throw new Error(err);
   } finally {
     mirror.signal("SIGTERM");
     await Promise.all([mirror.waitForExit(), network.close(), source.dispose()]);
