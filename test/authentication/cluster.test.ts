@@ -145,7 +145,7 @@ test("authentication: a user works on every node, and HTTPS requests are forward
   }
 });
 
-test("peers: the CA, the certificates and the secret rotate while records flow", async () => {
+test("[long] peers: the CA, the certificates and the secret rotate while records flow", async () => {
   await using client = insideClient();
   await client.admin.createTopic({
     name: "rotation",

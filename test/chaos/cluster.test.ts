@@ -31,13 +31,13 @@ test("[long] cluster: a secured cluster rotates its certificates between faults"
   expect(summary.acked).toBeGreaterThan(0);
 });
 
-test("cluster: the majority side of a network partition stays available", async () => {
+test("[long] cluster: the majority side of a network partition stays available", async () => {
   const summary = await run("test/chaos/network_partition.ts");
   expect(summary).toMatchObject({ lost: 0, duplicated: 0 });
   expect(summary.rejections).not.toContain(0);
 });
 
-test("cluster: a full power loss tears no transaction", async () => {
+test("[long] cluster: a full power loss tears no transaction", async () => {
   const summary = await run("test/chaos/transactions.ts", "--cuts", "1", "--nodes", "3");
   expect(summary.commit).toBeGreaterThan(0);
 });

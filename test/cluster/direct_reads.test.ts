@@ -93,9 +93,13 @@ test("[system] cluster: a copyset-aware consumer bypasses a leader that stores n
   expect([served - before[0] > count * 100, proxied > before[1]]).toEqual([true, true]);
 });
 
-test.each([...copysetStrategies])(
-  "cluster: a consumer reads every record once and in order while the leader dies (%s)",
-  async (strategy) => {
+test.each(
+  copysetStrategies.map(
+    (each) => [each === "per_record_hybrid" ? "[system]" : "[long]", each] as const,
+  ),
+)(
+  "%s cluster: a consumer reads every record once and in order while the leader dies (%s)",
+  async (_, strategy) => {
     const topic = `while-${strategy}`;
     await create(topic, strategy);
     const halfway = Promise.withResolvers<void>();

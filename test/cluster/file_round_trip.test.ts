@@ -66,5 +66,4 @@ async function roundTrip(bytes: number): Promise<void> {
   }
 }
 
-test("[system] cluster: a 3 MB file survives every codec", () => roundTrip(3_000_000), 120_000);
 test("[long] cluster: a 100 MB file survives every codec", () => roundTrip(100_000_000), 900_000);

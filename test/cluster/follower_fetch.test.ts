@@ -63,25 +63,26 @@ async function produce(topic: string, from: number, to: number): Promise<void> {
 
 const expected = Array.from({ length: count }, (_, i) => value(i));
 
-test.each([...copysetStrategies])(
-  "[system] cluster: kcat reads from the node in its rack (%s)",
-  async (strategy) => {
-    const topic = `near-${strategy}`;
-    // With a smaller quorum the follower could lag, and the leader would then serve the consumer.
-    const configs = { "pyralog.copyset.strategy": strategy, "min.insync.replicas": "3" };
-    await client.admin.createTopic({ name: topic, partitions: 1, configs });
-    await produce(topic, 0, count);
-    const leader = await leaderOf(topic);
-    const follower = ids.find((id) => id !== leader) ?? 0;
-    const before = await fetchedBytes();
-    const args = ["-C", "-t", topic, "-e", "-q", "-X", `client.rack=r${follower}`];
-    const lines = (await kcat(bootstrap, args)).toString().trimEnd().split("\n");
-    expect(lines).toEqual(expected);
-    const after = await fetchedBytes();
-    const delta = (id: number): number => (after.get(id) ?? 0) - (before.get(id) ?? 0);
-    expect([delta(leader), delta(follower) > count * 100]).toEqual([0, true]);
-  },
-);
+test.each(
+  copysetStrategies.map(
+    (each) => [each === "per_partition" ? "[system]" : "[long]", each] as const,
+  ),
+)("%s cluster: kcat reads from the node in its rack (%s)", async (_, strategy) => {
+  const topic = `near-${strategy}`;
+  // With a smaller quorum the follower could lag, and the leader would then serve the consumer.
+  const configs = { "pyralog.copyset.strategy": strategy, "min.insync.replicas": "3" };
+  await client.admin.createTopic({ name: topic, partitions: 1, configs });
+  await produce(topic, 0, count);
+  const leader = await leaderOf(topic);
+  const follower = ids.find((id) => id !== leader) ?? 0;
+  const before = await fetchedBytes();
+  const args = ["-C", "-t", topic, "-e", "-q", "-X", `client.rack=r${follower}`];
+  const lines = (await kcat(bootstrap, args)).toString().trimEnd().split("\n");
+  expect(lines).toEqual(expected);
+  const after = await fetchedBytes();
+  const delta = (id: number): number => (after.get(id) ?? 0) - (before.get(id) ?? 0);
+  expect([delta(leader), delta(follower) > count * 100]).toEqual([0, true]);
+});
 
 /** Kills the leader and then the consumer's follower while producing. */
 async function produceWithFailures(topic: string, follower: number, from = 0): Promise<void> {

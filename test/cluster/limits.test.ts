@@ -149,7 +149,7 @@ test("limits: HTTP values beyond Kafka's types are client errors on every node",
   }
 });
 
-test("limits: a 99 MiB batch is replicated and survives a failover", async () => {
+test("[long] limits: a 99 MiB batch is replicated and survives a failover", async () => {
   const servers = [...cluster.servers.values()];
   const admin = await Connection.open(cluster.server(1).address);
   const created = await createTopic(admin, "large", { replicationFactor: 3, configs: unlimited });

@@ -71,7 +71,7 @@ async function exerciseEveryNode(host: string, caFile?: string): Promise<void> {
   for (const address of addresses) expect(out).toContain(address);
 }
 
-test("cluster: every node serves every partition and group over IPv6", async () => {
+test("[long] cluster: every node serves every partition and group over IPv6", async () => {
   const node = { "server.http_addr": "[::1]:0", "server.grpc_addr": "[::1]:0" };
   cluster = await Cluster.start(3, { kafkaHost: "[::1]", peerHost: "[::1]", node });
   await exerciseEveryNode("[::1]");

@@ -400,7 +400,7 @@ test("mirror: check warns of batches that the lowest memory limit does not allow
   expect(out).toMatch(/max.message.bytes is 5000000; .*server.memory_limit/);
 });
 
-test("mirror: a batch above the destination's request limit fails no other topic", async () => {
+test("[long] mirror: a batch above the destination's request limit fails no other topic", async () => {
   const sizes = { "sized-over": 4_000_000, "sized-large": 2_500_000, "sized-small": 1 };
   await using original = new Cluster({ bootstrap: [from.server.address] });
   await using standby = new Cluster({ bootstrap: [to.server.address] });

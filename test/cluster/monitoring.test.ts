@@ -90,7 +90,7 @@ test("docs: the metrics that replace Kafka's JMX metrics exist", async () => {
   expect(missing).toEqual([]);
 });
 
-test("[system] alerts: promtool fires every alert, and none before its fault", () => {
+test("[long] alerts: promtool fires every alert, and none before its fault", () => {
   run([needPrometheus("promtool"), "test", "rules", "alerts_test.yaml"], folder);
 });
 

@@ -190,7 +190,7 @@ test("tiered storage: pyralog recover joins a survivor's records to those in the
   }
 });
 
-test("[system] tiered storage: three nodes survive a kill, request faults, an outage and the loss of all disks", async () => {
+test("[long] tiered storage: three nodes survive a kill, request faults, an outage and the loss of all disks", async () => {
   await using bucket = await TestBucket.start("s3");
   await runRemoteStorageScenario(bucket, {
     strategy: "per_partition",

@@ -94,7 +94,7 @@ test(
 );
 
 test(
-  "cluster: no record is lost when a node is drained under load, removed and wiped",
+  "[long] cluster: no record is lost when a node is drained under load, removed and wiped",
   async () => {
     const topics = [
       ...copysetStrategies.map((strategy) => `drained-${strategy}`),

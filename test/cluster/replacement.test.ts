@@ -25,9 +25,13 @@ async function leaderOf(topic: string): Promise<number> {
   return found?.partitions[0]?.leader ?? -1;
 }
 
-test.each([...copysetStrategies])(
-  "cluster: a topic stays available after losing its leader and is rebuilt on the replacement (%s)",
-  async (strategy) => {
+test.each(
+  copysetStrategies.map(
+    (each) => [each === "per_partition" ? "[system]" : "[long]", each] as const,
+  ),
+)(
+  "%s cluster: a topic stays available after losing its leader and is rebuilt on the replacement (%s)",
+  async (_, strategy) => {
     const topic = `replaced-${strategy}`;
     const { cluster } = fixture;
     await fixture.create(topic, strategy, replicationFactor);

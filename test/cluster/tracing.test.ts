@@ -183,7 +183,7 @@ test("tracing: produce, fetch and admin requests continue the client's trace, th
   expect(new Set(spans.map(({ trace }) => trace?.[0]))).toEqual(new Set("a123cde"));
 });
 
-test("tracing: a collector that hangs and then dies does not affect clients", async () => {
+test("[long] tracing: a collector that hangs and then dies does not affect clients", async () => {
   using collector = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data() {} } });
   const protocolOf = (id: number) => (id === 1 ? "http/protobuf" : "grpc");
   await restartWith(1, `http://127.0.0.1:${collector.port}`, protocolOf, 3000);
@@ -201,7 +201,7 @@ test("tracing: a collector that hangs and then dies does not affect clients", as
 });
 
 test.each([
-  ["[system]", "grpc"],
+  ["[long]", "grpc"],
   ["[long]", "http"],
 ] as const)(
   "%s tracing: a real receiver shows one produce as one trace over three nodes (%s)",

@@ -41,7 +41,7 @@ function buildNextVersion(folder: string): readonly string[] {
   return [process.execPath, join(folder, "src/main.ts")];
 }
 
-test("upgrade: nodes roll forward and back under load until the upgrade is finalized", async () => {
+test("[long] upgrade: nodes roll forward and back under load until the upgrade is finalized", async () => {
   const folder = scratchDir("next-version");
   const next = buildNextVersion(folder);
   const cluster = await Cluster.start(3, { node: { "server.http_addr": "127.0.0.1:0" } });

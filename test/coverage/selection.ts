@@ -16,12 +16,13 @@ function filesIn(folder: string, names: string): readonly string[] {
  * A suite's name selects only its plain tests, and a file's name also selects a file of another tier.
  */
 export const defaultRuns: readonly (readonly string[])[] = [
+  [...["--tier=system", "broker-full", "src/core/metadata"], ...filesIn("cli", "dev")],
   [
-    ...["--tier=system", "broker-full", "src/core/metadata"],
-    ...filesIn("cli", "dev"),
-    ...filesIn("cluster", "object_stores"),
+    "--tier=system",
+    "--tier=long",
+    "console",
+    ...filesIn("cluster", "object_stores operations tracing"),
   ],
-  ["--tier=system", "--tier=long", "console", ...filesIn("cluster", "operations tracing")],
   [
     ...["src", "broker", "test/sim/explore", "http", "cli", "server"],
     ...filesIn("access", "audit cluster routes"),

@@ -10,8 +10,14 @@ import { guides, stepsOf } from "./markdown.ts";
 import { runPage } from "./page_run.ts";
 
 const pageMsMax = 600_000;
-/** These pages download or compile a client for up to a CPU-minute on a fresh machine. */
-const longPages = ["docs/clients/java.md", "docs/clients/go.md", "docs/clients/rpc.md"];
+/** These pages download or compile a program on a fresh machine, or start several nodes. */
+const longPages = [
+  ...["java", "go", "rpc", "python", "schema_registry"].map((name) => `docs/clients/${name}.md`),
+  ...["consumer_groups", "copyset_strategies"].map((name) => `docs/concepts/${name}.md`),
+  ...["backup", "console", "disaster_recovery", "metrics", "rebalancing", "standby"].map(
+    (name) => `docs/operations/${name}.md`,
+  ),
+];
 const folder = scratchDir("docs-archive");
 const name = `pyralog-v${version}-linux-${process.arch}`;
 const unpacked = join(folder, name);

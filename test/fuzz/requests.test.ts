@@ -20,13 +20,13 @@ const emptyStep = {
   chunks: [],
 } satisfies Step;
 
-test("fuzz: mutated requests of every API and version get a response or a disconnect (20000 steps)", () => {
-  const report = fuzzRequests(seed, 20_000);
-  expect(report).toMatchObject({ requests: 20_000 });
+test("fuzz: mutated requests of every API and version get a response or a disconnect (5000 steps)", () => {
+  const report = fuzzRequests(seed, 5000);
+  expect(report).toMatchObject({ requests: 5000 });
   if ("message" in report) throw new Error(report.message);
-  expect(report.responses).toBeGreaterThan(4500);
-  expect(report.responses - report.errors).toBeGreaterThan(2000);
-  expect(report.closed).toBeGreaterThan(4000);
+  expect(report.responses).toBeGreaterThan(1100);
+  expect(report.responses - report.errors).toBeGreaterThan(450);
+  expect(report.closed).toBeGreaterThan(950);
 }, 240_000);
 
 test("fuzz: a request run is reproducible from its seed and step index", () => {

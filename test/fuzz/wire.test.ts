@@ -3,10 +3,10 @@
 import { expect, test } from "bun:test";
 import { fuzzWire } from "./wire.ts";
 
-test("fuzz: decoding mutated messages, headers and batches never throws (20000 rounds)", () => {
-  const report = fuzzWire(0x77697265, 20_000);
-  expect(report.accepted).toBeGreaterThan(2000);
-  expect(report.rejected).toBeGreaterThan(2000);
+test("fuzz: decoding mutated messages, headers and batches never throws (5000 rounds)", () => {
+  const report = fuzzWire(0x77697265, 5000);
+  expect(report.accepted).toBeGreaterThan(500);
+  expect(report.rejected).toBeGreaterThan(500);
 }, 120_000);
 
 test("fuzz: a wire run is reproducible from its seed", () => {

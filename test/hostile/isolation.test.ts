@@ -27,9 +27,9 @@ import {
 } from "./target.ts";
 
 const plain = ["unfinished Kafka requests", "unfinished HTTP bodies", "unread HTTP pages"];
-/** They open thousands of connections, or keep a core busy. */
+/** They open thousands of connections, keep a core busy, or repeat an attack on another protocol. */
 const long =
-  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|decompress|invented|Metadata|large b|expensive schemas/;
+  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|decompress|invented|Metadata|large b|expensive schemas|^unfinished|Connect/;
 
 let server: Server;
 let target: Target;

@@ -58,7 +58,7 @@ async function runGrpcClient(address: string, more: readonly string[] = []): Pro
 
 const grpcAddress = ({ server }: HttpServer) => /gRPC\s+(\S+:\d+)/.exec(server.log())?.[1] ?? "";
 
-test("[system] http: grpcio produces, streams records and receives error statuses", async () => {
+test("[long] http: grpcio produces, streams records and receives error statuses", async () => {
   expect(await runGrpcClient(grpcAddress(node))).toEqual({
     partitions: [1, 1],
     offsets: [0, 1, 2, 3],

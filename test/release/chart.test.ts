@@ -228,7 +228,7 @@ interface Pod {
   readonly spec: { readonly nodeName?: string };
 }
 
-test("[long] release: Kubernetes admits the pods and gives each a different zone", async () => {
+test("release: Kubernetes admits the pods and gives each a different zone", async () => {
   await using plane = await ControlPlane.start(folder);
   const zoneLabel = "topology.kubernetes.io/zone";
   const labels = { "pod-security.kubernetes.io/enforce": "restricted" };

@@ -131,7 +131,7 @@ const good = /^$|is valid\n$/;
 
 for (const { path, lint, typo } of cases) {
   test(
-    `release: ${basename(path)} passes its linter, and a typo does not`,
+    `[long] release: ${basename(path)} passes its linter, and a typo does not`,
     async () => {
       expect(await runLinter(lint(copy(path, "good", (text) => text)))).toMatch(good);
       const [right, wrong] = typo;
@@ -170,7 +170,7 @@ test("release: the archive's documentation has no dead links", () => {
   expect(dead).toEqual([]);
 });
 
-test("release: the Homebrew formula installs on every platform, and fails with a typo", async () => {
+test("[long] release: the Homebrew formula installs on every platform, and fails with a typo", async () => {
   const text = readFileSync(join(root, "release/packaging/pyralog.rb"), "utf8");
   const formula = join(folder, "pyralog.rb");
   const ruby = [needTool("ruby", "ruby"), join(import.meta.dir, "formula.rb"), formula];

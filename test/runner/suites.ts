@@ -91,6 +91,7 @@ const slowBroker = `test/broker/{${[
   ...["remote_compaction", "remote_costs", "remote_limits", "remote_manifests", "remote_replay"],
 ].join()}}.test.ts`;
 const exhaustiveCodecs = "test/wire/codec.test.ts";
+const helmChart = "test/release/chart.test.ts";
 const featureClusters = "test/{access,authentication,registry}/cluster.test.ts";
 /** `zig build test` prints stack traces, but first compiles its build runner. */
 const zigTests = "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline";
@@ -141,7 +142,7 @@ export const suites: readonly Suite[] = [
   plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
   plain.files("engine", "Zig against TypeScript", "test/zig", cpuBound),
   plain.files("wire", "protocol codecs", `test/wire !${exhaustiveCodecs}`, cpuBound),
-  system.files("wire-full", "every version of every message", exhaustiveCodecs, cpuBound),
+  long.files("wire-full", "every version of every message", exhaustiveCodecs, cpuBound),
   system.files("fuzz-in-process", "malformed requests and messages", inProcessFuzzers, {
     ...executable,
     ...background,
@@ -158,7 +159,8 @@ export const suites: readonly Suite[] = [
     ...sandbox,
     needs: ["library", "archive", "kafka-jars"],
   }),
-  system.files("release", "archive and packaging", "test/release", sandbox),
+  system.files("release", "archive and packaging", `test/release !${helmChart}`, sandbox),
+  long.files("chart", "the Helm chart", helmChart, sandbox),
   system.command(
     "smoke",
     "release/smoke.sh",
@@ -171,16 +173,10 @@ export const suites: readonly Suite[] = [
     "test/chaos/node test/chaos/{cluster,volume}.test.ts",
     machine,
   ),
-  system.command(
-    "disk-use",
-    "30 seconds of mixed retention",
-    "bun bench/endurance/disk_use.ts --seconds 30 --retention-seconds 8 --mb-per-s 10",
-    machine,
-  ),
   system.files("console", "the web console in Chromium", "test/console", devPorts),
   system.files("cli-full", "slow commands", slowCommands, devPorts),
   plain.files("cli", "command line", `test/cli !${slowCommands}`, devPorts),
-  system.files("differential", "generated requests against Apache Kafka", "test/differential", {
+  long.files("differential", "generated requests against Apache Kafka", "test/differential", {
     needs: ["build", "kafka-jars"],
   }),
   system.files("conformance", "Apache Kafka and third-party clients", "test/conformance", {

@@ -21,7 +21,11 @@ function overridesToCover(missing: ReadonlySet<string>): Overrides {
   };
 }
 
-test("[system] cluster: at least 10 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
+test.each([1, 2, 3, 4, 5, 6])("[system] cluster: seed %d passes", (seed) => {
+  expect(simulate(seed, {})).toHaveProperty("traceHash");
+});
+
+test("[long] cluster: at least 10 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
   const missing = new Set([
     ...copysetStrategies.flatMap((strategy) => [`${strategy} fsync`, `${strategy} os`]),
     ...Object.keys(faults),

@@ -53,7 +53,7 @@ if (!testsKafka) {
   );
 
   test(
-    "chaos: merges free a full disk on which every segment has live records",
+    "[long] chaos: merges free a full disk on which every segment has live records",
     async () => {
       expect(await reclaimFullDisk(seed)).toBe(0);
     },

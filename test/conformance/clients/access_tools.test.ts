@@ -8,7 +8,7 @@ import { Server } from "../../harness/servers/server.ts";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { needJava, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 
-test("tools: kafka-acls.sh and kafka-configs.sh manage ACLs, quotas and credentials", async () => {
+test("[long] tools: kafka-acls.sh and kafka-configs.sh manage ACLs, quotas and credentials", async () => {
   const server = await Server.start(
     { node: { "security.authorization": "on", "security.super_users": "User:ANONYMOUS" } },
     node,

@@ -69,7 +69,7 @@ async function java(...args: readonly string[]): Promise<string> {
   ]);
 }
 
-test("conformance: the Java client authenticates and re-authenticates", async () => {
+test("[long] conformance: the Java client authenticates and re-authenticates", async () => {
   const files = [
     ...methods.map((each) => javaProperties(each)),
     javaProperties("SCRAM-SHA-512", "wrong"),

@@ -5,7 +5,7 @@ import { applications } from "./applications.ts";
 import { runExactlyOnce } from "./scenario.ts";
 
 test.each([
-  ["", "java"],
+  ["[long] ", "java"],
   ["", "librdkafka"],
   ["[long] ", "kafkajs"],
 ] as const)(

@@ -88,7 +88,7 @@ test("registry: Confluent's Python and JavaScript clients evolve all formats wit
   }
 }, 1_200_000);
 
-test("registry: Google's and OpenTelemetry's protos round-trip as text and as descriptors", async () => {
+test("[long] registry: Google's and OpenTelemetry's protos round-trip as text and as descriptors", async () => {
   const { files, expectSameDescriptor } = compileWithBuf(realProtos());
   expect(files.length).toBeGreaterThan(20);
   for (const file of files) {

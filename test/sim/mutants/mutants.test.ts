@@ -8,21 +8,20 @@ import { replay } from "../component/replication/run.ts";
 import type { SavedRun } from "../component/replication/shrink.ts";
 import { type CatalogEntry, plantedBugs } from "./catalog.ts";
 import { findBug, runWithBug, searchTimeoutMs } from "./find.ts";
-import type { ScriptedBug } from "./plant.ts";
 import { scriptedBugs } from "./scripted.ts";
 
 setDefaultTimeout(searchTimeoutMs);
 
 /**
  * Any change to the core can alter the schedule of a recorded seed, and the search then starts again.
- * The recorded seed shows how long that takes, so CI runs only the bugs with a low one, and only
+ * The recorded seed shows how long that takes, so CI runs only the bugs with seed 1, and only
  * in the component simulators, whose seeds are cheap.
  */
 function tierTagOf(bug: CatalogEntry): string {
   const { simulator, seed } = bug;
   if (bug === plantedBugs.find((each) => each.simulator === simulator && each.seed === 1))
     return "";
-  return simulator !== "cluster" && seed <= 10 ? "[system] " : "[long] ";
+  return simulator !== "cluster" && seed === 1 ? "[system] " : "[long] ";
 }
 
 for (const bug of plantedBugs)
@@ -30,13 +29,9 @@ for (const bug of plantedBugs)
     expect((await findBug(bug)).violation).toMatch(bug.violation);
   });
 
-/** Each bug takes a process that loads and warms up the core, so CI runs one for each test file. */
-function scriptedTierTagOf(bug: ScriptedBug): string {
-  return bug === scriptedBugs.find((each) => each.test[0] === bug.test[0]) ? "[system]" : "[long]";
-}
-
-for (const bug of scriptedBugs)
-  test(`${scriptedTierTagOf(bug)} scripted cluster: finds ${bug.name} (${bug.description})`, async () => {
+// Each bug takes a process that loads and warms up the core, so CI runs only the first.
+for (const [i, bug] of scriptedBugs.entries())
+  test(`${i === 0 ? "[system]" : "[long]"} scripted cluster: finds ${bug.name} (${bug.description})`, async () => {
     const [file, name] = bug.test;
     const { stderr } = await runWithBug(bug.name, ["test", `./${file}`, "-t", name]);
     expect(Bun.stripANSI(stderr)).toMatch(bug.violation);
@@ -53,19 +48,19 @@ for (const [name, bounds, violation] of [
     expect(stderr).toMatch(/\n {2}a timeout/);
   });
 
-for (const name of [
-  "truncate-at-high-watermark",
-  "commit-before-repair",
-  "seal-lists-what-is-staged",
-])
-  test(`[system] replication explorer: finds ${name}`, async () => {
+for (const [tag, name] of [
+  ["[system]", "commit-before-repair"],
+  ["[long]", "truncate-at-high-watermark"],
+  ["[long]", "seal-lists-what-is-staged"],
+] as const)
+  test(`${tag} replication explorer: finds ${name}`, async () => {
     const command = "test/sim/explore/replication.ts --states 1000 --walks 4000 --lossy 0";
     const { exitCode, stderr } = await runWithBug(name, command.split(" "));
     expect(stderr).toMatch(/\d was acknowledged|is sealed with/);
     expect(exitCode).toBe(1);
   });
 
-test("[system] replication simulator: a failing run is shrunk, saved and replayed", async () => {
+test("[long] replication simulator: a failing run is shrunk, saved and replayed", async () => {
   const directory = scratchDir("shrink");
   const file = join(directory, "run.json");
   const sim = (...args: string[]) => runWithBug("gap-stays-open", ["test/sim/main.ts", ...args]);
