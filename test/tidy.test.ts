@@ -91,6 +91,7 @@ test("tidy: Markdown has one title and no dead links, and ADRs have all sections
 // These pages answer one question each, and tend to grow by one true sentence at a time.
 test.each([
   ["SECURITY.md", 750],
+  ["docs/performance.md", 1000],
   ["docs/operations/memory.md", 800],
   ["docs/reference/known_limits.md", 1100],
 ])("tidy: %s has at most %d words", (path, wordsMax) => {

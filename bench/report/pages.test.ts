@@ -1,7 +1,10 @@
 import { expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { root } from "../../test/harness/tools/tools.ts";
 import { median } from "../harness/stats.ts";
 import { pagesOf } from "./pages.ts";
-import type { Measurements } from "./results.ts";
+import { type Measurements, measurementsOf, readResults, resultsPath } from "./results.ts";
 import { rowOf } from "./rows.ts";
 
 /** Every figure has these samples. */
@@ -32,4 +35,10 @@ test("pages: the README gets its figures, and each target a verdict", () => {
     ...["measured", "missed", "modeled"],
     ...["missed", "missed", "missed"],
   ]);
+});
+
+test("pages: the published figures are those of the saved results (bun run bench page)", () => {
+  const pages = pagesOf(measurementsOf(readResults(join(root, resultsPath))));
+  for (const [path, text] of Object.entries(pages))
+    expect(readFileSync(join(root, path), "utf8"), path).toBe(text);
 });
