@@ -73,7 +73,7 @@ ${table(
 - **A write waits for the disk.** Here, a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. Slower disks raise Pyralog's latency, but not Kafka's. A topic can [skip the fsync](concepts/durability.md).
 - **One thread handles a node's requests.** A Kafka broker uses all its cores, which this machine cannot show. A large machine needs [several Pyralog nodes](operations/machines.md), and one partition cannot exceed [one thread](capacity.md#the-data-thread-ceiling).
 - **Reads are copied.** Kafka uses \`sendfile\` on plaintext connections, while Pyralog reads and verifies stored batches first.
-- **The three-node rows favor Pyralog.** Three JVMs and their clients compete for this machine's cores, which raises Kafka's latency and lowers its rates.
+- **The three-node rows favor Pyralog.** Three JVMs and their clients compete for this machine's cores, which raises Kafka's latency and lowers its rates. Kafka also handles one request per connection at a time, so a few producers that do not batch are its worst case.
 
 These results do not cover separate machines, reads that miss the page cache, TLS, compression, transactions, compaction or tiered storage.
 
