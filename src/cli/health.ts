@@ -232,7 +232,13 @@ async function checkReachable(
 async function cluster(target: Target, endpoints: Endpoints): Promise<readonly Finding[]> {
   return withClient(target, async (client) => {
     const metadata = await client.admin.cluster([]);
-    const { reasons, warnings } = await client.admin.health(probeTimeoutMs);
+    // An application's user may not see the cluster's health, but still needs the addresses checked.
+    const report = await client.admin.health(probeTimeoutMs).catch((error: unknown) => {
+      if (error instanceof KafkaError && error.codeName === "CLUSTER_AUTHORIZATION_FAILED")
+        return null;
+      throw error;
+    });
+    const { reasons = [], warnings = [] } = report ?? {};
     const next =
       "start the node, or set its server.advertised_addr to an address that clients can reach";
     // A node stays in the metadata for a while after it goes offline.
@@ -253,7 +259,10 @@ async function cluster(target: Target, endpoints: Endpoints): Promise<readonly F
         next: remedy,
       }),
     );
-    if (findings.length === 0)
+    if (report === null) {
+      const result = "not checked, because this user may not describe the cluster";
+      findings.push({ check, status: "warn", result, next: "ask an operator: pyralog health" });
+    } else if (findings.length === 0)
       findings.push(ok(check, "all have a leader and are fully replicated"));
     for (const { message, remedy } of warnings)
       findings.push({ check: "nodes", status: "warn", result: message, next: remedy });

@@ -218,16 +218,14 @@ export async function create(
     const last = rejections.pop();
     for (const rejection of rejections) printMessage(`pyralog: ${rejection.message}`);
     if (last !== undefined && rows.length === 0) throw last;
-    await warnIneffective(
-      client,
-      configs,
-      rows[0]?.replicas ?? 0,
-      configs["remote.storage.enable"],
-    );
+    // A user without DescribeConfigs on the topic gets -1 for both counts (KIP-525).
+    const known = (value = -1) => (value < 0 ? undefined : value);
+    const factor = known(rows[0]?.replicas) ?? requested.replicas ?? Number.NaN;
+    await warnIneffective(client, configs, factor, configs["remote.storage.enable"]);
     await show(format, rows, rows, [
       { header: "TOPIC", value: ({ name }) => name },
-      { header: "PARTITIONS", value: (row) => row.partitions },
-      { header: "REPLICAS", value: (row) => row.replicas },
+      { header: "PARTITIONS", value: (row) => known(row.partitions) ?? "-" },
+      { header: "REPLICAS", value: (row) => known(row.replicas) ?? "-" },
       { header: "STATUS", value: ({ status }) => status },
       { header: "ID", value: ({ topicId }) => topicId, wide: true },
     ]);

@@ -108,6 +108,11 @@ test("access: the CLI grants, lists and revokes, and the audit log records it", 
     out: expect.stringContaining("shop.orders"),
   });
   expect(await pyralog("topic describe shop.orders", user)).toMatchObject({ code: 0 });
+  expect(await pyralog("topic create shop.new -c min.insync.replicas=1", user)).toMatchObject({
+    out: expect.stringMatching(/^shop.new +- +- +created/m),
+    err: "",
+  });
+  expect((await pyralog("doctor", user)).out).toMatch(/as advertised +ok .*not checked/s);
   expect((await pyralog("consume shop.orders", user)).err).toMatch(
     /TOPIC_AUTHORIZATION_FAILED.*\n.*pyralog acl add/,
   );
