@@ -1,6 +1,6 @@
 // Regex resolution and assignment when limits, ACLs or the log change while they are pending.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { GroupSettings } from "../../src/core/coordinator/coordinator.ts";
@@ -99,6 +99,21 @@ test("consumer jobs: an assignment is not stored if memory ran out while it was 
   expect(shard.settle()).toEqual(["wide"]);
 });
 
+test("consumer jobs: an owner without memory starts an assignor only if it has no other job", () => {
+  const shard = new JobShard();
+  create(shard.node, [{ name: "wide", numPartitions: 6000 }]);
+  shard.beat({ subscribedTopicNames: ["wide"] });
+  shard.beat({ ...heartbeatRequest("b", 0), subscribedTopicNames: ["missing"] });
+  shard.settle();
+  shard.settle();
+  shard.fixture.pool.capacity = 0;
+  const hasJobs = spyOn(shard.fixture.settings.work, "hasJobs").mockReturnValue(true);
+  shard.beat(heartbeatRequest("b", -1));
+  expect([shard.beat(), shard.jobs.length]).toEqual([0, 0]);
+  hasJobs.mockReturnValue(false);
+  expect([shard.beat(), shard.jobs.length]).toEqual([0, 1]);
+});
+
 test("consumer jobs: a large target is stored in several operations, while its members change", () => {
   const shard = new JobShard();
   const { fixture } = shard;
@@ -134,6 +149,23 @@ test("consumer jobs: a group keeps its assignment if the next one would not fit 
   shard.beat({ subscribedTopicNames: ["t", "wide"] });
   expect([shard.settle(), shard.group?.groupState]).toEqual([["t"], "Assigning"]);
 });
+
+test.each([
+  [1, "classic"],
+  [10, "consumer"],
+])(
+  "consumer jobs: a group is downgraded only if it fits in a record (%d members)",
+  (count, type) => {
+    const shard = new JobShard({ recordBytesMax: 2000 });
+    const protocols = [{ name: "range", metadata: subscription }];
+    shard.beat();
+    for (let i = 0; i < count; i += 1)
+      expect(shard.fixture.join({ requiresMemberId: false, protocols }).result?.code).toBe(0);
+    expect(shard.beat({ memberEpoch: -1 })).toBe(0);
+    expect(shard.group === null ? "classic" : "consumer").toBe(type);
+    expect(shard.fixture.shard.membershipOf("g").memberCount).toBe(count);
+  },
+);
 
 test("consumer jobs: a topic that is deleted while the assignor runs stays unassigned", () => {
   const shard = new JobShard();

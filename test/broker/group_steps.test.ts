@@ -81,6 +81,22 @@ function pauseWork({ node }: ScriptedNode) {
   return spyOn(node.broker.work, "tick").mockReturnValue();
 }
 
+test("group steps: topics that are deleted during a scan wait for it, and share the next one", () => {
+  const { cluster, node, groups, storedCount } = startShareGroup();
+  cluster.createTopic("u", 1);
+  const [shard] = groups.loadedShards;
+  if (shard === undefined) throw new Error("the shard is not loaded");
+  const scans = spyOn(shard.deletedTopics, "startScan");
+  const scanned = () => scans.mock.calls.map(([{ names }]) => [...names]);
+  const pause = pauseWork(node);
+  for (const name of ["wide", "t", "u"]) deleteTopic(cluster, name);
+  cluster.tick(100, 50);
+  expect(scanned()).toEqual([["wide"]]);
+  pause.mockRestore();
+  cluster.tick(500, 50);
+  expect([scanned(), storedCount()]).toEqual([[["wide"], ["t", "u"]], 0]);
+});
+
 /** Starts a deletion whose second step waits until `pause` is restored. */
 function startDeletion() {
   const started = startShareGroup();

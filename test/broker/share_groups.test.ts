@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { groupEpochMax, groupJoinEpochMax } from "../../src/limits/limits.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
+import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
 import { decodeGroupRecord } from "../../src/core/coordinator/groups.ts";
 import type { ShareGroup } from "../../src/core/coordinator/share/share_group.ts";
 import { ShareGroups } from "../../src/core/coordinator/share/share_groups.ts";
@@ -120,6 +121,18 @@ test("share groups: a large group is assigned in the background, and keeps its p
     memberEpoch: b.memberEpoch + 1,
     partitions: [2, 3],
   });
+});
+
+test("share groups: a change to an unrelated topic does not run the assignor", () => {
+  const cluster = startQueue();
+  const { memberEpoch } = heartbeat(cluster, "a");
+  const { groups, image } = cluster.node(1).node.broker;
+  const target = () => groups.loadedShards[0]?.shares.byId.get("g")?.target;
+  const before = target();
+  cluster.createTopic("u", 1);
+  expect(heartbeat(cluster, "a", memberEpoch)).toMatchObject({ memberEpoch, assignment: null });
+  expect(target()?.index).toBe(image.index);
+  expect(target()?.assignments).toBe(before?.assignments);
 });
 
 test("share groups: rejects invalid heartbeats", () => {
@@ -345,6 +358,30 @@ test("share groups: an assignor in the background is charged, and ends with its 
   ask(cluster.node(1), "DeleteGroups", { groupsNames: ["g"] });
   cluster.tick(100, 10);
   expect(groups.used).toBe(0);
+});
+
+test("share groups: a client without memory gets only one assignor in the background", () => {
+  const cluster = startQueue();
+  const { budgets, groups } = cluster.node(1).node.broker;
+  const subscribedTopicNames = Array.from({ length: 18_000 }, (_, i) => `${i}`);
+  const members = ["g", "h"].map((groupId) => ({
+    groupId,
+    epoch: heartbeat(cluster, "a", 0, { groupId, subscribedTopicNames }).memberEpoch,
+  }));
+  cluster.tick(200, 10);
+  cluster.createTopic("new", 1);
+  budgets.state.capacity = 0;
+  const started = members.map(({ groupId, epoch }) => {
+    expect(heartbeat(cluster, "a", epoch, { groupId }).errorCode).toBe(ErrorCode.NONE);
+    return groups.loadedShards[0]?.shares.byId.get(groupId)?.assignorRun !== null;
+  });
+  expect(started).toEqual([true, false]);
+});
+
+test("share groups: a tombstone that compaction left behind does not create its group", () => {
+  const fixture = new ShardFixture();
+  fixture.log.push({ kind: "share-member", group: "g", memberId: "a", value: null });
+  expect([fixture.replayed().shares.byId.size, fixture.pool.used]).toEqual([0, 0]);
 });
 
 test("share groups: an ID is short", () => {

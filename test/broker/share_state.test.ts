@@ -14,7 +14,7 @@ import { batchesOf } from "../../src/wire/batch.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../src/wire/records.ts";
 import { planForMetadata } from "../harness/metadata_limit.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
-import { failOver } from "./coordinator_faults.ts";
+import { deleteTopic, failOver } from "./coordinator_faults.ts";
 import { batchOf, createTopic, fetchRequest } from "./data_requests.ts";
 import {
   ask,
@@ -291,6 +291,25 @@ test("dead letters: a late reminder does not bring a deleted group back", () => 
   messages.deliver();
   cluster.tick(1000, 250);
   expect(ask(coordinatorOf(cluster), "ListGroups", {}).groups).toEqual([]);
+});
+
+test("dead letters: a deleted topic gets no reminder while its state waits to be removed", () => {
+  const { cluster, worker } = startApart(copies);
+  worker.settle(0, 9, "reject");
+  const { groups, work } = coordinatorOf(cluster).node.broker;
+  const [shard] = groups.loadedShards;
+  if (shard === undefined) throw new Error("the shard is not loaded");
+  // The scan for deleted topics never runs.
+  spyOn(work, "runJob").mockReturnValue();
+  // A reminder names the owner of its group.
+  const reminders = spyOn(shard, "ownerOf");
+  cluster.tick(1500, 250);
+  expect(reminders).toHaveBeenCalled();
+  deleteTopic(cluster);
+  reminders.mockClear();
+  cluster.tick(1500, 250);
+  expect(shard.shares.hasArchiving).toBe(true);
+  expect(reminders).not.toHaveBeenCalled();
 });
 
 test("dead letters: writes wait for their client's allowance of memory", () => {

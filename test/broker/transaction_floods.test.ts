@@ -181,6 +181,20 @@ test("transaction floods: an owner's markers in flight follow the memory limit, 
   expect(other.state).toBe("CompleteAbort");
 });
 
+test("transaction floods: markers that wait for memory are sent once there is room", () => {
+  const cluster = startCluster();
+  const { budgets, transactions } = cluster.node(1).node.broker;
+  const producer = new TestProducer(cluster, 1);
+  expect(producer.add(0)).toBe(0);
+  const held = budgets.replication.reserve("127.0.0.1", budgets.replication.limit, () => {});
+  expect(producer.end("abort")).toBe(0);
+  cluster.tick(100, 10);
+  expect([producer.state, transactions.preparedCount]).toEqual(["PrepareAbort", 1]);
+  held.release();
+  cluster.tick(100, 10);
+  expect([producer.state, budgets.replication.used]).toEqual(["CompleteAbort", 0]);
+});
+
 test("transaction floods: markers for an offline leader do not hold back the others", () => {
   const cluster = startCluster(3, { "default.replication.factor": "1" });
   const node = leaderOf(cluster, "__transaction_state");

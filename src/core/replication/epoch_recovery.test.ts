@@ -63,6 +63,32 @@ test("recovery: only the copyset's current processes count toward the tail's wri
   expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 1, lossPossible: false }]);
 });
 
+test("recovery: an acknowledgment of a batch outside the tail does not count", () => {
+  const node = repairing();
+  node.receive(2, batchResponse);
+  node.receive(0, { ...stored, base: offset(1) });
+  expect(node.proposals).toEqual([]);
+  node.receive(0, stored);
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 1 }]);
+});
+
+test.each([
+  [true, [1, 2]],
+  [false, [1]],
+])("recovery: a spare replaces an offline member (feature level: %p)", (isOn, recipients) => {
+  const placement = placementOf([
+    [0, 1],
+    [2, 3],
+  ]);
+  const node = new Fixture(epochsOf({ recoveredBy: 0, placement }));
+  Object.defineProperty(node.effects, "hasSparesAndLimboGaps", { value: isOn });
+  node.register(1, 1, "fenced");
+  node.receive(0, sealed(0));
+  node.receive(2, sealed());
+  node.receive(0, batchResponse);
+  expect<number[]>(node.takeSent("recovery-store").map((each) => each.node)).toEqual(recipients);
+});
+
 test("recovery: the proposed end is repeated unchanged until the metadata has it", () => {
   const node = new Fixture(recovering);
   for (const member of [0, 2]) node.receive(member, sealed());

@@ -1,6 +1,6 @@
 // Which acknowledgments a leader counts, and what it repeats.
 
-import { expect, mock, test } from "bun:test";
+import { expect, mock, spyOn, test } from "bun:test";
 import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import type { ReplicationLimits } from "./settings.ts";
@@ -233,6 +233,31 @@ test.each([
   expect(node.proposals).toMatchObject([{ kind: "soft-bump", end }]);
   node.apply(epochsOf({ leader: 0, ends: [end] }));
   expect(node.replicator.windows.resentBytes).toBe(resentBytes);
+});
+
+test("leader: each member that misses a committed batch lags until it acknowledges one", () => {
+  const { node, produce, acknowledge } = leading({ laggingMs: 100 }, placementOf([[0, 2, 1]], 1));
+  const leader = node.replicator.leaderOf(slot);
+  const lagging = () => [0, 1, 2].filter((member) => leader?.isLagging(nodeId(member)));
+  produce();
+  acknowledge(0, [0]);
+  node.tick(100);
+  expect(lagging()).toEqual([1, 2]);
+  acknowledge(0, [2]);
+  expect(lagging()).toEqual([1]);
+});
+
+test("leader: a gap in the previous epoch is reported, but does not end the current one", () => {
+  const { node, produce, acknowledge } = leading({ laggingMs: 100, gapEpochMsMin: 100 });
+  const reportGap = spyOn(node.effects, "reportGap");
+  produce();
+  acknowledge(0, [0, 1]);
+  node.replicator.bump(slot, node.effects);
+  node.apply(epochsOf({ leader: 0, ends: [1] }));
+  node.tick(100);
+  expect(reportGap).toHaveBeenCalledWith(slot, { node: 2, from: 0, epoch: 1 });
+  node.tick(5000);
+  expect(node.proposals).toMatchObject([{ kind: "soft-bump", epoch: 1 }]);
 });
 
 test("leader: a table that adds a node waits for every replica of the batches in flight", () => {

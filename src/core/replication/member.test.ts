@@ -2,7 +2,11 @@
 
 import { expect, test } from "bun:test";
 import { offset, type Slot, slot as slotOf } from "../../base/ids.ts";
-import { peerRequestMsMax, transferBytesPerMs } from "../../limits/limits.ts";
+import {
+  diskRequestsQueuedMax,
+  peerRequestMsMax,
+  transferBytesPerMs,
+} from "../../limits/limits.ts";
 import { largestBatchOf, planMemory } from "../../limits/memory_plan.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import { replicationLimitsOf } from "./settings.ts";
@@ -70,6 +74,12 @@ test("replication: removing a partition cancels its pending seal", () => {
   node.replicator.remove(slot);
   node.sync();
   expect(node.reads).toHaveLength(1);
+});
+
+test("member: removing an unknown partition creates no replica", () => {
+  const { member } = new Fixture(null).replicator;
+  member.remove(slot);
+  expect(member.replicas).toEqual([]);
 });
 
 test("member: below the fence, only a committed batch is stored, as a backfill", () => {
@@ -308,6 +318,16 @@ test("member: a waiting read keeps its slot in use until the reader has given up
   expect(node.replicator.member.oldestId).not.toBe(0);
   node.tick(peerRequestMsMax);
   expect([node.replicator.member.oldestId, node.reads]).toEqual([0, []]);
+});
+
+test("member: a read is dropped if too many reads of its node are waiting", () => {
+  const node = withWaitingReads(1, 10);
+  const { member } = node.replicator;
+  for (let count = 1; count < diskRequestsQueuedMax; count += 1) node.receive(1, read);
+  const { lastId, oldestId } = member;
+  expect(lastId - oldestId + 1).toBe(diskRequestsQueuedMax);
+  node.receive(1, read);
+  expect([member.lastId, node.reads]).toEqual([lastId, []]);
 });
 
 test("member: a waiting read of a removed replica does not reach the disk", () => {

@@ -71,6 +71,17 @@ test("repair: a complete replica queries no peer, even if a batch spans windows"
   expect(node.replicator.repair.pendingCount).toBe(0);
 });
 
+test("repair: the local digest is not read until the epoch's staged batches are synced", () => {
+  const node = new Fixture(epochsOf());
+  node.receive(1, { kind: "store", slot, epoch: e1, highWatermark: offset(0), ...batchAt(0) });
+  node.apply(epochsOf({ ends: [1] }));
+  node.tick();
+  expect(node.reads).toEqual([]);
+  node.sync();
+  node.tick();
+  expect(node.reads).toMatchObject([{ from: 0, to: 1 }]);
+});
+
 test("repair: the digest of another window is ignored, and an uncertain one is not enough", () => {
   const node = comparing(2);
   node.receive(1, digestResponse(1, digestOf(0)));

@@ -3,10 +3,17 @@
 import { describe, expect, test } from "bun:test";
 import { ModelStore } from "../../../test/sim/component/replication/store.ts";
 import type { Placement } from "../../contracts/log/copyset.ts";
-import { metadataIndex, nodeId, type NodeId, type Offset, toLogPosition } from "../../base/ids.ts";
+import {
+  metadataIndex,
+  nodeId,
+  type NodeId,
+  type Offset,
+  slot as slotOf,
+  toLogPosition,
+} from "../../base/ids.ts";
 import { batchOverheadBytes } from "../../limits/limits.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
-import { epochsOf, placementOf, slot } from "./fixture.ts";
+import { epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import type { PeerMessage } from "./messages.ts";
 import { Replicator } from "./replicator.ts";
 import { replicationLimits } from "./settings.ts";
@@ -232,4 +239,25 @@ describe("replication: many nodes", () => {
     const { replicator } = cluster.of(1);
     expect(replicator.produce(slot, 1, 1, bytes, null, cluster.sink(1))).toBe("not-leader");
   });
+});
+
+test("replication: a tick skips a slot that was reset, and reaches the next leader", () => {
+  const node = new Fixture(epochsOf({ leader: 0 }));
+  node.apply(epochsOf({ leader: 0 }), slotOf(1));
+  node.replicator.remove(slot);
+  node.replicator.reset(slot);
+  node.tick();
+  expect(node.takeSent("release")).toMatchObject(Array(3).fill({ slot: 1 }));
+});
+
+test("replication: unused slots and removed partitions do not keep a node in limbo", () => {
+  const { effects, proposals } = new Fixture(null);
+  const self = { node: nodeId(0), incarnation: 1, state: "active", isLimbo: true } as const;
+  const replicator = new Replicator(self, replicationLimits, []);
+  replicator.applyRegistration(slotOf(1), epochsOf(), effects);
+  replicator.tick(1, effects);
+  expect(proposals).toEqual([]);
+  replicator.remove(slotOf(1));
+  replicator.tick(2, effects);
+  expect(proposals).toMatchObject([{ kind: "repaired", node: 0 }]);
 });

@@ -1,4 +1,4 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   none,
@@ -10,6 +10,7 @@ import {
 } from "../../../base/ids.ts";
 import type { CommitRequest } from "../coordinator.ts";
 import { bytesOf, subscription, ShardFixture } from "./fixture.ts";
+import { recordsPerStepOf } from "./records.ts";
 
 const day = 24 * 3_600_000;
 const first = topicId("AAAAAAAAAAAAAAAAAAAAAQ");
@@ -164,6 +165,29 @@ test("coordinator: deleting a topic keeps the offsets of a newer topic with its 
   fixture.shard.deletedTopics.startScan({ names: new Set(["t"]), ids: new Set([first]) });
   expect([0, 1, 2].map((partition) => fixture.committed("t", partition))).toEqual([null, 2, null]);
   expect(fixture.committed("u")).toBe(4);
+});
+
+test("coordinator: a scan for deleted topics runs no operation for a group with nothing to delete", () => {
+  const fixture = new ShardFixture();
+  fixture.commit(0, offsetsOf("t", 0, 1, second));
+  const execute = spyOn(fixture.settings, "execute");
+  fixture.shard.deletedTopics.startScan({ names: new Set(["t"]), ids: new Set([first]) });
+  expect(fixture.shard.deletedTopics.isScanning).toBe(false);
+  expect(execute).not.toHaveBeenCalled();
+});
+
+test("coordinator: a scan for deleted topics skips an offset that was deleted between its steps", () => {
+  const fixture = new ShardFixture();
+  const { deletedTopics } = fixture.shard;
+  const groupId = "g".repeat(30_000);
+  const last = recordsPerStepOf(groupId);
+  for (let i = 0; i <= last; i += 1) fixture.commit(0, { ...offsetsOf("t", i, 1, first), groupId });
+  deletedTopics.startScan({ names: new Set(["t"]), ids: new Set([first]) });
+  expect([0, last].map((index) => fixture.committed("t", index, groupId))).toEqual([null, 1]);
+  expect(deleteGroup(fixture, groupId)).toBe(ErrorCode.NONE);
+  const { length } = fixture.log;
+  fixture.advance(100);
+  expect([deletedTopics.isScanning, fixture.log.length]).toEqual([false, length]);
 });
 
 test("coordinator: OffsetDelete skips subscribed topics", () => {

@@ -62,11 +62,10 @@ export class PendingOffsets {
 
   /** One key for each partition. They do not keep the records alive. */
   keysOf(group: string): OffsetKey[] {
-    return [...(this.#byGroup.get(group)?.values() ?? [])].flatMap(({ byProducer }) => {
+    return [...(this.#byGroup.get(group)?.values() ?? [])].map(({ byProducer }) => {
       const [first] = byProducer.values();
-      return first === undefined
-        ? []
-        : { group, topic: first.record.topic, partition: first.record.partition };
+      assert(first !== undefined, "a partition is indexed only while it has a pending offset");
+      return { group, topic: first.record.topic, partition: first.record.partition };
     });
   }
 

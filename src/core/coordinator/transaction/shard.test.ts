@@ -1,6 +1,7 @@
 import { expect, mock, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { partitionIndex } from "../../../base/ids.ts";
+import { transactionBytesMax } from "../../../limits/limits.ts";
 import { type Transaction, transactionBytes } from "./records.ts";
 import { type Operation, TransactionShard } from "./shard.ts";
 
@@ -31,4 +32,23 @@ test("transactions: a rejected partition costs no visit to the others, and an ad
   expect(admit.mock.lastCall?.[2]).toBe(
     transactionBytes("id", next) - transactionBytes("id", value),
   );
+});
+
+test("transactions: the rejection of a transaction that is too large is logged once per second", () => {
+  const memory = { admit: () => true, resize() {} } as never;
+  const shard = new TransactionShard({ expirationMs: 1, memory, writeMarkers() {} });
+  const producer = { transactionalId: "id", producerId: 1, producerEpoch: 0 } as never;
+  const value: Transaction = {
+    ...(producer as Transaction),
+    state: "Empty",
+    partitions: new Map(),
+  };
+  shard.apply({ id: "id", value });
+  const added = [{ topic: "t".repeat(transactionBytesMax), partition: partitionIndex(0) }];
+  const eventCounts = [0, 999, 1000].map((now) => {
+    const operation = { records: [], events: [], wall: 0, now } as unknown as Operation;
+    expect(shard.addPartitions(operation, producer, added)).toBe(ErrorCode.POLICY_VIOLATION);
+    return operation.events.length;
+  });
+  expect(eventCounts).toEqual([1, 0, 1]);
 });
