@@ -301,6 +301,7 @@ function* readDeadLetters(queue: Queue): Task {
     for (const letter of recordsOf(result.records)) {
       fetchOffset = letter.offset + 1;
       checkDeadLetter(queue, letter);
+      scenario.onProgress("share group");
     }
     if (fetchOffset >= result.highWatermark || scenario.mayHaveLostData) return;
   }
