@@ -18,7 +18,7 @@ import { until } from "../harness/until.ts";
 import { GoldenCluster } from "./golden_cluster.ts";
 import { growMetadataLog, rollSegments } from "./workload.ts";
 
-const previous = { version: "0.3.0", commit: "9256daa7", featureLevel: 3 };
+const previous = { version: "0.4.0", commit: "47e53fd0", featureLevel: 4 };
 const folder = scratchDir("rolling-upgrade");
 afterAll(() => removeScratchDir(folder));
 

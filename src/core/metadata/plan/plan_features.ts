@@ -5,6 +5,7 @@
 //   2   the heartbeat ring
 //   3   the formats and messages of release 0.3.0
 //   4   the formats and messages of release 0.4.0
+//   5   the formats and messages of release 0.5.0
 //
 // Invariants: the level never decreases, and every registered node supports it.
 
@@ -21,7 +22,7 @@ import { errorResult, type Plan, success } from "./plan_result.ts";
 /** The name of the level in ApiVersions and UpdateFeatures. */
 export const featureName = "pyralog.version";
 /** The highest feature level that this version can read and write. */
-export const featureLevelMax = 4;
+export const featureLevelMax = 5;
 /** From this level, large clusters use the heartbeat ring and its two messages (ADR 55). */
 export const heartbeatRingLevel = 2;
 /** From this level, nodes report slow disks and Raft sends receipts (ADRs 66 and 67). */
