@@ -67,6 +67,23 @@ describe("create and delete topics", () => {
     expect(node.node.broker.image.topicByName("twice")).toBeUndefined();
   });
 
+  test.each(["__consumer_offsets", "__transaction_state"])(
+    "%s is created only as its coordinator would",
+    (name) => {
+      const node = startNode();
+      const standard = { name, numPartitions: -1, replicationFactor: 1 };
+      const configs = [{ name: "cleanup.policy", value: "delete" }];
+      for (const fields of [{ numPartitions: 7 }, { replicationFactor: 2 }, { configs }])
+        expect(create(node, [{ ...standard, ...fields }])[0]?.errorCode).toBe(
+          ErrorCode.INVALID_TOPIC_EXCEPTION,
+        );
+      for (const code of [ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS])
+        expect(create(node, [standard])[0]?.errorCode).toBe(code);
+      const topic = node.node.broker.image.topicByName(name);
+      expect([topic?.internal, topic?.compacts]).toEqual([true, true]);
+    },
+  );
+
   test("very long names and configs are rejected", () => {
     const name = "x".repeat(32_000);
     expect(create(startNode(), [{ name }])[0]?.errorCode).toBe(ErrorCode.INVALID_TOPIC_EXCEPTION);

@@ -38,7 +38,6 @@ export {
   validateStaticBrokerConfig,
   type SourcedValue,
   specsOf,
-  internalTopicLayout,
 } from "./configs/configs.ts";
 export {
   ClusterImage,
@@ -77,6 +76,7 @@ export {
   partitionLimitOf,
   requestedPartitions,
   validateAddedPartitions,
+  coordinatorTopic,
 } from "./plan/plan_topics.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {

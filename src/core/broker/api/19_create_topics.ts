@@ -19,6 +19,7 @@ import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { warnedResourcesMax } from "../../../limits/limits.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { coordinatorTopic } from "../../metadata/metadata.ts";
 import { duplicatesOf, warnAboutConfig } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type EntryOptions, topicEntries } from "./config_entries.ts";
@@ -33,14 +34,14 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
   const { topics, validateOnly } = call.request;
   const duplicates = duplicatesOf(topics.map((topic) => topic.name));
   const errors = new Map<string, TopicResponse>();
-  const requested: RequestTopic[] = [];
+  const requested: TopicToCreate[] = [];
   const tooLarge = broker.access.checkAuditSize(call);
   for (const topic of topics) {
     const error =
       validateName(topic.name, duplicates) ??
       broker.access.check(call, "Topic", topic.name) ??
       tooLarge;
-    if (error === null) requested.push(topic);
+    if (error === null) requested.push(toCoordinatorTopic(broker, topic) ?? toCreate(topic));
     else errors.set(topic.name, errorResponse(topic.name, error));
   }
   const reply = (responses: readonly TopicResponse[]): void => {
@@ -50,7 +51,7 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
   const isLoggedIn = broker.access.watchLogin(call);
   broker.clientProposals.propose(
     call,
-    { kind: "create-topics", topics: requested.map(toCreate), validateOnly },
+    { kind: "create-topics", topics: requested, validateOnly },
     (outcome) => {
       if (outcome.kind === "rejected")
         return reply(requested.map(({ name }) => errorResponse(name, outcome.result)));
@@ -88,6 +89,19 @@ function validateName(name: string, duplicates: ReadonlySet<string>): CommandRes
   return null;
 }
 
+/** Such a topic can never be deleted or grow, so a client can create it only as its coordinator would. */
+function toCoordinatorTopic({ image }: Broker, topic: RequestTopic): TopicToCreate | null {
+  if (!["__consumer_offsets", "__transaction_state"].includes(topic.name)) return null;
+  const standard = coordinatorTopic(image, topic.name);
+  const configs = overridesOf(standard);
+  const isStandard =
+    [-1, standard.partitions].includes(topic.numPartitions) &&
+    [-1, standard.replicationFactor].includes(topic.replicationFactor) &&
+    topic.assignments.length === 0 &&
+    topic.configs.every(({ name, value }) => configs.get(name) === value);
+  return isStandard ? standard : null;
+}
+
 function toCreate(topic: RequestTopic): TopicToCreate {
   return {
     name: topic.name,
@@ -115,7 +129,7 @@ function errorResponse(name: string, error: CommandResult): TopicResponse {
   };
 }
 
-function overridesOf(topic: RequestTopic | undefined): Map<string, string> {
+function overridesOf(topic: TopicToCreate | undefined): Map<string, string> {
   return new Map(topic?.configs.map(({ name, value }) => [name, value ?? ""]));
 }
 
@@ -123,7 +137,7 @@ function topicResponse(
   broker: Broker,
   canDescribe: (name: string) => boolean,
   created: CreatedTopic,
-  requested: RequestTopic | undefined,
+  requested: TopicToCreate | undefined,
   options: EntryOptions,
 ): TopicResponse {
   if (created.code !== ErrorCode.NONE) return errorResponse(created.name, created);

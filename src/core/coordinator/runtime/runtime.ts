@@ -8,9 +8,9 @@ import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { coordinatorSegmentBytes, coordinatorRequestsParkedMax } from "../../../limits/limits.ts";
+import { coordinatorRequestsParkedMax } from "../../../limits/limits.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { internalTopicLayout } from "../../metadata/metadata.ts";
+import { coordinatorTopic } from "../../metadata/metadata.ts";
 import { type CoordinatorHost, type Sender, ShardLog } from "./shard_log.ts";
 import {
   type CoordinatorSpec,
@@ -68,17 +68,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
       return;
     }
     this.#creating = [then];
-    const topic = {
-      name: this.#spec.topic,
-      ...internalTopicLayout(host.image.configs, this.#spec.topic),
-      assignments: [],
-      configs: [
-        { name: "cleanup.policy", value: "compact" },
-        { name: "compression.type", value: "producer" },
-        { name: "segment.bytes", value: String(coordinatorSegmentBytes) },
-      ],
-      internal: true,
-    };
+    const topic = coordinatorTopic(host.image, this.#spec.topic);
     host.propose({ kind: "create-topics", topics: [topic], validateOnly: false }, (outcome) => {
       const waiting = this.#creating ?? [];
       this.#creating = null;

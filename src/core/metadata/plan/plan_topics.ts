@@ -11,7 +11,11 @@ import type {
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { nodeId, topicId, type TopicId } from "../../../base/ids.ts";
-import { partitionsMax, partitionsPerCommandMax } from "../../../limits/limits.ts";
+import {
+  coordinatorSegmentBytes,
+  partitionsMax,
+  partitionsPerCommandMax,
+} from "../../../limits/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { metadataWeightMaxOf, partitionWeight, textWeightOf } from "../metadata_weights.ts";
@@ -62,6 +66,24 @@ class PendingNames {
     this.#names.add(name);
     if (canCollide(name)) this.#keys.set(collisionKey(name), name);
   }
+}
+
+/** The only form in which `__consumer_offsets` or `__transaction_state` is created. */
+export function coordinatorTopic(
+  { configs }: Pick<ClusterImage, "configs">,
+  name: string,
+): TopicToCreate {
+  return {
+    name,
+    ...internalTopicLayout(configs, name),
+    assignments: [],
+    configs: [
+      { name: "cleanup.policy", value: "compact" },
+      { name: "compression.type", value: "producer" },
+      { name: "segment.bytes", value: String(coordinatorSegmentBytes) },
+    ],
+    internal: true,
+  };
 }
 
 export function planCreateTopics(
@@ -218,7 +240,7 @@ function validateName(
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };
   }
   if (isInternalTopic(name) && !topic.internal) {
-    const message = `Topic ${name} is internal and is created automatically`;
+    const message = `Topic ${name} is internal, and is created automatically with the layout in the broker configs`;
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };
   }
   return null;
