@@ -96,7 +96,7 @@ test("share fetch: rejects malformed acknowledgments", () => {
       worker.fetch({ topics: worker.topics(batches) }).responses[0]?.partitions[0]
         ?.acknowledgeErrorCode,
     ).toBe(ErrorCode.INVALID_REQUEST);
-  expect(worker.settle(0, 0, "renew")).toBe(ErrorCode.INVALID_REQUEST);
+  expect(worker.settle(0, 0, "renew")).toBe(ErrorCode.INVALID_RECORD_STATE);
   expect(progressOf(cluster)?.inFlight).toBe(6);
   for (const fields of [{ isRenewAck: true }, { shareAcquireMode: 2 }, { memberId: null }])
     expect(worker.fetch(fields).errorCode).toBe(ErrorCode.INVALID_REQUEST);

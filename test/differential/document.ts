@@ -60,6 +60,9 @@ ${differences.join("\n")}
 These differences are outside the range of the differential test:
 
 - **Validation limits.** A batch that decompresses to more than 100 MiB, or takes more than half of \`storage.segment_max_size\`, fails with MESSAGE_TOO_LARGE. So do the remaining batches of a request that has decompressed to 1 GiB. *Why:* Validation uses bounded memory and time, and a batch is stored in one segment.
+- **Creating an internal topic.** CreateTopics accepts \`__consumer_offsets\` and \`__transaction_state\` only with the layout and configs that they would get automatically. *Why:* They cannot be deleted or grow.
+- **Markers in share groups.** The leader finishes transaction markers itself, so no acknowledgment callback sees their offsets. *Why:* They would take locks and round trips.
+- **Redelivery of several batches.** Kafka halves the original delivery. Pyralog halves the first batch, or the adjacent failed records if those are more. *Why:* It does not store the boundaries of deliveries.
 - **Values beyond 53 bits.** Such a record timestamp fails with INVALID_TIMESTAMP unless the topic uses LogAppendTime, and such a committed offset with OFFSET_OUT_OF_RANGE. *Why:* They would be rounded.
 - **min_bytes with a backlog.** Both servers compare \`min_bytes\` with the bytes available, not the bytes returned. If one read does not reach the high watermark (with \`read_committed\`, the last stable offset), Pyralog counts the partition as having \`partition_max_bytes\` available, so it can respond earlier and with less data than Kafka. *Why:* The size of the remaining backlog is unknown. Kafka also responds immediately to a fetch from an older segment.
 

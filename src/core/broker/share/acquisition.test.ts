@@ -75,3 +75,31 @@ test("acquisition: a run of aborted batches is finished in one change", () => {
     [51, 100],
   ]);
 });
+
+test("acquisition: repeated releases halve the batch, not what remains of it", () => {
+  const limited = { ...rules, deliveryLimit: 7 };
+  const state = new SharePartition(
+    { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 },
+    limited,
+    0,
+  );
+  const records = buildBatch(
+    Array.from({ length: 16 }, () => ({ key: null, value: null, timestamp: 0 })),
+  );
+  const counts = [];
+  while (state.startOffset < 16) {
+    const read = {
+      slot: slot(0),
+      offset: offset(state.startOffset),
+      limit: offset(16),
+      bytesMax: 1,
+    };
+    const outcome = { status: "ok", records, nextOffset: read.limit } as const;
+    const delivery = new Delivery("a", 16, false);
+    acquireRead(state, { read, aborted: [] }, outcome, delivery, limited, 0);
+    counts.push(delivery.count);
+    state.releaseAll(new Set("a"), limited, 0);
+  }
+  const half = [8, 4, 1, 1, 1, 1, 4, 1, 1, 1, 1];
+  expect(counts).toEqual([16, 16, 16, 16, ...half, ...half]);
+});

@@ -65,7 +65,7 @@ export function acquireRead(
     state.skip(skipFrom, base);
     skipFrom = to;
     const before = delivery.count;
-    hasRoom = state.acquire(Math.max(base, from), to, delivery, rules, now, ranges);
+    hasRoom = state.acquire(Math.max(base, from), to, delivery, rules, now, ranges, base);
     if (delivery.count > before) [start, end] = [Math.min(start, at), at + batchBytes(view, at)];
   }
   state.skip(skipFrom, skipTo);

@@ -127,11 +127,19 @@ export class Shares implements PartitionFeature {
     if (slot === undefined || code !== ErrorCode.NONE) return done(code);
     const loaded = this.loaded.find(group, slot);
     const rules = loaded?.rules ?? this.#host.image.configs.shareRules(group);
-    const reason = validate(target.batches, call.request.isRenewAck, rules.canRenew);
+    const reason = validate(target.batches, call.request.isRenewAck);
     if (reason !== null) return done(ErrorCode.INVALID_REQUEST, reason);
     const { now } = this.#host;
     // Without session epochs, a client may repeat a request.
     const isRepeatable = call.request.shareSessionEpoch === ShareSessionEpoch.sessionless;
+    if (
+      !rules.canRenew &&
+      target.batches.some((each) => each.acknowledgeTypes.includes(AcknowledgeType.renew))
+    ) {
+      // Kafka's code would tell an HTTP worker that it has lost the lock.
+      const error = isRepeatable ? ErrorCode.INVALID_REQUEST : ErrorCode.INVALID_RECORD_STATE;
+      return done(error, "The group has share.renew.acknowledge.enable=false.");
+    }
     const outcome =
       loaded?.state?.acknowledge(member, target.batches, rules, now, isRepeatable) ??
       ErrorCode.INVALID_RECORD_STATE;
@@ -215,11 +223,7 @@ export class Shares implements PartitionFeature {
 }
 
 /** Returns why the acknowledgments of a partition are invalid, or null. */
-function validate(
-  batches: readonly Acknowledgment[],
-  isRenewAck: boolean,
-  canRenew: boolean,
-): string | null {
+function validate(batches: readonly Acknowledgment[], isRenewAck: boolean): string | null {
   let next = 0;
   for (const { firstOffset, lastOffset, acknowledgeTypes: types } of batches) {
     if (firstOffset < next || lastOffset < firstOffset)
@@ -229,9 +233,8 @@ function validate(
       return "A range needs one acknowledge type, or one for each offset.";
     if (types.some((type) => type < putBackType || type > AcknowledgeType.renew))
       return "An acknowledge type is unknown.";
-    if (!types.includes(AcknowledgeType.renew)) continue;
-    if (!isRenewAck) return "A request that renews a lock must set IsRenewAck.";
-    if (!canRenew) return "The group has share.renew.acknowledge.enable=false.";
+    if (types.includes(AcknowledgeType.renew) && !isRenewAck)
+      return "A request that renews a lock must set IsRenewAck.";
   }
   return null;
 }

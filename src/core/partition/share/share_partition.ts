@@ -164,7 +164,8 @@ export class SharePartition {
 
   /**
    * Acquires what is available of the batch [from, to), and adds it to `acquired`. Returns false if the
-   * delivery can take nothing more from this partition.
+   * delivery can take nothing more from this partition. If the read began inside the batch, `base` is
+   * its first offset.
    */
   acquire(
     from: number,
@@ -173,12 +174,13 @@ export class SharePartition {
     rules: DeliveryRules,
     now: number,
     acquired: AcquiredRange[],
+    base = from,
   ): boolean {
     for (const range of this.#overlapping(from, to)) {
       if (!isReady(range.status)) continue;
       const first = Math.max(from, range.from);
       const available = Math.min(to, range.to) - first;
-      const length = Math.min(available, this.#allowance(range, delivery, rules));
+      const length = Math.min(available, this.#allowance(range, to - base, delivery, rules));
       if (length <= 0) return false;
       const count = range.status.count + 1;
       this.#set(first, first + length, locked(delivery.holder, count, rules, now));
@@ -196,14 +198,21 @@ export class SharePartition {
   /**
    * How many records of an available range the delivery may take. A record that crashes its consumer
    * fails everything that was delivered with it. So repeated failures are delivered in ever smaller
-   * groups, and the last attempt alone.
+   * groups, and the last attempt alone. Like Kafka, it halves the whole batch of `batchLength` offsets,
+   * however much of it remains.
    */
-  #allowance({ from, to, status }: Range, delivery: Delivery, rules: DeliveryRules): number {
+  #allowance(
+    { from, to, status }: Range,
+    batchLength: number,
+    delivery: Delivery,
+    rules: DeliveryRules,
+  ): number {
     const halvings = status.count + 1 - Math.max(2, Math.ceil(rules.deliveryLimit / 2));
     if (halvings > 0) {
       const isLast = status.count + 1 >= rules.deliveryLimit;
       if (delivery.count > 0 && (isLast || !delivery.isThrottled)) return 0;
-      const countMax = isLast ? 1 : Math.max(1, Math.floor((to - from) / 2 ** halvings));
+      const halved = Math.floor(Math.max(batchLength, to - from) / 2 ** halvings);
+      const countMax = isLast ? 1 : Math.max(1, Math.min(halved, to - from));
       if (!delivery.isThrottled) delivery.room = Math.min(delivery.room, countMax);
       delivery.isThrottled = delivery.isExact = true;
     }
