@@ -34,7 +34,6 @@ import {
   listeners,
   isCoordinatorOnly,
   machine,
-  sizeRanges,
   prefix,
   remoteLogChange,
   scramUser,
@@ -183,10 +182,6 @@ export const commandTables = {
     type: 98,
     table: singleVersion("ResizeBlocks", { partitions: array({ ...partition, shift: int8 }) }),
   },
-  "commit-sizes": {
-    type: 99,
-    table: singleVersion("CommitSizes", { ...partition, epoch, ranges: sizeRanges }),
-  },
   "report-defaults": {
     type: 47,
     table: singleVersion("ReportDefaults", { ...incarnationFields, fileDefaults }),
@@ -334,7 +329,6 @@ export const outcomeTables = {
   "mark-node": { type: 66, table: singleVersion("NodeMarked", noFields) },
   "mark-fullness": { type: 97, table: singleVersion("FullnessMarked", noFields) },
   "resize-blocks": { type: 98, table: singleVersion("BlocksResized", noFields) },
-  "commit-sizes": { type: 99, table: singleVersion("SizesCommitted", noFields) },
   "report-defaults": { type: 47, table: singleVersion("DefaultsReported", noFields) },
   drain: { type: 14, table: singleVersion("Drained", { result }) },
   undrain: { type: 15, table: singleVersion("Undrained", { result }) },

@@ -35,7 +35,7 @@ const Redirect = message("Redirect", {
   fields: { node: int32.as<NodeId>(), host: string, port: int32 },
 });
 
-/** The response to a greeting from a member that has left the Raft group for good. Feature level 3. */
+/** The response to a greeting from a member that has left the Raft group for good. */
 const Removed = message("Removed", { ...flat, fields: { member } });
 
 /** Forwards a command to the controller. */
@@ -66,17 +66,17 @@ const NodeHeartbeat = message("NodeHeartbeat", {
     bootId: int64,
     /** Time since the sender's data thread last made progress. */
     dataAgeMs: int32,
-    /** The sender's longest recent wait for its disk, or 0 if it was short. Feature level 3. */
+    /** The sender's longest recent wait for its disk, or 0 if it was short. */
     diskWaitMs: int32.tag(0),
-    /** How many online nodes do not respond to the sender on the replication port. Feature level 3. */
+    /** How many online nodes do not respond to the sender on the replication port. */
     silentPeerCount: int32.tag(1),
   },
 });
 
-/** A voter requests one NodeHeartbeat. Feature level 2. */
+/** A voter requests one NodeHeartbeat. */
 const HeartbeatRequest = message("HeartbeatRequest", { ...flat, fields: {} });
 
-/** A monitor reports to the voters that a node's heartbeats are late. Feature level 2. */
+/** A monitor reports to the voters that a node's heartbeats are late. */
 const HeartbeatLate = message("HeartbeatLate", { ...flat, fields: { node: int32.as<NodeId>() } });
 
 export const controlTables = {

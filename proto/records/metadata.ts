@@ -49,10 +49,10 @@ function record<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
 }
 
-/** From feature level 3. `Spares` in src/contracts/log/copyset.ts documents the fields. */
+/** `Spares` in src/contracts/log/copyset.ts documents the fields. */
 const spares = { spares: array(node).tag(0), sparesFrom: int64.tag(1) };
 
-/** From feature level 3: how a seal changes its epoch's placement. A quorum of 0 changes nothing. */
+/** How a seal changes its epoch's placement. A quorum of 0 changes nothing. */
 export const sealPlacement = { ...spares, writeQuorum: int8.tag(2) };
 
 /** Copyset tables and placements. Other fields of the same record refer to them by index. */
@@ -63,7 +63,7 @@ const placementList = {
     width: int8,
     /** The copysets, concatenated, with `width` nodes each. */
     members: array(node),
-    /** From feature level 3: the nodeset that an operator has assigned to a striped partition. */
+    /** The nodeset that an operator has assigned to a striped partition. */
     pinned: array(node).tag(0),
   }),
   placements: array({ table: int32, salt: int32, shift: int8, writeQuorum: int8, ...spares }),
@@ -98,7 +98,6 @@ export const remoteLogChange = struct({
     origin: int16,
     metadataIndex: int64,
     uploadedAt: int64,
-    /** Manifests require feature level 3. */
     level: int32.tag(0),
     count: int64.tag(1).default(1),
     manifestBytes: int64.tag(2),
@@ -110,17 +109,15 @@ export const remoteLogChange = struct({
 /** The Kafka listeners of a node other than the default one. */
 export const listeners = array({ name: string, host: string, port: int32 }).tag(5);
 
-/** The first node on the same machine, or -1 if that is the node itself. Feature level 3. */
+/** The first node on the same machine, or -1 if that is the node itself. */
 export const machine = int32.as<NodeId | None>().tag(7).default(-1);
 
-/** The node stores no replicas. Feature level 3. */
+/** The node stores no replicas. */
 export const isCoordinatorOnly = bool.tag(10);
 
 /** `FileDefaults` in src/contracts/host/commands.ts. Records have them from feature level 4. */
 export const fileDefaults = array({ name: string, value: string });
 export const registeredDefaults = fileDefaults.nullable().tag(13).default(null);
-
-export const sizeRanges = array({ start: int64, end: int64, bytes: int64 });
 
 /** src/contracts/access/sasl.ts documents the fields. */
 export const scramUser = {
@@ -177,7 +174,7 @@ const FeatureLevelRecord = record("FeatureLevelRecord", { level: int16 });
  */
 const RegisterRecord = record("RegisterRecord", registration);
 
-/** Feature level 3. The tags must also be free in `registration`. */
+/** The tags must also be free in `registration`. */
 const nodeMarks = { isDiskImpaired: bool.tag(9), fullness: int8.tag(11), isIsolated: bool.tag(12) };
 
 /** Changes the state of a node, unless it has registered again since `incarnation`. */
@@ -329,7 +326,7 @@ const CaughtUpRecord = record("CaughtUpRecord", {
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex, since: int64 }) }),
 });
 
-/** src/contracts/log/epochs.ts documents the fields. The tagged ones require feature level 3. */
+/** src/contracts/log/epochs.ts documents the fields. */
 export const gap = {
   node,
   from: int64,
@@ -350,7 +347,7 @@ const OutOfSyncRecord = record("OutOfSyncRecord", {
 });
 
 /**
- * From feature level 3. `UncleanElection` in src/core/metadata/image/metadata_view.ts documents the
+ * `UncleanElection` in src/core/metadata/image/metadata_view.ts documents the
  * fields. In snapshots, it precedes the partition states.
  */
 const UncleanElectionsRecord = record("UncleanElectionsRecord", {
@@ -407,11 +404,11 @@ const RemoteLogRecord = record("RemoteLogRecord", {
   change: remoteLogChange,
 });
 
-/** Only version 0.3.0 writes and uses this. */
+/** Has no effect. The journal of a cluster that began below feature level 4 may contain it. */
 const SizesRecord = record("SizesRecord", {
   topicId: uuid,
   partition: partitionIndex,
-  ranges: sizeRanges,
+  ranges: array({ start: int64, end: int64, bytes: int64 }),
 });
 
 /** Identifies the cluster's bucket by the key of an object in it. */
@@ -428,7 +425,7 @@ export const bucketClaim = struct({
   retiredClusters: array(string),
 });
 
-/** From feature level 4: replaces the cluster's claim to its bucket. */
+/** Replaces the cluster's claim to its bucket. */
 const BucketClaimRecord = record("BucketClaimRecord", { claim: bucketClaim });
 
 /** Begins each entry of a restore. */
@@ -477,7 +474,7 @@ const PartitionStatesRecord = record("PartitionStatesRecord", {
 /** In snapshots, after the partition states: the reassignments in progress. */
 const ReassignmentsRecord = record("ReassignmentsRecord", {
   topicId: uuid,
-  /** From feature level 3, like `moves`, which refers to them. */
+  /** `moves` refers to these. */
   tables: placementList.tables.tag(0),
   placements: placementList.placements.tag(1),
   partitions: array({

@@ -20,7 +20,7 @@ import {
 
 const flat = { versions: [0, 0], flexible: 0 } as const;
 const partition = { topicId: uuid, partition: partitionIndex };
-/** Echoed in the response. Together they identify a resend, also from a node of version 0.2.0. */
+/** Echoed in the response. Together they identify a resend. */
 const requestId = { bootId: int64, request: int64 };
 
 const VerifyRequest = message("VerifyRequest", {
@@ -33,7 +33,7 @@ const VerifyRequest = message("VerifyRequest", {
     /** False adds the partitions to the transaction. */
     verifyOnly: bool,
     partitions: array(partition),
-    /** Who is charged if the transaction grows. Version 0.2.0 skips it, and sends none. */
+    /** Who is charged if the transaction grows. */
     owner: string.tag(0),
   },
 });

@@ -263,11 +263,11 @@ export async function nodes(target: ClusterTarget, format: Format): Promise<void
   );
 }
 
-/** Empty unless some nodes share a machine. Older versions report no machines. */
+/** Empty unless some nodes share a machine. */
 export function machineColumn(
-  rows: readonly { readonly node: number; readonly machine?: number }[],
+  rows: readonly { readonly node: number; readonly machine: number }[],
 ) {
-  const isShared = rows.some(({ node, machine = node }) => machine !== node);
+  const isShared = rows.some(({ node, machine }) => machine !== node);
   const value = ({ machine }: { readonly machine: number }): number => machine;
   return isShared ? [{ header: "MACHINE", value }] : [];
 }
@@ -342,7 +342,7 @@ export async function remove(
   await alterNode(target, format, "DELETE", `${node}${queryOf({ force, machine })}`);
 }
 
-/** Leaves out the flags that are off, which an older version may not know. */
+/** Leaves out the flags that are off. */
 function queryOf(flags: Readonly<Record<string, boolean>>): string {
   const names = Object.keys(flags).filter((name) => flags[name]);
   return names.length === 0 ? "" : `?${names.map((name) => `${name}=true`).join("&")}`;
@@ -399,9 +399,7 @@ export async function explain(
       ["epoch", placement.epoch],
       batch,
     ]);
-  // A node of 0.2.0 reports neither list.
-  const reported: Partial<RecordPlacement> = placement;
-  const [offline, recovering] = [reported.offlineNodes ?? [], reported.recoveringNodes ?? []];
+  const { offlineNodes: offline, recoveringNodes: recovering } = placement;
   const stored = placement.nodes.filter((node) => ![...offline, ...recovering].includes(node));
   const missing = Object.entries({ offline, recovering }).filter(([, nodes]) => nodes.length > 0);
   await showOne(format, placement, [

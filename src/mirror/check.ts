@@ -25,14 +25,7 @@ import {
 } from "./cluster.ts";
 import { type ConfigOverrides, omissionReason, valueOf } from "./configs.ts";
 import { findHiddenGroups, type GroupPositions, offsetsOf } from "./group_offsets.ts";
-import {
-  type Finding,
-  findLeftBehind,
-  findMissingMarkers,
-  findObstacles,
-  findUnmatched,
-  findUnrecordable,
-} from "./obstacles.ts";
+import { type Finding, findLeftBehind, findObstacles, findUnmatched } from "./obstacles.ts";
 
 interface CheckOptions {
   readonly topics: Selector;
@@ -74,8 +67,6 @@ class Check {
       this.#add("error", "topics", "the source has no matching topic that this user may describe");
     for (const message of findUnmatched(this.#options.topics, [...topics.keys()]))
       this.#add("error", "topics", message);
-    for (const message of await findUnrecordable(this.#destination))
-      this.#add("error", "cluster", message);
     /** By topic that is still to be promoted. */
     const configs = new Map<string, readonly ConfigEntry[]>();
     const clusters = { source: this.#source, destination: this.#destination };
@@ -101,7 +92,6 @@ class Check {
       const isPending = ({ name }: TopicMetadata) => configs.has(name);
       this.#findings.push(
         ...(await findObstacles(clusters, [...topics.values()].filter(isPending), configs, groups)),
-        ...(await findMissingMarkers(clusters, mirrored.filter(isPending).flatMap(partitionsOf))),
       );
     });
     await this.#checkAccess();

@@ -32,7 +32,6 @@ import {
   networkOptionsOf,
 } from "../client/internal.ts";
 import {
-  cutoverLevel,
   mirrorGroup,
   mirrorPromotionConfig,
   type MirrorReport,
@@ -109,21 +108,6 @@ export class Cluster implements AsyncDisposable {
       if (promotion !== null) promotions.set(topic, promotion);
     }
     return promotions;
-  }
-
-  async hasCutoverLevel(): Promise<boolean> {
-    const request = {
-      clientSoftwareName: "pyralog",
-      clientSoftwareVersion: "mirror",
-      clusterId: null,
-      nodeId: none,
-    } as const;
-    const { finalizedFeatures } = await this.atAnyNode((node) =>
-      node.call("ApiVersions", request, 3),
-    );
-    return finalizedFeatures.some(
-      ({ name, maxVersionLevel }) => name === "pyralog.version" && maxVersionLevel >= cutoverLevel,
-    );
   }
 
   reports(): Promise<ReadonlyMap<string, MirrorReport>> {

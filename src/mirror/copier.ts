@@ -42,8 +42,6 @@ export class Copier {
   readonly copies = new Set<PartitionCopy>();
   /** Why the deletion of records fails, by partition. The copy continues meanwhile. */
   readonly trimErrors = new WeakMap<PartitionCopy, string>();
-  /** False until the destination has reached `cutoverLevel`. */
-  keepsMarkers = false;
   readonly #clusters: Clusters;
   readonly #bytesPerSecond: number;
   readonly #signal: AbortSignal;
@@ -160,7 +158,7 @@ export class Copier {
     }
     copy.onSourceRange({ start, end });
     const records = response.records ?? noBytes;
-    const converted = convertBatches({ ...response, records }, copy.sentTo, this.keepsMarkers);
+    const converted = convertBatches({ ...response, records }, copy.sentTo);
     // A source without records still has a position. Its next batch starts there.
     const isEmpty = records.length === 0 && start === end;
     const batches = isEmpty ? buildGap(copy.sentTo, end) : converted.batches;

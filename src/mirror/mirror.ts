@@ -193,7 +193,6 @@ export class Mirror {
     const ours = await destination.topics(selects);
     if (theirs.id === ours.id)
       throw new UsageError("the source and the destination are the same cluster");
-    this.#copier.keepsMarkers ||= await destination.hasCutoverLevel();
     findUnmatched(selects, [...theirs.topics.keys()]).forEach(this.#notify);
     const missing = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
     if (missing.length > 0 && !wasCreating) {

@@ -4,9 +4,8 @@
 import { type ConfigEntry, keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt, viewOf } from "../base/arrays.ts";
 import { Time, type TopicMetadata } from "../client/client.ts";
-import { Attribute } from "../contracts/log/batch_summary.ts";
 import { plural } from "../text/plural.ts";
-import { batchAttributes, batchMaxTimestamp } from "../wire/batch.ts";
+import { batchMaxTimestamp } from "../wire/batch.ts";
 import {
   type Cluster,
   type Clusters,
@@ -34,11 +33,6 @@ export function findUnmatched({ entries = [] }: Selector, names: readonly string
       ({ pattern }) =>
         `"${pattern}" in --topics selects no topic; correct or remove it, or grant Describe on the topic`,
     );
-}
-
-export async function findUnrecordable(destination: Cluster): Promise<string[]> {
-  const message = `the destination's upgrade is incomplete; run "pyralog cluster upgrade finalize"`;
-  return (await destination.hasCutoverLevel()) ? [] : [message];
 }
 
 /**
@@ -73,27 +67,6 @@ export async function findLeftBehind(
     const message = `${subject} was promoted, but the source has later records in ${plural(strays.length, "partition")}; stop their producer, and save them with "pyralog --profile SOURCE export ${subject} --from ${from.join()}"`;
     return strays.length > 0 ? [{ level: "warning", subject, message }] : [];
   });
-}
-
-/** Version 0.3.0 dropped markers. Without the last one, librdkafka's position stays below the end. */
-export async function findMissingMarkers(
-  { source, destination }: Clusters,
-  ids: readonly PartitionId[],
-): Promise<Finding[]> {
-  const [theirs, ours] = await Promise.all([source.ranges(ids), destination.ranges(ids)]);
-  const findings: Finding[] = [];
-  await forEachConcurrently(ids.entries(), async ([i, id]) => {
-    const { start, end } = elementAt(theirs, i);
-    const endsInMarker = async (cluster: Cluster) => {
-      const { records } = await cluster.fetchOne(id, end - 1);
-      return records.length > 0 && (batchAttributes(viewOf(records), 0) & Attribute.control) !== 0;
-    };
-    if (start === end || end !== elementAt(ours, i).end) return;
-    if (!(await endsInMarker(source)) || (await endsInMarker(destination))) return;
-    const message = `${keyOf(id)} was copied before the upgrade, and lacks its last transaction marker; let the mirror copy one more record, or delete the topic in the destination to copy it again`;
-    findings.push({ level: "error", subject: id.topic, message });
-  });
-  return findings;
 }
 
 /** `configs` are those that the topics will have in the destination. */

@@ -13,7 +13,7 @@ import {
   type Promotion,
 } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
-import { buildGap, buildMarkedGap } from "../wire/mirrored_batches.ts";
+import { buildMarkedGap } from "../wire/mirrored_batches.ts";
 import {
   appendBatches,
   type Cluster,
@@ -31,13 +31,7 @@ import {
   hasMembers,
   readGroups,
 } from "./group_offsets.ts";
-import {
-  findLeftBehind,
-  findMissingMarkers,
-  findObstacles,
-  findUnmatched,
-  findUnrecordable,
-} from "./obstacles.ts";
+import { findLeftBehind, findObstacles, findUnmatched } from "./obstacles.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
 
 export interface PromotedPartition extends PartitionId {
@@ -101,8 +95,6 @@ export async function promote(
       // A record that arrives meanwhile is not a divergence.
       if (difference !== null && Bun.deepEquals(await source.offsets(ids, Time.latest), ends))
         return difference;
-      const unmarked = await findMissingMarkers(clusters, ids);
-      if (unmarked.length > 0) return unmarked.map(({ message }) => message).join("\n");
       await options.copySchemas();
       quiet.isCompared = true;
     }
@@ -128,7 +120,6 @@ async function findMismatch(
 ): Promise<string | null> {
   const theirs = await clusters.source.topics(selects);
   const errors = findUnmatched(selects, [...theirs.topics.keys()]);
-  errors.push(...(await findUnrecordable(clusters.destination)));
   for (const { name, partitions, source: id } of topics) {
     const original = theirs.topics.get(name);
     if (original === undefined || id !== `${theirs.id}/${original.topicId}`)
@@ -234,16 +225,15 @@ export async function failOver(
   skippedOffsets: number,
   log: Log,
 ): Promise<PromotedPartition[]> {
-  // Neither an unfinished upgrade nor an unavailable partition may keep the topics read-only.
-  const isUpgraded = await destination.hasCutoverLevel();
+  // An unavailable partition must not keep the topics read-only.
   const queries = topics.flatMap(partitionsOf).map((id) => ({ ...id, timestamp: Time.latest }));
-  const found = isUpgraded ? await destination.admin.availableOffsets(queries) : [];
+  const found = await destination.admin.availableOffsets(queries);
   for (const topic of skippedOffsets > 0 ? topics : [])
     await forEachConcurrently(partitionsOf(topic), (id) =>
       atLeader(destination.network, id, async (node) => {
         const { end } = await destination.range(id);
         const to = end + skippedOffsets;
-        const gap = isUpgraded ? buildMarkedGap(end, to, Date.now()) : buildGap(end, to);
+        const gap = buildMarkedGap(end, to, Date.now());
         const batches = gap.map((batch) => ({ ...id, topicId: topic.topicId, batch }));
         const error = (await appendBatches(node, batches)).find((each) => each !== null);
         // A mirror that is still running has appended first.

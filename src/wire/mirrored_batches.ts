@@ -56,7 +56,7 @@ export interface Conversion {
 
 /**
  * `fetched` is a read_committed Fetch response for `position`, and may end inside a batch. Its records
- * are modified in place. Without `keepsMarkers`, those become unused offsets.
+ * are modified in place.
  */
 export function convertBatches(
   fetched: {
@@ -64,7 +64,6 @@ export function convertBatches(
     readonly abortedTransactions: ConstructorParameters<typeof BatchFilter>[0];
   },
   position: number,
-  keepsMarkers = true,
 ): Conversion {
   const { records } = fetched;
   const view = viewOf(records);
@@ -94,8 +93,7 @@ export function convertBatches(
     const isMarker = (batchAttributes(view, at) & Attribute.control) !== 0 && base >= end;
     [end, epoch] = [Math.max(end, next), batchLeaderEpoch(view, at)];
     if (hasRecords) batches.push(...buildGap(covered, base), rewriteHeader(batch));
-    else if (isMarker && keepsMarkers)
-      batches.push(...buildMarkedGap(covered, next, batchMaxTimestamp(view, at)));
+    else if (isMarker) batches.push(...buildMarkedGap(covered, next, batchMaxTimestamp(view, at)));
     else continue;
     covered = next;
   }

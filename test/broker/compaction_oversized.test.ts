@@ -151,14 +151,6 @@ test("compaction: a step that has skipped the keys of an oversized batch records
   expect(table.read()).not.toMatch(/:c\b/);
 });
 
-test("compaction: an oversized batch fails the pass while the prefix cannot record it", () => {
-  const { table } = start();
-  Object.defineProperty(table.leader.image, "featureLevel", { value: 2 });
-  table.write(`a=${oversized}`);
-  table.wait(2000);
-  expect([table.prefix.end, errorOf(table)]).toEqual([0, expect.stringContaining("finalize")]);
-});
-
 test("compaction: an aborted oversized batch is removed, and a committed one keeps later markers", () => {
   const cluster = startCluster(1, { "log.cleaner.backoff.ms": "100" });
   const node = cluster.node(1);

@@ -156,13 +156,6 @@ test("mirror: kafka-go gets no marker, because it would return it as a record", 
   expect([kafkaGo, other]).toEqual([[3], [2]]);
 });
 
-test("mirror: markers wait for feature level 4", () => {
-  const cluster = start();
-  expect(append(cluster, buildMarkedGap(0, 1, 5))).toEqual([0]);
-  Object.defineProperty(cluster.node(1).image, "featureLevel", { value: 3 });
-  expect(append(cluster, buildMarkedGap(1, 2, 5))).toEqual([ErrorCode.INVALID_RECORD]);
-});
-
 test("mirror: appending requires ClusterAction, not only permissions on the topic", () => {
   const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
   const cluster = start(1, {}, { authorization });

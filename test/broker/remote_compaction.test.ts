@@ -103,14 +103,6 @@ describe("compaction of a remote prefix", () => {
       0,
     ]);
   });
-
-  test("below feature level 3, the first step makes the whole prefix local", () => {
-    const log = offloadedLog(20);
-    Object.defineProperty(log.leader.image, "featureLevel", { value: 2 });
-    log.configure({ "cleanup.policy": "compact" });
-    awaitStep(log);
-    expect([prefixOf(log).isRemote, log.read()]).toEqual([false, offsetsFrom(count - 20)]);
-  });
 });
 
 test("tiered storage: segment.bytes cannot split a compacted prefix into over 256 chunks", () => {

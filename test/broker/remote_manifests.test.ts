@@ -52,16 +52,6 @@ describe("manifests", () => {
     expect(log.read(log.leader.powerCut())).toEqual(range(0, 14));
   });
 
-  test("nothing is folded before the upgrade is finalized", () => {
-    const log = new Tiered(small).create(forever);
-    const { leader } = log;
-    Object.defineProperty(leader.image, "featureLevel", { value: 2, configurable: true });
-    expect(entriesOf(log.write(12, 400).wait())).toHaveLength(12);
-    Reflect.deleteProperty(leader.image, "featureLevel");
-    expect(entriesOf(log.wait()).length).toBeLessThanOrEqual(3);
-    expect([log.offload(12).read(), chunkCount(entriesOf(log))]).toEqual([range(0, 12), 12]);
-  });
-
   test("retention and local retention stop at the same chunks as without manifests", () => {
     const offsetsWith = (settings: typeof small | object) => {
       const log = new Tiered(settings).create(forever).write(9, 400).wait();
@@ -312,13 +302,6 @@ describe("manifests: the upload of a compacted prefix", () => {
     upload(log);
     log.wait();
     expect(isCharged).toEqual(range(0, count).map(() => true));
-  });
-
-  test("it lists every chunk before the upgrade is finalized", () => {
-    const log = compacted();
-    Object.defineProperty(log.leader.image, "featureLevel", { value: 2 });
-    const sizes = upload(log);
-    expect([log.wait().objects.length, sizes]).toEqual([count, [count]]);
   });
 
   test.each([1, 3])("a crash before the commit leaves no garbage (%d nodes)", (nodes) => {

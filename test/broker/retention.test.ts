@@ -1,7 +1,7 @@
 // Retention decides from the whole committed log, and under the whole cluster's settings (ADR 115).
 
 import { expect, spyOn, test } from "bun:test";
-import { nodeId, offset, partitionIndex, slot as slotOf } from "../../src/base/ids.ts";
+import { slot as slotOf } from "../../src/base/ids.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
@@ -66,20 +66,19 @@ class Log {
   }
 }
 
-for (const featureLevel of [3, 4])
-  test.each([...copysetStrategies])(
-    `retention: stops at the first record to keep, with a node down (%s, level ${featureLevel})`,
-    (strategy) => {
-      const log = new Log(5, { strategy, featureLevel });
-      log.write(9, 19_000, 9, 9, 9, 0, ...Array<number>(20).fill(19_000));
-      log.stop(log.follower);
-      expect(log.wait(2000)).toBe(5);
-      log.configure("retention.bytes", 10 * batchBytes);
-      expect(log.wait(2000)).toBe(26);
-      log.write(...Array<number>(15).fill(0));
-      expect(log.wait(2000)).toBe(31);
-    },
-  );
+test.each([...copysetStrategies])(
+  "retention: stops at the first record to keep, with a node down (%s)",
+  (strategy) => {
+    const log = new Log(5, { strategy });
+    log.write(9, 19_000, 9, 9, 9, 0, ...Array<number>(20).fill(19_000));
+    log.stop(log.follower);
+    expect(log.wait(2000)).toBe(5);
+    log.configure("retention.bytes", 10 * batchBytes);
+    expect(log.wait(2000)).toBe(26);
+    log.write(...Array<number>(15).fill(0));
+    expect(log.wait(2000)).toBe(31);
+  },
+);
 
 test("retention: a hole in the leader's store expires only once no replica can have its batches", () => {
   const log = new Log(3);
@@ -189,36 +188,4 @@ test.each([
   expect(log.reasonOf("defaults-differ")).toContain(used);
   log.configure(name, value, 3);
   expect([log.wait(), log.reasonOf("defaults-differ")]).toEqual([1, undefined]);
-});
-
-test("retention: nodes report their files when the upgrade is finalized", () => {
-  const log = new Log(3, { featureLevel: 3 });
-  const { cluster } = log;
-  cluster.node(3).machine.file.set("log.retention.hours", "-1");
-  for (const id of [1, 2, 3]) {
-    cluster.node(id).machine.featureLevelMax = 4;
-    cluster.restart(id);
-  }
-  expect(cluster.image.nodeOf(nodeId(3))?.fileDefaults).toBeNull();
-  cluster.commit({ kind: "update-features", level: 4, validateOnly: false });
-  log.wait();
-  expect(cluster.node(1).image.slotTopic(slot)?.retentionMs).toBe(-1);
-});
-
-test("retention: the controller skips the trims of a follower that runs an older version", () => {
-  const log = new Log(3, { featureLevel: 3 });
-  log.write(0);
-  const topic = log.cluster.image.slotTopic(slot)?.id;
-  const follower = log.cluster.nodes
-    .values()
-    .find((node) => node !== log.leader && !node.node.broker.clusterHealth.isController);
-  if (topic === undefined || follower === undefined) throw new Error("the setup failed");
-  const trims = [
-    { topic, partition: partitionIndex(0), offset: offset(1), intoBatch: 0, target: 0 },
-  ];
-  const starts = [follower, log.leader].map(({ machine }) => {
-    machine.process?.control.propose({ kind: "trim", trims }, () => {});
-    return log.wait();
-  });
-  expect(starts).toEqual([0, 1]);
 });

@@ -9,8 +9,8 @@ import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
 const partitions = 20;
 
 /** `led` are the indexes of the partitions that `leader` leads. */
-function setUp(featureLevel = 4) {
-  const cluster = new ScriptedCluster(3, { featureLevel });
+function setUp() {
+  const cluster = new ScriptedCluster(3);
   createTopic(cluster.node(1), "t", 3 * partitions);
   cluster.tick(1000);
   const leader = cluster.node(1);
@@ -26,24 +26,18 @@ function setUp(featureLevel = 4) {
   return { cluster, leader, led, produce };
 }
 
-test.each([
-  [4, 1],
-  [3, partitions],
-])(
-  "row frames: at level %d, a turn's batches take %d frames to each node and back",
-  (level, frames) => {
-    const { cluster, leader, led, produce } = setUp(level);
-    const spies = [1, 2, 3].map((node) => spyOn(cluster.node(node), "transmit"));
-    const calls = produce(led);
-    cluster.runUntilIdle();
-    expect(calls).toHaveLength(partitions);
-    for (const call of calls)
-      expect(leader.responseTo(call)).toMatchObject({
-        topics: [{ partitions: [{ errorCode: 0 }] }],
-      });
-    expect(spies.map((spy) => spy.mock.calls.length)).toEqual([2 * frames, frames, frames]);
-  },
-);
+test("row frames: a turn's batches take one frame to each node and back", () => {
+  const { cluster, leader, led, produce } = setUp();
+  const spies = [1, 2, 3].map((node) => spyOn(cluster.node(node), "transmit"));
+  const calls = produce(led);
+  cluster.runUntilIdle();
+  expect(calls).toHaveLength(partitions);
+  for (const call of calls)
+    expect(leader.responseTo(call)).toMatchObject({
+      topics: [{ partitions: [{ errorCode: 0 }] }],
+    });
+  expect(spies.map((spy) => spy.mock.calls.length)).toEqual([2, 1, 1]);
+});
 
 test("row frames: a window probe does not overtake the batches before it", () => {
   const { cluster, leader, led, produce } = setUp();

@@ -405,7 +405,7 @@ test("share groups: the broker's configs bound those of a group", () => {
   expect(new Worker(cluster, "a").fetch().acquisitionLockTimeoutMs).toBe(1000);
 });
 
-test("share groups: wait for feature level 3", () => {
+test("share groups: ApiVersions lists share.version", () => {
   const cluster = startQueue();
   const node = cluster.node(1);
   const features = () =>
@@ -416,14 +416,6 @@ test("share groups: wait for feature level 3", () => {
     minVersionLevel: 2,
     maxVersionLevel: 2,
   });
-  Object.defineProperty(node.image, "featureLevel", { value: 2 });
-  expect(features().map(({ name }) => name)).not.toContain("share.version");
-  for (const code of [
-    heartbeat(cluster, "a").errorCode,
-    new Worker(cluster, "a").fetch().errorCode,
-    reset(cluster, 0),
-  ])
-    expect(code).toBe(ErrorCode.UNSUPPORTED_VERSION);
 });
 
 test("share groups: a malformed record is rejected", () => {

@@ -9,7 +9,6 @@ import { AcknowledgeType } from "../../src/contracts/log/share.ts";
 import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
 import { concatBytes } from "../../src/base/arrays.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
-import { sampleQueues } from "../../src/server/observability/group_sampler.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../src/wire/records.ts";
 import { planForMetadata } from "../harness/metadata_limit.ts";
@@ -173,22 +172,6 @@ test("share state: scattered backoffs do not block a new record, and take four b
   expect(new Worker(cluster, "b", index).take()).toBe(`${end + 1}-${end + 1}`);
   expect(progressOf(cluster, index)?.retried).toBe(shareBackoffsMax);
 }, 60_000);
-
-test("share state: runs are packed from feature level 4, and older ones still load", () => {
-  const cluster = startQueue();
-  const stored = () => sampleQueues(cluster.node(1).node.broker)[0]?.partitions[0]?.state;
-  Object.defineProperty(cluster.node(1).image, "featureLevel", { value: 3 });
-  enqueue(cluster, 3);
-  const before = new Worker(cluster, "a");
-  before.take();
-  before.settle(1, 1);
-  expect([stored()?.runs.length, stored()?.packedRuns.length]).toEqual([2, 0]);
-  cluster.restart(1);
-  const after = new Worker(cluster, "b");
-  expect(after.take()).toBe("0-0 2-2");
-  after.settle(2, 2);
-  expect([stored()?.runs.length, stored()?.packedRuns.length]).toEqual([0, 2]);
-});
 
 test("share state: counts the unfinished records that the log deleted, with or without workers", () => {
   const cluster = startQueue();

@@ -120,13 +120,17 @@ test("partition: a restarted single node opens partitions lazily, without writin
   expect(node.store.staged).toBe(tail);
 });
 
-test.each([3, 4])(
-  "partition: a follower takes nothing from a message with any corrupt byte (level %d)",
-  (featureLevel) => {
-    const cluster = new ScriptedCluster(3, { featureLevel });
+test.each(["a frame of rows", "a traced batch"])(
+  "partition: a follower takes nothing from %s with any corrupt byte",
+  (kind) => {
+    const cluster = new ScriptedCluster(3);
     createTopic(cluster.node(1), "t", 1);
     const from = cluster.image.leaderOf(first);
     const follower = cluster.node(nodeId((from % 3) + 1));
+    const isTraced = kind === "a traced batch";
+    // A traced batch has a message of its own, like a large one.
+    const tracer = new Proxy({}, { get: () => () => isTraced });
+    Object.defineProperty(cluster.node(from), "tracer", { value: tracer });
     let message: Uint8Array = new Uint8Array(0);
     follower.step = (input) => {
       if (input.kind === "peer") message = input.message.slice();
@@ -142,7 +146,7 @@ test.each([3, 4])(
     const batchAt = message.length - batchOf(["b"]).length;
     const isOverwritten = (at: number) => at >= 0 && at < 16 && (at < 8 || at >= 12);
     const covered = [...message.entries()].filter(
-      ([at]) => featureLevel < 4 || !isOverwritten(at - batchAt),
+      ([at]) => isTraced || !isOverwritten(at - batchAt),
     );
     for (const [at, byte] of covered)
       expect(deliver(message.with(at, byte ^ 1))).toEqual({ highWatermark: 0, isStored: false });

@@ -176,8 +176,8 @@ test.each(["retention.ms", "retention.bytes"])(
   },
 );
 
-test("cutover: a copy that lacks its last marker is not promoted, and skipped offsets end in one", async () => {
-  const id = { topic: "unmarked", partition: 0 };
+test("cutover: skipped offsets end in a marker", async () => {
+  const id = { topic: "skipped", partition: 0 };
   const original = await old.admin.createTopic({ name: id.topic });
   await transact(old, id.topic, "a", "commit");
   const configs = {
@@ -185,13 +185,12 @@ test("cutover: a copy that lacks its last marker is not promoted, and skipped of
   };
   const { topicId } = await next.admin.createTopic({ name: id.topic, configs });
   for (const offset of [0, 2]) {
-    const { batches } = convertBatches(await old.cluster.fetchOne(id, offset), offset, false);
+    const { batches } = convertBatches(await old.cluster.fetchOne(id, offset), offset);
     await appendBatches(
       await next.cluster.network.any(),
       batches.map((batch) => ({ ...id, topicId, batch })),
     );
   }
-  await expectObstacle(id.topic, "lacks its last transaction marker");
   await cli([
     "mirror",
     "failover",

@@ -1,5 +1,8 @@
 // Opens the data directories and the bucket that each release has written (see record.ts). A failure
 // means that users cannot upgrade: fix the code, and leave the files as they are.
+//
+// VERSION-finalized.tar.zst is the cluster of an older release after 0.4.0 has finalized it, so its logs
+// still have that release's records.
 
 import { afterAll, expect, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
@@ -21,7 +24,10 @@ import {
   user,
 } from "./golden_cluster.ts";
 
-const archives = readdirSync(import.meta.dir).filter((name) => name.endsWith(".tar.zst"));
+const tooOld = "0.3.0.tar.zst";
+const archives = readdirSync(import.meta.dir).filter(
+  (name) => name.endsWith(".tar.zst") && name !== tooOld,
+);
 const scratch = scratchDir("golden");
 const testMsMax = 300_000;
 afterAll(() => removeScratchDir(scratch));
@@ -98,6 +104,22 @@ async function expectPlacements(cluster: GoldenCluster): Promise<void> {
 test("golden: `bun run golden` has been run for this version", () => {
   expect(archives).toContain(`${version}.tar.zst`);
 });
+
+test.each([1, 3])(
+  "golden: node %d of 0.3.0 exits, and names the version that upgrades it",
+  async (id) => {
+    const [folder] = await unpack(tooOld, `./node-${id}`, "./expected.json");
+    const settings = [
+      `node_id=${id}`,
+      `data_dir=${folder}/node-${id}`,
+      "bind_addr=127.0.0.1:0",
+      "http_addr=127.0.0.1:0",
+    ];
+    const { code, err } = await cli(settings.flatMap((each) => ["--set", `server.${each}`]));
+    expect(err).toMatch(/data directory has feature level 3.* run version 0\.4\.0/);
+    expect(code).toBe(2);
+  },
+);
 
 test.each(archives)(
   "golden: a cluster resumes from the data directories in %s",

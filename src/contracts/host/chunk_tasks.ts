@@ -76,8 +76,6 @@ export type CleanerTask =
       readonly expiredBelow: number;
       /** These batches are neither mapped nor retained. */
       readonly aborted: readonly AbortedRange[];
-      /** Whether a batch that only a node with more memory can decode is unreadable, or an error. */
-      readonly keepsOversized: boolean;
       /** Indexed by `Codec`. */
       readonly compressionLevels: readonly number[];
     }

@@ -56,7 +56,7 @@ export interface Trim extends PartitionName {
   readonly offset: Offset;
   /** The number of records that precede `offset` in its batch, which is kept whole. */
   readonly intoBatch: number;
-  /** The proposer's unsealed epoch, or 0 from version 0.2.0. */
+  /** The proposer's unsealed epoch, or 0 to skip the check that `offset` is still committed. */
   readonly target: number;
   /** The limits under which the records have expired. DeleteRecords has none, which is sent as -1. */
   readonly retentionMs?: number;
@@ -317,13 +317,7 @@ export type PlannedCommand =
       readonly kind: "resize-blocks";
       readonly partitions: readonly (PartitionName & { readonly shift: number })[];
     }
-  /** Only version 0.3.0 proposes this. It has no effect. */
-  | (PartitionName & {
-      readonly kind: "commit-sizes";
-      readonly epoch: LeaderEpoch;
-      readonly ranges: readonly Readonly<Record<"start" | "end" | "bytes", number>>[];
-    })
-  /** Skipped if the node has registered again. */
+  /** Version 0.4.0 proposes this after it finalizes level 4. Skipped if the node has registered again. */
   | {
       readonly kind: "report-defaults";
       readonly node: NodeId;
@@ -439,7 +433,6 @@ export type Outcome =
   | { readonly kind: "mark-node" }
   | { readonly kind: "mark-fullness" }
   | { readonly kind: "resize-blocks" }
-  | { readonly kind: "commit-sizes" }
   | { readonly kind: "report-defaults" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }

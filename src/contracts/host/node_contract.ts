@@ -91,7 +91,7 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
    * Produce only. Kafka returns NOT_LEADER_OR_FOLLOWER even for a batch that was appended and may
    * still commit. With this flag such a batch gets REQUEST_TIMED_OUT instead, so the caller can
    * resend after NOT_LEADER_OR_FOLLOWER without creating duplicates. It also replaces
-   * NOT_ENOUGH_REPLICAS_AFTER_APPEND, which a forwarding node of 0.2.0 reports as safe to retry.
+   * NOT_ENOUGH_REPLICAS_AFTER_APPEND.
    */
   readonly atMostOnce?: boolean;
   /** Produce only. The gateway sets it, because it alone derives producer ids from idempotency keys. */
@@ -344,10 +344,10 @@ export interface DiskEffects {
   remove(slot: Slot): void;
   /**
    * Checks a bounded number of stored partitions and deletes those for which `owns` is false. This
-   * finishes deletions that a full disk or a crash interrupted. With `canMark`, a deletion that still
+   * finishes deletions that a full disk or a crash interrupted. A deletion that still
    * cannot be logged frees its batches and marks the replica as deleted.
    */
-  sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean, canMark: boolean): void;
+  sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
   segmentUsage(): SegmentUsage;
   /** Changes when the disk completes the oldest part of any read that it works on. */
   readProgress(): number;

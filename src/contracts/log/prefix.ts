@@ -41,7 +41,7 @@ export interface Prefix {
   /**
    * The batches from `localEndOf` on are only in the bucket; see remote_log.ts. The chunk at `end` then
    * holds nothing but the producer state, and after a restore there is none. Earlier chunks are what
-   * the cleaner has downloaded, from feature level 3 on (ADR 34).
+   * the cleaner has downloaded (ADR 34).
    */
   readonly isRemote: boolean;
   /**

@@ -72,7 +72,7 @@ export interface NodePools {
   readonly pools: readonly { readonly name: string; readonly capacity: number }[];
 }
 
-/** The smallest first. A node of version 0.2.0 reports no pools and is left out, like an unreachable one. */
+/** The smallest first. A node that reports no pools is left out. */
 export function largestBatchesOf(nodes: readonly NodePools[]) {
   const batches = nodes.flatMap(({ node, pools }) => {
     const sizeOf = (pool: string) => pools.find(({ name }) => name === pool)?.capacity;

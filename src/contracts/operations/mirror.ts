@@ -7,8 +7,6 @@
 export const mirrorSourceConfig = "pyralog.mirror.source";
 /** The topic config that replaces it at the promotion. Its value is a `Promotion` in JSON. */
 export const mirrorPromotionConfig = "pyralog.mirror.promotion";
-/** From this feature level, a mirror keeps markers, and a promotion is recorded (ADRs 89 and 119). */
-export const cutoverLevel = 4;
 export const mirrorGroup = "pyralog-mirror";
 
 export interface Promotion {

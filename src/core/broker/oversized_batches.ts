@@ -1,5 +1,5 @@
 // Batches that exceed this node's limits: new ones that it rejects, and stored ones that do not fit in
-// its `responses` pool. Version 0.2.0 or a node with more memory can have stored those.
+// its `responses` pool. A node with more memory can have stored those.
 //
 // A read returns a whole batch, which leaves no room for the other partitions of its fetch. So the node
 // remembers where such a batch is, and later fetches fail for that partition without a read.

@@ -236,7 +236,6 @@ const commands: ByKind<Command> = {
   "mark-node": { node, incarnation: 7, isDiskImpaired: true, isIsolated: true },
   "mark-fullness": { node, incarnation: 7, fullness: 2 },
   "resize-blocks": { partitions: [{ ...partition, shift: 9 }] },
-  "commit-sizes": { ...partition, epoch, ranges: [{ start: 1, end: 5, bytes: 2 ** 40 }] },
   "describe-quorum": {},
 };
 
@@ -248,7 +247,6 @@ const outcomes: ByKind<Outcome> = {
   "mark-node": {},
   "mark-fullness": {},
   "resize-blocks": {},
-  "commit-sizes": {},
   "report-defaults": {},
   rebalance: { result },
   "cancel-rebalance": { result },

@@ -24,7 +24,7 @@ import {
 } from "../../limits/limits.ts";
 import { planMemory } from "../../limits/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { ClusterImage, ConfigResource } from "../metadata/metadata.ts";
+import { featureLevelMax, ClusterImage, ConfigResource } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { planForMetadata } from "../../../test/harness/metadata_limit.ts";
@@ -84,7 +84,7 @@ const register: Extract<Command, { kind: "register" }> = {
   isCoordinatorOnly: false,
   rack: null,
   version: "test",
-  featureLevelMax: 1,
+  featureLevelMax,
   fileDefaults: null,
   failedBoot: 0,
   lostCache: false,

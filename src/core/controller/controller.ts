@@ -30,7 +30,6 @@ import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import {
   type ClusterImage,
-  diskMonitorLevel,
   findIdConflict,
   isBulk,
   type MetadataChange,
@@ -39,7 +38,6 @@ import {
   planRestore,
   validateUnregister,
   tooLarge,
-  withoutFollowerTrims,
 } from "../metadata/metadata.ts";
 import {
   type Configuration,
@@ -318,7 +316,10 @@ export class ControlNode {
     const mark = this.#startupSnapshot ?? { index: 0, term: 0, configuration, bytes: 0 };
     const { seed } = this.#settings;
     const settings = { member, electionTimeoutMs, heartbeatMs, seed, limits: limits.raft };
-    this.#raft = new Raft(settings, this.#journal.takeState(mark));
+    const stored = this.#journal.takeState(mark);
+    this.#replica.checkStoredLevel(member, stored.entries);
+    if (this.#hasFailed) return;
+    this.#raft = new Raft(settings, stored);
     if (this.#raft.isUnrecoverable)
       return this.#fatal("journal-corrupt", "there is no other replica to repair it from");
     this.#stepRaft({ kind: "tick", now: this.#now });
@@ -477,8 +478,6 @@ export class ControlNode {
       const resigns = command.resigns.filter((each) => !disks.isWaitingForDisks(this.image, each));
       command = { ...command, resigns };
     }
-    if (command.kind === "trim" && proposal.node !== null)
-      command = withoutFollowerTrims(this.image, command, proposal.node);
     if (command.kind === "describe-quorum") {
       // Partition leaders use this as a read barrier, so a deposed controller must not respond.
       this.#reads.set(++this.#lastRead, proposal);
@@ -580,11 +579,10 @@ export class ControlNode {
     this.#reachability.tick(now, isStarved ? null : this.leader);
     this.#proposals.expire(now, this.leader, isStarved);
     this.#membership.tick(now);
-    const bypassesSlowDisk = this.image.featureLevel >= diskMonitorLevel;
     const rotatesHeartbeats = this.#membership.ring.isEnabled;
     // A controller without a current image could not fence a node.
     const { isLoading } = this.#replica;
-    this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, bypassesSlowDisk, isLoading });
+    this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, isLoading });
     this.#membership.sample(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();

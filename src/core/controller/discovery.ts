@@ -3,7 +3,7 @@
 
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import { announceIntervalMs } from "../../limits/limits.ts";
-import { type ClusterImage, replacementLevel } from "../metadata/metadata.ts";
+import type { ClusterImage } from "../metadata/metadata.ts";
 import { emptyConfiguration, type Raft, type RaftInput } from "../raft/raft.ts";
 import type { Bootstrap } from "./bootstrap.ts";
 import type { ControlMessage, Greeting } from "./control_codec.ts";
@@ -124,8 +124,7 @@ export class Discovery {
     const isRemoved =
       raft.configuration.removed.includes(member) &&
       raft.appliedMetadata.configuration.removed.includes(member);
-    if (isRemoved && this.#host.image.featureLevel >= replacementLevel)
-      return this.#effects.send(from, { kind: "removed", member });
+    if (isRemoved) return this.#effects.send(from, { kind: "removed", member });
     this.#effects.stepRaft({ kind: "member-connected", member });
     const initial = origin?.configuration ?? emptyConfiguration;
     const isInitialMember = [...initial.voters, ...initial.learners].includes(member);

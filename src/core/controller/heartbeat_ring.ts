@@ -13,7 +13,7 @@
 import { elementAt } from "../../base/arrays.ts";
 import { isOffline } from "../../contracts/host/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { type ClusterImage, heartbeatRingLevel } from "../metadata/metadata.ts";
+import type { ClusterImage } from "../metadata/metadata.ts";
 import type { Configuration } from "../raft/raft.ts";
 
 /** In a smaller cluster, almost every node is a voter. */
@@ -36,7 +36,7 @@ export class HeartbeatRing {
 
   /** Nodes with different metadata may disagree on the ring, which causes only needless reports. */
   rebuild(image: ClusterImage, configuration: Configuration, now: number): void {
-    this.isEnabled = image.featureLevel >= heartbeatRingLevel && image.nodeCount >= ringNodesMin;
+    this.isEnabled = image.nodeCount >= ringNodesMin;
     const online = [...image.nodes()].filter(({ state }) => !isOffline(state));
     const ring = this.isEnabled ? online.sort((a, b) => a.node - b.node) : [];
     const distances = [...new Set([1, Math.ceil(ring.length / 2)])];

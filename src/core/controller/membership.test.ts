@@ -4,7 +4,7 @@ import { nodeId } from "../../base/ids.ts";
 import { leaderRebalanceIntervalMs } from "../../limits/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { ClusterImage, plan } from "../metadata/metadata.ts";
+import { featureLevelMax, ClusterImage, plan } from "../metadata/metadata.ts";
 import { Membership } from "./membership.ts";
 
 const clusterId = "AAAAAAAAAAAAAAAAAAAAAQ";
@@ -35,7 +35,7 @@ test("membership: a returned node regains its leaderships once, after a delay", 
     };
     const lost = {
       version: "test",
-      featureLevelMax: 1,
+      featureLevelMax,
       fileDefaults: null,
       failedBoot: 0,
       lostCache: false,

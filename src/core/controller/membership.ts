@@ -14,7 +14,6 @@ import {
 import { dueInRound } from "../../base/rotation.ts";
 import {
   type ClusterImage,
-  diskMonitorLevel,
   findLeaderTransfers,
   isImpaired,
   type Node,
@@ -76,7 +75,7 @@ export class Membership {
   readonly #proposedAt = new Map<NodeId, number>();
   readonly #markedAt = new Map<NodeId, number>();
   /** What the ring was built from. Null after a node has changed. */
-  #ringInputs: { readonly configuration: Configuration; readonly level: number } | null = null;
+  #ringConfiguration: Configuration | null = null;
   /** The nodes that the next tick requests a heartbeat from. */
   readonly #requests = new Set<NodeId>();
   #nextRoundAt = 0;
@@ -110,7 +109,6 @@ export class Membership {
   }
 
   sample(image: ClusterImage, journalWaitMs: number): void {
-    if (image.featureLevel < diskMonitorLevel) return;
     this.#cpuWaitMs = Math.min(this.#cpuWaitMs, journalWaitMs);
     const waitMs = Math.max(journalWaitMs - this.#cpuWaitMs, this.#options.diskWaitMs());
     const diskWaitMs = this.#diskReport.sample(waitMs, this.#now);
@@ -197,12 +195,10 @@ export class Membership {
     if (this.#detector.suspect(node, ageMs, this.#now)) this.#requests.add(node);
   }
 
-  /** Rebuilds the ring if the nodes, the voters or the feature level have changed. */
+  /** Rebuilds the ring if the nodes or the voters have changed. */
   updateRing(image: ClusterImage, configuration: Configuration): void {
-    const level = image.featureLevel;
-    if (this.#ringInputs?.configuration === configuration && this.#ringInputs.level === level)
-      return;
-    this.#ringInputs = { configuration, level };
+    if (this.#ringConfiguration === configuration) return;
+    this.#ringConfiguration = configuration;
     this.ring.rebuild(image, configuration, this.#now);
     const monitored = new Set(this.ring.monitored);
     for (const { node } of image.nodes())
@@ -269,7 +265,7 @@ export class Membership {
   }
 
   onNodeChange(node: NodeId, record: Node | undefined): void {
-    this.#ringInputs = null;
+    this.#ringConfiguration = null;
     this.#returns.onNodeChange(node, record);
     if (record?.isDiskImpaired === true) this.disks.onImpaired(node);
     if (record?.isIsolated === true) this.#isolation.marked.add(node);

@@ -9,10 +9,18 @@
 
 import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
+import type { MemberId } from "../../base/ids.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { ClusterImage, featureLevelMax, type MetadataChange } from "../metadata/metadata.ts";
+import {
+  ClusterImage,
+  describeOldLevel,
+  featureLevelMax,
+  featureLevelMin,
+  type MetadataChange,
+} from "../metadata/metadata.ts";
 import type { Entry, Index, Raft, Term } from "../raft/raft.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
+import { readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { applyBatches, replay, type ReplayError, type Sliced } from "./image_codec.ts";
 import { readSnapshot, type Snapshot } from "./raft_values.ts";
@@ -152,14 +160,38 @@ export class MetadataReplica {
     this.image.releaseDeleted(change);
   };
 
+  /**
+   * Rejects the data directory of an older cluster before Raft writes or sends anything. `entries` are
+   * the journal's. A member that never registered may have received only the start of the log.
+   */
+  checkStoredLevel(member: MemberId, entries: readonly Entry[]): void {
+    let level = this.image.featureLevel;
+    let isRegistered = [...this.image.nodes()].some(({ memberId }) => memberId === member);
+    for (const entry of entries) {
+      // A corrupt entry may be the one that raised the level.
+      if (level >= featureLevelMin || entry.kind === "corrupt") return;
+      if (entry.kind !== "command") continue;
+      readMetadata(entry.payload, (record) => {
+        if (record.kind === "feature-level") level = Math.max(level, record.level);
+        isRegistered ||= record.kind === "register" && record.memberId === member;
+      });
+    }
+    if (isRegistered && level < featureLevelMin)
+      this.#fatal("unsupported-level", `the data directory ${describeOldLevel(level)}`);
+  }
+
   /** A newer level also explains any unreadable record. */
   #check(error: ReplayError | null): void {
     const { featureLevel } = this.image;
     if (featureLevel > featureLevelMax)
       this.#fatal(
-        "metadata-too-new",
+        "unsupported-level",
         `the cluster is finalized at feature level ${featureLevel}, but this version supports only ${featureLevelMax}: start a newer version`,
       );
+    // Before this process's registration, the image is only a point in the cluster's history.
+    const { nodeId, bootId } = this.#settings;
+    if (featureLevel < featureLevelMin && this.image.nodeOf(nodeId)?.bootId === bootId)
+      this.#fatal("unsupported-level", `the cluster ${describeOldLevel(featureLevel)}`);
     if (error !== null) this.#fatal(error.event, error.reason);
   }
 
@@ -210,6 +242,7 @@ export class MetadataReplica {
     if (next !== undefined && next.index === index && next.term === term) {
       this.#uncommitted.shift();
       visitCount += next.visitCount;
+      this.#check(null);
     } else {
       // The image may contain an uncommitted entry that a later controller overwrote.
       const hasDiverged = next !== undefined && (next.index <= index || entry.kind === "command");

@@ -6,7 +6,13 @@ import { nodeId, type Slot } from "../../base/ids.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
-import { ClusterImage, type MetadataChange, plan, snapshotRecords } from "./metadata.ts";
+import {
+  ClusterImage,
+  featureLevelMax,
+  type MetadataChange,
+  plan,
+  snapshotRecords,
+} from "./metadata.ts";
 
 export const fixtureSettings: Settings = {
   nodeId: nodeId(1),
@@ -59,7 +65,7 @@ export class MetadataFixture {
       isCoordinatorOnly: false,
       rack: null,
       version: "test",
-      featureLevelMax: 1,
+      featureLevelMax,
       fileDefaults: null,
       failedBoot: 0,
       lostCache: false,

@@ -54,7 +54,6 @@ export {
 } from "./placement/balancer.ts";
 export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
-export { withoutFollowerTrims } from "./plan/plan_trims.ts";
 export { fileDefaultsOf } from "./configs/deleting_defaults.ts";
 export { tooLarge } from "./plan/plan_result.ts";
 export { coveredAgesMax, metadataWeightMaxOf } from "./metadata_weights.ts";
@@ -80,26 +79,10 @@ export {
 } from "./plan/plan_topics.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
-  boundedMetadataLevel,
-  bucketClaimLevel,
-  deletionMarkLevel,
-  diskMonitorLevel,
-  isolationLevel,
-  replacementLevel,
+  describeOldLevel,
   featureLevelMax,
+  featureLevelMin,
   featureName,
-  heartbeatRingLevel,
-  importedGuidLevel,
-  lagDiagnosisLevel,
-  machineLevel,
-  quorumRecoveryLevel,
-  resumablePassLevel,
-  retentionLevel,
-  rowFrameLevel,
-  sendWindowLevel,
-  packedShareStateLevel,
-  shareGroupLevel,
-  stripingLevel,
 } from "./plan/plan_features.ts";
 export { findIdConflict, validateUnregister } from "./plan/plan_nodes.ts";
 export {
@@ -122,5 +105,4 @@ export { Users } from "./image/users.ts";
 export {
   previewUncleanElection,
   type UncleanPreview,
-  validateUncleanLevel,
 } from "./plan/plan_unclean.ts";

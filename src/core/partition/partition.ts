@@ -37,7 +37,7 @@ import {
 import { diskStallMs, openWaitMsMax, repairBytesPerMs } from "../../limits/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime } from "../../wire/batch.ts";
-import { deletionMarkLevel, type MetadataChange } from "../metadata/metadata.ts";
+import type { MetadataChange } from "../metadata/metadata.ts";
 import { type Proposal, replicationLimitsOf, Replicator } from "../replication/replication.ts";
 import { BatchBuffers } from "./batch_buffers.ts";
 import { type CommitWaiter, CommitWaiters } from "./commit_waiters.ts";
@@ -72,7 +72,6 @@ import { UnownedBatches } from "./striping/unowned_batches.ts";
 import { UncleanElections } from "./unclean_elections.ts";
 import { TimeLookups } from "./reads/time_lookups.ts";
 import { ClusterClock } from "./retention/cluster_clock.ts";
-import { DefaultsReporter } from "./retention/defaults_reporter.ts";
 import { Retention } from "./retention/retention.ts";
 import { SpanReads } from "./retention/span_reads.ts";
 import { TrimProposals } from "./retention/trim_proposals.ts";
@@ -209,7 +208,6 @@ export class Partitions {
     this.#deposed = features.register(new DeposedAppends(env));
     this.blocks = features.register(new BlockSizes(env, this));
     this.#retention = features.register(new Retention(env, this));
-    features.register(new DefaultsReporter(env));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
     const [offsets, buffers, deposed] = [this.#offsets, this.buffers, this.#deposed];
@@ -260,7 +258,6 @@ export class Partitions {
       this.streams.hasBacklog ||
       this.#loader.hasBacklog ||
       this.#retention.hasBacklog ||
-      this.spans.waitingCount > 0 ||
       this.#reconfigured.size > 0
     );
   }
@@ -495,7 +492,7 @@ export class Partitions {
   };
 
   tick(intervalMs: number | undefined): void {
-    const { now, effects, image } = this.#env;
+    const { now, effects } = this.#env;
     for (const [slot, { since }] of this.#openWaiters)
       if (now - since >= openWaitMsMax) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     this.peers.requests.tick();
@@ -520,7 +517,7 @@ export class Partitions {
     this.isr.tick();
     this.unclean.tick(this.#replicator);
     this.#configureThrottles();
-    effects.disk.sweep(this.#isAssigned, image.featureLevel >= deletionMarkLevel);
+    effects.disk.sweep(this.#isAssigned);
   }
 
   /** A read that fails locally goes on to the other replicas. */

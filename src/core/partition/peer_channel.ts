@@ -7,7 +7,6 @@ import { noBytes, viewOf } from "../../base/arrays.ts";
 import { type NodeId, type Slot, type TopicId, topicId } from "../../base/ids.ts";
 import { crc32c } from "../../wire/crc32c.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
-import { rowFrameLevel } from "../metadata/metadata.ts";
 import {
   type AnyMessage,
   batchCrcStart,
@@ -84,8 +83,7 @@ export class PeerChannel {
 
   /** The trace context of a batch applies to the whole next frame. */
   #isRow(message: AnyMessage): message is RowMessage {
-    const { image, effects } = this.#env;
-    if (image.featureLevel < rowFrameLevel) return false;
+    const { effects } = this.#env;
     if (message.kind !== "store") return message.kind === "stored" || message.kind === "release";
     const isTraced = effects.tracer?.isTraced(message.slot, message.base) === true;
     return message.batch.byteLength < rowFrameBytesMax && !isTraced;

@@ -126,7 +126,7 @@ const examples: readonly AnyMessage[] = [
   { kind: "spans-response", slot, request, next: 83, spans: Float64Array.of(1, 2, 3, 4, -1) },
 ];
 
-test("peer messages: the bytes are those of version 0.2.0", () => {
+test("peer messages: the bytes are those of the previous release", () => {
   const hex = examples.map((message) => `${message.kind} ${encoded(message).toHex()}`);
   expect(hex.slice(0, released.length)).toEqual(released);
 });

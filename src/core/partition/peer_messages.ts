@@ -102,7 +102,7 @@ export const messageTables = {
   },
 
   // time_lookups.ts
-  /** `ownerHash` lets the replica serve clients in round robin. Version 0.2.0 ignores its cell. */
+  /** `ownerHash` lets the replica serve clients in round robin. */
   "lookup-request": {
     type: 22,
     fields: {
@@ -118,7 +118,7 @@ export const messageTables = {
 
   // broker/leader_probes.ts
   ping: { type: 24, fields: { request } },
-  /** `wall` is the sender's clock in Unix ms. Older versions ignore the cells that they lack, and send 0. */
+  /** `wall` is the sender's clock in Unix ms. */
   pong: { type: 25, fields: { request, deletedStreamCount: countAt(48), wall: numberAt(32) } },
 
   // compaction
@@ -137,7 +137,7 @@ export const messageTables = {
   "chunk-stored": { type: 29, fields: { chunk, incarnation: numberAt(56) } },
 
   // transactions/follower_ranges.ts
-  /** `ownerHash` lets the leader share its abort scans among clients. Version 0.2.0 sends 0. */
+  /** `ownerHash` lets the leader share its abort scans among clients. */
   "stable-request": { type: 30, fields: { from: offsetAt(32), ownerHash: countAt(48) } },
   "stable-response": { type: 31, fields: { highWatermark: offsetAt(40), range: stableRange } },
 
@@ -155,7 +155,7 @@ export const messageTables = {
   /** See proto/records/share_messages.ts. */
   share: { type: 35, fields: { body: payload } },
 
-  // retention/span_reads.ts: a `SpanQuery` and its `SpanPage`. Feature level 4.
+  // retention/span_reads.ts: a `SpanQuery` and its `SpanPage`.
   "spans-request": {
     type: 40,
     fields: {

@@ -20,7 +20,6 @@ import {
   batchesOf,
   hasProducer,
 } from "../../wire/batch.ts";
-import { quorumRecoveryLevel, sendWindowLevel } from "../metadata/metadata.ts";
 import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
@@ -59,14 +58,6 @@ export class ReplicationHost implements ReplicationEffects {
     this.#peers = peers;
     this.#disk = disk;
     this.#streams = streams;
-  }
-
-  get hasSparesAndLimboGaps(): boolean {
-    return this.#env.image.featureLevel >= quorumRecoveryLevel;
-  }
-
-  get hasWindowsAndRanges(): boolean {
-    return this.#env.image.featureLevel >= sendWindowLevel;
   }
 
   get isProposing(): boolean {

@@ -1,5 +1,5 @@
 // The frame that carries one turn's `store`, `stored` and `release` messages to a node, for all
-// partitions (ADR 120). It needs feature level 4. All numbers are little-endian.
+// partitions (ADR 120). All numbers are little-endian.
 //
 //   0 type u8    4 row count u32    8 rows    then a CRC-32C of all that, and the batches in row order
 //

@@ -5,7 +5,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
 import { sealsPerCommandMax } from "../../limits/limits.ts";
 import type { CommandResult, PartitionName } from "../../contracts/host/commands.ts";
-import { previewUncleanElection, validateUncleanLevel } from "../metadata/metadata.ts";
+import { previewUncleanElection } from "../metadata/metadata.ts";
 import type { Replicator } from "../replication/replication.ts";
 import { type Environment, logPartition } from "./environment.ts";
 
@@ -33,8 +33,6 @@ export class UncleanElections {
     propose: Environment["propose"] = (...proposal) => this.#env.propose(...proposal),
   ): void {
     const { image } = this.#env;
-    const error = validateUncleanLevel(image);
-    if (error !== null) return done(partitions.map(() => error));
     propose({ kind: "elect-unclean", partitions }, (outcome) => {
       if (outcome.kind === "rejected") return done(partitions.map(() => outcome.result));
       for (const [i, { topic, partition }] of partitions.entries()) {

@@ -191,14 +191,12 @@ export type RaftInput =
   /**
    * Drives the timeouts. `now` is monotonic milliseconds. With `rotatesHeartbeats`, caught-up
    * learners get heartbeats in turn, and wait correspondingly longer for them. With
-   * `bypassesSlowDisk`, a member with a slow journal keeps following or leading (ADR 67). With
    * `isLoading`, the state machine is not ready to lead, so the member votes but does not campaign.
    */
   | {
       readonly kind: "tick";
       readonly now: number;
       readonly rotatesHeartbeats?: boolean;
-      readonly bypassesSlowDisk?: boolean;
       readonly isLoading?: boolean;
     }
   | { readonly kind: "message"; readonly message: Message }

@@ -190,12 +190,6 @@ export function leaderOf(message: Message): MemberId | null {
 export function checkQuorum(raft: RaftState): boolean {
   const { leaderState } = raft;
   assert(leaderState !== null, "only a leader checks its quorum");
-  // A sole voter has no successor. A leader that bypasses its disk commits through its followers.
-  if (raft.isDiskStalled && !raft.isSoleVoter && !raft.bypassesSlowDisk) {
-    raft.out.log("warn", "raft-disk-stalled", { term: raft.term });
-    raft.becomeFollower(raft.term, null);
-    return false;
-  }
   if (raft.now < leaderState.quorumCheckAt) return true;
   leaderState.quorumCheckAt = raft.now + raft.settings.electionTimeoutMs;
   const hasQuorum = raft.hasQuorum(

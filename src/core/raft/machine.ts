@@ -117,8 +117,6 @@ export class RaftState {
   /** From the last tick. */
   rotatesHeartbeats = false;
   isLoading = false;
-  /** Never reset, because unsynced entries may have been applied. */
-  bypassesSlowDisk = false;
   /** The commit index in the last append. It may be beyond this member's log. */
   leaderCommit: Index = 0;
   electionAt = 0;
@@ -204,7 +202,7 @@ export class RaftState {
   }
 
   get isBypassingDisk(): boolean {
-    return this.bypassesSlowDisk && this.journal.stalledMs(this.now) >= raftJournalSlowMs;
+    return this.journal.stalledMs(this.now) >= raftJournalSlowMs;
   }
 
   setTerm(term: Term, vote: MemberId | null): void {
@@ -351,7 +349,6 @@ export class RaftState {
     assert(log.base <= log.snapshot.index, "the log reaches back to the snapshot");
     assert(log.snapshot.index <= log.last, "the snapshot does not extend past the log");
     assert(this.applied <= this.commit, "applied entries are committed");
-    assert(this.bypassesSlowDisk || this.applied <= journal.stable, "applied entries are durable");
     assert(this.commit <= log.last, "committed entries are in the log");
     assert(journal.stable <= log.last, "stable entries are in the log");
     assert(journal.held.length <= settings.limits.heldMax, "held messages are bounded");

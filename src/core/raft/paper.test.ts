@@ -170,19 +170,6 @@ describe("raft: elections", () => {
     member.tick(timeoutMs);
     expect(member.raft.role).toBe("follower");
   });
-
-  test("raft: a leader steps down when its disk stalls for an election timeout", () => {
-    const member = leader();
-    member.autoSync = false;
-    const request = member.propose();
-    for (let ms = 0; ms < timeoutMs; ms += heartbeatMs) {
-      expect(member.raft.role).toBe("leader");
-      for (const from of [b, c]) member.receive("heartbeat-reply", from, 1, { round: 1 });
-      member.tick(heartbeatMs);
-    }
-    expect(member.raft.role).toBe("follower");
-    expect(member.rejection(request)).toBe("unknown");
-  });
 });
 
 describe("raft: a single voter", () => {

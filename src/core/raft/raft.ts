@@ -200,7 +200,6 @@ function dispatch(raft: RaftState, input: RaftInput): void {
   switch (input.kind) {
     case "tick":
       raft.rotatesHeartbeats = input.rotatesHeartbeats ?? false;
-      raft.bypassesSlowDisk ||= input.bypassesSlowDisk ?? false;
       raft.isLoading = input.isLoading ?? false;
       return tick(raft, input.now);
     case "message":

@@ -38,7 +38,7 @@ test("raft: a follower with a slow journal sends a receipt, and acknowledges aft
   member.autoSync = false;
   member.append(b, 1, [0, 0], [command(1, 1)]);
   expect(member.sent).toEqual([]);
-  member.step({ kind: "tick", now: raftJournalSlowMs, bypassesSlowDisk: true });
+  member.step({ kind: "tick", now: raftJournalSlowMs });
   member.append(b, 1, [1, 1], [command(2, 1)]);
   expect(member.takeSent("append-reply")).toMatchObject([{ index: 0, hintIndex: 2 }]);
   member.sync();

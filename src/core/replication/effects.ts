@@ -60,10 +60,6 @@ export type Proposal =
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number };
 
 export interface ReplicationEffects {
-  /** Whether the feature level allows spares and a quorum in a seal, and `limboEpoch` in a gap. */
-  readonly hasSparesAndLimboGaps: boolean;
-  /** Whether it allows `window-probe`, and `lastBase` in an acknowledgment. */
-  readonly hasWindowsAndRanges: boolean;
   /** Equal for the nodes that share a machine. */
   machineOf(node: NodeId): NodeId;
   /** `to` may be this node. */

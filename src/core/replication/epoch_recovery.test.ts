@@ -1,6 +1,7 @@
 // Node 0 recovers epoch 1 while members are slow, lose data or follow a later recovery.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { EpochRecovery } from "./epoch_recovery.ts";
 import { nodeId, offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../limits/limits.ts";
 import { Random } from "../../base/random.ts";
@@ -72,21 +73,17 @@ test("recovery: an acknowledgment of a batch outside the tail does not count", (
   expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 1 }]);
 });
 
-test.each([
-  [true, [1, 2]],
-  [false, [1]],
-])("recovery: a spare replaces an offline member (feature level: %p)", (isOn, recipients) => {
+test("recovery: a spare replaces an offline member", () => {
   const placement = placementOf([
     [0, 1],
     [2, 3],
   ]);
   const node = new Fixture(epochsOf({ recoveredBy: 0, placement }));
-  Object.defineProperty(node.effects, "hasSparesAndLimboGaps", { value: isOn });
   node.register(1, 1, "fenced");
   node.receive(0, sealed(0));
   node.receive(2, sealed());
   node.receive(0, batchResponse);
-  expect<number[]>(node.takeSent("recovery-store").map((each) => each.node)).toEqual(recipients);
+  expect<number[]>(node.takeSent("recovery-store").map((each) => each.node)).toEqual([1, 2]);
 });
 
 test("recovery: the proposed end is repeated unchanged until the metadata has it", () => {
@@ -275,11 +272,11 @@ test("recovery: a retry visits only the start of a tail that waits for an offlin
       node.receive(0, { ...batchResponse, base: offset(base), replica: batchAt(base) });
     node.tick();
   }
-  // Recovery checks the feature level for each batch that it visits.
-  let checks = 0;
-  Object.defineProperty(node.effects, "hasSparesAndLimboGaps", { get: () => ++checks > 0 });
+  const visits = spyOn(EpochRecovery.prototype as unknown as { isBlocked(): boolean }, "isBlocked");
   node.tick();
-  expect(checks).toBeWithin(1, 100);
+  const visitCount = visits.mock.calls.length;
+  visits.mockRestore();
+  expect(visitCount).toBeWithin(1, 100);
   expect(heldBatches(node)).toBe(0);
 });
 

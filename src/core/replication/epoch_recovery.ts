@@ -288,7 +288,7 @@ export class EpochRecovery {
     if (this.state === "repairing") this.retries += 1;
     if (this.state === "repairing" && this.retries >= attemptsMax && this.abandoned !== undefined)
       this.lossPossible = true;
-    if (this.isResigning || this.needsNewSpares(effects)) {
+    if (this.isResigning || this.needsNewSpares()) {
       effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
       return true;
     }
@@ -300,8 +300,8 @@ export class EpochRecovery {
   }
 
   /** A node that joined the placement after this epoch began can be a spare only in the next one. */
-  private needsNewSpares({ hasSparesAndLimboGaps }: ReplicationEffects): boolean {
-    if (this.state !== "repairing" || !hasSparesAndLimboGaps) return false;
+  private needsNewSpares(): boolean {
+    if (this.state !== "repairing") return false;
     if (this.retries === 0 || this.retries % (2 * attemptsMax) !== 0) return false;
     return nodesetOf(this.epochs.placement.table).some(
       (node) => !this.spareCandidates.includes(node) && !this.offline.has(node),
@@ -487,10 +487,9 @@ export class EpochRecovery {
     let windowCount = 0;
     for (const batch of this.isUnclean ? [] : this.tail) {
       if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
-      const isEnough = effects.hasSparesAndLimboGaps && batch.storedOn.size >= this.loweredQuorum;
+      const isEnough = batch.storedOn.size >= this.loweredQuorum;
       // An online node may never store the batch either, for example with a full disk.
-      const isBlocked =
-        this.isBlocked(batch, effects) || (isEnough && this.retries >= 2 * attemptsMax);
+      const isBlocked = this.isBlocked(batch) || (isEnough && this.retries >= 2 * attemptsMax);
       if (isBlocked) this.setReplica(batch, null);
       if (isBlocked && isEnough) continue;
       isDone = false;
@@ -533,10 +532,9 @@ export class EpochRecovery {
   }
 
   /** Whether only offline nodes could store the batch, and they have had time to respond. */
-  private isBlocked({ base, storedOn }: TailBatch, effects: ReplicationEffects): boolean {
+  private isBlocked({ base, storedOn }: TailBatch): boolean {
     if (this.retries < attemptsMax) return false;
-    const candidates = effects.hasSparesAndLimboGaps ? this.spareCandidates : [];
-    return [...copysetAt(this.target.placement, base), ...candidates].every(
+    return [...copysetAt(this.target.placement, base), ...this.spareCandidates].every(
       (node) => storedOn.has(node) || this.offline.has(node),
     );
   }
@@ -558,9 +556,7 @@ export class EpochRecovery {
   ): void {
     this.sentBytes = Math.max(this.sentBytes, replica.batch.byteLength);
     const members = copysetAt(this.target.placement, base);
-    const spares = effects.hasSparesAndLimboGaps
-      ? this.chooseSpares(members, storedOn, effects)
-      : [];
+    const spares = this.chooseSpares(members, storedOn, effects);
     for (const to of [...members, ...spares]) {
       if (storedOn.has(to)) continue;
       effects.send(to, {

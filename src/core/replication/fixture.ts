@@ -84,9 +84,7 @@ export class Fixture {
   #staged = 0;
   #now = 0;
 
-  readonly effects: ReplicationEffects & { hasWindowsAndRanges: boolean } = {
-    hasSparesAndLimboGaps: true,
-    hasWindowsAndRanges: true,
+  readonly effects: ReplicationEffects = {
     machineOf: (node) => node,
     send: (node, message) => this.#sent.push({ ...message, node }),
     canSend: (_, bytes) => bytes <= this.sendBufferRoom,

@@ -401,15 +401,3 @@ test("leader: it does not resign while its batch waits for those of another part
   node.tick(600);
   expect(hasResigned()).toBe(true);
 });
-
-test("leader: below the feature level there are no probes, and a timeout resends", () => {
-  const { node, produce } = leading({ sendWindowBytes: 10 });
-  node.effects.hasWindowsAndRanges = false;
-  produce();
-  produce();
-  node.tick(50);
-  expect(node.takeSent("window-probe")).toEqual([]);
-  node.tick(50);
-  expect(storesTo(node, 1)).toEqual([0, 1]);
-  expect(node.replicator.windows.resentBytes).toBe(40);
-});

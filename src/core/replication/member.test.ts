@@ -264,16 +264,12 @@ test("member: a spare stores nothing before it knows the recovering epoch", () =
   expect(fixture.appended).toEqual([]);
 });
 
-test.each([
-  [true, [0, 2, 4, 5]],
-  [false, [0, 0, 1, 0, 2, 0, 4, 0, 5, 0]],
-])("member: consecutive batches share an acknowledgment (feature level: %p)", (isOn, ranges) => {
+test("member: consecutive batches share an acknowledgment", () => {
   const node = new Fixture(epochsOf());
-  node.effects.hasWindowsAndRanges = isOn;
   for (const base of [0, 1, 2, 4, 5]) node.receive(1, { ...store, ...batchAt(base) });
   node.sync();
   const acks = node.takeSent().filter((message) => message.kind === "stored");
-  expect<number[]>(acks.flatMap(({ base, lastBase }) => [base, lastBase])).toEqual(ranges);
+  expect<number[]>(acks.flatMap(({ base, lastBase }) => [base, lastBase])).toEqual([0, 2, 4, 5]);
 });
 
 test("member: a probe is returned after the acknowledgments before it, once however often it came", () => {

@@ -529,13 +529,12 @@ export class Member {
     let count = 0;
     while (count < queue.length && elementAt(queue, count).logPosition <= reached) count += 1;
     if (count === 0) return;
-    const canMerge = effects.hasWindowsAndRanges;
     const acks: Ack[] = [];
     for (let index = 0; index < count; index += 1) {
       const ack = elementAt(queue, index);
       const replica = this.replicaOf(ack.slot);
       if (ack.kind === "stored" && isSealedIn(replica, ack.epoch, ack.end)) ack.kind = "backfilled";
-      const isRange = canMerge && ack.kind === "stored";
+      const isRange = ack.kind === "stored";
       const range = isRange && replica.rangeIndex >= 0 ? acks[replica.rangeIndex] : undefined;
       if (range?.end === ack.base && range.epoch === ack.epoch) {
         range.lastBase = ack.base;

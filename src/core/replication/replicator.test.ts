@@ -71,8 +71,6 @@ class Cluster {
     const store = this.stores[node];
     if (store === undefined) throw new Error("unknown node");
     return {
-      hasSparesAndLimboGaps: true,
-      hasWindowsAndRanges: true,
       machineOf: (node) => node,
       canSend: () => true,
       send: (to, message) => this.waiting.push({ from: nodeId(node), to, message }),

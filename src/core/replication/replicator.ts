@@ -514,7 +514,7 @@ export class Replicator {
       const { slot, epochs, limboEpoch } = replica;
       if (this.repair.isComplete(slot, limboEpoch, epochs)) continue;
       if ((this.limboGaps.get(slot) ?? 0) >= limboEpoch) continue;
-      if (!isStalled || !effects.hasSparesAndLimboGaps) return;
+      if (!isStalled) return;
       effects.reportGap(slot, { node, from: 0, epoch: limboEpoch, limboEpoch });
       isRecorded = false;
     }

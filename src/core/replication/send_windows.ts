@@ -64,7 +64,7 @@ export class SendWindows {
     now: number,
     effects: ReplicationEffects,
   ): number {
-    if (to === this.node || !effects.hasWindowsAndRanges) {
+    if (to === this.node || this.limits.sendWindowBytes === Infinity) {
       effects.send(to, message);
       return untracked;
     }

@@ -57,7 +57,6 @@ export class Gateway {
   readonly log: Log;
   readonly version: string;
   readonly authorizer: Authorizer;
-  readonly featureLevel: () => number;
   readonly clusterId: () => string;
   /** Only for choosing the node that a request goes to. */
   readonly leaderOf: (slot: Slot) => NodeId;
@@ -96,7 +95,6 @@ export class Gateway {
     this.log = log;
     this.version = settings.version;
     this.authorizer = image.authorizer;
-    this.featureLevel = () => image.featureLevel;
     this.clusterId = () => image.clusterId;
     this.leaderOf = (slot) => image.leaderOf(slot);
     this.audit = host.audit;

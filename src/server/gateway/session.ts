@@ -22,7 +22,7 @@ import {
   partitionIndex,
 } from "../../base/ids.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
-import { lagDiagnosisLevel, shareGroupLevel, type Topic } from "../../core/metadata/metadata.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
 import { changesState } from "../../core/node/node.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
@@ -74,15 +74,6 @@ type ResourceType = GuardedType | "Subject";
 
 export const unreadResponseReason = "response not read while memory is short";
 const produceTimeoutMs = 30_000;
-/** The feature level from which other nodes understand an API. */
-const apiLevels: Partial<Record<ApiName, number>> = {
-  DescribeProgress: lagDiagnosisLevel,
-  DescribeBacklog: lagDiagnosisLevel,
-  PreviewRetention: lagDiagnosisLevel,
-  ShareFetch: shareGroupLevel,
-  ShareGroupDescribe: shareGroupLevel,
-  DescribeShareProgress: shareGroupLevel,
-};
 
 export class Session implements Endpoint, Cluster {
   readonly timeoutMs = 30_000;
@@ -351,8 +342,7 @@ export class Session implements Endpoint, Cluster {
   }
 
   newestVersion(api: ApiName): number {
-    const isTooNew = this.gateway.featureLevel() < (apiLevels[api] ?? 0);
-    return isTooNew ? -1 : apis[api].versions[1];
+    return apis[api].versions[1];
   }
 
   readonly call: Endpoint["call"] = (api, body, version = this.newestVersion(api)) =>

@@ -15,10 +15,9 @@ import {
   partitionIndex,
   toLogPosition,
   type LogPosition,
-  none,
 } from "../../base/ids.ts";
 import type { Outcome } from "../../contracts/host/commands.ts";
-import { featureLevelMax, machineLevel, stripingLevel } from "../../core/metadata/metadata.ts";
+import { featureLevelMax } from "../../core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -202,22 +201,12 @@ class ControlServer implements ControlEffects, PeerSink {
       this.#warnAt = performance.now() + registrationWarningMs;
     }
     this.#cluster = clusterId;
-    if (this.#isWaitingForLevel) return;
     this.#registration = "pending";
     const { settings } = this.#start;
     const { host: peerHost, port: peerPort } = this.#node.address;
     const own = { bootId: settings.bootId, peerHost, peerPort, clusterId };
     const command = { kind: "register", ...this.#registrationFields, ...own } as const;
     this.#node.step({ kind: "propose", request: registerRequest, command }, this);
-  }
-
-  /** An older controller would take this node for a machine of its own, or give it replicas. */
-  get #isWaitingForLevel(): boolean {
-    const machine = this.#registrationFields?.machine ?? none;
-    const { featureLevel } = this.#node.image;
-    if (this.#registrationFields?.isCoordinatorOnly === true && featureLevel < stripingLevel)
-      return true;
-    return machine !== none && featureLevel < machineLevel;
   }
 
   renew(credentials: PeerCredentials): void {
@@ -277,15 +266,7 @@ class ControlServer implements ControlEffects, PeerSink {
   #warnIfUnregistered(now: number): void {
     if (now < this.#warnAt) return;
     this.#warnAt = Number.POSITIVE_INFINITY;
-    if (this.#registration === "done") return;
-    if (!this.#isWaitingForLevel || this.#node.image.featureLevel === 0)
-      return this.#logNotRegistered("no response from a controller");
-    const isCoordinator = this.#registrationFields?.isCoordinatorOnly === true;
-    const setting = isCoordinator ? "server.coordinator_only" : "server.nodes";
-    this.log("warn", "not-registered", {
-      reason: `${setting} needs feature level ${machineLevel}`,
-      remedy: "upgrade all machines, and then run pyralog cluster upgrade finalize",
-    });
+    if (this.#registration !== "done") this.#logNotRegistered("no response from a controller");
   }
 
   /** A node with an empty data directory opens no client listener until it is in a cluster. */
@@ -488,7 +469,7 @@ class ControlServer implements ControlEffects, PeerSink {
 
   fatal(event: string, fields: Readonly<Record<string, string | number>>): void {
     this.#hasFailed = true;
-    if (event === "metadata-too-new")
+    if (event === "unsupported-level")
       return post({ kind: "rejected", message: String(fields["reason"]) });
     const details = Object.entries(fields).map(([name, value]) => `${name} ${value}`);
     post({

@@ -20,7 +20,6 @@ import {
   type PartitionEpochs,
   reassignedPlacement,
 } from "../../../src/contracts/log/epochs.ts";
-import { stripingLevel } from "../../../src/core/metadata/metadata.ts";
 import { copysetsOf } from "../../../src/core/metadata/placement/failure_domains.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -146,7 +145,6 @@ function slotOfKey({ image }: Cluster, key: string): Slot | undefined {
 
 function findUnowned(cluster: Cluster): string | null {
   const { image, nodes } = cluster;
-  if (image.featureLevel < stripingLevel) return null;
   for (const { id, drive } of nodes)
     for (const [key, { batches }] of drive.log.streams) {
       const slot = slotOfKey(cluster, key);

@@ -89,7 +89,11 @@ class ExploredNode implements RaftEffects {
     const last = stored.entries.length;
     const granted = message.kind === "vote-reply" && message.granted && !message.pre;
     const ackedIndex = message.kind === "append-reply" && message.accepted ? message.index : 0;
-    if (message.term > stored.term || ackedIndex > last || (granted && stored.vote !== message.to))
+    // These vouch for no entry and no vote, so they need not wait for a slow journal (ADR 67).
+    const isReceipt =
+      message.kind === "heartbeat-reply" || (message.kind === "append-reply" && ackedIndex === 0);
+    const hasUnsyncedTerm = message.term > stored.term && !isReceipt;
+    if (hasUnsyncedTerm || ackedIndex > last || (granted && stored.vote !== message.to))
       throw new Violation(`unsynced: ${JSON.stringify(message)}`);
     if (message.kind !== "heartbeat" && message.kind !== "heartbeat-reply") this.sent.push(message);
   }

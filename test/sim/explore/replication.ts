@@ -68,7 +68,8 @@ function ring(): Placement {
 }
 
 const placement = ring();
-const limits = { ...replicationLimits, earlyMessagesMax: 2 };
+/** The counters of send windows would multiply the states, and safety does not depend on them. */
+const limits = { ...replicationLimits, earlyMessagesMax: 2, sendWindowBytes: Infinity };
 
 function epochOf(epoch: number, leader: number, state: EpochRecord["state"]): EpochRecord {
   return {

@@ -31,9 +31,6 @@ export class Machine {
 
 /** Records one step's effects: messages are interned and disk reads complete in the same step. */
 export class Recorder implements ReplicationEffects {
-  readonly hasSparesAndLimboGaps = true;
-  /** The counters of send windows would multiply the states, and safety does not depend on them. */
-  readonly hasWindowsAndRanges = false;
   readonly #registry: Registry;
   readonly #node: NodeId;
   readonly #machine: Machine;

@@ -22,9 +22,7 @@ export const mirrorBugs: readonly PlantedBug[] = [
     name: "mirror-drops-markers",
     description:
       "a mirrored marker becomes an empty batch, which librdkafka's position never passes",
-    edits: [
-      ["src/wire/mirrored_batches.ts", "isMarker && keepsMarkers", "isMarker && !keepsMarkers"],
-    ],
+    edits: [["src/wire/mirrored_batches.ts", "else if (isMarker)", "else if (false)"]],
     violation: /M4/,
     overrides: { nodes: 1, faults: "", workloads: "mirror" },
   },

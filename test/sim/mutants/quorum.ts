@@ -49,8 +49,8 @@ export const quorumBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/replication/epoch_recovery.ts",
-        "const spares = effects.hasSparesAndLimboGaps",
-        "const spares = false",
+        "const spares = this.chooseSpares(members, storedOn, effects)",
+        "const spares = []",
       ],
     ],
     test: [quorumTests, "two replicas survive a failed node"],
@@ -99,7 +99,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "late-spare-unused",
     description: "recovery does not use a node that returned after it began",
-    edits: [["src/core/replication/epoch_recovery.ts", " || this.needsNewSpares(effects)", ""]],
+    edits: [["src/core/replication/epoch_recovery.ts", " || this.needsNewSpares()", ""]],
     test: [quorumTests, "returns during the failover"],
     violation,
   },
@@ -147,7 +147,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "limbo-waits-for-every-partition",
     description: "one stuck partition keeps its node in limbo",
-    edits: [["src/core/replication/replicator.ts", "if (!isStalled || ", "if (true || "]],
+    edits: [["src/core/replication/replicator.ts", "if (!isStalled) return;", "return;"]],
     test: [quorumTests, "holds up neither"],
     violation,
   },

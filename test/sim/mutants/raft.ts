@@ -144,18 +144,6 @@ export const raftBugs: readonly PlantedBug[] = [
     violation: /terms rise|without a fault/,
   },
   {
-    name: "hung-disk-leads",
-    description: "a leader with a stalled disk does not step down",
-    edits: [
-      [
-        "src/core/raft/election.ts",
-        "if (raft.isDiskStalled && !raft.isSoleVoter",
-        "if (raft.isDiskStalled && raft.now < 0",
-      ],
-    ],
-    violation: /stalled disk/,
-  },
-  {
     name: "no-inflight-window",
     description: "a leader does not limit its in-flight appends",
     edits: [

@@ -13,7 +13,11 @@ export const retentionBugs: readonly PlantedBug[] = [
     name: "retention-from-one-store",
     description: "the leader decides from the batches that it happens to store",
     edits: [
-      [`${folder}/span_reads.ts`, "if (node === settings.nodeId) return yield*", "return yield*"],
+      [
+        `${folder}/span_reads.ts`,
+        "if (node === this.#env.settings.nodeId) return yield*",
+        "return yield*",
+      ],
     ],
     violation,
     overrides: {

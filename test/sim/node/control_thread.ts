@@ -4,11 +4,7 @@
 import type { Command, Outcome } from "../../../src/contracts/host/commands.ts";
 import { memberId, type NodeId, type LogPosition } from "../../../src/base/ids.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
-import {
-  fileDefaultsOf,
-  machineLevel,
-  stripingLevel,
-} from "../../../src/core/metadata/metadata.ts";
+import { fileDefaultsOf } from "../../../src/core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -94,9 +90,7 @@ export class ControlThread implements ControlEffects {
   #register(clusterId: string): void {
     const { id, drive, lostPageCache, cluster } = this.#node;
     const machine = cluster.options.machineOf(id);
-    if (machine !== id && this.core.image.featureLevel < machineLevel) return;
     const isCoordinatorOnly = cluster.options.coordinators.includes(id);
-    if (isCoordinatorOnly && this.core.image.featureLevel < stripingLevel) return;
     this.#needsRegistration = false;
     const command: Command = {
       kind: "register",

@@ -121,22 +121,3 @@ test("heartbeat ring: a restarted learner registers without waiting for its turn
     cluster.runFor(100);
   }
 });
-
-test("heartbeat ring: starts when an upgrade is finalized, without fencing a node", () => {
-  const cluster = new RingCluster();
-  for (const node of cluster.nodes) node.featureLevelMax = 1;
-  for (const node of cluster.start().nodes) {
-    node.crash();
-    node.featureLevelMax = 2;
-    node.start();
-    cluster.runUntil("registration", () => node.isReady);
-  }
-  cluster.runFor(1200);
-  // Every 50 ms: a heartbeat from each node and to each voter, and a Raft exchange with each node.
-  expect(cluster.controllerMessagesPerSecond()).toBe(20 * (11 + 4 + 2 * 11));
-  cluster.fenced.length = 0;
-  cluster.commit({ kind: "update-features", level: 2, validateOnly: false });
-  cluster.runFor(1000);
-  expect(cluster.controllerMessagesPerSecond()).toBeLessThanOrEqual(440);
-  expect(cluster.fenced).toEqual([]);
-});

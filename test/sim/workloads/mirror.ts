@@ -9,7 +9,7 @@
 import { viewOf } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
-import { cutoverLevel, mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
+import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import {
   batchEndOffset,
   batchesOf,
@@ -100,7 +100,6 @@ function* run(scenario: Scenario): Task {
   for (const [id, each] of scenario.createdTopics)
     if (each === model) scenario.createdTopics.delete(id);
   const source = new Source(random);
-  const keepsMarkers = cluster.image.featureLevel >= cutoverLevel;
   const client = new Client(scenario);
   /** The highest offset that any append was acknowledged up to. */
   let end = 0;
@@ -125,7 +124,7 @@ function* run(scenario: Scenario): Task {
         if (result === undefined || !isOk(result)) continue;
         position = result.offset;
       }
-      const converted = convertBatches(source.fetch(position), position, keepsMarkers);
+      const converted = convertBatches(source.fetch(position), position);
       if (converted.error !== null) fail(`M1: ${converted.error}`);
       const results = yield* produce(own, converted.batches);
       const isCopied =
@@ -153,7 +152,7 @@ function* run(scenario: Scenario): Task {
     const found = new Set<number>();
     for (const batch of batches) {
       const marker = readMarker(batch, 0);
-      if (marker === null && source.markers.has(endOf(batch) - 1) && keepsMarkers && !isCompacted)
+      if (marker === null && source.markers.has(endOf(batch) - 1) && !isCompacted)
         fail(`M4: offset ${endOf(batch) - 1} has lost its marker`);
       if (marker !== null) continue;
       const records = readBatch(batch);

@@ -40,11 +40,8 @@ function handle(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsRespon
   }
   const code = validate(broker, call);
   if (code !== ErrorCode.NONE) return broker.reply(call, response(code, ranges));
-  const fixed = fixedFeatures.filter(
-    ({ name }) => name !== "share.version" || broker.shares.isEnabled,
-  );
-  const supported = call.version >= featureLevelZeroSince ? fixed : [];
-  const features = [...fixed, { name: featureName, level: broker.image.featureLevel }];
+  const supported = call.version >= featureLevelZeroSince ? fixedFeatures : [];
+  const features = [...fixedFeatures, { name: featureName, level: broker.image.featureLevel }];
   broker.reply(call, {
     ...response(code, ranges),
     supportedFeatures: [

@@ -1,7 +1,7 @@
 // ShareGroupHeartbeat (76), v1: joins, stays in or leaves a share group, and returns the partitions that
 // the member should fetch from (KIP-932). Unlike in Kafka, the response to a join has the assignment.
 //
-// Errors: coordinator errors, UNSUPPORTED_VERSION (feature level), INVALID_REQUEST, GROUP_ID_NOT_FOUND
+// Errors: coordinator errors, INVALID_REQUEST, GROUP_ID_NOT_FOUND
 // (also for a group of another type), UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, GROUP_MAX_SIZE_REACHED.
 
 import type {
@@ -12,13 +12,10 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { Epoch, heartbeatError, planShareHeartbeat } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { sharesDisabled } from "../share/shares.ts";
 import { validateMember } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { request } = call;
-  if (!broker.shares.isEnabled)
-    return broker.reply(call, heartbeatError(ErrorCode.UNSUPPORTED_VERSION, sharesDisabled));
   const reason = validateMember(request) ?? validate(request);
   if (reason !== null) return broker.reply(call, heartbeatError(ErrorCode.INVALID_REQUEST, reason));
   const heartbeat = {

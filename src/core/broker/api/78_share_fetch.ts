@@ -2,7 +2,7 @@
 // session (KIP-932). It checks neither membership nor assignment, as in Kafka. v2 adds the record limit
 // mode and renewal. share/share_fetches.ts reads and waits.
 //
-// Errors: UNSUPPORTED_VERSION (feature level), INVALID_REQUEST, SHARE_SESSION_NOT_FOUND,
+// Errors: INVALID_REQUEST, SHARE_SESSION_NOT_FOUND,
 // INVALID_SHARE_SESSION_EPOCH, SHARE_SESSION_LIMIT_REACHED (after max_wait_ms).
 // Per partition: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also if the group's
 // coordinator is unavailable), GROUP_ID_NOT_FOUND (a group of another type), KAFKA_STORAGE_ERROR,

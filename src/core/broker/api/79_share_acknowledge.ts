@@ -1,7 +1,7 @@
 // ShareAcknowledge (79), v1-2: accepts, releases or rejects acquired records, or in v2 renews their locks
 // (KIP-932). A partition's acknowledgments succeed or fail together, and success means that they are stored.
 //
-// Errors: UNSUPPORTED_VERSION (feature level), INVALID_REQUEST, SHARE_SESSION_NOT_FOUND,
+// Errors: INVALID_REQUEST, SHARE_SESSION_NOT_FOUND,
 // INVALID_SHARE_SESSION_EPOCH. Per partition: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION,
 // INVALID_REQUEST, INVALID_RECORD_STATE (the member does not hold a record), NOT_LEADER_OR_FOLLOWER (they
 // may or may not be stored).

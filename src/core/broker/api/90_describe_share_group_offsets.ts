@@ -41,7 +41,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       groups[at] = { groupId, topics, ...groupErrorOf(groupId, code) };
       finishOne();
     };
-    const code = broker.access.check(call, "Group", groupId)?.code ?? checkGroupId(broker, groupId);
+    const code = broker.access.check(call, "Group", groupId)?.code ?? checkGroupId(groupId);
     if (code === ErrorCode.NONE) return describeProgress(broker, call, groupId, finish);
     finish(code, null);
     return 0;

@@ -39,7 +39,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     ...groupErrorOf(groupId, code),
     responses: code === ErrorCode.NONE ? responses : [],
   });
-  const code = checkGroupId(broker, groupId);
+  const code = checkGroupId(groupId);
   if (code !== ErrorCode.NONE) return broker.reply(call, responseOf(code));
   const remaining = [...offsets.values()];
   const change: GroupChange = {

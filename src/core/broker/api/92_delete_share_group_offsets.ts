@@ -33,7 +33,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     ...groupErrorOf(groupId, code),
     responses,
   });
-  const invalid = checkGroupId(broker, groupId);
+  const invalid = checkGroupId(groupId);
   if (invalid !== ErrorCode.NONE) return broker.reply(call, responseOf(invalid));
   /** Set by the first step. */
   let responses: Response["responses"] | null = null;

@@ -8,7 +8,6 @@ import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { ApiError } from "../access/access.ts";
 import type { Broker } from "../broker.ts";
 import type { ShareSession } from "../share/share_sessions.ts";
-import { sharesDisabled } from "../share/shares.ts";
 import { hintOf, type LeaderHint, noHint } from "./leader_hints.ts";
 
 interface Member {
@@ -40,8 +39,6 @@ export function enterSession(
   reason: string | null,
 ): ShareSession | ApiError {
   const { groupId, memberId, shareSessionEpoch } = call.request;
-  if (!shares.isEnabled)
-    return { errorCode: ErrorCode.UNSUPPORTED_VERSION, errorMessage: sharesDisabled };
   // An invalid group has no session, and Kafka reports that first.
   const isResumed =
     groupId !== null &&
@@ -91,14 +88,12 @@ export function groupErrorOf(groupId: string, errorCode: number) {
     [ErrorCode.GROUP_ID_NOT_FOUND]: `Group ${group} does not exist or is not a share group.`,
     [ErrorCode.NON_EMPTY_GROUP]: `Group ${group} has members; stop them first.`,
     [ErrorCode.INVALID_GROUP_ID]: `The ID of a share group must have 1 to ${groupIdMax} characters.`,
-    [ErrorCode.UNSUPPORTED_VERSION]: sharesDisabled,
   };
   return { errorCode, errorMessage: messages[errorCode] ?? null };
 }
 
 /** Returns NONE, or why no operation on the group can run. */
-export function checkGroupId({ shares }: Broker, groupId: string): number {
-  if (!shares.isEnabled) return ErrorCode.UNSUPPORTED_VERSION;
+export function checkGroupId(groupId: string): number {
   return groupId === "" || groupId.length > groupIdMax
     ? ErrorCode.INVALID_GROUP_ID
     : ErrorCode.NONE;

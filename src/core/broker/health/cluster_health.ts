@@ -295,8 +295,7 @@ export class ClusterHealth {
         severity: "degraded",
         node: none,
         message: `the metadata snapshot has ${Math.round(this.#quorum.snapshotBytes / 1e6)} MB; above ${Math.round(metadataSnapshotBytesMax / 1e6)} MB, no node can join or catch up`,
-        remedy:
-          "finalize any upgrade with pyralog cluster upgrade finalize, or delete topics or ACLs",
+        remedy: "delete topics or ACLs",
       };
     for (const [problem, tally] of problems)
       if (!localOnly.has(problem))

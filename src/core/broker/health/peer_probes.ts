@@ -8,7 +8,6 @@ import { elementAt } from "../../../base/arrays.ts";
 import { type NodeId, slot as slotOf } from "../../../base/ids.ts";
 import { peerProbeIntervalMs, peerProbeMissesMax } from "../../../limits/limits.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
-import { isolationLevel } from "../../metadata/metadata.ts";
 import type {
   Environment,
   MessageHandlers,
@@ -52,7 +51,7 @@ export class PeerProbes implements PartitionFeature {
 
   tick(): void {
     const { image, now, settings } = this.#env;
-    if (now < this.#nextRoundAt || image.featureLevel < isolationLevel) return;
+    if (now < this.#nextRoundAt) return;
     this.#nextRoundAt = now + peerProbeIntervalMs;
     this.#round += 1;
     // Every peer message names a partition. Any one will do.

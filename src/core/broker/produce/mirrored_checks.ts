@@ -13,7 +13,6 @@ import {
   BatchSummary,
   Codec,
 } from "../../../contracts/log/batch_summary.ts";
-import { cutoverLevel } from "../../../contracts/operations/mirror.ts";
 import { markerBatchBytes } from "../../../wire/markers.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 import { errorsOf } from "../../../wire/record_validation.ts";
@@ -55,7 +54,6 @@ export function validateMirroredBatch(
   if (field(BatchSummary.baseOffset) + offsets > mirroredEndMax)
     return fail(result, ErrorCode.INVALID_RECORD, "offsets from 2^52 on cannot be mirrored");
   const isMarker =
-    broker.image.featureLevel >= cutoverLevel &&
     attributes === Attribute.control &&
     field(BatchSummary.bytes) === markerBatchBytes &&
     offsets === 1;

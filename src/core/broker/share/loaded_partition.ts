@@ -17,7 +17,7 @@ import { viewOf } from "../../../base/arrays.ts";
 import { findRecord } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
-import { packedShareStateLevel, type ShareRules } from "../../metadata/metadata.ts";
+import type { ShareRules } from "../../metadata/metadata.ts";
 import { logPartition, SharePartition } from "../../partition/partition.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
@@ -149,9 +149,7 @@ export class LoadedPartition {
 
   #encode(state: SharePartition): Response["state"] {
     const stored = { ...state.toStored(), logEpoch: this.#host.partitions.epochOf(this.slot) };
-    return this.#host.image.featureLevel >= packedShareStateLevel
-      ? { ...stored, runs: [], packedRuns: packRuns(stored.runs) }
-      : { ...stored, packedRuns: [], deletedCount: 0 };
+    return { ...stored, runs: [], packedRuns: packRuns(stored.runs) };
   }
 
   drop(code: number): void {

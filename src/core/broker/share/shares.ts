@@ -18,7 +18,6 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcknowledgeType, putBackType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { countdown, shareCodec } from "../../coordinator/groups.ts";
-import { shareGroupLevel } from "../../metadata/metadata.ts";
 import type { Acknowledgment, PartitionFeature } from "../../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
@@ -41,8 +40,6 @@ export interface Acknowledged {
   code: number;
   message: string | null;
 }
-
-export const sharesDisabled = `Share groups need feature level ${shareGroupLevel}; run "pyralog cluster upgrade finalize".`;
 
 const stateErrors: Readonly<Record<number, string>> = {
   [ErrorCode.INVALID_RECORD_STATE]:
@@ -71,10 +68,6 @@ export class Shares implements PartitionFeature {
     this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.fetches = new ShareFetches(host, this.loaded);
     this.deadLetters = new DeadLetters(host);
-  }
-
-  get isEnabled(): boolean {
-    return this.#host.image.featureLevel >= shareGroupLevel;
   }
 
   lockMsOf(group: string): number {

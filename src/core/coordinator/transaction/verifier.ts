@@ -16,8 +16,7 @@ const verificationTimeoutMs = 5000;
 
 /**
  * The coordinator has no memory for the partitions. The producer retries instead of the leader, because
- * its requests alternate with those of other owners. A leader of 0.2.0 passes this code on to it,
- * and reserves the batch's sequence number, which it does for only a few retriable codes.
+ * its requests alternate with those of other owners.
  */
 export const noMemoryCode = ErrorCode.KAFKA_STORAGE_ERROR;
 

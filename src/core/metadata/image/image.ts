@@ -18,7 +18,7 @@ import {
   type None,
 } from "../../../base/ids.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
-import { boundedMetadataLevel, stripingLevel } from "../plan/plan_features.ts";
+import { epochRulesLevel } from "../plan/plan_features.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import { textWeightOf } from "../metadata_weights.ts";
 import { EpochMoves } from "./epoch_moves.ts";
@@ -226,7 +226,7 @@ export class ClusterImage extends MetadataView {
       case "prefix":
         return this.#changeEpochs([{ ...record, partitions: [record] }], onChange, (slot) => {
           this.partitionTable.setPrefix(slot, record.prefix);
-          if (this.featureLevel >= boundedMetadataLevel) this.partitionTable.foldEpochs(slot);
+          if (this.featureLevel >= epochRulesLevel) this.partitionTable.foldEpochs(slot);
           return true;
         });
       case "remote-log":
@@ -423,7 +423,7 @@ export class ClusterImage extends MetadataView {
   /** Begins or updates the partition's reassignment. Returns whether that changed anything. */
   #reassign(slot: Slot, leader = this.leaderOf(slot), hasNewDesired = false): boolean {
     const { index, featureLevel } = this.values;
-    if (featureLevel < stripingLevel || this.placementOf(slot).table.strategy === "per_partition")
+    if (featureLevel < epochRulesLevel || this.placementOf(slot).table.strategy === "per_partition")
       return this.reassignmentTable.update(slot, index, null, hasNewDesired);
     this.#epochMoves ??= new EpochMoves(this);
     const moves = new Map<number, number>();

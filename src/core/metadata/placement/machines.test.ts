@@ -18,7 +18,6 @@ class MachineFixture extends MetadataFixture {
     for (let index = 0; index < nodesEach; index += 1)
       for (let machine = 1; machine <= machines; machine += 1)
         this.start(machine + 1000 * index, {
-          featureLevelMax: 3,
           machine: index === 0 ? none : nodeId(machine),
         });
   }
@@ -125,14 +124,10 @@ test("machines: a snapshot names a machine only for its further nodes", () => {
   expect([...buildImage(settings, records).nodes()]).toEqual([...image.nodes()]);
 });
 
-test("machines: a further node needs the feature level, and never replaces another node", () => {
-  const old = new MetadataFixture({}, 1);
-  old.start(1001, { featureLevelMax: 3, machine: nodeId(1) });
-  expect(old.image.nodeCount).toBe(1);
-
+test("machines: a further node never replaces another node", () => {
   const fixture = new MachineFixture(1, 1);
-  fixture.start(1001, { featureLevelMax: 3 });
-  fixture.start(1001, { featureLevelMax: 3, machine: nodeId(1), diskId: "another" });
+  fixture.start(1001);
+  fixture.start(1001, { machine: nodeId(1), diskId: "another" });
   expect(fixture.image.nodeOf(nodeId(1001))).toMatchObject({
     memberId: "disk-1001",
     machine: 1001,

@@ -58,7 +58,7 @@ class RackFixture extends MetadataFixture {
 
   join(node: number): void {
     const rack = this.layout[node - 1] ?? "-";
-    this.start(node, { rack: rack === "-" ? null : rack, featureLevelMax: 3 });
+    this.start(node, { rack: rack === "-" ? null : rack });
   }
 
   change(kind: "fence" | "unfence" | "declare-lost", rack: string): void {
@@ -240,7 +240,7 @@ test.each([...copysetStrategies])(
   "racks: a rebalance spreads 1,000 partitions that predate the racks (%s)",
   (strategy) => {
     const fixture = new RackFixture("aaabbcc", strategy, 3, 0);
-    for (let node = 1; node <= 7; node += 1) fixture.start(node, { featureLevelMax: 3 });
+    for (let node = 1; node <= 7; node += 1) fixture.start(node);
     fixture.create("t", 1000);
     fixture.settle();
     for (let node = 1; node <= 7; node += 1) fixture.join(node);

@@ -14,7 +14,6 @@ function clusterOf(nodes: number, strategy: string, racks = 0) {
   const fixture = new MetadataFixture(configs, 0);
   const join = (node: number, isCoordinatorOnly = false) =>
     fixture.start(node, {
-      featureLevelMax: 3,
       isCoordinatorOnly,
       rack: racks === 0 ? null : `r${node % racks}`,
     });

@@ -18,7 +18,7 @@ import {
   partitionsPerCommandMax,
 } from "../../../limits/limits.ts";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
-import { ConfigResource } from "../metadata.ts";
+import { featureLevelMax, ConfigResource } from "../metadata.ts";
 import { MetadataFixture } from "../fixture.ts";
 
 const topic: TopicToCreate = {
@@ -580,7 +580,7 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
     const fixture = new MetadataFixture();
     expect([fixture.image.clusterId, fixture.image.featureLevel, fixture.image.index]).toEqual([
       fixture.settings.clusterId,
-      1,
+      featureLevelMax,
       3,
     ] as never);
     expect(fixture.image.nodeOf(nodeId(1))?.incarnation).toBe(3 as never);
@@ -598,7 +598,7 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
       isCoordinatorOnly: false,
       rack: null,
       version: "test",
-      featureLevelMax: 1,
+      featureLevelMax,
       fileDefaults: null,
       failedBoot: 0,
       lostCache: false,
@@ -636,7 +636,7 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
         isCoordinatorOnly: false,
         rack: null,
         version: "test",
-        featureLevelMax: 1,
+        featureLevelMax,
         fileDefaults: null,
         failedBoot: 0,
         lostCache: false,

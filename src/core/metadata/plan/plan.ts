@@ -106,8 +106,6 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planTrims(image, command);
     case "resize-blocks":
       return planBlockSizes(image, command);
-    case "commit-sizes":
-      return { records: [], outcome: { kind: command.kind } };
     case "report-defaults":
       return planDefaults(image, command);
     case "choose-bucket":

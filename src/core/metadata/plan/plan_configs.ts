@@ -17,7 +17,6 @@ import {
 } from "../../../limits/limits.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { copyOf } from "../../../text/abbreviate.ts";
-import { validateMirrorLevel } from "./plan_features.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { numberOf, validateValue, validateType } from "../configs/config_spec.ts";
 import {
@@ -243,7 +242,6 @@ function validateValues(
         ErrorCode.INVALID_CONFIG,
         image.configs.validateTopicConfigs(after) ??
           validateMirrorChange(image, change.name, after) ??
-          validateMirrorLevel(image.featureLevel, after) ??
           validateTieringChange(image, change.name, after),
       );
     }

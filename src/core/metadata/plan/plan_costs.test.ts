@@ -8,7 +8,6 @@ import { Random } from "../../../base/random.ts";
 import type { ConfigChange, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { fixtureSettings, MetadataFixture } from "../fixture.ts";
 import { GroupBuilder, leastCrowded } from "../placement/failure_domains.ts";
-import { stripingLevel } from "./plan_features.ts";
 import { tooLarge } from "./plan_result.ts";
 
 afterEach(() => mock.restore());
@@ -39,9 +38,7 @@ function topicOf(
 
 function clusterWith(topics: readonly TopicToCreate[]): MetadataFixture {
   const cluster = new MetadataFixture({}, 0);
-  for (let node = 1; node <= 100; node += 1)
-    cluster.start(node, { featureLevelMax: stripingLevel });
-  cluster.run({ kind: "update-features", level: stripingLevel, validateOnly: false });
+  for (let node = 1; node <= 100; node += 1) cluster.start(node);
   const outcome = cluster.run({ kind: "create-topics", topics, validateOnly: false });
   expect(outcome).toMatchObject({ topics: topics.map(() => ({ code: ErrorCode.NONE })) });
   return cluster;

@@ -4,8 +4,12 @@ import { MetadataFixture } from "../fixture.ts";
 import { featureLevelMax } from "./plan_features.ts";
 
 test.each([
-  [0, ErrorCode.INVALID_UPDATE_VERSION, expect.stringContaining("cannot be lowered")],
-  [1, ErrorCode.NONE, null],
+  [
+    featureLevelMax - 1,
+    ErrorCode.INVALID_UPDATE_VERSION,
+    expect.stringContaining("cannot be lowered"),
+  ],
+  [featureLevelMax, ErrorCode.NONE, null],
   [
     featureLevelMax + 1,
     ErrorCode.INVALID_UPDATE_VERSION,
@@ -19,11 +23,11 @@ test.each([
     code,
     message,
   });
-  expect(fixture.image.featureLevel).toBe(1);
+  expect(fixture.image.featureLevel).toBe(featureLevelMax);
 });
 
 test("features: a node below the finalized level cannot register", () => {
   const fixture = new MetadataFixture();
-  fixture.start(2, { featureLevelMax: 0 });
+  fixture.start(2, { featureLevelMax: featureLevelMax - 1 });
   expect(fixture.image.nodeCount).toBe(1);
 });

@@ -22,13 +22,7 @@ import {
   validateEpochsLeft,
 } from "./plan_partitions.ts";
 import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
-import {
-  featureLevelMax,
-  machineLevel,
-  replacementLevel,
-  stripingLevel,
-  retentionLevel,
-} from "./plan_features.ts";
+import { featureLevelMax } from "./plan_features.ts";
 import { formatAddress } from "../../../base/address.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
@@ -83,9 +77,8 @@ export function planRegister(
   if (image.nodeOf(node)?.bootId === bootId)
     return { records: [], outcome: { kind: "register", result: success } };
   const records: MetadataRecord[] = [];
-  let level = image.featureLevel;
   if (image.clusterId === "") {
-    level = Math.min(featureLevelMax, command.featureLevelMax);
+    const level = Math.min(featureLevelMax, command.featureLevelMax);
     records.push({ kind: "cluster", clusterId: command.clusterId });
     records.push({ kind: "feature-level", level });
   }
@@ -101,7 +94,7 @@ export function planRegister(
     memberId: memberId(command.diskId),
     version: command.version,
     featureLevelMax: command.featureLevelMax,
-    fileDefaults: level >= retentionLevel ? command.fileDefaults : null,
+    fileDefaults: command.fileDefaults,
     logPosition: toLogPosition(command.logPosition),
     isLimbo,
     isSyncedDataIntact: lost === "unsynced",
@@ -151,7 +144,7 @@ export function findIdConflict(image: ClusterImage, command: CommandOf<"register
     machine === none || machine === node ? null : findMachineConflict(image, command);
   const existing = image.nodeOf(node);
   if (conflict !== null || existing === undefined || existing.memberId === diskId) return conflict;
-  if (isReplacement || image.featureLevel < replacementLevel) return null;
+  if (isReplacement) return null;
   if (existing.peerHost === peerHost && existing.peerPort === peerPort) return null;
   const address = formatAddress({ host: existing.peerHost, port: existing.peerPort });
   return `node ID ${node} belongs to the node at ${address}, which has another data directory: choose a new server.node_id, or set cluster.replace_node = true if that node's disk is lost`;
@@ -162,8 +155,6 @@ function findMachineConflict(
   image: ClusterImage,
   { node, machine, diskId }: CommandOf<"register">,
 ): string | null {
-  if (image.featureLevel < machineLevel)
-    return `server.nodes needs feature level ${machineLevel}: run "pyralog cluster upgrade finalize"`;
   // The ID was derived, not chosen, so the operator did not mean to replace that node's disk.
   const existing = image.nodeOf(node);
   if (existing === undefined || existing.machine === machine || existing.memberId === diskId)
@@ -173,8 +164,6 @@ function findMachineConflict(
 
 /** Returns why the node cannot be a dedicated coordinator, or null. */
 function findRoleConflict(image: ClusterImage, node: NodeId): string | null {
-  if (image.clusterId !== "" && image.featureLevel < stripingLevel)
-    return `server.coordinator_only needs feature level ${stripingLevel}: run "pyralog cluster upgrade finalize"`;
   const { length } = image.slotsOn(node);
   if (length === 0) return null;
   return `node ${node} has replicas of ${length} partitions: drain it before you set server.coordinator_only`;

@@ -35,7 +35,6 @@ import {
   stripesOf,
 } from "../placement/placement.ts";
 import type { Stripes } from "../placement/stripes.ts";
-import { stripingLevel } from "./plan_features.ts";
 import {
   EntrySize,
   placementOf,
@@ -319,10 +318,7 @@ export function planReassign(
     const error =
       validateReplicaList(image, of.nodes, -1) ?? validateEpochsLeft(image, topic, [slot]);
     if (error !== null) return error;
-    if (
-      image.placementOf(slot).table.strategy !== "per_partition" &&
-      image.featureLevel >= stripingLevel
-    ) {
+    if (image.placementOf(slot).table.strategy !== "per_partition") {
       const result = pinNodeset(
         image,
         stripes,
@@ -494,7 +490,7 @@ export function expandRecoveredTopics(
   return [...changes.records(), ...startReassignments(placed)];
 }
 
-/** Updates write quorums after the defaults changed, or an older version had another rule. */
+/** Updates write quorums after the defaults changed. */
 export function updateWriteQuorums(
   image: ClusterImage,
   configs: Configs,

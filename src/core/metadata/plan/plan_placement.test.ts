@@ -342,7 +342,7 @@ describe("metadata: reassignment of sealed epochs", () => {
       const { placement, epochs } = image.epochsOf(slot);
       if (epochs.at(-1)?.placement !== placement)
         fixture.run({ kind: "soft-bumps", bumps: [bump] });
-      for (const node of nodesetOf(placement.table)) {
+      for (const { node } of image.nodes()) {
         const since = image.reassignmentOf(slot)?.since;
         if (since === undefined || !shouldReport(node)) continue;
         const of = { node, incarnation: incarnation(fixture, node) };

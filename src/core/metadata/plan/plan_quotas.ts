@@ -13,7 +13,6 @@ import {
 import { entityKey, quotaWeightOf } from "../access/quota_table.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { MetadataSpace } from "./metadata_space.ts";
-import { mutationQuotaLevel } from "./plan_features.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 export function planQuotas(
@@ -28,14 +27,6 @@ export function planQuotas(
   const changes = requested.map((change) => {
     const reason = validateEntity(change.entity) ?? validateOps(change);
     if (reason !== null) return errorResult(ErrorCode.INVALID_REQUEST, reason);
-    const setsMutationRate = change.ops.some(
-      ({ key, remove }) => key === "controller_mutation_rate" && !remove,
-    );
-    if (setsMutationRate && image.featureLevel < mutationQuotaLevel)
-      return errorResult(
-        ErrorCode.INVALID_REQUEST,
-        `controller_mutation_rate needs feature level ${mutationQuotaLevel}; run "pyralog cluster upgrade finalize"`,
-      );
     const key = entityKey(entityOf(change.entity));
     if (accepted.has(key))
       return errorResult(ErrorCode.INVALID_REQUEST, "duplicate entity in the request");

@@ -21,7 +21,6 @@ import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { metadataWeightMaxOf, partitionWeight, textWeightOf } from "../metadata_weights.ts";
 import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
-import { validateMirrorLevel } from "./plan_features.ts";
 import { leaderCandidates } from "./plan_partitions.ts";
 import { excessCharsOf, internalTopicLayout } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -257,8 +256,7 @@ function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResu
     const message = `Null value not supported for: ${nulls.join(", ")}`;
     return { code: ErrorCode.INVALID_CONFIG, message };
   }
-  const error =
-    validateMirrorLevel(image.featureLevel, values) ?? image.configs.validateTopicConfigs(values);
+  const error = image.configs.validateTopicConfigs(values);
   return error === null ? null : { code: ErrorCode.INVALID_CONFIG, message: error };
 }
 

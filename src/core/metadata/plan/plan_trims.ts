@@ -9,12 +9,10 @@
 
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { assert } from "../../../base/assert.ts";
-import type { NodeId } from "../../../base/ids.ts";
 import { sealsPerCommandMax } from "../../../limits/limits.ts";
 import type { Command, Trim } from "../../../contracts/host/commands.ts";
 import { keepsMore } from "../configs/deleting_defaults.ts";
 import type { ClusterImage } from "../image/image.ts";
-import { retentionLevel } from "./plan_features.ts";
 import { groupByTopic } from "./plan_partitions.ts";
 import type { Plan } from "./plan_result.ts";
 
@@ -50,18 +48,4 @@ function isCurrent(image: ClusterImage, trim: Trim): boolean {
     !image.isUploading(slot) ||
     offset <= Math.max(image.remoteEndOf(slot), image.prefixOf(slot).end)
   );
-}
-
-/** Before 0.4.0, every replica proposes trims, from its own view and without reasons. */
-export function withoutFollowerTrims(
-  image: ClusterImage,
-  command: TrimCommand,
-  proposer: NodeId,
-): TrimCommand {
-  if ((image.nodeOf(proposer)?.featureLevelMax ?? 0) >= retentionLevel) return command;
-  const trims = command.trims.filter(({ topic, partition }) => {
-    const slot = image.topicById(topic)?.slotOf(partition);
-    return slot !== undefined && image.isLedBy(slot, proposer);
-  });
-  return { ...command, trims };
 }

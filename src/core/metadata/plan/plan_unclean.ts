@@ -8,7 +8,6 @@ import { replicaNodesOf } from "../../../contracts/log/copyset.ts";
 import { chunksOnly, type EpochRecord } from "../../../contracts/log/epochs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { ReplicaStates } from "../image/replica_states.ts";
-import { quorumRecoveryLevel } from "./plan_features.ts";
 import { groupByTopic } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -32,13 +31,6 @@ function isServing(image: ClusterImage, slot: Slot, replicas: ReplicaStates): bo
   return image
     .placementsOf(slot)
     .every((each) => replicas.stateOf(slot, each).deficit < each.table.width);
-}
-
-/** Returns an error unless the feature level allows unclean elections. */
-export function validateUncleanLevel({ featureLevel }: ClusterImage): CommandResult | null {
-  if (featureLevel >= quorumRecoveryLevel) return null;
-  const message = `unclean elections need feature level ${quorumRecoveryLevel}; run "pyralog cluster upgrade finalize"`;
-  return errorResult(ErrorCode.UNSUPPORTED_VERSION, message);
 }
 
 /**
@@ -82,7 +74,7 @@ export function previewUncleanElection(
       "no replica of the partition is online",
     );
   else if (!isNeeded) result = notNeeded;
-  return { result: validateUncleanLevel(image) ?? result, epoch, abandoned, survivors };
+  return { result, epoch, abandoned, survivors };
 }
 
 export function planUncleanElections(

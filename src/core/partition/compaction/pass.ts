@@ -41,12 +41,7 @@ import {
   withLocalPart,
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
-import {
-  hasTooManyChunks,
-  hasTooManyRanges,
-  resumablePassLevel,
-  type Topic,
-} from "../../metadata/metadata.ts";
+import { hasTooManyChunks, hasTooManyRanges, type Topic } from "../../metadata/metadata.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "../environment.ts";
@@ -216,7 +211,7 @@ export class Pass {
 
   get #chunkBytes(): number {
     const { env, limits } = this.#host;
-    const { chunks } = this.#isOneStep ? env.image.remoteLogOf(this.plan.slot) : this.#draft;
+    const { chunks } = this.#draft;
     const segmentBytes = hasTooManyChunks(env.image) ? Infinity : this.plan.topic.segmentBytes;
     return Math.max(
       Math.min(limits.chunkBytes, segmentBytes, this.#diskShareBytes),
@@ -231,15 +226,8 @@ export class Pass {
     return Math.max(chunkBytes, Math.min(chunksPerStep * chunkBytes, this.#diskShareBytes));
   }
 
-  /** Below feature level 3, a prefix is either local or remote. */
-  get #isOneStep(): boolean {
-    return this.#isDownload && this.#host.env.image.featureLevel < resumablePassLevel;
-  }
-
   /** Bounds what an interruption repeats. The bucket may hold far more than the table or the disk. */
   get #downloadBytes(): number {
-    const { image } = this.#host.env;
-    if (this.#isOneStep) return totalBytes(image.remoteLogOf(this.plan.slot).chunks);
     return Math.max(stepsPerDownloadMin * this.#stepBytes, totalBytes(this.#parent.chunks));
   }
 
@@ -275,7 +263,6 @@ export class Pass {
       recordsMax: limit - this.#mappedFrom,
       expiredBelow: expired.at(-1)?.end ?? 0,
       aborted,
-      keepsOversized: this.#host.env.image.featureLevel >= resumablePassLevel,
       compressionLevels: Object.values(Codec).map((codec) => topic.compressionLevel(codec)),
     });
     return begun.kind === "error" ? begun.message : null;
@@ -312,13 +299,12 @@ export class Pass {
 
   /** Like `#extend`. Neither a power loss nor a restore can take a record from the bucket. */
   *#download(): Steps<number | string> {
-    const isOneStep = this.#isOneStep;
     let error = yield* this.#mapKeys(this.#downloadBytes);
     if (error !== null) return error;
-    const end = isOneStep ? this.plan.limit : this.#mappedBatchesTo;
+    const end = this.#mappedBatchesTo;
     if (end <= this.#tailStart) return Infinity;
     const from = this.#absorbedFrom;
-    error = yield* this.#write(from, end, !isOneStep);
+    error = yield* this.#write(from, end, true);
     this.#mappedBytes = 0;
     return error ?? from;
   }
@@ -386,7 +372,6 @@ export class Pass {
   }
 
   #advanceCleanedTo(end: number): void {
-    if (this.#host.env.image.featureLevel < resumablePassLevel) return;
     // The next leader may map more keys, and must find an unreadable batch again.
     if (this.#mappedTo < this.#draft.end || this.#firstUnreadable < end) return;
     if (end > this.#draft.cleanedTo) this.#draft = { ...this.#draft, cleanedTo: end };
@@ -578,14 +563,13 @@ export class Pass {
     const end = Math.min(this.#tombstones.end, this.#firstUnreadable, orInfinity(unreadableAt));
     const [highWatermark, isFull] = [host.highWatermarkOf(slot), hasTooManyRanges(host.env.image)];
     const added = addTombstones(ages, this.#tombstones.start, end, highWatermark, isFull);
-    const hasStarts = host.env.image.featureLevel >= resumablePassLevel;
     // A pass with keys has visited every chunk below `mappedTo`, so that batch is readable or gone.
     const isResolved =
       this.#mappedTo > this.#mappedFrom &&
       orInfinity(unreadableAt) < Math.min(this.#mappedTo, this.#firstUnreadable);
     const dirtyStart = isResolved ? unreadableAt : this.#mappedTo;
     return yield* this.#commitStep({
-      tombstones: hasStarts ? added : added.map((age) => ({ ...age, start: 0 })),
+      tombstones: added,
       dirtyStart: dirtyStart < this.#draft.end ? dirtyStart : -1,
       cleanedTo: 0,
       unreadableAt: isResolved ? -1 : unreadableAt,
@@ -612,8 +596,7 @@ export class Pass {
   /** Every step records the batch, because the next leader trusts the step's `cleanedTo`. */
   #withUnreadable(prefix: Prefix): Prefix {
     const unreadableAt = Math.min(orInfinity(prefix.unreadableAt), this.#firstUnreadable);
-    if (unreadableAt >= prefix.end || this.#host.env.image.featureLevel < resumablePassLevel)
-      return prefix;
+    if (unreadableAt >= prefix.end) return prefix;
     return { ...prefix, unreadableAt, tombstones: agesBelow(prefix.tombstones, unreadableAt) };
   }
 }

@@ -4,7 +4,6 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { isolationLevel, retentionLevel } from "../../metadata/metadata.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 
@@ -20,10 +19,8 @@ export class ClusterClock implements PartitionFeature {
     this.#env = env;
   }
 
-  /** Versions before 0.4.0 send 0. */
   onReading(node: NodeId, wall: number): void {
-    if (wall === 0) this.#readings.delete(node);
-    else this.#readings.set(node, { wall, ownWall: this.#env.wall });
+    this.#readings.set(node, { wall, ownWall: this.#env.wall });
   }
 
   tick(): void {
@@ -51,11 +48,8 @@ export class ClusterClock implements PartitionFeature {
   #findTime(): number {
     const { image } = this.#env;
     const clocks = [Math.floor(this.#env.wall), ...this.#otherMachines().map(({ wall }) => wall)];
-    // Below that level, nodes do not probe each other.
-    if (clocks.length === 1 && image.featureLevel >= isolationLevel) {
-      const upgraded = [...image.nodes()].filter((node) => node.featureLevelMax >= retentionLevel);
-      if (new Set(upgraded.map(({ machine }) => machine)).size >= 3) return 0;
-    }
+    if (clocks.length === 1 && new Set([...image.nodes()].map(({ machine }) => machine)).size >= 3)
+      return 0;
     return lowerMedianOf(clocks.sort((a, b) => a - b));
   }
 

@@ -4,7 +4,6 @@
 //   span_reads.ts          the times and sizes of the committed log, from the replicas' indexes
 //   size_count.ts          the count for retention.bytes
 //   cluster_clock.ts       the time by which records expire
-//   defaults_reporter.ts   this node's part in the defaults that delete
 //   trim_proposals.ts      commits the new log start offsets, unless their reasons no longer hold
 //
 // Invariant: nothing is deleted at or after the first record that must be kept.
@@ -114,8 +113,7 @@ export class Retention implements PartitionFeature {
     if (!this.hasBacklog && now - this.#roundStartedAt >= intervalMs)
       [this.#nextSlot, this.#roundStartedAt] = [0, now];
     const end = Math.min(image.slotCount, this.#nextSlot + visitsPerTick);
-    const runningMax = concurrentChecks + this.#logs.spans.waitingCount;
-    for (; this.#nextSlot < end && this.#running.size < runningMax; this.#nextSlot += 1)
+    for (; this.#nextSlot < end && this.#running.size < concurrentChecks; this.#nextSlot += 1)
       this.#visit(slotOf(this.#nextSlot));
     if (!this.hasBacklog) this.#nextSlot = Infinity;
   }

@@ -2,12 +2,10 @@
 // store can do that: it may have holes, orphans of a deposed leader, or only some stripes. So the
 // leader accounts for each offset with a span from any replica that stores it in the right epoch.
 
-import { viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import { type NodeId, offset } from "../../../base/ids.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
-import type { ReadPart } from "../../../contracts/host/node_contract.ts";
 import { copysetCount, replicaNodesOf, replicasAt } from "../../../contracts/log/copyset.ts";
 import {
   type EpochRecord,
@@ -21,8 +19,6 @@ import {
   type SpanQuery,
   spansOf,
 } from "../../../contracts/log/spans.ts";
-import { batchEndOffset, batchesOf, batchMaxTimestamp } from "../../../wire/batch.ts";
-import { retentionLevel } from "../../metadata/metadata.ts";
 import { hasMoved, withoutAbandoned } from "../coverage.ts";
 import { type Environment, isOnline, isResponsive } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
@@ -38,7 +34,6 @@ type LogPart =
 /** `from` and `limit` are batch boundaries in the tail, at or below the high watermark. */
 type Walk = Omit<SpanQuery, "shift">;
 
-const readBytes = 1024 * 1024;
 /** One block holds every offset. */
 const noBlocks = 53;
 
@@ -54,7 +49,6 @@ export class SpanReads implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #reads: Reads;
-  readonly #readWaiters: (() => void)[] = [];
 
   constructor(env: Environment, peers: PeerChannel, reads: Reads) {
     this.#env = env;
@@ -67,25 +61,9 @@ export class SpanReads implements PartitionFeature {
     return new SpanCursor(this.#env, this, walk);
   }
 
-  /** The cursors that wait to read batches. */
-  get waitingCount(): number {
-    return this.#readWaiters.length;
-  }
-
-  tick(): void {
-    this.#readWaiters.shift()?.();
-  }
-
-  /** One such read starts in each tick, because a walk can take a whole partition over the network. */
-  *readBatches(part: ReadPart): Steps<Uint8Array> {
-    yield (resume) => this.#readWaiters.push(resume);
-    return (yield* this.#reads.readOne(part)).records;
-  }
-
   *readPage(node: NodeId, query: SpanQuery): Steps<SpanPage> {
-    const { image, settings } = this.#env;
-    if (node === settings.nodeId) return yield* this.#readLocal(query);
-    if (image.featureLevel < retentionLevel || !isOnline(this.#env, node)) return failedSpanPage;
+    if (node === this.#env.settings.nodeId) return yield* this.#readLocal(query);
+    if (!isOnline(this.#env, node)) return failedSpanPage;
     const response = yield* this.#peers.requests.call<MessageOf<"spans-response">>(
       node,
       "spans-response",
@@ -142,8 +120,8 @@ class SpanCursor {
     return part;
   }
 
-  *#search({ placement, epoch }: EpochRecord): Steps {
-    const { image, settings } = this.#env;
+  *#search({ placement }: EpochRecord): Steps {
+    const { settings } = this.#env;
     const from = offset(this.at);
     for (const start of this.#committed.keys()) if (start < from) this.#committed.delete(start);
     const shift = copysetCount(placement.table) === 1 ? noBlocks : placement.shift;
@@ -156,7 +134,6 @@ class SpanCursor {
       for (const span of spans) this.#addIfCommitted(span);
       if (this.#committed.has(from)) return;
     }
-    if (image.featureLevel < retentionLevel) yield* this.#readBatches(epoch);
   }
 
   /** A replica with stale metadata still has the batches beyond the end of a sealed epoch. */
@@ -165,19 +142,6 @@ class SpanCursor {
     if (containing?.epoch !== span.epoch) return;
     const hasOrphans = containing.end >= 0 && span.end > containing.end;
     this.#committed.set(span.start, hasOrphans ? { ...span, end: containing.end, bytes: 0 } : span);
-  }
-
-  /** Older versions report no spans, so the leader reads what it does not store itself. */
-  *#readBatches(epoch: number): Steps {
-    const { slot, limit } = this.#walk;
-    let start = this.at;
-    const part = { slot, offset: offset(start), limit, bytesMax: readBytes };
-    for (const batch of batchesOf(yield* this.#pages.readBatches(part))) {
-      const view = viewOf(batch);
-      const [end, timestamp] = [batchEndOffset(view, 0), batchMaxTimestamp(view, 0)];
-      this.#committed.set(start, { start, end, epoch, bytes: batch.byteLength, timestamp });
-      start = end;
-    }
   }
 
   /** The node is known to store nothing from `at` up to the result. */

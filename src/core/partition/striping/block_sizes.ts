@@ -8,7 +8,6 @@ import type { Offset, Slot } from "../../../base/ids.ts";
 import { blockBytes, blockResizeMsMax, blockResizeMsMin } from "../../../limits/limits.ts";
 import type { PartitionName } from "../../../contracts/host/commands.ts";
 import { copysetCount } from "../../../contracts/log/copyset.ts";
-import { stripingLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 
@@ -74,8 +73,7 @@ export class BlockSizes implements PartitionFeature {
       const shift = this.#takeShift(slot, sample);
       if (shift !== null) partitions.push({ topic, partition: image.slotPartition(slot), shift });
     }
-    if (partitions.length > 0 && image.featureLevel >= stripingLevel)
-      this.#env.propose({ kind: "resize-blocks", partitions }, () => {});
+    if (partitions.length > 0) this.#env.propose({ kind: "resize-blocks", partitions }, () => {});
   }
 
   /** Starts the next sample, and returns the shift to propose, if any. */

@@ -2,7 +2,6 @@
 // change starts a new epoch in those partitions, so there are only three steps.
 
 import { retryIntervalMs } from "../../../limits/limits.ts";
-import { stripingLevel } from "../../metadata/metadata.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
@@ -25,7 +24,7 @@ export class FullnessReporter implements PartitionFeature {
   tick(): void {
     const { image, settings, now } = this.#env;
     const { freeBytes, totalBytes } = this.#disk;
-    if (now < this.#checkAt || totalBytes <= 0 || image.featureLevel < stripingLevel) return;
+    if (now < this.#checkAt || totalBytes <= 0) return;
     this.#checkAt = now + retryIntervalMs;
     const self = image.nodeOf(settings.nodeId);
     if (self?.bootId !== settings.bootId || self.isCoordinatorOnly) return;

@@ -17,7 +17,6 @@ import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { UnownedRule } from "../../../contracts/host/node_contract.ts";
 import { copysetCount, positionOf } from "../../../contracts/log/copyset.ts";
 import type { EpochRecord } from "../../../contracts/log/epochs.ts";
-import { stripingLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 
@@ -35,7 +34,7 @@ export class UnownedBatches implements PartitionFeature {
   readonly #ownedSince = new Map<Slot, number>();
   /** The store has the rules of the epochs that end at or below this offset. */
   readonly #disownedTo = new Map<Slot, number>();
-  /** Partitions that changed during a snapshot, or before the feature level allowed rules. */
+  /** Partitions that changed during a snapshot. */
   readonly #deferred = new Set<Slot>();
 
   constructor(env: Environment, logs: Logs) {
@@ -45,7 +44,7 @@ export class UnownedBatches implements PartitionFeature {
 
   /** This node has dropped no batch that the metadata at this or a later index places on it. */
   ownedSince(slot: Slot): number {
-    return this.#env.image.featureLevel >= stripingLevel ? (this.#ownedSince.get(slot) ?? 0) : 0;
+    return this.#ownedSince.get(slot) ?? 0;
   }
 
   onChange(slot: Slot): void {
@@ -60,12 +59,12 @@ export class UnownedBatches implements PartitionFeature {
       this.#disownedTo.delete(slot);
     }
     if (this.#logs.isLocal(slot)) return;
-    if (!this.#canDisown) this.#deferred.add(slot);
+    if (image.isLoadingSnapshot) this.#deferred.add(slot);
     else if (!isUnsettled) this.#disown(slot);
   }
 
   tick(): void {
-    if (this.#deferred.size === 0 || !this.#canDisown) return;
+    if (this.#deferred.size === 0 || this.#env.image.isLoadingSnapshot) return;
     for (const slot of this.#deferred.values().take(visitsPerTick)) {
       this.#deferred.delete(slot);
       this.onChange(slot);
@@ -76,11 +75,6 @@ export class UnownedBatches implements PartitionFeature {
     this.#ownedSince.delete(slot);
     this.#disownedTo.delete(slot);
     this.#deferred.delete(slot);
-  }
-
-  get #canDisown(): boolean {
-    const { image } = this.#env;
-    return image.featureLevel >= stripingLevel && !image.isLoadingSnapshot;
   }
 
   #disown(slot: Slot): void {

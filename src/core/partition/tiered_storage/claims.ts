@@ -12,7 +12,6 @@
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
 import { claimKey, generationOf } from "../../../contracts/log/bucket_claim.ts";
-import { bucketClaimLevel } from "../../metadata/metadata.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { RemoteIo } from "./remote_io.ts";
 
@@ -52,7 +51,6 @@ export class Claims {
 
   isRenewalDue({ snapshotIntervalMs, cleanupIntervalMs }: RemoteSettings): boolean {
     const { image, now, settings } = this.#env;
-    if (image.featureLevel < bucketClaimLevel) return false;
     if (this.#generation === 0) return image.topicCount > 0;
     const intervalMs = Math.min(intervalMsMax, snapshotIntervalMs, cleanupIntervalMs);
     const intervals = (now - this.#waitingSince) / intervalMs;

@@ -17,7 +17,6 @@ import {
   batchesOf,
 } from "../../../wire/batch.ts";
 import { BatchFilter } from "../../../wire/markers.ts";
-import { boundedMetadataLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { JobMemory } from "../job_memory.ts";
 import { replayRuns } from "../producers/producer_loader.ts";
@@ -176,7 +175,7 @@ export class Upload {
    */
   *#fold(fanout: number): Steps<JobError> {
     const { env, io } = this.#host;
-    while (this.chunks.length > fanout + 1 && env.image.featureLevel >= boundedMetadataLevel) {
+    while (this.chunks.length > fanout + 1) {
       const chunks = this.chunks.slice(0, fanout + 1);
       // The log start offset may have passed some of them.
       const range = { ...env.image.remoteRangeOf(this.#slot, 0, chunks), from: 0 };

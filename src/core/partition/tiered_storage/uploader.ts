@@ -13,7 +13,6 @@ import {
 } from "../../../contracts/log/remote_log.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
 import { nodeOwner } from "../../../limits/memory_plan.ts";
-import { boundedMetadataLevel } from "../../metadata/metadata.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { run, Signal, type Steps } from "../../../base/steps.ts";
 import type { Cleaner } from "../compaction/cleaner.ts";
@@ -208,8 +207,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     const { image, now } = this.env;
     if (now < led.manifestRetryAt || !image.isTiered(led.slot)) return null;
     const { chunks } = image.remoteLogOf(led.slot);
-    if (chunks.length > manifests.entriesMax && image.featureLevel >= boundedMetadataLevel)
-      return this.#fold(led, manifests.fanout);
+    if (chunks.length > manifests.entriesMax) return this.#fold(led, manifests.fanout);
     for (const cursor of Object.values(led.cursors))
       if (cursor.neededAt !== null) return cursor.open(this.io, led.slot, cursor.neededAt);
     return null;

@@ -49,7 +49,6 @@ const beginPass: Extract<ChunkTask, { kind: "begin-pass" }> = {
   recordsMax: 1e4,
   expiredBelow: 0,
   aborted: [],
-  keepsOversized: false,
   compressionLevels: [0, -1, 0, 9, 3],
 };
 let directory: string;
@@ -509,23 +508,18 @@ test("cleaner: a batch that grows severalfold loses its old value, and the pass 
   ]);
 });
 
-test("cleaner: a batch beyond this node's memory fails a pass or lookup, until it has more", () => {
+test("cleaner: a batch beyond this node's memory fails a lookup, until it has more", () => {
   const batch = superseding(Buffer.alloc(2e6), Codec.zstd, zstdCompressSync);
   expect(decode(clean([batch]).output)).toHaveLength(1);
   tasks = new ChunkTasks(new ChunkDirectory(directory), 1e6);
   const failure = /^failed: the batch at offset 0 .* server.memory_limit/;
   expect(() => read({ kind: "timestamp", value: 0, from: 0 })).toThrow(failure);
-  for (const kind of ["map", "scan", "filter"] as const) {
-    run(beginPass);
-    expect(() => run({ kind, pass: 1, batches: batch })).toThrow(failure);
-    run({ kind: "end-pass", pass: 1 });
-  }
 });
 
-test("cleaner: every task reports such a batch if the pass may keep it", () => {
+test("cleaner: every task of a pass reports such a batch", () => {
   const batches = superseding(Buffer.alloc(2e6), Codec.zstd, zstdCompressSync);
   tasks = new ChunkTasks(new ChunkDirectory(directory), 1e6);
-  run({ ...beginPass, keepsOversized: true });
+  run(beginPass);
   for (const kind of ["map", "scan", "filter"] as const)
     expect(run({ kind, pass: 1, batches })).toMatchObject({ unreadable: [0] });
   run({ kind: "finish-chunk", pass: 1, chunk, producers });

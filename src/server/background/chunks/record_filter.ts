@@ -24,8 +24,6 @@ import {
 } from "../../../wire/batch.ts";
 import {
   compressRecords,
-  type DecompressError,
-  decompressReasons,
   decompressRecords,
   fastLevelOf,
   freeOutput,
@@ -102,7 +100,7 @@ export class RecordFilter {
     const base = batchBaseOffset(header, 0);
     if (isControl(header)) this.#addTombstones(base, base);
     if (isControl(header) || this.#isAborted(header)) return "mapped";
-    const records = this.#decompress(batch);
+    const records = decompressRecords(batch, this.#recordsBytesMax);
     if (typeof records === "string") return "unreadable";
     const { mapFrom, recordsMax, mapBytesMax } = this.#options;
     const capacity = Math.min(recordsMax, keyMapCapacity(mapBytesMax));
@@ -125,16 +123,6 @@ export class RecordFilter {
     }
     freeOutput(records, batch);
     return "mapped";
-  }
-
-  #decompress(batch: Uint8Array): Uint8Array | DecompressError {
-    const records = decompressRecords(batch, this.#recordsBytesMax);
-    if (records !== "too-large" || this.#options.keepsOversized) return records;
-    if (this.#recordsBytesMax === decompressedBatchBytesMax) return records;
-    throw new ChunkFailure(
-      "failed",
-      `the batch at offset ${batchBaseOffset(viewOf(batch), 0)} ${decompressReasons[records]}; raise that limit, run "pyralog cluster upgrade finalize", or remove the batch with "pyralog topic trim"`,
-    );
   }
 
   #addTombstones(first: number, last: number): void {
@@ -181,7 +169,7 @@ export class RecordFilter {
     if (isControl(header)) return base < this.#expiredBelow ? null : { batch, isReadable: true };
     if (this.#isAborted(header)) return null;
     if (this.#superseded?.hasAll(base, batchEndOffset(header, 0))) return null;
-    const records = this.#decompress(batch);
+    const records = decompressRecords(batch, this.#recordsBytesMax);
     const retained = typeof records === "string" ? records : this.#filterCopy(batch, records);
     if (typeof retained !== "string") return retained;
     // The batch may hold a value that a later tombstone deletes.

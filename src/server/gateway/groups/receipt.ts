@@ -22,15 +22,6 @@ export function receiptPrefix({ holder, topicId: id, partition }: Holding): stri
 
 export const receiptPattern = "^[0-9a-f]{16}\\.[\\w-]{21}[AQgw]\\.\\d{1,9}\\.\\d{1,15}$";
 
-/** Throws `rejected` unless every node supports share groups. */
-export function requireShareGroups(session: Session): void {
-  if (session.newestVersion("ShareFetch") >= 0) return;
-  throw new Problem(
-    "rejected",
-    'queues need a finalized upgrade. Run "pyralog cluster upgrade finalize".',
-  );
-}
-
 /** Acknowledges ascending offsets of one partition. Returns the error and the group's lock duration. */
 export async function acknowledgeOffsets(
   session: Session,
@@ -69,7 +60,6 @@ export async function acknowledgeReceipts(
   receipts: readonly string[],
   type: number,
 ): Promise<number> {
-  requireShareGroups(session);
   const offsetOf = (receipt: string): number => Number(receipt.slice(receipt.lastIndexOf(".") + 1));
   const byPrefix = Map.groupBy(receipts, (each) => each.slice(0, each.lastIndexOf(".")));
   const outcomes = await Promise.all(

@@ -36,7 +36,7 @@ import { busy, Problem, problemOf, shuttingDown } from "../problems.ts";
 import { retryMsMax } from "../router.ts";
 import { partitionsIn } from "../routing.ts";
 import type { Session } from "../session.ts";
-import { acknowledgeOffsets, receiptPrefix, requireShareGroups } from "./receipt.ts";
+import { acknowledgeOffsets, receiptPrefix } from "./receipt.ts";
 
 type Fetched = ShareFetchResponse["responses"][number]["partitions"][number];
 
@@ -102,7 +102,6 @@ export class Receive {
   /** Returns null if no record becomes available within `waitMs`. */
   async next(maxRecords: number, waitMs: number): Promise<Received | null> {
     const session = this.#session;
-    requireShareGroups(session);
     session.authorize("Read", "Group", this.#group);
     session.authorize("Read", "Topic", this.#topicName);
     const start = performance.now();

@@ -342,7 +342,7 @@ export class Disk {
     this.#needsSweep = true;
   }
 
-  sweep(isOwned: (topic: TopicId, partition: PartitionIndex) => boolean, canMark: boolean): void {
+  sweep(isOwned: (topic: TopicId, partition: PartitionIndex) => boolean): void {
     if (this.#sweepFrom === 0) {
       if (!this.#needsSweep) return;
       this.#needsSweep = false;
@@ -353,7 +353,7 @@ export class Disk {
       if (isOwned(topic, partition) || this.#store.deleteStream(stream)) continue;
       this.#needsSweep = true;
       // A mark frees space, so the later streams must not wait for this one.
-      if (canMark) this.#store.markDeleted(stream);
+      this.#store.markDeleted(stream);
     }
     this.#sweepFrom = page.next;
   }

@@ -94,7 +94,7 @@ const isOwned = (topic: TopicId, partition: PartitionIndex): boolean =>
 
 function sweepAll({ disk, directory }: TestNode, streams: number): void {
   const steps = Math.ceil((2 * partitionsPerTopic) / 256);
-  for (let step = 0; step < steps; step += 1) disk.sweep(isOwned, true);
+  for (let step = 0; step < steps; step += 1) disk.sweep(isOwned);
   expect(directory.log.stats()["streams"]).toBe(streams);
 }
 
@@ -120,7 +120,7 @@ test("disk: a multi-step sweep deletes exactly the orphaned partitions", async (
   expect(opened?.kind === "opened" && opened.partition?.end).toBe(offset(1));
   // Removing a partition that was not opened since the restart triggers a sweep.
   node.disk.remove(slot(5));
-  for (let step = 0; step < 10; step += 1) node.disk.sweep(() => false, true);
+  for (let step = 0; step < 10; step += 1) node.disk.sweep(() => false);
   expect(node.directory.log.stats()["streams"]).toBe(0);
   node.directory.close(true);
 });
@@ -137,10 +137,7 @@ test("disk: deletions that a full disk cannot log free their batches, and end on
   const full = spyOn(loadLibrary(library), "pyralog_stream_delete");
   full.mockReturnValue(Status.disk_full);
   try {
-    // A cluster that can still be rolled back gets no marks.
-    for (let step = 0; step < 2; step += 1) node.disk.sweep(isOwned, false);
-    expect(node.directory.log.streamEntry(1).logStart).toBe(0);
-    for (let step = 0; step < 2; step += 1) node.disk.sweep(isOwned, true);
+    for (let step = 0; step < 2; step += 1) node.disk.sweep(isOwned);
     for (const stream of [1, count])
       expect(node.directory.log.streamEntry(stream).logStart).toBeGreaterThan(0);
     node.directory.close(true);

@@ -189,8 +189,7 @@ export class RaftChecker {
     if (message.from !== id) throw new Violation(`${id} sent a message as ${message.from}`);
     // These vouch for no entry and no vote.
     const isReceipt = message.kind === "append-reply" && (!message.accepted || message.index === 0);
-    const isExempt = isReceipt || message.kind === "heartbeat-reply";
-    if (isExempt && member.raft?.machine.bypassesSlowDisk === true) return;
+    if (isReceipt || message.kind === "heartbeat-reply") return;
     if (message.term > image.term)
       throw new Violation(`unsynced: ${id} sent term ${message.term}, durable is ${image.term}`);
     if (message.kind === "vote-reply" && message.granted && !message.pre) {

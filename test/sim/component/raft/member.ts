@@ -30,7 +30,6 @@ export interface Environment {
   readonly limits: RaftLimits;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
-  readonly knobs: { readonly bypassesSlowDisk: number };
   /** Sends a message, which may be lost. */
   send(message: Message): void;
   /** Runs `work` after one disk latency, unless the process crashes first. */
@@ -120,8 +119,7 @@ export class SimMember implements RaftEffects {
 
   tick(now: number): void {
     const elapsed = ((now - this.#startedAt) * this.drift) / 100;
-    const bypassesSlowDisk = this.#environment.knobs.bypassesSlowDisk > 0;
-    this.step({ kind: "tick", now: Math.floor(elapsed), bypassesSlowDisk });
+    this.step({ kind: "tick", now: Math.floor(elapsed) });
   }
 
   propose(text: string): void {
@@ -187,7 +185,7 @@ export class SimMember implements RaftEffects {
           raft.machine.log.termAt(entry.index - 1),
         );
     }
-    const at = disk.stage(write, this.#environment.now);
+    const at = disk.stage(write);
     this.#device.flush();
     return toLogPosition(at);
   }

@@ -31,8 +31,6 @@ export interface Knobs {
   readonly crashes: number;
   readonly partitions: number;
   readonly stalls: number;
-  /** 1 to run as at feature level 3, otherwise 0. */
-  readonly bypassesSlowDisk: number;
   readonly pauses: number;
   readonly changes: number;
   readonly transfers: number;
@@ -88,7 +86,6 @@ function knobsOf(random: Random): Knobs {
     crashes: some(4),
     partitions: some(4),
     stalls: some(2),
-    bypassesSlowDisk: 0,
     pauses: some(2),
     changes: some(3),
     transfers: some(3),
@@ -276,7 +273,7 @@ class Simulation implements Environment {
     const leaders = this.#leaders();
     const newest = Math.max(0, ...leaders.map(({ raft }) => raft?.term ?? 0));
     for (const member of this.members.values()) {
-      const { id, raft, disk, pausedUntil } = member;
+      const { id, raft, pausedUntil } = member;
       const isLeader = raft?.role === "leader" && pausedUntil <= this.now;
       if (isLeader && raft.term < newest) {
         const since = this.#deposedAt.get(id) ?? this.now;
@@ -284,9 +281,6 @@ class Simulation implements Environment {
         if (this.now - since > stepDownMsMax)
           throw new Violation(`${id} remains leader without a quorum`);
       } else this.#deposedAt.delete(id);
-      const mayStall = raft?.machine.isSoleVoter === true || this.knobs.bypassesSlowDisk > 0;
-      if (isLeader && !mayStall && this.now - disk.oldestUnsyncedAt > stepDownMsMax)
-        throw new Violation(`${id} remains leader with a stalled disk`);
     }
   }
 

@@ -77,16 +77,12 @@ class Image {
 
 export class RaftDisk {
   readonly durableImage = new Image();
-  #unsynced: { readonly position: number; readonly write: Write; readonly since: number }[] = [];
+  #unsynced: { readonly position: number; readonly write: Write }[] = [];
   #position = 0;
   written = 0;
   durable = 0;
   /** Nothing becomes durable before this time. */
   stalledUntil = 0;
-  /** Time of the oldest unsynced write, or Infinity. */
-  get oldestUnsyncedAt(): number {
-    return this.#unsynced[0]?.since ?? Number.POSITIVE_INFINITY;
-  }
   saved: SavedSnapshot;
 
   constructor(initialVoters: readonly MemberId[]) {
@@ -103,9 +99,9 @@ export class RaftDisk {
     this.written = this.#position;
   }
 
-  stage(write: Write, since: number): number {
+  stage(write: Write): number {
     this.#position += 1;
-    this.#unsynced.push({ position: this.#position, write, since });
+    this.#unsynced.push({ position: this.#position, write });
     return this.#position;
   }
 

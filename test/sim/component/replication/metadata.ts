@@ -17,7 +17,12 @@ import {
 } from "../../../../src/contracts/log/epochs.ts";
 import { type NodeId, type Offset, partitionIndex, type Slot } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import { ClusterImage, type MetadataChange, plan } from "../../../../src/core/metadata/metadata.ts";
+import {
+  featureLevelMax,
+  ClusterImage,
+  type MetadataChange,
+  plan,
+} from "../../../../src/core/metadata/metadata.ts";
 import type { Proposal } from "../../../../src/core/replication/effects.ts";
 import type { NodeRecord } from "../../../../src/core/replication/replicator.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
@@ -214,7 +219,7 @@ export class Metadata {
       },
       ...{
         version: "test",
-        featureLevelMax: 1,
+        featureLevelMax,
         fileDefaults: null,
         failedBoot: isLossy ? Number.MAX_SAFE_INTEGER : 0,
         lostCache: false,

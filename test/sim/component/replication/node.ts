@@ -27,8 +27,6 @@ export interface Environment {
 }
 
 export class Host implements ReplicationEffects {
-  readonly hasSparesAndLimboGaps = true;
-  readonly hasWindowsAndRanges = true;
   readonly node: NodeId;
   readonly store: ModelStore;
   readonly #environment: Environment;

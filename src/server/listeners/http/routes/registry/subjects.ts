@@ -1,13 +1,7 @@
 // Subjects, their versions, and compatibility checks.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { importedGuidLevel } from "../../../../../core/metadata/metadata.ts";
-import {
-  deriveGuid,
-  guidOf,
-  RegistryCode,
-  RegistryError,
-} from "../../../../../registry/contract.ts";
+import { guidOf } from "../../../../../registry/contract.ts";
 import type { Registration } from "../../../../../registry/registry.ts";
 import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
@@ -170,12 +164,6 @@ export function subjectRoutes(gateway: Gateway) {
         const request = toRequest(session, subject, body, query.normalize);
         // IDs are global, and one very high ID would use up all the rest.
         if (request.id !== null) session.authorize("AlterConfigs", "Cluster");
-        const hasForeignGuid = request.guid !== null && request.guid !== deriveGuid(request);
-        if (hasForeignGuid && gateway.featureLevel() < importedGuidLevel)
-          throw new RegistryError(
-            RegistryCode.notPermitted,
-            `Importing a GUID requires feature level ${importedGuidLevel}. Run "pyralog cluster upgrade finalize" first.`,
-          );
         const writer = writerOf(
           session,
           "RegisterSchema",
