@@ -1,7 +1,6 @@
 // Runs a node on an open data directory: registers it with the controller, then starts the
 // listeners. Shutdown happens in reverse order.
 
-import { closeSync, openSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { resolve } from "node:path";
 import { parseAddress } from "../base/address.ts";
@@ -56,7 +55,9 @@ import { Ticker } from "./process/ticker.ts";
 import { bindFailure } from "./process/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
 import type { ListOffsetsAt } from "./observability/group_sampler.ts";
-import { planReload } from "./config/reload.ts";
+import { CredentialWatcher } from "./config/credential_watcher.ts";
+import type { Signals } from "./process/signals.ts";
+import { planReload, type ReloadPlan } from "./config/reload.ts";
 import { Listeners } from "./listeners/listeners.ts";
 import type { Gateway } from "./gateway/gateway.ts";
 import { MachineLink, mergeMetrics } from "./machine/machine_link.ts";
@@ -76,35 +77,16 @@ const diskSpaceIntervalMs = 5000;
 /**
  * Runs a node until it is stopped and returns the exit code. `started` is from `Bun.nanoseconds`.
  */
-export async function serve(
-  startup: Startup,
-  started: number,
-  stopSignal: Promise<void>,
-): Promise<number> {
+export async function serve(startup: Startup, started: number, signals: Signals): Promise<number> {
   const machine = startup.config.machineNodes.length > 1 ? new MachineLink() : null;
-  const node = await Node.start(startup, stopSignal, machine);
+  const node = await Node.start(startup, signals, machine);
   if (machine === null) attachSupervisor(node, startup.config);
   machine?.attach({
     reload: () => node.reload(startup.read),
     metricsText: () => node.metricsText(),
   });
-  const onTerminal = process.stderr.isTTY;
-  process.on("SIGHUP", () => {
-    // Closing the terminal also sends SIGHUP, and would leave the node running unattended.
-    if (onTerminal && !hasTerminal()) void node.stop();
-    else node.reload(startup.read);
-  });
   node.announce((Bun.nanoseconds() - started) / 1e6);
   return node.stopped;
-}
-
-function hasTerminal(): boolean {
-  try {
-    closeSync(openSync("/dev/tty", "r"));
-    return true;
-  } catch {
-    return false;
-  }
 }
 
 class Node {
@@ -130,6 +112,7 @@ class Node {
   readonly #periodicGc = new PeriodicGc();
   readonly #memoryWatch: MemoryWatch;
   readonly #ticker: Ticker;
+  readonly #credentials: CredentialWatcher;
   #stop: (code: number) => void = () => {};
   #stopping = false;
   #sweptAt = 0;
@@ -138,7 +121,7 @@ class Node {
 
   static async start(
     startup: Startup,
-    stopSignal: Promise<void>,
+    signals: Signals,
     machine: MachineLink | null,
   ): Promise<Node> {
     const { config, directory, settings, control } = startup;
@@ -191,7 +174,7 @@ class Node {
     host.tracer = await startTracer(config, host, log);
     const node = new Node(startup, log, host, disk, chunks, machine);
     // Signals are handled during startup too.
-    void stopSignal.then(() => node.stop());
+    void signals.stopRequested.then(() => node.stop());
     void machine?.stopRequested.then((cause) => node.stop(cause));
     // The seed reproduces the core's random choices.
     log.info("starting", {
@@ -200,6 +183,9 @@ class Node {
       failedBoot: opened.failedBoot,
     });
     const dataPeers = listenForPeers(config, host, opened.diskId, log);
+    node.#dataPeers = dataPeers;
+    // The node may need renewed credentials to reach the controller.
+    signals.onReload(() => node.reload(startup.read));
     // Preload while the control thread is busy. An import error surfaces at the real import.
     if (config.server.http_addr !== null) import("./listeners/http/listener.ts").catch(() => {});
     await control.register(
@@ -237,9 +223,9 @@ class Node {
         host.audit.recordChange(internalCaller, "CreateBootstrapUser", { user: user.name }, {});
     }
     reportExcessMetadata(host, log);
-    const listeners = new Listeners(config, host, opened.diskId, log);
+    const { certificates } = node.#config;
+    const listeners = new Listeners(node.#config, host, opened.diskId, log);
     node.#listeners = listeners;
-    node.#dataPeers = dataPeers;
     await listeners.startKafka();
     const bound = { ...config.server, bind_addr: listeners.address };
     const dispatcher = new Dispatcher(host, advertisedAddress(bound));
@@ -251,7 +237,9 @@ class Node {
       current: async () => (await loadRegistry(await node.#loadGateway(dispatcher))).current(),
     };
     await node.#startOptionalListeners(listeners, dispatcher);
-    reportCertificates(host, log, config);
+    // A reload has missed the listeners that were not bound yet.
+    if (node.#config.certificates !== certificates) listeners.renewCertificates(node.#config);
+    reportCertificates(host, log, node.#config);
     return node;
   }
 
@@ -358,6 +346,14 @@ class Node {
     this.#control = startup.control;
     this.#machine = machine;
     this.#loopStats = startup.loopStats;
+    this.#credentials = new CredentialWatcher(
+      config,
+      (credentials) => {
+        const plan = planReload(this.#config, { ...this.#config, ...credentials });
+        if (plan.applied.length > 0) this.#applyReload(plan);
+      },
+      log,
+    );
     this.stopped = new Promise((resolve) => {
       this.#stop = resolve;
     });
@@ -424,27 +420,34 @@ class Node {
   /** Applies the reloadable settings and logs the changes that need a restart. */
   reload(read: () => Config): void {
     try {
-      const { config, applied, deferred, texts } = planReload(this.#config, read());
-      const { observability, peerCredentials } = config;
-      if (applied.includes("security.tls")) this.#listeners?.renewCertificates(config);
-      this.#listeners?.renewSecrets(config);
-      this.#dataPeers?.renew(peerCredentials);
-      this.#control.renew(peerCredentials);
-      reportCertificates(this.#host, this.#log, config);
-      this.#config = config;
-      this.#log.level(observability.log_level);
-      this.#host.input({ kind: "configured", configs: texts });
-      this.#listeners?.setLimits(config);
-      this.#log.info("reloaded", {
-        changed: applied.join(", ") || "nothing",
-        ...(deferred.length > 0 && { needsRestart: deferred.join(", ") }),
-      });
+      const next = read();
+      const plan = planReload(this.#config, next);
+      this.#log.level(plan.config.observability.log_level);
+      this.#applyReload(plan);
+      this.#credentials.settings = next;
     } catch (error) {
       const problem = error instanceof Error ? error.message : String(error);
       const remedy =
         "the previous configuration stays in effect; fix the error and send SIGHUP again";
       this.#log.error("reload-failed", { problem, remedy });
     }
+  }
+
+  #applyReload({ config, applied, deferred, texts }: ReloadPlan): void {
+    // New certificates would open the listeners again.
+    if (this.#stopping) return;
+    if (applied.includes("security.tls")) this.#listeners?.renewCertificates(config);
+    this.#listeners?.renewSecrets(config);
+    this.#dataPeers?.renew(config.peerCredentials);
+    this.#control.renew(config.peerCredentials);
+    reportCertificates(this.#host, this.#log, config);
+    this.#config = config;
+    this.#host.input({ kind: "configured", configs: texts });
+    this.#listeners?.setLimits(config);
+    this.#log.info("reloaded", {
+      changed: applied.join(", ") || "nothing",
+      ...(deferred.length > 0 && { needsRestart: deferred.join(", ") }),
+    });
   }
 
   /**
@@ -523,8 +526,11 @@ class Node {
       void history.sample(this.#host.produceLatency(), this.#listOffsetsAt);
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
+    void this.#credentials.poll(now);
     this.#host.tracer?.sweep();
-    this.#machine?.reportReadiness(this.#notReadyReasons());
+    // Also without a machine, because a node that has been connected once stays ready.
+    const notReadyReasons = this.#notReadyReasons();
+    this.#machine?.reportReadiness(notReadyReasons);
     this.#peerRequests?.checkLiveness();
     this.#listeners?.sweep(this.#host.now());
   }
@@ -653,7 +659,7 @@ function reportExcessMetadata(host: Host, log: Log): void {
 function reportCertificates(host: Host, log: Log, config: Config): void {
   const expiresAt = Math.min(...certificatesOf(config).map(({ until }) => Date.parse(until)));
   host.input({ kind: "certificates", expiresAt });
-  const remedy = "replace the certificate file and send SIGHUP";
+  const remedy = "replace the certificate and key files";
   for (const details of certificatesOf(config)) {
     if (details.until > new Date().toISOString()) log.info("certificate", details);
     else log.warn("certificate-expired", { ...details, remedy });

@@ -4,6 +4,7 @@
 
 import { ControlThread } from "./host/control/control_thread.ts";
 import { exitOnBug, FatalError } from "./process/exit.ts";
+import { Signals } from "./process/signals.ts";
 import { deferJit } from "./runtime/jit.ts";
 import type { StartOptions } from "./startup.ts";
 
@@ -16,20 +17,18 @@ export async function start(options: StartOptions): Promise<number> {
   process.on("unhandledRejection", exitOnBug);
   const control = new ControlThread();
   // Install the handlers before the data directory is opened, so that it is closed cleanly.
-  const stopSignal = new Promise<void>((resolve) => {
-    for (const signal of ["SIGTERM", "SIGINT"]) process.once(signal, () => resolve());
-  });
+  const signals = new Signals();
   try {
     const { open, readConfig } = await import("./startup.ts");
     const { config, isSupervised } = readConfig(options);
     if (config.machineNodes.length > 1 && !isSupervised) {
       control.discard();
       const { supervise } = await import("./machine/supervisor.ts");
-      return await supervise(config, options.commandLine, stopSignal);
+      return await supervise(config, options.commandLine, signals);
     }
     const startup = open(options, config, control);
     const { serve } = await import("./server.ts");
-    return await serve(startup, started, stopSignal);
+    return await serve(startup, started, signals);
   } catch (error) {
     if (!(error instanceof FatalError)) throw error;
     process.stderr.write(`pyralog: ${error.message}\n`);

@@ -2,7 +2,7 @@
 
 import { afterAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { Child, freePorts, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Connection } from "../harness/kafka/connection.ts";
 import { nodeCommand } from "../harness/servers/pyralog.ts";
@@ -72,4 +72,25 @@ test("server: SIGHUP reloads the log level and limits, and reports deferred and 
   expect(await reload("[storage]\nsegment_max_size = 16777216\n", "reloaded")).toEqual(
     expect.objectContaining({ changed: "nothing" }),
   );
+});
+
+test("server: SIGHUP reloads a node that is waiting for its cluster", async () => {
+  const [kafka, peer, replication, absent] = freePorts(4).map((port) => `127.0.0.1:${port}`);
+  const settings = [
+    ...[`server.bind_addr=${kafka}`, "server.http_addr=off", `server.data_dir=${folder}/waiting`],
+    ...[`server.peer_addr=${peer}`, `server.replication_addr=${replication}`],
+    `cluster.bootstrap_servers=${peer},${absent}`,
+  ];
+  const child = new Child({
+    command: [...nodeCommand(), ...settings.flatMap((each) => ["--set", each])],
+    logPath: join(folder, "waiting.log"),
+  });
+  try {
+    await until("it is starting", () => logEvents(child.log(), "starting").length > 0);
+    child.kill("SIGHUP");
+    await until("it reacts", () => !child.running || child.log().includes('"reloaded"'));
+    expect(child.running).toBe(true);
+  } finally {
+    await child.stop();
+  }
 });

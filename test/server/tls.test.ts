@@ -159,7 +159,7 @@ sys.stdin.read()`;
   await until("the descriptors are closed", () => descriptors() < before + 10);
 });
 
-test("[system] server: SIGHUP replaces the certificates without dropping connections", async () => {
+test("[system] server: renewed files replace the certificates without dropping connections", async () => {
   const url = `${node.base()}/v1/topics/t/records`;
   const before = await Connection.open(node.server.address, readFileSync(first.cert, "utf8"));
   expect((await createTopic(before, "before")).error).toBe(0);
@@ -178,7 +178,6 @@ test("[system] server: SIGHUP replaces the certificates without dropping connect
   expect((await output?.read())?.value).toContain('"line":1');
 
   install(second);
-  process.kill(node.server.pid, "SIGHUP");
   await until("the certificates are replaced", () =>
     node.server.logTail().includes('"changed":"security.tls"'),
   );

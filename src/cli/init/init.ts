@@ -46,7 +46,8 @@ export async function init(path: string, options: InitOptions): Promise<void> {
     keepOrWrite(node.directory, "node.toml", nodeConfig(node, nodes, isSecure));
   }
   if (isSecure) await writeCredentials(directory, nodes, names);
-  if (renew) return printMessage("install tls.crt and tls.key on each node, then send it SIGHUP");
+  if (renew)
+    return printMessage("install tls.crt and tls.key on each node; it loads them by itself");
   createProfile(options.profile ?? unusedProfileName(directory), {
     bootstrap: nodes.map((node) => addressOf(node, "kafka")).join(","),
     http: nodes

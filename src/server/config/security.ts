@@ -23,10 +23,14 @@ export interface PeerCredentials {
   readonly tls: { readonly cert: string; readonly key: string; readonly ca: string } | null;
 }
 
-export interface SecurityConfig {
+/** The part of the configuration that follows its files while the node runs. */
+export interface Credentials {
   /** The contents of the `[security.tls]` files; null without a certificate. */
   readonly certificates: Certificates | null;
   readonly peerCredentials: PeerCredentials;
+}
+
+export interface SecurityConfig extends Credentials {
   readonly bootstrapPassword: string | null;
   readonly oidc: OidcConfig | null;
 }
@@ -40,7 +44,13 @@ export function readSecurity(
   sections: Sections,
   readFile: (path: string) => string,
 ): SecurityConfig {
-  const read: Read = (setting, path) => {
+  const credentials = readCredentials(sections, readFile);
+  const bootstrapPassword = bootstrapPasswordOf(sections, readerOf(readFile));
+  return { ...credentials, bootstrapPassword, oidc: oidcOf(sections) };
+}
+
+function readerOf(readFile: (path: string) => string): Read {
+  return (setting, path) => {
     try {
       return readFile(path);
     } catch (error) {
@@ -48,14 +58,29 @@ export function readSecurity(
       throw new ConfigError(`${setting}: cannot read ${path}: ${readProblem(error)}. ${remedy}`);
     }
   };
+}
+
+/** The files that `readCredentials` reads. */
+export function credentialFilesOf({ security: { tls }, cluster }: Sections): readonly string[] {
+  const { cert, key, client_ca, peer_cert, peer_key, peer_ca } = tls;
+  return [cert, key, client_ca, peer_cert, peer_key, peer_ca, cluster.secret_file].filter(
+    (path) => path !== null,
+  );
+}
+
+/** @throws ConfigError if a file is unreadable or invalid, or the files do not belong together. */
+export function readCredentials(
+  sections: Sections,
+  readFile: (path: string) => string,
+): Credentials {
+  const read = readerOf(readFile);
   const certificates = certificatesOf(sections, read);
   const peerCredentials = {
     secrets: clusterSecretsOf(sections, read),
     tls: peerTlsOf(sections, read),
   };
   rejectInsecurePeers(sections, peerCredentials);
-  const bootstrapPassword = bootstrapPasswordOf(sections, read);
-  return { certificates, peerCredentials, bootstrapPassword, oidc: oidcOf(sections) };
+  return { certificates, peerCredentials };
 }
 
 function certificatesOf({ security }: Sections, read: Read): Certificates | null {

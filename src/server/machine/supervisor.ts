@@ -8,6 +8,7 @@ import type { Config } from "../config/config.ts";
 import { positionVariable } from "../config/machine.ts";
 import { createLog, type NodeLog } from "../observability/log.ts";
 import { ExitCode } from "../process/exit.ts";
+import type { Signals } from "../process/signals.ts";
 import type { FromNode, StopCause, ToNode } from "./messages.ts";
 
 /** Doubles with each failure, and starts over once the node has run for the longest delay. */
@@ -35,12 +36,12 @@ interface Child {
 export async function supervise(
   config: Config,
   command: readonly string[],
-  stopSignal: Promise<void>,
+  signals: Signals,
 ): Promise<number> {
   const log = createLog(config.observability.log_level);
   const supervisor = new Supervisor(config, command, log);
-  void stopSignal.then(() => supervisor.stop("signal"));
-  process.on("SIGHUP", () => supervisor.broadcast({ kind: "reload" }));
+  void signals.stopRequested.then(() => supervisor.stop("signal"));
+  signals.onReload(() => supervisor.broadcast({ kind: "reload" }));
   // The channel of `pyralog dev`.
   if (process.send !== undefined) process.on("disconnect", () => supervisor.stop("signal"));
   const code = await supervisor.stopped.promise;

@@ -57,9 +57,10 @@ export class Security {
   /** Takes the next step of the rotation. After the last, it keeps reissuing the certificate. */
   async rotate(servers: readonly Server[]): Promise<void> {
     const step = this.#pki.rotationSteps[this.completedSteps];
+    // A node may notice the files before the signal.
+    const logLengths = servers.map((server) => [server, server.log().length] as const);
     await (step?.() ?? this.#pki.issue("node", 1));
-    for (const server of servers) {
-      const logLength = server.log().length;
+    for (const [server, logLength] of logLengths) {
       process.kill(server.pid, "SIGHUP");
       await until("the node has reloaded", () =>
         server.log().includes("peer certificates", logLength),
