@@ -555,6 +555,8 @@ export const peerBacklogBytesMax = 128 * 1024 * 1024;
 /** Initial and maximum backoff for reconnecting to a peer. */
 export const peerReconnectMsMin = 20;
 export const peerReconnectMsMax = 1000;
+/** Maximum backoff for checking that a bootstrap address still leads to this node itself. */
+export const ownAddressCheckMsMax = 30_000;
 /** Requests in flight to one peer; further requests fail as `busy`. */
 export const peerRequestsMax = 8192;
 /** Consecutive pings, one per second, that a peer may miss before its requests fail. */

@@ -1,13 +1,17 @@
 // A connection from this node to a peer. It reconnects immediately after a failure, then with
 // exponential backoff. After the handshake it receives only responses on the request channel.
 //
-//   waiting -> connecting -> handshaking -> up -> waiting ...          any -> removed
+//   waiting -> [resolving] -> connecting -> handshaking -> up -> waiting ...        any -> removed
+//
+// Only the handshake identifies a node. A name can lead to any node for a while, including this one,
+// so no result of an attempt is final (ADR 126).
 
-import { connect as connectTcp } from "node:net";
+import { connect as connectTcp, isIP } from "node:net";
 import type { Socket } from "bun";
 import { formatAddress, unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
+  ownAddressCheckMsMax,
   peerFrameBytesMax,
   peerHandshakeMs,
   peerHelloBytesMax,
@@ -25,6 +29,7 @@ import {
   tlsRemedy,
 } from "./contract.ts";
 import { ClientHandshake, type Identity, type RejectionReason, remedies } from "./handshake.ts";
+import { lookUp, otherMachinesOf } from "./host_names.ts";
 import { keepAlive } from "./keep_alive.ts";
 import { Outbox } from "./outbox.ts";
 
@@ -46,26 +51,30 @@ export interface OutboundOwner extends TransportShared {
   removeOutbound(connection: OutboundConnection, node: NodeId, reason: DisconnectReason): void;
   /** An address of the node refused the connection. */
   reportRefused(node: NodeId): void;
-  /** The address turned out to be this node's own. */
-  setOwnAddress(address: PeerAddress): void;
+  /** The node with which a connection to this IP address and port is up. */
+  nodeConnectedAt(ip: string, port: number): NodeId | null;
 }
 
 export class OutboundConnection implements FrameSink {
   readonly #transport: OutboundOwner;
   #address: PeerAddress;
-  #state: "waiting" | "connecting" | "handshaking" | "up" | "removed" = "waiting";
+  #state: "waiting" | "resolving" | "connecting" | "handshaking" | "up" | "removed" = "waiting";
   #attempt: Attempt | null = null;
   #socket: OutboundSocket | null = null;
   /** Calls of `Bun.connect` that have not settled, including those of abandoned attempts. */
   #pendingConnectCount = 0;
-  #probe: { destroy(): void } | null = null;
-  /** The reconnect timer or the handshake timeout. */
+  readonly #probes = new Set<{ destroy(): void }>();
+  /** The reconnect timer, the handshake timeout, or the next check of the name. */
   #timer: Timer | null = null;
   #backoffMs = peerReconnectMsMin;
   /** The IP address that the last TCP connection reached. */
   remoteAddress: string | null = null;
   /** The node that last authenticated at this address. */
   lastNode: NodeId | null = null;
+  /** The last handshake was with this node itself. `lastNode` is then null. */
+  isSelf = false;
+  /** A bootstrap address whose name stands for this machine and others. */
+  isShared = false;
   /** Cleared when `lastNode` appears at another address, because it may have moved there. */
   isVerified = false;
   #upSince = 0;
@@ -84,10 +93,15 @@ export class OutboundConnection implements FrameSink {
     this.outbox = new Outbox(transport, `${transport.channel} to ${address.host}:${address.port}`);
   }
 
+  get address(): PeerAddress {
+    return this.#address;
+  }
+
   expect(node: NodeId | null): void {
     const isNew = node !== this.#address.node;
     this.#address = { ...this.#address, node };
-    if (isNew && this.#state === "waiting" && this.#timer === null) this.connect();
+    if (isNew && this.#state === "waiting") this.connect();
+    else if (isNew && this.#state === "up") this.#watchName();
   }
 
   isFor(node: NodeId): boolean {
@@ -101,8 +115,7 @@ export class OutboundConnection implements FrameSink {
 
   /**
    * Skips the backoff or abandons a hanging connect, because the peer is known to be alive. That
-   * connect may use a stale DNS result. So may the new one, because results are cached for at least
-   * a second, and it therefore gets a short timeout.
+   * connect may use a stale DNS result. So may the new one, and it therefore gets a short timeout.
    */
   connectNow(): void {
     if (this.#state === "waiting" || this.#state === "connecting") this.connect(peerReconnectMsMax);
@@ -119,38 +132,77 @@ export class OutboundConnection implements FrameSink {
   connect(limitMs = peerHandshakeMs): void {
     // The peer keeps only the newest connection, so two addresses would evict each other forever.
     if (this.#isRedundant) return this.#idle();
-    this.#setTimer(limitMs, () => this.#fail("closed"));
-    this.#state = "connecting";
+    this.#end();
     const attempt: Attempt = {
       handshake: null,
       decoder: new FrameDecoder(this, this.#transport.pool, peerHelloBytesMax),
     };
     this.#attempt = attempt;
-    this.#probe?.destroy();
-    if (this.#pendingConnectCount === 0) return this.#open(attempt);
-    // `Bun.connect` cannot be canceled, and keeps its descriptor for the two minutes that the kernel
-    // retries. So while one hangs, the next waits until a probe that can be canceled gets a response.
-    const { host, port } = this.#address;
-    const probe = connectTcp({ host, port });
-    const proceed = (): void => {
-      if (this.#attempt !== attempt || this.#probe === null) return;
-      this.#probe = null;
-      this.#open(attempt);
-    };
-    this.#probe = probe.on("error", proceed).on("connect", () => {
-      // A TLS listener would log an orderly close as a failed handshake.
-      probe.resetAndDestroy();
-      proceed();
-    });
+    const { host } = this.#address;
+    if (isIP(host) !== 0) return this.#dial(attempt, [host], limitMs);
+    // The timeout starts after the lookup, which takes 5 s for each name server that is down.
+    this.#setTimer(0, null);
+    this.#state = "resolving";
+    lookUp(host).then(
+      (ips) => this.#attempt === attempt && this.#dial(attempt, this.#select(ips), limitMs),
+      (error: unknown) => {
+        if (this.#attempt !== attempt) return;
+        this.#logOnce("peer-unreachable", codeOf(error));
+        this.#fail("closed");
+      },
+    );
   }
 
-  #open(attempt: Attempt): void {
+  /** Returns the IP addresses of the name that are worth an attempt. */
+  #select(ips: readonly string[]): readonly string[] {
+    const { node, port } = this.#address;
+    const others = node === null ? otherMachinesOf(ips) : [];
+    this.isShared = others.length > 0;
+    if (node === null) return this.isShared ? others : ips;
+    // A second connection to another node would evict the one that works.
+    return ips.filter((ip) => (this.#transport.nodeConnectedAt(ip, port) ?? node) === node);
+  }
+
+  #dial(attempt: Attempt, ips: readonly string[], limitMs: number): void {
+    const [first] = ips;
+    if (first === undefined) {
+      this.#logOnce("peer-unreachable", "the name resolves to the address of another node");
+      return this.#fail("closed");
+    }
+    this.#setTimer(limitMs, () => this.#fail("closed"));
+    this.#state = "connecting";
+    if (ips.length === 1 && this.#pendingConnectCount === 0) return this.#open(attempt, first);
+    // `Bun.connect` cannot be canceled, and keeps its descriptor for the two minutes that the kernel
+    // retries. So while one hangs, or to choose among addresses, probes that can be canceled go first.
+    for (const ip of ips) {
+      const probe = connectTcp({ host: ip, port: this.#address.port });
+      // A TLS listener would log an orderly close as a failed handshake.
+      const handle = {
+        destroy: () => void (probe.connecting ? probe.destroy() : probe.resetAndDestroy()),
+      };
+      this.#probes.add(handle);
+      probe.on("error", () => {
+        if (this.#probes.delete(handle) && this.#probes.size === 0) this.#open(attempt, first);
+      });
+      probe.on("connect", () => {
+        if (this.#probes.has(handle)) this.#open(attempt, ip);
+      });
+    }
+  }
+
+  #endProbes(): void {
+    for (const probe of this.#probes) probe.destroy();
+    this.#probes.clear();
+  }
+
+  #open(attempt: Attempt, ip: string): void {
+    this.#endProbes();
     const { self } = this.#transport;
     this.#pendingConnectCount += 1;
     const isCurrent = (): boolean => this.#attempt === attempt;
     const { host, port } = this.#address;
     Bun.connect<Attempt>({
-      hostname: host,
+      hostname: ip,
       port,
       data: attempt,
       ...(self.tls !== null && {
@@ -247,9 +299,10 @@ export class OutboundConnection implements FrameSink {
     if (this.lastNode !== peer.node) this.#transport.onNewAddress(peer.node);
     this.lastNode = peer.node;
     this.isVerified = true;
+    this.isSelf = false;
     this.#upSince = performance.now();
     this.isRejected = false;
-    this.#setTimer(0, null);
+    this.#watchName();
     this.#backoffMs = peerReconnectMsMin;
     if (this.#socket !== null) keepAlive(this.#socket);
     this.#loggedErrors.clear();
@@ -260,23 +313,50 @@ export class OutboundConnection implements FrameSink {
   /** Waits until the connection to the node's other address fails. */
   #idle(): void {
     this.#end();
-    this.#setTimer(0, null);
     this.#state = "waiting";
+    this.#watchName();
+  }
+
+  /** Whether the name has led to another node than expected, or a bootstrap still depends on it. */
+  get #isNameInDoubt(): boolean {
+    const { node, host } = this.#address;
+    if (isIP(host) !== 0) return false;
+    return node === null ? this.#transport.self.cluster === null : node !== this.lastNode;
+  }
+
+  /** While the name is in doubt, looks it up again, and reconnects once it leads elsewhere. */
+  #watchName(): void {
+    const check = async (): Promise<void> => {
+      const timer = this.#timer;
+      // A failed lookup is no reason to give up a connection.
+      const ips = await lookUp(this.#address.host).catch(() => null);
+      if (this.#timer !== timer || !this.#isNameInDoubt) return;
+      if (ips === null || ips.includes(this.remoteAddress ?? "")) return this.#watchName();
+      this.lastNode = null;
+      this.reconnect();
+    };
+    this.#setTimer(peerReconnectMsMax, this.#isNameInDoubt ? () => void check() : null);
+  }
+
+  /** One of the bootstrap addresses normally leads here, so that is checked less and less often. */
+  #handleSelf(): void {
+    const isExpected = this.#address.node === null;
+    if (!isExpected) this.#logOnce("peer-unreachable", remedies.self);
+    this.isSelf = true;
+    this.lastNode = null;
+    this.#backoffMs = Math.max(this.#backoffMs, peerReconnectMsMax);
+    this.#fail("closed", isExpected ? ownAddressCheckMsMax : peerReconnectMsMax);
   }
 
   #handleRejection(reason: RejectionReason): void {
-    if (reason === "self") {
-      this.lastNode = this.#transport.self.node;
-      this.#transport.setOwnAddress(this.#address);
-      return this.remove();
-    }
+    if (reason === "self") return this.#handleSelf();
     this.#logOnce("rejected-by-peer", reason, remedies[reason]);
     this.#backoffMs = peerReconnectMsMax;
     this.#fail("closed");
   }
 
   #handleConnectError(error: unknown): void {
-    const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
+    const code = codeOf(error);
     this.#logOnce("peer-unreachable", code);
     const node = this.#node;
     // Bun reports the same code if it could not create the socket, which says nothing about the peer.
@@ -288,7 +368,7 @@ export class OutboundConnection implements FrameSink {
   }
 
   /** Tears down the attempt or connection and schedules the next attempt. */
-  #fail(reason: DisconnectReason): void {
+  #fail(reason: DisconnectReason, backoffMsMax = peerReconnectMsMax): void {
     const wasUp = this.#state === "up";
     const node = this.peer?.node;
     this.#end();
@@ -299,8 +379,9 @@ export class OutboundConnection implements FrameSink {
     // Back off after a short-lived connection, or two nodes with one ID would evict each other
     // forever.
     if (wasUp && performance.now() - this.#upSince > peerReconnectMsMax) return this.connect();
-    this.#setTimer(this.#backoffMs * (0.5 + Math.random()), () => this.connect());
-    this.#backoffMs = Math.min(this.#backoffMs * 2, peerReconnectMsMax);
+    const backoffMs = Math.min(this.#backoffMs, backoffMsMax);
+    this.#setTimer(backoffMs * (0.5 + Math.random()), () => this.connect());
+    this.#backoffMs = 2 * backoffMs;
   }
 
   /** Closes the connection and connects again. */
@@ -320,7 +401,7 @@ export class OutboundConnection implements FrameSink {
     const socket = this.#socket;
     this.#attempt?.decoder.release();
     this.#attempt = null;
-    this.#probe?.destroy();
+    this.#endProbes();
     this.#socket = null;
     this.peer = null;
     this.outbox.clear();
@@ -359,4 +440,8 @@ export class OutboundConnection implements FrameSink {
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = then === null ? null : setTimeout(then, afterMs);
   }
+}
+
+function codeOf(error: unknown): string {
+  return error instanceof Error && "code" in error ? String(error.code) : String(error);
 }

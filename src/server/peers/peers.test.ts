@@ -26,7 +26,12 @@ class TestNode implements PeerSink {
   idles = 0;
   readonly peers: PeerTransport;
 
-  constructor(self: Partial<PeerSelf> & { node: NodeId }, channel: Channel = "data", port = 0) {
+  constructor(
+    self: Partial<PeerSelf> & { node: NodeId },
+    channel: Channel = "data",
+    port = 0,
+    host = "127.0.0.1",
+  ) {
     const line = (event: string, fields: object): void => {
       this.lines.push(`${event} ${JSON.stringify(fields)}`);
     };
@@ -40,7 +45,6 @@ class TestNode implements PeerSink {
       secrets: ["s"],
       tls: null,
     };
-    const host = "127.0.0.1";
     this.peers = PeerTransport.listen({
       self: { ...defaults, ...self },
       channel,
@@ -275,8 +279,8 @@ test("server: a bootstrap address resolves to the node listening there, includin
   const [local, peer] = [new TestNode({ node: one, cluster: null }), new TestNode({ node: two })];
   const bootstrap = [local, peer].map((each) => ({ ...each.address, node: null }));
   local.peers.setPeers(bootstrap);
-  await until("found", () => local.peers.ownAddress !== null && local.events.length === 1);
-  expect(local.peers.ownAddress?.port).toBe(local.peers.port);
+  await until("found", () => local.peers.ownAddresses.length > 0 && local.events.length === 1);
+  expect(local.peers.ownAddresses[0]?.port).toBe(local.peers.port);
   expect(local.peers.identityOf(two)).toMatchObject({ node: 2, cluster });
   local.peers.setPeers([peer.address]);
   expect(local.events).toEqual(["up 2"]);
@@ -322,7 +326,7 @@ test("server: a peer with two addresses keeps one connection", async () => {
   a.peers.setPeers([b.address]);
   await until("the first address is connected", () => a.events.includes("up 2"));
   a.peers.setPeers([b.address, alias]);
-  await until("the second address is reached", () => a.peers.nodesAt([alias]) !== null);
+  await until("the second address is reached", () => a.peers.nodesAt([alias]).kind === "found");
   // The polls span several reconnect delays.
   let [eventCount, stablePolls] = [0, 0];
   await until("the connection stays up", () => {
@@ -360,6 +364,102 @@ test("server: an unexpected node at an address connects but gets no frames for t
   await until("up", () => local.events.length === 1);
   expect(local.events).toEqual(["up 2"]);
   expect(local.peers.send(three, [text("x")])).toBe(false);
+});
+
+/** Nodes 1 to 3 on one port of 127.0.0.1 to 127.0.0.3, and a resolver that responds from `records`. */
+function namedNodes(
+  records: Record<string, string[] | Promise<string[]>>,
+  self: Partial<PeerSelf> = {},
+) {
+  const lookup = spyOn(Bun.dns, "lookup").mockImplementation(async (name) =>
+    ((await records[name]) ?? []).map((address) => ({ address, family: 4, ttl: 0 })),
+  );
+  open.push({ close: () => lookup.mockRestore() });
+  const local = new TestNode({ ...self, node: one });
+  const { port } = local.peers;
+  for (const node of [two, three]) new TestNode({ ...self, node }, "data", port, `127.0.0.${node}`);
+  return { local, at: (host: string, node: NodeId | null = null) => ({ node, host, port }) };
+}
+
+test.each([
+  ["this node", "127.0.0.1", "this node's own"],
+  ["a third node", "127.0.0.3", "peer-id-mismatch"],
+])("server: a peer is connected after its name has led to %s", async (_, stale: string, line) => {
+  const records = { b: [stale] };
+  const { local, at } = namedNodes(records);
+  local.peers.setPeers([at("b", two)]);
+  await until("the wrong node is reached", () => local.lines.join().includes(line));
+  records.b = ["127.0.0.2"];
+  await until("node 2 is connected", () => local.events.includes("up 2"));
+  expect(local.peers.ownAddresses).toEqual([]);
+});
+
+test("server: a stale name does not evict the connection to the node that has its address", async () => {
+  const { local, at } = namedNodes({ b: ["127.0.0.3"], c: ["127.0.0.3"] });
+  local.peers.setPeers([at("c", three)]);
+  await until("up", () => local.events.length > 0);
+  // Node 0 is also a bootstrap server, as on Kubernetes.
+  local.peers.setPeers([at("c", three), at("b", nodeId(0)), at("b")]);
+  await until("it is logged", () => local.lines.join().includes("the address of another node"));
+  expect(local.events).toEqual(["up 3"]);
+});
+
+test.each(["127.0.0.1", "127.0.0.3"])(
+  "server: a bootstrap waits while two names lead to %s",
+  async (stale: string) => {
+    const records = { a: ["127.0.0.1"], b: [stale], c: ["127.0.0.3"] };
+    const {
+      local: { peers },
+      at,
+    } = namedNodes(records, { cluster: null });
+    const servers = [at("a"), at("b"), at("c")];
+    peers.setPeers(servers);
+    await until("it is ambiguous", () => peers.nodesAt(servers).kind === "ambiguous");
+    records.b = ["127.0.0.2"];
+    await until("all are found", () => peers.nodesAt(servers).kind === "found");
+    expect(peers.nodesAt(servers)).toEqual({ kind: "found", nodes: [one, two, three] });
+  },
+);
+
+test("server: a name for this machine and another does not bootstrap a cluster", async () => {
+  const {
+    local: { peers },
+    at,
+  } = namedNodes({ all: ["127.0.0.1", "127.0.0.2"] }, { cluster: null });
+  const listen = Bun.listen.bind(Bun);
+  using _ = spyOn(Bun, "listen").mockImplementation(((options: Bun.TCPSocketListenOptions) => {
+    if (options.hostname === "127.0.0.2") throw new Error("EADDRNOTAVAIL");
+    return listen(options);
+  }) as typeof Bun.listen);
+  peers.setPeers([at("all")]);
+  await until("the other machine can invite it", () => peers.identityOf(two) !== null);
+  expect(peers.nodesAt([at("all")]).kind).toBe("ambiguous");
+});
+
+test("server: the connect timeout starts after the lookup, and any address of the name will do", async () => {
+  const { promise, resolve } = Promise.withResolvers<string[]>();
+  const { local, at } = namedNodes({ b: promise });
+  using timer = spyOn(globalThis, "setTimeout");
+  local.peers.setPeers([at("b", two)]);
+  expect(timer).not.toHaveBeenCalled();
+  resolve(["127.0.0.9", "127.0.0.2"]);
+  await until("up", () => local.events.length > 0);
+  expect(local.events).toEqual(["up 2"]);
+});
+
+test("server: a TLS peer's certificate must have the name, not the address that it resolves to", async () => {
+  const authority = await createAuthority();
+  const certificate = await issueCertificate(authority, "CN=node", ["b", "127.0.0.3"]);
+  const { local, at } = namedNodes(
+    { b: ["127.0.0.2"], c: ["127.0.0.3"] },
+    { tls: { ...certificate, ca: authority.cert } },
+  );
+  local.peers.setPeers([at("b", two), at("c", three)]);
+  await until(
+    "both end",
+    () => local.events.length > 0 && local.lines.join().includes("peer-tls-failed"),
+  );
+  expect(local.events).toEqual(["up 2"]);
 });
 
 test("server: unauthenticated connections are limited in number and closed on invalid input", async () => {

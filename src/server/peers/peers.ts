@@ -6,7 +6,7 @@
 // and callers must resend. Nothing is queued for a disconnected peer, and send buffers are bounded.
 
 import type { TCPSocketListener } from "bun";
-import { unmapAddress } from "../../base/address.ts";
+import { type Address, formatAddress, unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { AddressBudget } from "../../limits/address_budget.ts";
 import type { Holding } from "../../limits/budget.ts";
@@ -18,6 +18,7 @@ import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } f
 import { appendChecksum, checksumBytes, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
 import { incompatibility, type Channel, type Identity } from "./handshake.ts";
+import { isLocal } from "./host_names.ts";
 import { OutboundConnection, type OutboundOwner } from "./outbound.ts";
 import type { PeerCredentials } from "../config/security.ts";
 
@@ -26,6 +27,11 @@ export type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } f
 /** `send` and `reply` never accept more, so a caller must not wait for room for it. */
 export const payloadBytesMax = peerFrameBytesMax - checksumBytes;
 
+export type BootstrapServers =
+  | { readonly kind: "found"; readonly nodes: readonly NodeId[] }
+  | { readonly kind: "unreachable" }
+  | { readonly kind: "ambiguous"; readonly reason: string };
+
 export class PeerTransport implements OutboundOwner, InboundOwner {
   readonly channel: Channel;
   readonly sink: PeerSink;
@@ -33,8 +39,6 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   readonly pool: AssemblyPool;
   readonly budget: PeerOptions["budget"];
   self: PeerSelf;
-  /** The configured address that turned out to be this node's own. */
-  ownAddress: PeerAddress | null = null;
   /** By `host:port`. */
   readonly #outbound = new Map<string, OutboundConnection>();
   /** Authenticated outbound connections. */
@@ -149,7 +153,8 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
       // A node that last registered as a single node has no peer address.
       if (each.host === "") continue;
       const key = `${each.host}:${each.port}`;
-      if (each.node !== this.self.node && !(targets.get(key)?.node ?? null)) targets.set(key, each);
+      if (each.node !== this.self.node && (targets.get(key)?.node ?? null) === null)
+        targets.set(key, each);
     }
     for (const [key, outbound] of this.#outbound) {
       if (targets.has(key)) continue;
@@ -167,15 +172,49 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     }
   }
 
-  /** Returns the nodes at these addresses, or null until every address has been reached. */
-  nodesAt(addresses: readonly Pick<PeerAddress, "host" | "port">[]): readonly NodeId[] | null {
-    const nodes = new Set<NodeId>();
-    for (const { host, port } of addresses) {
-      const node = this.#outbound.get(`${host}:${port}`)?.lastNode ?? null;
-      if (node === null) return null;
-      nodes.add(node);
+  /** The listed addresses that lead to this node. Those at which it expects a peer come last. */
+  get ownAddresses(): readonly PeerAddress[] {
+    return [...this.#outbound.values()]
+      .flatMap(({ isSelf, isShared, address }) => (isSelf && !isShared ? address : []))
+      .sort((a, b) => Number(a.node !== null) - Number(b.node !== null));
+  }
+
+  /** Returns the nodes at the bootstrap addresses, once each has led to a node of its own. */
+  nodesAt(addresses: readonly Address[]): BootstrapServers {
+    const nodes = new Map<NodeId, string>();
+    let isComplete = true;
+    for (const address of addresses) {
+      const name = formatAddress(address);
+      const outbound = this.#outbound.get(`${address.host}:${address.port}`);
+      if (outbound?.isShared)
+        return { kind: "ambiguous", reason: `${name} stands for several machines` };
+      // Behind a load balancer, every node could reach itself and form a cluster of one.
+      if (outbound?.isSelf && addresses.length === 1 && !isLocal(outbound.remoteAddress ?? ""))
+        return {
+          kind: "ambiguous",
+          reason: `${name} is not on this machine, and may lead to other nodes too`,
+        };
+      const node = outbound?.isSelf ? this.self.node : (outbound?.lastNode ?? null);
+      if (node === null) isComplete = false;
+      else if ((nodes.get(node) ?? name) === name) nodes.set(node, name);
+      else
+        return {
+          kind: "ambiguous",
+          reason: `${nodes.get(node)} and ${name} both lead to node ${node}`,
+        };
     }
-    return [...nodes];
+    return isComplete ? { kind: "found", nodes: [...nodes.keys()] } : { kind: "unreachable" };
+  }
+
+  nodeConnectedAt(ip: string, port: number): NodeId | null {
+    for (const [node, { remoteAddress, address }] of this.#up)
+      if (remoteAddress === ip && address.port === port) return node;
+    return null;
+  }
+
+  /** Whether the connections in both directions are up. */
+  isConnected(node: NodeId): boolean {
+    return this.#up.has(node) && this.#inbound.has(node);
   }
 
   /** Returns the peer's identity if the outbound connection is up. */
@@ -314,10 +353,6 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     for (const outbound of this.#outbound.values())
       if (outbound.isFor(node) && !outbound.isRejected) return;
     this.sink.onDisconnect?.(node, "refused");
-  }
-
-  setOwnAddress(address: PeerAddress): void {
-    this.ownAddress = address;
   }
 
   /**

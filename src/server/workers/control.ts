@@ -47,6 +47,7 @@ import type { Log } from "../observability/log.ts";
 import { Activity, StallDetector } from "../process/stall_detector.ts";
 import { Ticker } from "../process/ticker.ts";
 import {
+  type BootstrapServers,
   type DisconnectReason,
   type PeerAddress,
   PeerTransport,
@@ -98,6 +99,7 @@ class ControlServer implements ControlEffects, PeerSink {
   /** When to warn about a slow registration; infinite if no warning is due. */
   #warnAt = Number.POSITIVE_INFINITY;
   #cluster: string | null = null;
+  #knownPeers: readonly PeerAddress[] = [];
   #waitLoggedAt = performance.now() + registrationWarningMs - waitLogIntervalMs;
   #hasController = true;
   /** The metadata is unusable, so all further inputs are ignored. */
@@ -120,9 +122,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#store = Store.of(start.libraryPath, start.store);
     this.#peers = peers === null ? null : this.#listen(peers);
     const own =
-      this.#peers === null
-        ? null
-        : new AdvertisedPeerAddress(this.#peers, peers?.advertisedHost ?? peers?.host ?? "");
+      this.#peers === null || peers === null ? null : new AdvertisedPeerAddress(this.#peers, peers);
     const stalls = new StallDetector(start.dataActivity);
     this.#node = new ControlNode(settings, {
       member: memberId(start.diskId),
@@ -258,7 +258,7 @@ class ControlServer implements ControlEffects, PeerSink {
     // Before connecting, so that a cluster that has replaced this node's cluster rejects it.
     const { clusterId, image } = this.#node;
     if (clusterId) this.#peers?.join(clusterId, image.featureLevel);
-    this.setPeers([]);
+    this.setPeers(this.#knownPeers);
     this.#ticker.start();
   }
 
@@ -270,12 +270,19 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   /** A node with an empty data directory opens no client listener until it is in a cluster. */
-  #logWaitForCluster(now: number, hasReachedAll: boolean): void {
+  #logWaitForCluster(now: number, servers: BootstrapServers): void {
     if (this.#node.clusterId !== null || now < this.#waitLoggedAt + waitLogIntervalMs) return;
     this.#waitLoggedAt = now;
-    const reason = hasReachedAll
-      ? "no controller has admitted this node"
-      : "not all bootstrap servers are reachable";
+    if (servers.kind === "ambiguous")
+      return this.log("warn", "waiting-for-cluster", {
+        reason: servers.reason,
+        remedy:
+          "to form a new cluster, list each initial node once in cluster.bootstrap_servers, by its own name and not that of a Service or load balancer",
+      });
+    const reason =
+      servers.kind === "found"
+        ? "no controller has admitted this node"
+        : "not all bootstrap servers are reachable";
     const remedy =
       "a new cluster needs all of cluster.bootstrap_servers, and an existing one a majority of its disks; if those are lost, see pyralog recover --help";
     this.log("info", "waiting-for-cluster", { reason, remedy });
@@ -292,9 +299,10 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#loopMonitor.recordTick(now, intervalMs);
     this.#periodicGc.tick(() => isMemoryShort(this.#start.settings.memory?.limit));
     if (this.#cluster === null && this.#peers !== null) {
-      const nodes = this.#peers.nodesAt(this.#start.peers?.servers ?? []);
-      if (nodes !== null) this.#step({ kind: "servers-discovered", nodes });
-      this.#logWaitForCluster(now, nodes !== null);
+      const servers = this.#peers.nodesAt(this.#start.peers?.servers ?? []);
+      if (servers.kind === "found")
+        this.#step({ kind: "servers-discovered", nodes: servers.nodes });
+      this.#logWaitForCluster(now, servers);
     }
     this.#step({ kind: "tick", now: Math.floor(now), wall: Date.now() });
     this.#reportControllerState();
@@ -441,6 +449,7 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   setPeers(nodes: readonly PeerAddress[]): void {
+    this.#knownPeers = nodes;
     const bootstrap = this.#start.peers?.servers.map((each) => ({ ...each, node: null })) ?? [];
     // Deferred, because closing a connection is an input and steps must not nest.
     queueMicrotask(() => this.#peers?.setPeers([...nodes, ...bootstrap]));
@@ -483,19 +492,25 @@ class ControlServer implements ControlEffects, PeerSink {
 class AdvertisedPeerAddress {
   readonly #peers: PeerTransport;
   readonly #host: string;
+  /** The bootstrap hosts that are named like this machine. Stale DNS can lead the others here too. */
+  readonly #namesakes: readonly string[];
 
-  constructor(peers: PeerTransport, host: string) {
+  constructor(peers: PeerTransport, { advertisedHost, host, servers }: PeerConfig) {
     this.#peers = peers;
-    this.#host = host;
+    this.#host = advertisedHost ?? host;
+    this.#namesakes = servers
+      .map((each) => each.host)
+      .filter((each) => each.split(".")[0] === hostname().split(".")[0]);
   }
 
   /** A wildcard is replaced by this node's entry in the bootstrap list, or by its host name. */
   now(): { readonly host: string; readonly port: number } {
-    const { ownAddress, port } = this.#peers;
+    const { port } = this.#peers;
     if (!isWildcard(this.#host)) return { host: this.#host, port };
-    return ownAddress !== null && !isWildcard(ownAddress.host)
-      ? ownAddress
-      : { host: hostname(), port };
+    const own = this.#peers.ownAddresses.find(({ host }) =>
+      this.#namesakes.length > 0 ? this.#namesakes.includes(host) : !isWildcard(host),
+    );
+    return own ?? { host: hostname(), port };
   }
 }
 
