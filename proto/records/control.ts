@@ -73,6 +73,9 @@ const NodeHeartbeat = message("NodeHeartbeat", {
   },
 });
 
+/** Tells the voters that the sender is shutting down as planned. Feature level 5. */
+const Stopping = message("Stopping", { ...flat, fields: {} });
+
 /** A voter requests one NodeHeartbeat. */
 const HeartbeatRequest = message("HeartbeatRequest", { ...flat, fields: {} });
 
@@ -90,6 +93,7 @@ export const controlTables = {
   "heartbeat-request": { type: 38, table: HeartbeatRequest },
   "heartbeat-late": { type: 39, table: HeartbeatLate },
   removed: { type: 40, table: Removed },
+  stopping: { type: 41, table: Stopping },
 } as const;
 
 export type ControlFields = {

@@ -28,6 +28,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
   readonly #host: Host;
   #unflushedBytes = 0;
   #isFlushScheduled = false;
+  #hasConnectedToAll = false;
 
   constructor({ self, hostname, port, host, log }: DataPeersOptions) {
     this.#host = host;
@@ -58,6 +59,19 @@ export class DataPeers implements PeerSink, PeerNetwork {
     this.#peers.setPeers(
       peers.map(({ node, peerHost, dataPort }) => ({ node, host: peerHost, port: dataPort })),
     );
+  }
+
+  /**
+   * Empty once this process has been connected to all online nodes. A peer can have a stale address for
+   * a restarted node, and a rolling restart must not continue before health has had time to notice.
+   */
+  notReadyReasons(): readonly string[] {
+    if (this.#hasConnectedToAll) return [];
+    const missing = [...this.#host.node.broker.image.nodes()]
+      .filter(({ state, isIsolated }) => !isOffline(state) && !isIsolated)
+      .filter(({ node }) => node !== this.#peers.self.node && !this.#peers.isConnected(node));
+    this.#hasConnectedToAll = missing.length === 0;
+    return missing.map(({ node }) => `not yet connected to node ${node} in both directions`);
   }
 
   renew(credentials: PeerCredentials): void {

@@ -322,6 +322,8 @@ class Node {
 
   #notReadyReasons(): readonly string[] {
     const reasons = this.#host.node.broker.health.notReadyReasons();
+    // Before the registration, the metadata may not list the other nodes.
+    if (this.#listeners !== null) reasons.push(...(this.#dataPeers?.notReadyReasons() ?? []));
     if (this.#stopping) reasons.push("the node is shutting down");
     return reasons;
   }

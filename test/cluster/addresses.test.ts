@@ -44,6 +44,16 @@ test("cluster: a node rejoins from an address that is not in its peers' configur
   await create(moved, "t");
 }, 30_000);
 
+test("cluster: a planned shutdown is not logged as a failure", async () => {
+  const stopped = cluster.controller;
+  await cluster.server(stopped).stop();
+  await until("it is logged", () => cluster.hasLogged('"event":"node-stopped"'));
+  expect(cluster.hasLogged(`"node":${stopped},"reason":"connection refused"`)).toBe(false);
+  await cluster.server(stopped).start();
+  await cluster.server(stopped).kill9();
+  await until("a crash is", () => cluster.hasLogged(`"node":${stopped},"reason"`));
+}, 60_000);
+
 test("cluster: a node with a duplicate ID is rejected and the original stays", async () => {
   const second = await cluster.startDuplicate(3);
   // Rejected by the two other nodes and by the original.

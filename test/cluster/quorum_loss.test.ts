@@ -37,7 +37,7 @@ async function partitionStates(): Promise<readonly string[]> {
 test("cluster: a node without a quorum is unready, reports why, and recovers with the quorum", async () => {
   const others = [1, 2, 3].filter((id) => id !== survivor);
   const health = ["health", "-b", cluster.server(survivor).address];
-  expect((await get("/readyz")).status).toBe(200);
+  await until("it is ready", async () => (await get("/readyz")).status === 200);
   expect(await hasController()).toBe(1);
   const states = [
     "all",

@@ -406,6 +406,46 @@ test.each<[number, number[], "both" | "inbound"]>([
   },
 );
 
+test.each(["control", "data"] as const)(
+  "availability: health and the restart check see a missing %s link between two nodes",
+  (channel) => {
+    const cluster = new ObservedCluster(3);
+    const [a = fail("there is a follower"), b = a] = cluster.followers;
+    const third = cluster.nodes.find((node) => node !== a && node !== b) ?? a;
+    const isSafe = ({ id, process }: SimNode) => {
+      let result: boolean | undefined;
+      process?.data.node.broker.clusterHealth.checkRestart(id, ({ safe }) => (result = safe));
+      return result;
+    };
+    const codes = () => cluster.health(third).reasons.map(({ code }) => code);
+    const heal = cluster.network.partition(
+      [addressOf(a.id, channel)],
+      [addressOf(b.id, channel)],
+      "both",
+    );
+    a.process?.[channel].transport.reset(b.id);
+    cluster.runFor(5000);
+    expect(codes()).toContain("peer-unreachable");
+    expect([a, b, third].map(isSafe)).toEqual([true, true, false]);
+    heal();
+    cluster.runFor(8000);
+    expect([codes(), isSafe(third)]).toEqual([[], true]);
+  },
+);
+
+test("availability: one full disk makes its node unready, but some node always stays ready", () => {
+  const cluster = new ObservedCluster(3);
+  const ready = () =>
+    cluster.nodes.filter(
+      ({ process }) => process?.data.node.broker.health.notReadyReasons().length === 0,
+    );
+  for (const node of cluster.nodes) {
+    fillDisks([node]);
+    cluster.runFor(5000);
+    expect(ready().map(({ id }): number => id)).toEqual([2, 3]);
+  }
+});
+
 test("availability: an isolated node keeps serving the partitions that only it stores", () => {
   const cluster = new ObservedCluster(3, { replicationFactor: 1, writeQuorum: 1 });
   cluster.cut(cluster.node(2), ["data"]);

@@ -212,6 +212,8 @@ export interface QuorumState {
   readonly voters: readonly MemberId[];
   /** The size of this node's metadata snapshot, or 0. */
   readonly snapshotBytes: number;
+  /** The registered nodes to which the control thread has no connection. */
+  readonly disconnected: readonly NodeId[];
 }
 
 export interface ControllerState {

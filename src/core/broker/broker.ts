@@ -86,7 +86,10 @@ export class Broker implements Environment, PartitionListener {
   readonly topicCounts: TopicCounts;
   readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
   readonly leaderProbes: LeaderProbes = this.partitions.features.register(
-    new LeaderProbes(this, this.partitions.peers, this.partitions.disk),
+    new LeaderProbes(this, this.partitions.peers, () => ({
+      deletedStreamCount: this.partitions.disk.deletedStreamCount,
+      unreachable: this.peerProbes.report(),
+    })),
   );
   readonly peerProbes: PeerProbes = this.partitions.features.register(
     new PeerProbes(this, this.partitions.peers),
@@ -181,6 +184,7 @@ export class Broker implements Environment, PartitionListener {
       case "controller-state":
         return this.availability.onControllerChange(input.state);
       case "quorum-state":
+        this.peerProbes.onQuorumChange(input.quorum);
         return this.clusterHealth.onQuorumChange(input.quorum);
       case "hand-over":
         return this.handover.start();

@@ -6,6 +6,7 @@ import { LeaderProbes } from "./leader_probes.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const slot = 0 as Slot;
+const report = { deletedStreamCount: 0, unreachable: new Float64Array(0) };
 
 class Fixture {
   readonly pings: [NodeId, number][] = [];
@@ -13,7 +14,7 @@ class Fixture {
   readonly send: PeerChannel["send"] = (to, message) =>
     void this.pings.push([to, "request" in message ? message.request : 0]);
   readonly requests = new PeerRequests(this.env as Environment, this.send);
-  readonly leaders = new LeaderProbes(this.env, this, { deletedStreamCount: 0 });
+  readonly leaders = new LeaderProbes(this.env, this, () => report);
   currentLeaders: readonly NodeId[] = [one];
   responses = 0;
 
@@ -23,7 +24,7 @@ class Fixture {
   }
 
   pong(from: NodeId, request: number): void {
-    const message = { kind: "pong", slot, request, deletedStreamCount: 0, wall: 0 } as const;
+    const message = { kind: "pong", slot, request, ...report, wall: 0 } as const;
     this.leaders.messages.pong?.(from, message);
     this.requests.receive(from, message);
   }

@@ -15,30 +15,30 @@ import type {
 } from "../partition/partition.ts";
 
 type Peers = Pick<PeerChannel, "send" | "requests">;
-type Disk = { readonly deletedStreamCount: number };
+/** What a pong reports about this node. */
+type Report = () => { readonly deletedStreamCount: number; readonly unreachable: Float64Array };
 
 export class LeaderProbes implements PartitionFeature {
   readonly messages: MessageHandlers = {
     ping: (from, ping) => {
-      const { deletedStreamCount } = this.#disk;
       const wall = Math.floor(this.#env.wall);
-      this.#peers.send(from, { ...ping, kind: "pong", deletedStreamCount, wall });
+      this.#peers.send(from, { ...ping, kind: "pong", ...this.#report(), wall });
     },
     pong: (from) => void this.#unreachable.delete(from),
   };
   readonly #env: Pick<Environment, "now" | "wall">;
   readonly #peers: Peers;
-  readonly #disk: Disk;
+  readonly #report: Report;
   /** One function for each waiting response, which checks its leaders again. */
   readonly #waiting = new Set<() => void>();
   /** The functions that end the waits of each connection. */
   readonly #byConnection = new Map<number, Set<() => void>>();
   readonly #unreachable = new Set<NodeId>();
 
-  constructor(env: Pick<Environment, "now" | "wall">, peers: Peers, disk: Disk) {
+  constructor(env: Pick<Environment, "now" | "wall">, peers: Peers, report: Report) {
     this.#env = env;
     this.#peers = peers;
-    this.#disk = disk;
+    this.#report = report;
   }
 
   /**

@@ -33,6 +33,7 @@ import {
   findIdConflict,
   isBulk,
   type MetadataChange,
+  peerReportLevel,
   plan,
   planningWorkOf,
   planRestore,
@@ -196,8 +197,10 @@ export class ControlNode {
     const [controller, term, { voters }] = [this.leader, this.#raft?.term ?? 0, this.members];
     const [last, snapshotBytes] = [this.#reportedQuorum, this.#raft?.snapshotBytes ?? 0];
     const isSame = last?.controller === controller && last.term === term && last.voters === voters;
-    if (isSame && last.snapshotBytes === snapshotBytes) return null;
-    this.#reportedQuorum = { controller, term, voters, snapshotBytes };
+    const disconnected = this.#discovery.disconnected(this.#settings.nodeId);
+    if (isSame && last.snapshotBytes === snapshotBytes && last.disconnected === disconnected)
+      return null;
+    this.#reportedQuorum = { controller, term, voters, snapshotBytes, disconnected };
     return this.#reportedQuorum;
   }
 
@@ -241,6 +244,8 @@ export class ControlNode {
       case "start":
         return this.#start();
       case "leave":
+        if (this.image.featureLevel >= peerReportLevel)
+          for (const voter of this.members.voters) this.#send(voter, { kind: "stopping" });
         return this.#transferLeadership();
       case "propose": {
         const proposer = { node: null, bootId: this.#settings.bootId, request: input.request };
@@ -641,7 +646,9 @@ export class ControlNode {
     if (this.#leaderTerm === 0 || this.#replica.isLoading) return;
     for (const command of this.#membership.pollCommands(this.image)) {
       const { kind, node } = command;
-      if (kind === "fence")
+      if (kind === "fence" && this.#membership.stopping.has(node))
+        this.#out.log("info", "node-stopped", { node });
+      else if (kind === "fence")
         this.#out.log("warn", "node-fenced", { node, ...this.#membership.describeFailure(node) });
       else if (kind === "unfence") this.#out.log("info", "node-unfenced", { node });
       else this.#out.log("warn", "node-lost", { node, ...this.#membership.describeFailure(node) });
@@ -722,6 +729,8 @@ export class ControlNode {
         const { report } = this.#membership;
         return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs, ...report });
       }
+      case "stopping":
+        return void this.#membership.stopping.add(from);
       case "heartbeat-late":
         return this.#membership.onLateReport(message.node);
       case "command-request":

@@ -40,6 +40,8 @@ export class Discovery {
   /** Peer addresses learned from greetings. Each is used until that peer registers. */
   readonly #unregisteredPeers = new Map<NodeId, UnregisteredPeer>();
   #greetAt = 0;
+  /** Null after a node or a connection has changed. */
+  #disconnected: readonly NodeId[] | null = null;
 
   constructor(host: DiscoveryHost, effects: DiscoveryEffects) {
     this.#host = host;
@@ -50,6 +52,7 @@ export class Discovery {
     this.nodeByMember.set(member, node);
     this.memberByNode.set(node, member);
     this.#greetAt = 0;
+    this.#disconnected = null;
   }
 
   /** Returns the node's member ID if it was connected. */
@@ -58,7 +61,16 @@ export class Discovery {
     this.memberByNode.delete(node);
     if (member !== undefined) this.nodeByMember.delete(member);
     this.bootstrap?.onDisconnect(node);
+    this.#disconnected = null;
     return member;
+  }
+
+  /** The registered nodes that `self` has no connection to. Returns the same array until a change. */
+  disconnected(self: NodeId): readonly NodeId[] {
+    this.#disconnected ??= Array.from(this.#host.image.nodes(), ({ node }) => node).filter(
+      (node) => node !== self && !this.memberByNode.has(node),
+    );
+    return this.#disconnected;
   }
 
   /** A registered address must not replace a newer one from that peer's own greeting. */
@@ -79,6 +91,7 @@ export class Discovery {
   pollPeers(self: NodeId): PeerEndpoint[] {
     const { image } = this.#host;
     this.hasPeerChanges = false;
+    this.#disconnected = null;
     const known: PeerEndpoint[] = [];
     for (const { node, peerHost: host, peerPort: port } of image.nodes())
       if (node !== self && port > 0) known.push({ node, host, port });

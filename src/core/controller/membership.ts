@@ -52,6 +52,8 @@ type LivenessCommand = Extract<Command, { kind: "fence" | "unfence" | "declare-l
 export class Membership {
   readonly ring: HeartbeatRing;
   readonly disks = new DiskMonitor();
+  /** The nodes whose latest process has announced a planned shutdown. */
+  readonly stopping = new Set<NodeId>();
   readonly #isolation = new IsolationMonitor();
   /** What this node's heartbeats report. Set by `sample`. */
   report: NodeReport = { diskWaitMs: 0, silentPeerCount: 0 };
@@ -251,6 +253,7 @@ export class Membership {
   }
 
   onProcessStart(node: NodeId): void {
+    this.stopping.delete(node);
     this.disks.forget(node);
     this.#isolation.onReport(node, 0);
     this.#detector.onProcessStart(node, this.#now);

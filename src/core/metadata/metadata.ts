@@ -80,6 +80,7 @@ export {
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   describeOldLevel,
+  peerReportLevel,
   featureLevelMax,
   featureLevelMin,
   featureName,

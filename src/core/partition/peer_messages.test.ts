@@ -84,7 +84,7 @@ const examples: readonly AnyMessage[] = [
   { kind: "lookup-response", slot, request, isConclusive: true, batch: bytes },
   { kind: "lookup-response", slot, request, isConclusive: false, batch: new Uint8Array(0) },
   { kind: "ping", slot, request },
-  { kind: "pong", slot, request, deletedStreamCount: 0, wall: 0 },
+  { kind: "pong", slot, request, deletedStreamCount: 0, wall: 0, unreachable: new Float64Array(0) },
   ...(
     [
       { kind: "batches", from: base, bytesMax: 37 },
@@ -112,7 +112,14 @@ const examples: readonly AnyMessage[] = [
   { kind: "stored", slot, epoch, base, lastBase: end, incarnation },
   { kind: "window-probe", slot, mark: 59, incarnation },
   { kind: "window-update", slot, mark: 61, incarnation },
-  { kind: "pong", slot, request, deletedStreamCount: 67, wall: 71 },
+  {
+    kind: "pong",
+    slot,
+    request,
+    deletedStreamCount: 67,
+    wall: 71,
+    unreachable: Float64Array.of(0, 7),
+  },
   {
     kind: "spans-request",
     slot,

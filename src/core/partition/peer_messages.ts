@@ -119,7 +119,18 @@ export const messageTables = {
   // broker/leader_probes.ts
   ping: { type: 24, fields: { request } },
   /** `wall` is the sender's clock in Unix ms. */
-  pong: { type: 25, fields: { request, deletedStreamCount: countAt(48), wall: numberAt(32) } },
+  pong: {
+    type: 25,
+    fields: {
+      request,
+      deletedStreamCount: countAt(48),
+      wall: numberAt(32),
+      /** The online nodes that the sender cannot reach. Empty before feature level 5. */
+      unreachable: numbers((ids) =>
+        ids.every((id) => Number.isInteger(id) && id >= 0 && id < 2 ** 31),
+      ),
+    },
+  },
 
   // compaction
   /** `ownerHash` is as in a lookup-request, and 0 unless the query is a client's lookup. */

@@ -31,6 +31,7 @@ import {
 import type { Environment } from "../../partition/partition.ts";
 import type { Availability } from "./availability.ts";
 import { findDomainRisks } from "./domain_risks.ts";
+import type { PeerProbes } from "./peer_probes.ts";
 import { Survey, visitPartitions } from "./survey.ts";
 
 export interface RestartCheck {
@@ -44,6 +45,7 @@ export interface RestartCheck {
 interface Host extends Environment {
   readonly hasController: boolean;
   readonly availability: Availability;
+  readonly peerProbes: PeerProbes;
   readonly health: { faults(): LocalFaults };
 }
 
@@ -144,7 +146,13 @@ export class ClusterHealth {
   /** Controller elections and fenced nodes that this process has seen. */
   readonly stats = { elections: 0, fencings: 0 };
   readonly #env: Host;
-  #quorum: QuorumState = { controller: null, term: 0, voters: [], snapshotBytes: 0 };
+  #quorum: QuorumState = {
+    controller: null,
+    term: 0,
+    voters: [],
+    snapshotBytes: 0,
+    disconnected: [],
+  };
   /** The last state that had a controller. */
   #elected = this.#quorum;
   readonly #offline = new Set<NodeId>();
@@ -375,6 +383,12 @@ export class ClusterHealth {
       (isUnavoidable ? warnings : reasons).push(
         `only ${remaining} of ${voters.length} metadata voters would be online`,
       );
+    // Quorums that include both ends may depend on this machine. Restarting one end may be the cure.
+    const link = this.#env.peerProbes
+      .missingLinks()
+      .find((ends) => !ends.some((end) => nodes.includes(end)));
+    if (link !== undefined)
+      reasons.push(`node ${link[0]} has no working connection to node ${link[1]}`);
     if (atRisk > 0)
       reasons.push(
         `${plural(atRisk, "partition")} would have fewer in-sync replicas than min.insync.replicas`,

@@ -23,6 +23,7 @@ import { type Availability, sampleMs, stallSamples } from "./availability.ts";
 import type { OversizedBatches } from "../oversized_batches.ts";
 import type { Shares } from "../share/shares.ts";
 import { type ClusterHealth, nameOf } from "./cluster_health.ts";
+import type { PeerProbes } from "./peer_probes.ts";
 
 /** A failed read or lookup is forgotten if no client has repeated it for this long. */
 const readFailureMs = 15_000;
@@ -44,6 +45,7 @@ interface Host extends Environment {
   readonly partitions: Partitions;
   readonly availability: Availability;
   readonly clusterHealth: ClusterHealth;
+  readonly peerProbes: PeerProbes;
   readonly oversized: OversizedBatches;
   readonly shares: Shares;
 }
@@ -125,14 +127,23 @@ export class NodeHealth {
    * Empty if the node is ready. Only the first catch-up counts, so that load cannot make every node
    * unready. It stops counting while it waits for an offline node or for partitions that cannot
    * fail over, because neither ends by itself.
+   *
+   * A full disk counts only while the controller prefers other nodes. Equal disks fill together, and
+   * clients behind a load balancer must still be able to read and to delete.
    */
   notReadyReasons(): string[] {
-    const { image, partitions, hasController } = this.#host;
+    const { image, partitions, hasController, settings } = this.#host;
     const reasons: string[] = [];
-    if (!partitions.disk.isWritable) reasons.push("the disk is full");
+    const isFull = !partitions.disk.isWritable;
+    if (
+      isFull &&
+      image.nodeOf(settings.nodeId)?.isDiskImpaired === true &&
+      [...image.nodes()].some(({ state, isDiskImpaired }) => !isOffline(state) && !isDiskImpaired)
+    )
+      reasons.push("the disk is full");
     if (partitions.diskWatch.isStalled) reasons.push("the disk is not responding");
     if (!hasController) reasons.push("no active controller: start a majority of the nodes");
-    if (this.#hasCaughtUp || !this.#isCatchingUp) return reasons;
+    if (isFull || this.#hasCaughtUp || !this.#isCatchingUp) return reasons;
     const isRecovering = (slot: Slot): boolean => image.epochStateOf(slot) === "recovering";
     const isBlocked =
       this.#repair.samples >= stallSamples &&
@@ -194,12 +205,21 @@ export class NodeHealth {
         "no active controller: topics cannot be changed and partitions cannot fail over",
         "start a majority of the nodes, or restore the network between them: the other nodes must also be able to connect to this node's peer ports; pyralog doctor shows which are reachable",
       );
+    const unreachable = this.#host.peerProbes.unreachable();
+    // Without a controller, stopped nodes are not marked as offline.
+    if (hasController && unreachable.length > 0)
+      yield reason(
+        "peer-unreachable",
+        "degraded",
+        `no working connection to online ${unreachable.length === 1 ? "node" : "nodes"} ${unreachable.join(", ")}`,
+        "check DNS, the firewall for both peer ports, and the peer- events in the logs of these nodes; do not stop another node",
+      );
     if (this.#host.wall > this.certificatesExpireAt)
       yield reason(
         "certificate-expired",
         "unavailable",
         "a TLS certificate has expired, so new connections fail",
-        "replace the certificate file and send SIGHUP",
+        "replace the certificate and key files; if they are new, look for reload-failed in the log",
       );
     const { skewMs } = partitions.clock;
     if (Math.abs(skewMs) > clockToleranceMs)

@@ -2,12 +2,17 @@
 // other port, so the failure detector cannot see that. Each round pings the next peer, and those
 // that have not responded yet. A new miss makes it ping all peers.
 //
+// It also counts the rounds in which the control thread has had no connection to a peer. A pong lists
+// the peers that its sender misses on either port, so every node knows all missing links (ADR 126).
+//
 // Counting rounds instead of time leaves out the pauses of this thread.
 
 import { elementAt } from "../../../base/arrays.ts";
-import { type NodeId, slot as slotOf } from "../../../base/ids.ts";
+import { type NodeId, nodeId, slot as slotOf } from "../../../base/ids.ts";
 import { peerProbeIntervalMs, peerProbeMissesMax } from "../../../limits/limits.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
+import type { QuorumState } from "../../../contracts/host/node_contract.ts";
+import { peerReportLevel } from "../../metadata/metadata.ts";
 import type {
   Environment,
   MessageHandlers,
@@ -18,7 +23,9 @@ import type {
 export class PeerProbes implements PartitionFeature {
   /** `LeaderProbes` responds to pings. A late pong counts too, because a busy link is not blocked. */
   readonly messages: MessageHandlers = {
-    pong: (from, { deletedStreamCount }) => {
+    pong: (from, { deletedStreamCount, unreachable }) => {
+      if (unreachable.length === 0) this.#reports.delete(from);
+      else this.#reports.set(from, Array.from(unreachable, nodeId));
       this.#misses.delete(from);
       if (deletedStreamCount === 0) this.#deletedStreamCounts.delete(from);
       else this.#deletedStreamCounts.set(from, deletedStreamCount);
@@ -32,6 +39,9 @@ export class PeerProbes implements PartitionFeature {
   readonly #misses = new Map<NodeId, number>();
   /** From the last pong of each peer. */
   readonly #deletedStreamCounts = new Map<NodeId, number>();
+  readonly #reports = new Map<NodeId, readonly NodeId[]>();
+  /** For each peer without a control connection: the rounds for which it has been online. */
+  #controlMisses = new Map<NodeId, number>();
   #round = 0;
   #nextRoundAt = 0;
 
@@ -44,9 +54,40 @@ export class PeerProbes implements PartitionFeature {
   get deletedStreamCountMax(): number {
     let countMax = 0;
     for (const [node, count] of this.#deletedStreamCounts)
-      if (!isOffline(this.#env.image.nodeOf(node)?.state ?? "lost"))
-        countMax = Math.max(countMax, count);
+      if (this.#isOnline(node)) countMax = Math.max(countMax, count);
     return countMax;
+  }
+
+  #isOnline(node: NodeId): boolean {
+    return !isOffline(this.#env.image.nodeOf(node)?.state ?? "lost");
+  }
+
+  onQuorumChange({ disconnected }: QuorumState): void {
+    this.#controlMisses = new Map(
+      disconnected.map((node) => [node, this.#controlMisses.get(node) ?? 0]),
+    );
+  }
+
+  /** The online peers that have missed `peerProbeMissesMax` rounds on either port, by ID. */
+  unreachable(): readonly NodeId[] {
+    const nodes = [...this.#misses, ...this.#controlMisses].flatMap(([node, misses]) =>
+      misses >= peerProbeMissesMax && this.#isOnline(node) ? node : [],
+    );
+    return [...new Set(nodes)].sort((a, b) => a - b);
+  }
+
+  /** The `unreachable` field of this node's pongs. */
+  report(): Float64Array {
+    return Float64Array.from(
+      this.#env.image.featureLevel < peerReportLevel ? [] : this.unreachable(),
+    );
+  }
+
+  /** The pairs of online nodes of which the first cannot reach the second, as of its last pong. */
+  missingLinks(): readonly (readonly [NodeId, NodeId])[] {
+    return [[this.#env.settings.nodeId, this.unreachable()] as const, ...this.#reports]
+      .flatMap(([from, peers]) => peers.map((to) => [from, to] as const))
+      .filter((ends) => ends.every((node) => this.#isOnline(node)));
   }
 
   tick(): void {
@@ -54,6 +95,11 @@ export class PeerProbes implements PartitionFeature {
     if (now < this.#nextRoundAt) return;
     this.#nextRoundAt = now + peerProbeIntervalMs;
     this.#round += 1;
+    for (const [node, misses] of this.#controlMisses)
+      this.#controlMisses.set(node, this.#isOnline(node) ? misses + 1 : 0);
+    for (const node of this.#reports.keys())
+      if (!this.#isOnline(node) || (this.#misses.get(node) ?? 0) >= peerProbeMissesMax)
+        this.#reports.delete(node);
     // Every peer message names a partition. Any one will do.
     const [topic] = image.topics();
     const online = [...image.nodes()].filter(({ state }) => !isOffline(state));
@@ -61,6 +107,7 @@ export class PeerProbes implements PartitionFeature {
     const slot = topic?.slots[0];
     if (slot === undefined || peers.length === 0) {
       this.#misses.clear();
+      this.#reports.clear();
       this.silentPeerCount = 0;
       return;
     }

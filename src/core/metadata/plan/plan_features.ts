@@ -22,6 +22,8 @@ export const featureLevelMin = 4;
  * Below this one, a prefix folds no epochs (ADR 43) and a reassignment moves no single ones (ADR 97).
  */
 export const epochRulesLevel = 3;
+/** From this level, a pong lists unreachable peers, and a node announces its shutdown (ADR 126). */
+export const peerReportLevel = 5;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {

@@ -56,7 +56,7 @@ export function monitoringRoutes(monitoring: Monitoring, logins: AddressBudget) 
         response: {
           200: responseSchema(
             statusSchema,
-            "The node accepts writes, can reach the controller, and has caught up since it started. So have the other nodes of its machine.",
+            "The node serves requests, can reach the controller, and has reached its peers and caught up since it started. So have the other nodes of its machine.",
           ),
           503: responseSchema(notReadySchema, "The node is not ready."),
         },
