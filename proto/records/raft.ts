@@ -77,7 +77,14 @@ export const raftTables = {
   },
   "vote-reply": {
     type: 2,
-    table: singleVersion("VoteReply", { ...header, pre: bool, campaign: term, granted: bool }),
+    table: singleVersion("VoteReply", {
+      ...header,
+      pre: bool,
+      campaign: term,
+      granted: bool,
+      isUnverified: bool.tag(0),
+      commit: index.tag(1),
+    }),
   },
   append: {
     type: 3,

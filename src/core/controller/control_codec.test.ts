@@ -69,7 +69,14 @@ const raftMessage: fc.Arbitrary<Message> = fc.oneof(
     lastIndex: count,
     lastTerm: count,
   }),
-  message("vote-reply", { ...head, pre: fc.boolean(), campaign: count, granted: fc.boolean() }),
+  message("vote-reply", {
+    ...head,
+    pre: fc.boolean(),
+    campaign: count,
+    granted: fc.boolean(),
+    isUnverified: fc.boolean(),
+    commit: count,
+  }),
   fc.nat(50).chain((prevIndex) =>
     message("append", {
       ...head,

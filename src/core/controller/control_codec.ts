@@ -22,6 +22,8 @@ export function encodeControl(message: ControlMessage): Uint8Array {
       const { entry } = message;
       return tagged.encode({ ...message, entry: entry === null ? null : fieldsOf(entry) });
     }
+    case "vote-reply":
+      return tagged.encode({ isUnverified: false, commit: 0, ...message });
     default:
       return tagged.encode(message);
   }

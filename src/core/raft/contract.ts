@@ -70,6 +70,8 @@ export interface Write {
 
 /** The state recovered from disk at startup. */
 export interface Stored {
+  /** The disk may be an earlier copy of itself (rollback.ts). Absent means false. */
+  readonly isUnverified?: boolean;
   readonly term: Term;
   readonly vote: MemberId | null;
   /** A lower bound on the commit index. */
@@ -108,6 +110,10 @@ export interface VoteReply extends Header {
   readonly pre: boolean;
   readonly campaign: Term;
   readonly granted: boolean;
+  /** The sender may have lost votes and entries (rollback.ts). Absent means false. */
+  readonly isUnverified?: boolean;
+  /** The commit index of a sender that has committed more than a PreVote's log. Absent means 0. */
+  readonly commit?: Index;
 }
 export interface Append extends Header {
   readonly kind: "append";

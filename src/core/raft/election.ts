@@ -8,10 +8,12 @@ import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
 import type { Message, TimeoutNow, VoteReply, VoteRequest } from "./contract.ts";
 import type { RaftState } from "./machine.ts";
-import { isVoter, votersOf } from "./quorum.ts";
+import { isVoter, membersOf, votersOf } from "./quorum.ts";
 import { beginTerm } from "./replication.ts";
+import { confirmPreVote } from "./rollback.ts";
 
 export function electionTick(raft: RaftState): void {
+  if (raft.election?.pre === true && raft.unanimityDeadline !== null) countVotes(raft);
   if (raft.leaderState !== null) return;
   if (raft.now < raft.electionAt) return;
   if (canCampaign(raft)) return campaign(raft, true, false);
@@ -51,25 +53,38 @@ function campaign(raft: RaftState, pre: boolean, transfer: boolean): void {
   if (!pre) raft.setTerm(raft.term + 1, raft.self);
   raft.role = pre ? "follower" : "candidate";
   raft.leader = null;
-  raft.election = { pre, transfer, votes: new Map() };
+  raft.election = {
+    pre,
+    transfer,
+    startedAt: raft.now,
+    commit: 0,
+    votes: new Map(),
+    unverified: new Set(raft.isUnverified ? [raft.self] : []),
+  };
   raft.resetElection();
-  const { log } = raft;
-  for (const to of votersOf(log.configuration)) {
-    if (to === raft.self) continue;
-    raft.send(
-      {
-        kind: "vote-request",
-        ...raft.header(to),
-        pre,
-        transfer,
-        campaign: pre ? raft.term + 1 : raft.term,
-        lastIndex: log.last,
-        lastTerm: log.lastTerm,
-      },
-      log.last,
-    );
-  }
+  const { configuration } = raft.log;
+  for (const to of pre && raft.isUnverified ? membersOf(configuration) : votersOf(configuration))
+    requestVote(raft, to);
   countOwnVote(raft);
+}
+
+/** Does nothing unless a campaign lacks that member's vote. */
+export function requestVote(raft: RaftState, to: MemberId): void {
+  const { log, election } = raft;
+  if (election === null || to === raft.self || election.votes.has(to)) return;
+  const { pre, transfer } = election;
+  raft.send(
+    {
+      kind: "vote-request",
+      ...raft.header(to),
+      pre,
+      transfer,
+      campaign: pre ? raft.term + 1 : raft.term,
+      lastIndex: log.last,
+      lastTerm: log.lastTerm,
+    },
+    log.last,
+  );
 }
 
 /** A candidate's own vote counts when it is durable. */
@@ -86,6 +101,7 @@ function countVotes(raft: RaftState): void {
   assert(election !== null, "votes are counted only during a campaign");
   const { pre, transfer, votes } = election;
   if (raft.hasQuorum((member) => votes.get(member) === true)) {
+    if (pre && !confirmPreVote(raft, election)) return;
     if (pre) return campaign(raft, false, transfer);
     raft.becomeLeader();
     return beginTerm(raft);
@@ -122,7 +138,13 @@ function rejectVote(raft: RaftState, request: VoteRequest): void {
 
 function reply(raft: RaftState, request: VoteRequest, granted: boolean): void {
   const { from, pre, campaign: electionTerm } = request;
-  const vote = { pre, campaign: electionTerm, granted };
+  const vote = {
+    pre,
+    campaign: electionTerm,
+    granted,
+    ...(raft.isUnverified && { isUnverified: true }),
+    ...(pre && raft.commit > request.lastIndex && { commit: raft.commit }),
+  };
   raft.send({ kind: "vote-reply", ...raft.header(from), ...vote });
 }
 
@@ -130,6 +152,8 @@ export function onVoteReply(raft: RaftState, reply: VoteReply): void {
   const { election } = raft;
   if (election === null || election.pre !== reply.pre) return;
   if (reply.campaign !== (reply.pre ? raft.term + 1 : raft.term)) return;
+  if (reply.isUnverified === true) election.unverified.add(reply.from);
+  election.commit = Math.max(election.commit, reply.commit ?? 0);
   if (!election.votes.has(reply.from)) election.votes.set(reply.from, reply.granted);
   countVotes(raft);
 }

@@ -86,7 +86,12 @@ export interface LeaderState {
 export interface Election {
   readonly pre: boolean;
   readonly transfer: boolean;
+  readonly startedAt: number;
   readonly votes: Map<MemberId, boolean>;
+  /** The members among `votes` that may have lost votes and entries. */
+  readonly unverified: Set<MemberId>;
+  /** The highest commit index in a vote-reply. */
+  commit: Index;
 }
 
 export interface IncomingSnapshot {
@@ -134,6 +139,15 @@ export class RaftState {
   lackingIndex: Index = 0;
   /** When to send the next repair request. */
   repairAt = 0;
+  /** True from a restart until an append or an election shows that the log is current (rollback.ts). */
+  isUnverified: boolean;
+  /** When a PreVote stops waiting for all members. Cleared once there is a leader. */
+  unanimityDeadline: number | null = null;
+
+  /** A heartbeat has shown that this member acknowledged entries that it no longer has. */
+  hasLostEntries = false;
+  /** An append has contradicted a committed entry. The member must not continue. */
+  hasDiverged = false;
   effects: RaftEffects | null = null;
 
   constructor(settings: RaftSettings, stored: Stored) {
@@ -147,6 +161,7 @@ export class RaftState {
     this.term = stored.term;
     this.termAtStart = stored.term;
     this.vote = stored.vote;
+    this.isUnverified = stored.isUnverified ?? false;
     this.applied = this.log.snapshot.index;
     this.commit = Math.max(this.applied, Math.min(stored.commit, this.log.last));
     this.electionAt = settings.electionTimeoutMs + this.random.below(settings.electionTimeoutMs);
@@ -241,6 +256,8 @@ export class RaftState {
     assert(this.role === "candidate", "only a candidate becomes leader");
     assert(this.log.corrupt.length === 0, "a leader's log is not corrupt");
     this.role = "leader";
+    this.isUnverified = false;
+    this.unanimityDeadline = null;
     this.leader = this.self;
     this.election = null;
     const { heartbeatMs, electionTimeoutMs } = this.settings;

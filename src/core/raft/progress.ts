@@ -4,7 +4,7 @@
 //   replicate  appends are pipelined up to the in-flight window
 //   snapshot   the needed entries are compacted, so snapshot chunks are sent one at a time
 //
-// Invariants: match < next, match never decreases, and the window is empty outside replicate.
+// Invariants: match < next, only `restartAt` lowers match, and the window is empty outside replicate.
 
 import { assert } from "../../base/assert.ts";
 import type { Index } from "./contract.ts";
@@ -46,6 +46,14 @@ export class Progress {
     this.next = Math.max(this.match, this.received) + 1;
     this.isProbeInFlight = false;
     this.#clearWindow();
+  }
+
+  /** Forgets what the follower has acknowledged, and probes whether its log matches up to `index`. */
+  restartAt(index: Index): void {
+    this.match = 0;
+    this.received = 0;
+    this.becomeProbe();
+    this.next = index + 1;
   }
 
   becomeReplicate(): void {

@@ -7,6 +7,7 @@
 //   reads.ts        ReadIndex
 //   snapshots.ts    compaction and snapshot transfer
 //   repair.ts       repair of corrupt entries
+//   rollback.ts     disks that went back in time
 //
 // Invariants, in addition to the five safety properties of the Raft paper:
 //
@@ -48,15 +49,16 @@ import type {
   Term,
 } from "./contract.ts";
 import {
-  checkTerm,
-  electionTick,
-  onMemberExit,
   checkQuorum,
+  checkTerm,
+  countOwnVote,
+  electionTick,
   leaderOf,
+  onMemberExit,
   onTimeoutNow,
   onVoteReply,
   onVoteRequest,
-  countOwnVote,
+  requestVote,
 } from "./election.ts";
 import { RaftState, type RaftLimits, type RaftSettings, type Role } from "./machine.ts";
 import { change, advanceChange } from "./membership.ts";
@@ -136,6 +138,16 @@ export class Raft {
   get isUnrecoverable(): boolean {
     return this.machine.isSoleVoter && this.machine.log.corrupt.length > 0;
   }
+  /** True if a leader has shown that this member's disk went back in time. */
+  get hasLostEntries(): boolean {
+    return this.machine.hasLostEntries;
+  }
+
+  /** True if a leader lacks an entry that this member has committed. The caller must stop. */
+  get hasDiverged(): boolean {
+    return this.machine.hasDiverged;
+  }
+
   /** How long the oldest unsynced write has been waiting. */
   get journalWaitMs(): number {
     return this.machine.journal.stalledMs(this.machine.now);
@@ -218,7 +230,8 @@ function dispatch(raft: RaftState, input: RaftInput): void {
     case "member-exited":
       return onMemberExit(raft, input.member);
     case "member-connected":
-      return raft.rotatesHeartbeats ? sendHeartbeat(raft, input.member) : undefined;
+      if (raft.unanimityDeadline !== null) requestVote(raft, input.member);
+      return sendHeartbeat(raft, input.member);
     case "transfer":
       return transfer(raft, input.to);
     case "snapshot-saved":
@@ -280,6 +293,7 @@ function onLeaderContact(raft: RaftState, leader: MemberId): boolean {
   }
   if (raft.leader === null) raft.becomeFollower(raft.term, leader);
   raft.lastContactAt = raft.now;
+  raft.unanimityDeadline = null;
   raft.resetElection();
   return true;
 }

@@ -22,6 +22,7 @@ import type { Progress } from "./progress.ts";
 import { reachedByQuorum, votersOf } from "./quorum.ts";
 import { repairFromLeader } from "./repair.ts";
 import { continueSnapshot, startSnapshot } from "./snapshots.ts";
+import { contradictsCommitted, verifyIfCaughtUp } from "./rollback.ts";
 
 /** Appends the no-op that commits the entries of earlier terms. */
 export function beginTerm(raft: RaftState): void {
@@ -125,11 +126,13 @@ export function onAppend(raft: RaftState, message: Append): void {
   const { log } = raft;
   const { from, prevIndex, entries } = message;
   raft.leaderCommit = message.commit;
+  raft.hasDiverged ||= contradictsCommitted(raft, message);
   // Committed entries always match the leader's.
   if (prevIndex < log.base) return accept(raft, from, Math.min(raft.commit, log.lastIntact));
   if (log.termAt(prevIndex) !== message.prevTerm || prevIndex > log.lastIntact)
     return reject(raft, message);
   const matches = appendEntries(raft, prevIndex, entries);
+  verifyIfCaughtUp(raft, message, matches);
   accept(raft, from, matches);
   raft.commitTo(Math.max(raft.commit, Math.min(message.commit, matches)));
 }
@@ -175,7 +178,10 @@ function accept(raft: RaftState, to: MemberId, index: Index): void {
   raft.sendUnsynced({ kind: "append-reply", ...raft.header(to), ...receipt });
 }
 
-function reject(raft: RaftState, { from, prevIndex, prevTerm }: Append): void {
+function reject(
+  raft: RaftState,
+  { from, prevIndex, prevTerm }: Pick<Append, "from" | "prevIndex" | "prevTerm">,
+): void {
   const { log } = raft;
   const hint = log.findMatchByTerm(Math.min(prevIndex, log.lastIntact), prevTerm);
   const reply = { accepted: false, index: prevIndex, hintIndex: hint.index, hintTerm: hint.term };
@@ -195,8 +201,12 @@ export function onAppendReply(raft: RaftState, reply: AppendReply): void {
 }
 
 function onAppendRejected(raft: RaftState, reply: AppendReply, progress: Progress): void {
-  // Either a stale reply, or the follower has a corrupt entry and will request a repair.
-  if (reply.index <= progress.match) return;
+  if (reply.index <= progress.match) {
+    // The follower's disk may have gone back in time. If the reply is only stale, this costs one probe.
+    if (progress.state !== "snapshot") progress.restartAt(Math.min(reply.hintIndex, reply.index));
+    raft.leaderState?.behind.set(reply.from, progress);
+    return;
+  }
   switch (progress.state) {
     case "snapshot":
       return;
@@ -261,7 +271,13 @@ export function sendHeartbeat(raft: RaftState, to: MemberId): void {
 
 export function onHeartbeat(raft: RaftState, message: Heartbeat): void {
   const { from, commit, round } = message;
-  raft.commitTo(Math.max(raft.commit, Math.min(commit, raft.log.lastIntact)));
+  if (!raft.isUnverified)
+    raft.commitTo(Math.max(raft.commit, Math.min(commit, raft.log.lastIntact)));
+  else if (commit > raft.commit) {
+    // The leader relies on what an earlier process acknowledged, so it has to compare the logs again.
+    raft.hasLostEntries ||= commit > raft.log.last;
+    reject(raft, { from, prevIndex: commit, prevTerm: raft.term });
+  }
   raft.sendUnsynced({ kind: "heartbeat-reply", ...raft.header(from), round });
 }
 

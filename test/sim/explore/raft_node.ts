@@ -209,7 +209,14 @@ function nodeOf(text: string): ExploredNode {
   machine.lastContactAt = hasLeader ? timeoutMs : 0;
   machine.electionAt = 3 * timeoutMs;
   if (campaign !== null)
-    machine.election = { pre: campaign[0], transfer: campaign[1], votes: new Map(campaign[2]) };
+    machine.election = {
+      pre: campaign[0],
+      transfer: campaign[1],
+      votes: new Map(campaign[2]),
+      startedAt: 0,
+      commit: 0,
+      unverified: new Set(),
+    };
   if (leaderFields !== null) restoreLeader(machine, leaderFields);
   return node;
 }
