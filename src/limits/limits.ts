@@ -378,6 +378,10 @@ export const highWatermarkRoundMs = 250;
 export const retryIntervalMs = 100;
 /** After this long without progress, a node leaves limbo for all but its unrepaired partitions. */
 export const limboStallMs = 2000;
+/** How long a decision that relies on a restarted node waits for an online replica, whose cache is cold. */
+export const restartWaitMs = 10_000;
+/** How long after a restart such a decision also waits for an offline replica, which may be starting too. */
+export const restartSkewMs = 2000;
 /** A follower sends consumers back to the leader after losing contact with it for this long. */
 export const leaderContactTimeoutMs = 500;
 /** A follower drops its state for a partition that no consumer has fetched for this long. */

@@ -6,7 +6,7 @@ import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, noTopicId, partitionIndex, type Slot } from "../../src/base/ids.ts";
-import { lookupWaitMsMax } from "../../src/limits/limits.ts";
+import { lookupWaitMsMax, restartSkewMs } from "../../src/limits/limits.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import {
   baseOffsets,
@@ -379,7 +379,7 @@ describe("replication", () => {
     cluster.tick(1_000);
     expect([codeOf(short), codeOf(long)]).toEqual([ErrorCode.OFFSET_NOT_AVAILABLE, undefined]);
     cluster.restart(two ?? 0);
-    cluster.tick(1_000);
+    cluster.tick(restartSkewMs + 500);
     expect(produceBatch(second, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 5 });
     expect(codeOf(long)).toBe(ErrorCode.NONE);
   });
@@ -455,14 +455,13 @@ describe("replication", () => {
   });
 
   test("a node that may have lost its fence forces a new epoch", () => {
-    const cluster = withTopic(3);
-    const leader = leaderOf(cluster);
-    produceBatch(leader, batchOf(["a"]));
-    const epoch = cluster.image.epochOf(slotOf(cluster));
-    const [other] = others(cluster, leader);
-    if (other === undefined) throw new Error("expected three nodes");
-    const id = other.settings.nodeId;
     for (const isCorrupt of [false, true]) {
+      const cluster = withTopic(3);
+      const leader = leaderOf(cluster);
+      const epoch = cluster.image.epochOf(slotOf(cluster));
+      const [other] = others(cluster, leader);
+      if (other === undefined) throw new Error("expected three nodes");
+      const id = other.settings.nodeId;
       cluster.kill(id);
       cluster.node(id).store.isCorrupt = isCorrupt;
       cluster.restart(id);

@@ -18,6 +18,7 @@ import {
   produceBatch,
   produceRequest,
 } from "./data_requests.ts";
+import { restartWaitMs } from "../../src/limits/limits.ts";
 
 type MetadataInput = Parameters<ScriptedNode["step"]>[0];
 
@@ -108,7 +109,7 @@ test("a retry is not deduplicated against a truncated batch", () => {
   cluster.heal();
   fixture.isolate(lagging);
   cluster.restart(id);
-  cluster.tick(500);
+  cluster.tick(restartWaitMs + 500, 100);
   expect(produceBatch(next, batchOf(["other"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
   cluster.kill(id);
   cluster.heal();

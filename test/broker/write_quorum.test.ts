@@ -330,7 +330,7 @@ test.each(everyReplica)("no spare: health follows a lower min.insync.replicas (%
   expect(cluster.checkRestart(leader)).toEqual({ safe: true, reasons: [], warnings: [] });
   // The check is right: the records of both epochs are readable, and writes continue.
   stop(leader);
-  cluster.tick(2000, 50);
+  cluster.tick(2500, 50);
   cluster.fill(1);
   expect(cluster.readAll()).toEqual([3]);
 });

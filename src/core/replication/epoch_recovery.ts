@@ -52,6 +52,7 @@ import {
 } from "./member_tail.ts";
 import type { MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
+import type { Restarts } from "./restarts.ts";
 
 type Seal = Extract<Proposal, { kind: "commit-seal" }>;
 type Response = MessageOf<"sealed" | "recovery-stored" | "batch-response" | "preempted">;
@@ -128,6 +129,11 @@ export class EpochRecovery {
   private readonly limits: ReplicationLimits;
   private readonly offline: ReadonlySet<NodeId>;
   private readonly memory: RecoveryMemory;
+  private readonly restarts: Restarts;
+  /** The absences of a member that has restarted after this time need confirmation. */
+  private readonly trustedUntil: number;
+  /** When the end was first known only through the absences of restarted members. */
+  private unconfirmedAt: number | null = null;
   /** The nodes of the recovering epoch. None of them drops the partition while that is current. */
   private readonly spareCandidates: readonly NodeId[];
   private epochs: PartitionEpochs;
@@ -161,6 +167,8 @@ export class EpochRecovery {
     limits: ReplicationLimits,
     offline: ReadonlySet<NodeId>,
     memory: RecoveryMemory,
+    restarts: Restarts,
+    restartEpoch: number,
   ) {
     const own = epochRecord(epochs, by);
     assert(own !== undefined, "the recovering epoch is in the chain");
@@ -173,6 +181,8 @@ export class EpochRecovery {
     this.limits = limits;
     this.offline = offline;
     this.memory = memory;
+    this.restarts = restarts;
+    this.trustedUntil = restarts.now - (target.epoch > restartEpoch ? 0 : limits.restartWaitMs);
     this.spareCandidates = nodesetOf(own.placement.table);
     this.epochs = epochs;
   }
@@ -293,6 +303,7 @@ export class EpochRecovery {
       return true;
     }
     if (this.state === "sealing") this.sendSeals(effects);
+    if (this.state === "sealing" && this.unconfirmedAt !== null) this.decide(effects);
     if (this.state === "repairing" && !this.dropUnreachable(effects))
       this.replicateTail(effects, true);
     if (this.state === "committing") this.propose(effects);
@@ -337,6 +348,7 @@ export class EpochRecovery {
   /** Discards the responses of a node that has restarted and may have lost data. */
   discardResponses(node: NodeId, effects: ReplicationEffects): void {
     if (this.state === "committing") return;
+    this.unconfirmedAt &&= this.restarts.now;
     const hadResponded = this.responses.delete(node);
     for (const index of this.tail.keys()) this.setStored(index, node, false);
     if (this.prefix.nodes.has(node)) this.restart(effects);
@@ -407,13 +419,34 @@ export class EpochRecovery {
         at += records;
         continue;
       }
-      if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, lossPossible: false };
+      if (absent >= negativeQuorum(placement) && this.confirmAbsence(at, isOmitted))
+        return { kind: "end", end: at, lossPossible: false };
       if (isOmitted) return { kind: "partial", end: at, lossPossible: false };
       // If every member has responded and none has the batch, waiting cannot help.
       const isWaiting = responded < placement.table.width;
       if (isWaiting || !this.canAcceptLoss) return { kind: "undecided" };
       return { kind: "end", end: at, lossPossible: true };
     }
+  }
+
+  /** Whether enough absences at `at` are reliable, or no other member can contradict them (restarts.ts). */
+  private confirmAbsence(at: number, isOmitted: boolean): boolean {
+    const { restarts, responses } = this;
+    const { placement } = this.target;
+    const members = copysetAt(placement, at);
+    const reliable = members.filter((node) => {
+      const response = responses.get(node);
+      return (
+        response?.limbo === false &&
+        at < response.omittedFrom &&
+        !restarts.hasRestartedAfter(node, this.trustedUntil)
+      );
+    });
+    if (reliable.length >= negativeQuorum(placement)) return true;
+    const since = (this.unconfirmedAt ??= restarts.now);
+    return (
+      !isOmitted && members.every((node) => responses.has(node) || !restarts.isAwaited(node, since))
+    );
   }
 
   /** Ends the round at a batch that needs a replica but is known only as part of a run. */

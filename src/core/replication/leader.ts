@@ -91,6 +91,9 @@ export class Leader {
   /** Members too far behind to retain batches for. Any acknowledgment removes a member. */
   private lagging: readonly NodeId[] = noNodes;
   private readonly missed = new Map<NodeId, Missed>();
+  /** A member may have lost committed batches of the open epoch, which starts at `start`. */
+  private hasRestartedMember = false;
+  private start: Offset;
   private openedAt: number;
   /** How long an epoch stays open although a member has a gap in it. */
   private gapEpochMs: number;
@@ -134,6 +137,7 @@ export class Leader {
     this.isSoleReplica = isSoleMember(record.placement.table, node);
     this.next = offset(record.start);
     this.highWatermark = this.next;
+    this.start = this.next;
     this.committedAt = now;
     this.openedAt = now;
     this.gapEpochMs = limits.gapEpochMsMin;
@@ -381,6 +385,7 @@ export class Leader {
   /** False if a tick at `now` would have no effect, because every batch in flight is recent. */
   isDue(now: number): boolean {
     const { probeMs, laggingMs, leaderResignAfterMs } = this.limits;
+    if (this.hasRestartedMember) return true;
     if (!this.isOpen || this.isReleaseUrgent || this.lagging.length > 0) return true;
     const waitedMs = now - (this.window[0]?.firstSentAt ?? now);
     return waitedMs >= Math.min(probeMs, laggingMs, leaderResignAfterMs) || this.missed.size > 0;
@@ -430,7 +435,7 @@ export class Leader {
 
   /** Whether ticks have no effect until the next input. */
   get isIdle(): boolean {
-    if (this.isReleaseUrgent) return false;
+    if (this.isReleaseUrgent || this.hasRestartedMember) return false;
     return this.window.length === 0 && this.missed.size === 0 && this.isOpen;
   }
 
@@ -485,6 +490,7 @@ export class Leader {
    */
   hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
     if (!this.isOpen) return false;
+    if (this.hasRestartedMember) return true;
     const isDue = now - this.openedAt >= this.gapEpochMs;
     const { gapRecoveredMs } = this.limits;
     for (const [node, { firstAt, lastAt, mark }] of this.missed) {
@@ -582,6 +588,8 @@ export class Leader {
     this.isSoleReplica = isSoleMember(next.placement.table, this.node);
     this.state = "open";
     this.missed.clear();
+    this.hasRestartedMember = false;
+    this.start = this.highWatermark;
     this.openedAt = now;
     this.committedAt = now;
     this.releasedHighWatermark = -1;
@@ -611,6 +619,16 @@ export class Leader {
       const position = positionIn(entry, node);
       if (position >= 0) entry.acks &= ~(1 << position);
     }
+  }
+
+  /**
+   * The node may run on an earlier copy of its disk, and can compare only sealed epochs. Returns whether
+   * a tick has to bump the epoch for that.
+   */
+  onRestart(node: NodeId): boolean {
+    this.hasRestartedMember ||=
+      this.highWatermark > this.start && hasMember(this.placement.table, node);
+    return this.hasRestartedMember;
   }
 
   /** Fails every uncommitted batch. The next leader may still recover them. */

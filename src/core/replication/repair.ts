@@ -48,6 +48,7 @@ import {
 } from "./repair_job.ts";
 import type { ReplicationLimits } from "./settings.ts";
 import { Throttle } from "./throttle.ts";
+import type { Restarts } from "./restarts.ts";
 
 /** A stalled job moves to the back of the queue after this many retries. */
 const retriesBeforeYield = 4;
@@ -102,6 +103,7 @@ export class Repair {
   private readonly limits: ReplicationLimits;
   private readonly member: Member;
   private readonly offline: ReadonlySet<NodeId>;
+  private readonly restarts: Restarts;
   private readonly urgent = newQueue("urgent");
   private readonly routine = newQueue("routine");
   /** The unfinished jobs of each partition that has any. */
@@ -128,7 +130,9 @@ export class Repair {
     limits: ReplicationLimits,
     member: Member,
     offline: ReadonlySet<NodeId>,
+    restarts: Restarts,
   ) {
+    this.restarts = restarts;
     this.offline = offline;
     this.node = node;
     this.limits = limits;
@@ -315,7 +319,9 @@ export class Repair {
    * disk again until this changes or an offline node responds.
    */
   private inputsOf(job: Job): string {
-    const peers = this.peersOf(job).map((node) => `${node}:${this.offline.has(node)}`);
+    const peers = this.peersOf(job).map(
+      (node) => `${node}:${this.offline.has(node)}:${this.restarts.isAwaited(node)}`,
+    );
     const logStart = this.member.epochsOf(job.slot)?.logStart;
     return [logStart, job.end, this.member.limboEpochOf(job.slot), ...peers].join();
   }
@@ -439,6 +445,14 @@ export class Repair {
           isLimbo ? this.peersOf(job) : this.chooseDigestSources(job),
           effects,
         );
+      return false;
+    }
+    // The quorum may include a disk that went back in time, so the other peers can still fill a hole.
+    const awaited = this.peersOf(job).filter(
+      (node) => !job.digests.has(node) && this.restarts.isAwaited(node),
+    );
+    if (awaited.length > 0 && !isFullyListed(job, job.localDigest)) {
+      this.requestDigests(job, awaited, effects);
       return false;
     }
     job.isCompared = true;

@@ -34,6 +34,7 @@ import { RepairSource } from "./repair_source.ts";
 import type { Replica } from "./replica.ts";
 import { SendWindows } from "./send_windows.ts";
 import type { ReplicationLimits } from "./settings.ts";
+import { Restarts } from "./restarts.ts";
 
 /** A node's registration in the metadata. */
 export interface NodeRecord {
@@ -45,6 +46,10 @@ export interface NodeRecord {
   readonly isLimbo: boolean;
   /** In limbo, only topics with durability "os" are affected. Defaults to false. */
   readonly isSyncedDataIntact?: boolean;
+  /** How often its data directory was opened. Defaults to 1. */
+  readonly bootCount?: number;
+  readonly isDiskImpaired?: boolean;
+  readonly isIsolated?: boolean;
 }
 
 export type ProduceResult = "accepted" | "full" | "not-leader";
@@ -70,6 +75,7 @@ export class Replicator {
   private readonly limits: ReplicationLimits;
   private readonly incarnations = new Map<NodeId, number>();
   private readonly offline = new Set<NodeId>();
+  private readonly restarts: Restarts;
   /** The partitions whose leader may have work in the next tick. */
   private busy: Slot[] = [];
   /** Leaders whose high watermark waits for the round at `releaseAt`. */
@@ -107,7 +113,8 @@ export class Replicator {
     this.isSyncedDataIntact = self.isSyncedDataIntact ?? false;
     this.member = new Member(self.node, self.incarnation, limits);
     this.reads = new MemberReads(self.node, this.member);
-    this.repair = new Repair(self.node, limits, this.member, this.offline);
+    this.restarts = new Restarts(limits);
+    this.repair = new Repair(self.node, limits, this.member, this.offline, this.restarts);
     this.repairSource = new RepairSource(this.reads, limits.repairBytesPerMs);
     this.windows = new SendWindows(self.node, self.incarnation, limits);
     for (const stream of streams) this.member.restore(stream);
@@ -187,13 +194,18 @@ export class Replicator {
   }
 
   /** Call when any node registers or changes state. */
-  applyNode(record: NodeRecord, effects: ReplicationEffects): void {
+  applyNode(record: NodeRecord, effects: ReplicationEffects, isSnapshot = false): void {
     const { node, incarnation, isLimbo, state } = record;
     const before = this.incarnations.get(node);
     this.incarnations.set(node, incarnation);
     if (isOffline(state)) this.offline.add(node);
     else this.offline.delete(node);
     this.repair.setRegistered(node, true);
+    const isImpaired = record.isDiskImpaired === true || record.isIsolated === true;
+    this.restarts.setResponsive(node, !isOffline(state) && !isImpaired);
+    // A process that is starting cannot tell how long ago the others did.
+    const hasRestarted = before !== incarnation && (record.bootCount ?? 1) > 1;
+    if (hasRestarted) this.restarts.add(node);
     if (node === this.node) {
       if (incarnation !== this.incarnation || isLimbo || !this.isLimbo) return;
       this.isLimbo = false;
@@ -201,7 +213,13 @@ export class Replicator {
       return;
     }
     if (before === undefined || before === incarnation) return;
-    for (const replica of this.member.replicas) replica?.leader?.discardAcks(node);
+    for (const replica of this.member.replicas) {
+      replica?.leader?.discardAcks(node);
+      if (!hasRestarted || replica?.epochs === undefined) continue;
+      // A metadata snapshot lists the nodes first, and so may have later epochs from before the restart.
+      replica.restartEpoch = isSnapshot ? Infinity : replica.epochs.current;
+      if (replica.leader?.onRestart(node) === true) this.markBusy(replica);
+    }
     for (const recovery of this.recoveries.values()) recovery.discardResponses(node, effects);
   }
 
@@ -210,6 +228,8 @@ export class Replicator {
   }
 
   applyEpochs(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
+    if (this.member.epochsOf(slot) === undefined)
+      this.member.replicaOf(slot).restartEpoch = Infinity;
     this.member.applyEpochs(slot, epochs, effects);
     this.repair.applyEpochs(slot, epochs);
     const { reassignment, placement } = epochs;
@@ -218,6 +238,7 @@ export class Replicator {
       this.reassigning.add(slot);
     else this.reassigning.delete(slot);
     const replica = this.member.replicaOf(slot);
+    replica.restartEpoch = Math.min(replica.restartEpoch, epochs.current);
     const { leader } = replica;
     this.markBusy(replica);
     if (leader !== undefined && !leader.applyEpochs(epochs, this.now, effects)) {
@@ -300,6 +321,8 @@ export class Replicator {
         this.limits,
         this.offline,
         this.recoveryMemory,
+        this.restarts,
+        replica.restartEpoch,
       );
       this.recoveries.set(slot, recovery);
       recovery.tick(this.now, effects);
@@ -408,6 +431,7 @@ export class Replicator {
     const elapsedMs = Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
     const lastTick = this.now;
     this.now += elapsedMs;
+    this.restarts.tick(this.now);
     this.reads.tick(elapsedMs, effects);
     this.tickedAt = time;
     const { now } = this;

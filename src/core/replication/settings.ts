@@ -21,6 +21,8 @@ export interface ReplicationLimits {
   readonly retryIntervalMs: number;
   readonly leaderResignAfterMs: number;
   readonly limboStallMs: number;
+  readonly restartWaitMs: number;
+  readonly restartSkewMs: number;
   readonly parkedBatchesMax: number;
   readonly parkedBytesMax: number;
   readonly earlyMessagesMax: number;
@@ -54,6 +56,8 @@ export const replicationLimits: ReplicationLimits = {
   retryIntervalMs: limits.retryIntervalMs,
   leaderResignAfterMs: limits.leaderResignAfterMs,
   limboStallMs: limits.limboStallMs,
+  restartWaitMs: limits.restartWaitMs,
+  restartSkewMs: limits.restartSkewMs,
   parkedBatchesMax: limits.parkedBatchesMax,
   parkedBytesMax: limits.parkedBytesMax,
   earlyMessagesMax: limits.earlyMessagesMax,

@@ -378,7 +378,7 @@ export class ProducerLoader implements PartitionFeature {
     this.#replayContiguous(load);
     countPages(load);
     const { epochs, members, isDone, isPending, hasQuorum, isExhausted } = this.#tally(load);
-    if (load.contiguousTo >= limit || hasQuorum) {
+    if (load.contiguousTo >= limit || (hasQuorum && this.#haveAllPassed(load, members, limit))) {
       this.#replay(load, limit);
       this.#finish(load, true);
     } else if (members.every(isDone)) {
@@ -417,10 +417,21 @@ export class ProducerLoader implements PartitionFeature {
   #settledTo(load: Load, epochs: readonly EpochRecord[], members: readonly NodeId[]): number {
     const ends = members.map((node) => this.#progressOf(load, node).next).sort((a, b) => b - a);
     const hasQuorumAt = (end: number): boolean =>
-      isCovered(epochs, (node) => isConclusiveTo(load, node, end));
+      isCovered(epochs, (node) => isConclusiveTo(load, node, end)) &&
+      this.#haveAllPassed(load, members, end);
     const settled = ends.find((end) => end > load.replayedTo && hasQuorumAt(end));
     if (settled !== undefined || this.#env.image.isTransactional(load.slot)) return settled ?? 0;
     return Math.min(...members.map((node) => reachedBy(load, node)));
+  }
+
+  /** A quorum with a hole may include a disk that went back in time, so the others count too (ADR 130). */
+  #haveAllPassed(load: Load, members: readonly NodeId[], end: number): boolean {
+    return members.every(
+      (node) =>
+        reachedBy(load, node) >= end ||
+        load.replicas.get(node)?.hasFailed === true ||
+        !isResponsive(this.#env, node),
+    );
   }
 
   /** Counts the responses of the current phase from the replicas of the offsets not yet replayed. */

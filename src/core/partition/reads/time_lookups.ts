@@ -11,7 +11,7 @@ import { hashOwner, type MessageOf } from "../peer_messages.ts";
 import type { PrefixReads } from "../compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import { epochsBetween, hasMoved, isCovered, isOrphan, membersOf } from "../coverage.ts";
-import type { Environment } from "../environment.ts";
+import { type Environment, isResponsive } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 
@@ -103,7 +103,13 @@ export class TimeLookups implements PartitionFeature {
     const advance = (): readonly NodeId[] => {
       const epochs = epochsBetween(image.epochsOf(slot), from, limit);
       const missing = membersOf(epochs).filter((node) => replicas.get(node) !== "ok");
-      if (isCovered(epochs, (node) => !missing.includes(node))) finish(best);
+      // A node in limbo may have lost the match, so it counts only if no other can respond.
+      const isPending = missing.some(
+        (node) => replicas.get(node) !== "failed" && isResponsive(this.#env, node),
+      );
+      const counts = (node: NodeId): boolean =>
+        !missing.includes(node) && !(isPending && image.nodeOf(node)?.isLimbo === true);
+      if (isCovered(epochs, counts)) finish(best);
       else if (missing.every((node) => replicas.get(node) === "failed")) finish(null);
       else return missing;
       return [];

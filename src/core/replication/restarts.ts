@@ -1,0 +1,58 @@
+// The nodes that have just restarted. Such a node may run on an earlier copy of its disk, which looks
+// like a crash to it, and then reports batches absent that it has acknowledged (ADR 130):
+//
+// 1. Nodes 1 and 2 store and commit a batch. Both lose power, and node 2 returns from a snapshot.
+// 2. With W = 2, one absence ends the epoch. If node 2 responds first, the seal omits the batch.
+//
+// So a decision that relies on that node waits a bounded time for the other replicas.
+
+import type { NodeId } from "../../base/ids.ts";
+import type { ReplicationLimits } from "./settings.ts";
+
+export class Restarts {
+  /** The replicator's clock, in milliseconds. */
+  now = 0;
+  readonly #limits: ReplicationLimits;
+  /** Infinity until the next tick, because the clock is not set before the first one. */
+  readonly #restartedAt = new Map<NodeId, number>();
+  #lastRestartAt = -Infinity;
+  /** Online nodes whose disk and replication port work. */
+  readonly #responsive = new Set<NodeId>();
+
+  constructor(limits: ReplicationLimits) {
+    this.#limits = limits;
+  }
+
+  tick(now: number): void {
+    this.now = now;
+    if (this.#lastRestartAt <= now) return;
+    this.#lastRestartAt = now;
+    for (const [node, at] of this.#restartedAt) this.#restartedAt.set(node, Math.min(at, now));
+  }
+
+  add(node: NodeId): void {
+    this.#restartedAt.set(node, Infinity);
+    this.#lastRestartAt = Infinity;
+  }
+
+  setResponsive(node: NodeId, isResponsive: boolean): void {
+    if (isResponsive) this.#responsive.add(node);
+    else this.#responsive.delete(node);
+  }
+
+  hasRestartedAfter(node: NodeId, time: number): boolean {
+    return (this.#restartedAt.get(node) ?? -Infinity) > time;
+  }
+
+  /**
+   * Whether a decision that has waited since `since`, by default the last restart, still waits for the
+   * node. Nodes that start together are offline in the metadata until each has registered.
+   */
+  isAwaited(node: NodeId, since = this.#lastRestartAt): boolean {
+    const { restartWaitMs, restartSkewMs } = this.#limits;
+    return (
+      this.now <
+      (this.#responsive.has(node) ? since + restartWaitMs : this.#lastRestartAt + restartSkewMs)
+    );
+  }
+}
