@@ -2,7 +2,7 @@
 // already authenticated the sender's node ID and member ID.
 
 import type { MemberId, NodeId } from "../../src/base/ids.ts";
-import { type MessageOf, array, bytes, int32, int64, message, string } from "../schema.ts";
+import { array, bool, bytes, int32, int64, message, type MessageOf, string } from "../schema.ts";
 import { ConfigurationField, raftTables } from "./raft.ts";
 
 const member = string.as<MemberId>();
@@ -20,6 +20,8 @@ const Greeting = message("Greeting", {
     clusterId: string,
     /** The member IDs of all bootstrap servers, ordered by node ID. Empty until all are known. */
     seen: array(member),
+    /** The sender may replace the disk that is registered with its node ID. */
+    isReplacement: bool.tag(7),
   },
 });
 
@@ -37,6 +39,9 @@ const Redirect = message("Redirect", {
 
 /** The response to a greeting from a member that has left the Raft group for good. */
 const Removed = message("Removed", { ...flat, fields: { member } });
+
+/** The response to a greeting from a disk that cannot have its node ID. Feature level 5. */
+const NodeRejected = message("NodeRejected", { ...flat, fields: { member, reason: string } });
 
 /** Forwards a command to the controller. */
 const CommandRequest = message("CommandRequest", {
@@ -94,6 +99,7 @@ export const controlTables = {
   "heartbeat-late": { type: 39, table: HeartbeatLate },
   removed: { type: 40, table: Removed },
   stopping: { type: 41, table: Stopping },
+  "node-rejected": { type: 42, table: NodeRejected },
 } as const;
 
 export type ControlFields = {

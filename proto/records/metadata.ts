@@ -333,6 +333,7 @@ export const gap = {
   epoch: int32,
   limboEpoch: int32.tag(0),
   divergedTo: int64.tag(1),
+  conflictEpoch: int32.tag(2),
 };
 
 /**

@@ -88,6 +88,7 @@ export function open(options: StartOptions, config: Config, control: ControlThre
     libraryPath,
     store: directory.meta.handle,
     diskId: directory.opened.diskId,
+    isReplacement: config.cluster.replace_node,
     settings,
     loopStats: loopStats?.control ?? null,
     dataActivity: activity,

@@ -162,6 +162,7 @@ const samples: readonly MetadataRecord[] = [
             node: nodeId(3),
             from: 2 ** 40,
             epoch: 2,
+            conflictEpoch: 1,
             limboEpoch: 0,
             divergedTo: 0,
             version: 9,

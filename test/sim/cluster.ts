@@ -51,6 +51,8 @@ export interface Observer {
   onOutcome?(data: DataThread, outcome: Outcome, indexAtProposal: number): void;
   /** A node is about to trim its log of this partition. */
   onTrim?(data: DataThread, slot: Slot): void;
+  /** A node is about to delete the batches of `epoch` and older ones from this offset on. */
+  onTruncate?(data: DataThread, slot: Slot, epoch: number, from: number): void;
 }
 
 export class Cluster {

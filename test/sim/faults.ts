@@ -30,7 +30,7 @@ export const faults = {
     if (!canLoseVoterState(scenario) || effectiveWriteQuorum(scenario.parameters) < 2) return null;
     scenario.lossyFaults += 1;
     node.crash();
-    node.drive = node.createDrive();
+    node.replaceDrive();
     return () => node.start();
   },
 

@@ -72,7 +72,7 @@ test.each([
   cluster.runFor(1000);
   expect(logged).toEqual([id]);
   node.crash();
-  node.drive = node.createDrive();
+  node.replaceDrive();
   node.start();
   cluster.runUntil("the node to register", () => node.isReady);
   expect(cluster.image.nodeOf(node.id)?.state).toBe("active");
@@ -84,7 +84,7 @@ test("joining: once a voter has registered with a new disk, the quorum survives 
   const replaced = cluster.node((controller.id % 3) + 1);
   const oldMember = cluster.image.nodeOf(replaced.id)?.memberId;
   replaced.crash();
-  replaced.drive = replaced.createDrive();
+  replaced.replaceDrive();
   replaced.start();
   cluster.runUntil(
     "the new disk to register",

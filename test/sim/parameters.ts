@@ -17,10 +17,16 @@ export type RunParameters = ReturnType<typeof drawParameters>;
 
 export function drawParameters(
   random: SimRandom,
-  { pools, ...overrides }: Overrides,
-  names: Readonly<Record<"faults" | "outageFaults" | "workloads", readonly string[]>>,
+  { pools, diskMistakes: mistakes, ...fixed }: Overrides,
+  names: Readonly<
+    Record<"diskMistakes" | "faults" | "outageFaults" | "workloads", readonly string[]>
+  >,
 ) {
   const { seed } = random;
+  const isDiskSeed = seed % 10 === 4 && Object.keys(fixed).length === 0;
+  const diskMistakes = chooseDiskMistakes(random, mistakes ?? (isDiskSeed ? "any" : ""));
+  const overrides =
+    diskMistakes.length === 0 ? fixed : { ...drawRedundancy(random, names.workloads), ...fixed };
   const unused = new Set(Object.keys(overrides));
   const draw = (name: string, choices: readonly (string | number)[]): string | number => {
     const choice = random.pick(choices);
@@ -135,6 +141,7 @@ export function drawParameters(
   const parameters = {
     ...drawn,
     ...drawPools(seed, pools),
+    diskMistakes: diskMistakes.map((name) => known("diskMistakes", name, names.diskMistakes)),
     /** 1: a node opens one new partition per tick, unless a request or a peer needs another. */
     slowOpens: everyFourth("slowOpens", 2),
     /** 1: leaders load all producer state in the background, as if the pool were filling up. */
@@ -147,6 +154,33 @@ export function drawParameters(
       `unknown parameter ${[...unused].join()}; use ${Object.keys(drawn).join(", ")}`,
     );
   return parameters;
+}
+
+/** "any" stands for a restore and maybe one other mistake, none of which may lose a record. */
+function chooseDiskMistakes(random: SimRandom, list: string | number): readonly string[] {
+  if (list !== "any") return list === "" ? [] : String(list).split(",");
+  const restore = random.pick(["restore", "restoreAfterPowerCut"]);
+  return [...random.pick([[], ["unmountedVolume"], ["clone"]]), restore];
+}
+
+/** A cluster that has every record and every metadata entry on two disks. */
+function drawRedundancy(random: SimRandom, workloads: readonly string[]): Overrides {
+  return {
+    nodes: random.pick([3, 3, 3, 4, 5]),
+    replicationFactor: random.pick([2, 3, 3]),
+    durationMs: random.pick([500, 1500]),
+    durability: "fsync",
+    quorumFloor: "majority",
+    earlyFaults: 0,
+    // These runs are long, so they have few workloads. The unclean topic has a write quorum of 1.
+    workloads: random
+      .sample(
+        workloads.filter((name) => name !== "uncleanElections"),
+        3,
+      )
+      .join(),
+    bucket: random.pick([0, 0, 0, 1]),
+  };
 }
 
 export const remoteSettings: RemoteSettings = {

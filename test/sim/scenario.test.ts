@@ -8,7 +8,7 @@ import { Scenario, type Task } from "./scenario.ts";
 /** Spawns a task that reports progress every 30 s for 5 minutes, and then waits for `idleMs`. */
 function createScenario(idleMs: number): Scenario {
   const random = new SimRandom(1);
-  const names = { faults: [], outageFaults: [], workloads: [] };
+  const names = { faults: [], outageFaults: [], diskMistakes: [], workloads: [] };
   const scenario = new Scenario(drawParameters(random, { nodes: 1 }, names), random, null);
   function* run(): Task {
     for (let step = 0; step < 10; step += 1) {

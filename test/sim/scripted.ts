@@ -303,7 +303,7 @@ export class ScriptedCluster {
   restart(id: number, { losesDisk = false } = {}): ScriptedNode {
     const machine = this.#cluster.node(id);
     machine.cutPower(0);
-    if (losesDisk) machine.drive = machine.createDrive();
+    if (losesDisk) machine.replaceDrive();
     return this.#start(machine);
   }
 

@@ -3,6 +3,7 @@
 // 1. The nodes bootstrap a cluster and the workloads start.
 // 2. Faults are injected for `durationMs`. Safety is checked on every response and commit.
 // 3. In some runs an outage follows, and the workloads must complete while it lasts (outage.ts).
+//    In others, an operator restores, forgets or clones a disk (disk_mistakes.ts).
 // 4. All faults end. The workloads must complete and the cluster must converge.
 // 5. The checkers verify the final state.
 // 6. All topics are deleted, and every memory pool must be empty (pools.ts).
@@ -41,6 +42,8 @@ import { createTopic, topicChurn } from "./workloads/topics.ts";
 import { uncleanElections } from "./workloads/unclean_elections.ts";
 import { transactions } from "./workloads/transactions.ts";
 import { checkRemoteStorage } from "./checkers/remote_storage.ts";
+import { checkTruncation } from "./checkers/truncation.ts";
+import { diskMistakes, planDiskMistakes } from "./disk_mistakes.ts";
 
 /** Spawns client tasks, which loop while `scenario.isActive`. */
 type Workload = (scenario: Scenario) => void;
@@ -71,6 +74,7 @@ const workloads: Readonly<Record<string, Workload>> = {
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkMetadata,
   checkErrorLogs,
+  checkTruncation,
   checkLimbo,
   checkIsr,
   checkStriping,
@@ -95,6 +99,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
   const random = new SimRandom(seed);
   const parameters = drawParameters(random, overrides, {
     faults: Object.keys(faults),
+    diskMistakes: Object.keys(diskMistakes),
     outageFaults: Object.keys(outageFaults),
     workloads: [...Object.keys(workloads), "uncleanElections"],
   });
@@ -115,7 +120,9 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
   }
   scenario.spawn("setup", startWorkloads(scenario));
   if (parameters.outage !== "none") countLostDomains(scenario);
+  const makeDiskMistakes = planDiskMistakes(scenario);
   injectFaults(scenario);
+  makeDiskMistakes();
   if (parameters.outage !== "none") runOutage(scenario);
 
   scenario.areOperatorsActive = false;

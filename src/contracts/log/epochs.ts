@@ -89,6 +89,8 @@ export interface Gap {
   readonly limboEpoch?: number;
   /** The replica has stored this high watermark, and an unclean election truncated the log below it. */
   readonly divergedTo?: number;
+  /** The replica keeps committed batches beyond the end of this epoch, and serves nothing. 0: none. */
+  readonly conflictEpoch?: number;
 }
 
 /** The `from` of a replica that lacks only chunk files. */
@@ -102,6 +104,7 @@ export function mergeGaps(a: Gap, b: Gap = a): Required<Gap> {
     epoch: Math.max(a.epoch, b.epoch),
     limboEpoch: Math.max(a.limboEpoch ?? 0, b.limboEpoch ?? 0),
     divergedTo: Math.max(a.divergedTo ?? 0, b.divergedTo ?? 0),
+    conflictEpoch: Math.max(a.conflictEpoch ?? 0, b.conflictEpoch ?? 0),
   };
 }
 

@@ -31,6 +31,11 @@ export const leaderProblems = {
     reason: "cannot fail over: too few replicas of the latest records are online and intact",
     remedy: `${startNodes}, ${lowerQuorum}, or ${elect}`,
   },
+  replicaLost: {
+    code: "replica-lost",
+    reason: "cannot be read or written: the disk of the only replica was replaced or has lost data",
+    remedy: "give up the lost records: pyralog topic elect-unclean TOPIC/PARTITION",
+  },
   failoverStalled: {
     code: "failover-stalled",
     reason: "cannot fail over: the new leader gets no response from the replicas or the controller",
@@ -44,6 +49,12 @@ export const replicaProblems = {
     code: "no-write-quorum",
     reason: "cannot be written: too few replicas are online",
     remedy: `${startNodes}, or ${lowerQuorum}`,
+  },
+  replicaConflict: {
+    code: "replica-conflict",
+    reason: "cannot be written: a replica keeps committed records that the log has lost",
+    remedy:
+      'save them with "pyralog recover --from" and a copy of that node\'s data directory; then discard them: pyralog topic elect-unclean TOPIC/PARTITION',
   },
   recordsOffline: {
     code: "records-offline",

@@ -18,7 +18,13 @@ function bootstrapAll(
   }
   for (let round = 0; round < 3; round += 1)
     for (const [from, bootstrap] of nodes) {
-      const greeting: Greeting = { kind: "greeting", host: "", port: 0, ...bootstrap.greeting() };
+      const greeting: Greeting = {
+        kind: "greeting",
+        isReplacement: false,
+        host: "",
+        port: 0,
+        ...bootstrap.greeting(),
+      };
       for (const [to, other] of nodes)
         if (to !== from) other.onGreeting(from, disk(from), greeting);
     }

@@ -214,7 +214,15 @@ const commands: ByKind<Command> = {
   "alter-isr": {
     ...incarnation,
     gaps: [
-      { ...partition, node, from: Number.MAX_SAFE_INTEGER, epoch, limboEpoch: 2, divergedTo: 5 },
+      {
+        ...partition,
+        node,
+        from: Number.MAX_SAFE_INTEGER,
+        epoch,
+        conflictEpoch: 1,
+        limboEpoch: 2,
+        divergedTo: 5,
+      },
     ],
     closed: [{ ...partition, version: 2 ** 40 }],
   },

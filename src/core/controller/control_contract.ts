@@ -41,6 +41,8 @@ export interface ControlOptions {
   readonly member: MemberId;
   /** If false, a node with an empty data directory bootstraps a single-node cluster. */
   readonly hasPeers: boolean;
+  /** `cluster.replace_node`: an empty data directory may replace the disk of a known node. */
+  readonly isReplacement: boolean;
   /** The address at which other control threads can reach this one. */
   address(): { readonly host: string; readonly port: number };
   /** Time since this node's data thread last made progress. */

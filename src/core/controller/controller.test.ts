@@ -59,6 +59,7 @@ const settings: Settings = {
 const options: ControlOptions = {
   member: memberId("d"),
   hasPeers: false,
+  isReplacement: false,
   address: () => ({ host: "", port: 0 }),
   dataAgeMs: () => 0,
   dataIndex: () => 0,
@@ -302,7 +303,14 @@ describe("controller", () => {
     fixture.progress();
     const ports = (): readonly number[] => fixture.known.map(({ port }) => port);
     expect(ports()).toEqual([20]);
-    fixture.receive(2, { kind: "greeting", host: "127.0.0.1", port: 21, clusterId: "", seen: [] });
+    fixture.receive(2, {
+      kind: "greeting",
+      isReplacement: false,
+      host: "127.0.0.1",
+      port: 21,
+      clusterId: "",
+      seen: [],
+    });
     expect(ports()).toEqual([20, 21]);
     fixture.propose(2, { ...second, bootId: 8, peerPort: 22 });
     fixture.progress();
@@ -560,7 +568,14 @@ describe("controller", () => {
     fixture.snapshotDone();
     const [from, to] = [memberId("e"), options.member];
     fixture.step({ kind: "peer-up", node: nodeId(2), member: from });
-    fixture.receive(2, { kind: "greeting", host: "h", port: 1, clusterId: "", seen: [] });
+    fixture.receive(2, {
+      kind: "greeting",
+      isReplacement: false,
+      host: "h",
+      port: 1,
+      clusterId: "",
+      seen: [],
+    });
     fixture.syncAll();
     expect(fixture.node.members.learners).toEqual([from]);
     // The learner has none of the entries.

@@ -30,6 +30,7 @@ import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import {
   type ClusterImage,
+  findDiskConflict,
   findIdConflict,
   isBulk,
   type MetadataChange,
@@ -37,8 +38,8 @@ import {
   plan,
   planningWorkOf,
   planRestore,
-  validateUnregister,
   tooLarge,
+  validateUnregister,
 } from "../metadata/metadata.ts";
 import {
   type Configuration,
@@ -266,10 +267,7 @@ export class ControlNode {
       case "servers-discovered":
         return this.#discovery.bootstrap?.setServers(input.nodes);
       case "peer-up":
-        this.#discovery.onPeerUp(input.node, input.member);
-        this.#reachability.refused.delete(input.node);
-        this.#membership.onProcessStart(input.node);
-        return this.#stepRaft({ kind: "member-connected", member: input.member });
+        return this.#onPeerUp(input.node, input.member);
       case "peer-down":
         return this.#onPeerDown(input.node, input.isRejected);
       case "frame":
@@ -283,7 +281,7 @@ export class ControlNode {
     const { member, hasPeers } = this.#options;
     const { nodeId, clusterId } = this.#settings;
     if (this.#journal.isTorn) return this.#fatal("journal-torn", tornJournalMessage);
-    if (!this.#journal.isEmpty) return this.#startRaft();
+    if (!this.#journal.isEmpty) return this.#restart();
     if (this.#startupSnapshot !== null)
       return this.#fatal("journal-missing", "a snapshot exists, but the log after it is missing");
     if (hasPeers) {
@@ -291,6 +289,13 @@ export class ControlNode {
       return;
     }
     this.#join({ clusterId, configuration: initialConfiguration([member], 1) });
+  }
+
+  #restart(): void {
+    this.#startRaft(true);
+    // Before the first connection, because the peers know this member under its original's node ID.
+    const conflict = findDiskConflict(this.image, this.#settings.nodeId, this.#options.member);
+    if (conflict !== null && !this.#hasFailed) this.#fatal("node-rejected", conflict);
   }
 
   #transferLeadership(): void {
@@ -306,7 +311,7 @@ export class ControlNode {
   #join(origin: Origin): void {
     this.#journal.begin(origin, this.#append);
     this.#discovery.bootstrap = null;
-    this.#startRaft();
+    this.#startRaft(false);
     const { clusterId, configuration } = origin;
     const voters = configuration.voters.length;
     this.#out.log("info", voters > 0 ? "cluster-bootstrapped" : "cluster-joined", {
@@ -315,7 +320,7 @@ export class ControlNode {
     });
   }
 
-  #startRaft(): void {
+  #startRaft(isUnverified: boolean): void {
     const { member, electionTimeoutMs, heartbeatMs, limits } = this.#options;
     const configuration = this.#journal.origin?.configuration ?? emptyConfiguration;
     const mark = this.#startupSnapshot ?? { index: 0, term: 0, configuration, bytes: 0 };
@@ -324,7 +329,7 @@ export class ControlNode {
     const stored = this.#journal.takeState(mark);
     this.#replica.checkStoredLevel(member, stored.entries);
     if (this.#hasFailed) return;
-    this.#raft = new Raft(settings, stored);
+    this.#raft = new Raft(settings, { ...stored, isUnverified });
     if (this.#raft.isUnrecoverable)
       return this.#fatal("journal-corrupt", "there is no other replica to repair it from");
     this.#stepRaft({ kind: "tick", now: this.#now });
@@ -336,6 +341,7 @@ export class ControlNode {
     const raft = this.#raft;
     if (raft === null || this.#hasFailed) return;
     raft.step(input, this.#raftEffects);
+    if (raft.hasDiverged) return this.#fatal("metadata-diverged", divergedMessage);
     const leaderTerm = raft.role === "leader" ? raft.term : 0;
     if (leaderTerm === this.#leaderTerm) return;
     if (this.#leaderTerm > 0) this.#proposals.abandon();
@@ -403,11 +409,17 @@ export class ControlNode {
 
   #forward(leader: NodeId | null, { bootId, request, command }: Proposal): boolean {
     if (leader === null) return false;
+    const isRolledBack = command.kind === "register" && this.#raft?.hasLostEntries === true;
+    if (isRolledBack)
+      this.#out.log("warn", "disk-rolled-back", { node: command.node, reason: rolledBackMessage });
     this.#sendToNode(leader, {
       kind: "command-request",
       bootId,
       request,
-      command: encodeCommand(command),
+      // The node needs the same repair as after a failed fsync.
+      command: encodeCommand(
+        isRolledBack ? { ...command, failedBoot: command.bootCount } : command,
+      ),
     });
     return true;
   }
@@ -591,7 +603,7 @@ export class ControlNode {
     this.#membership.sample(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();
-    const origin = this.#discovery.greet(now, this.#raft);
+    const origin = this.#discovery.greet(now, this.#raft, this.#options.isReplacement);
     if (origin !== null) this.#join(origin);
   }
 
@@ -599,6 +611,12 @@ export class ControlNode {
   get isLoadingSnapshot(): boolean {
     const isApplied = this.#options.dataIndex() >= this.#replica.restoredIndex;
     return !isApplied || this.#snapshots.isReceiving(this.#now);
+  }
+
+  /** The node cannot serve yet, so it must not regain its leaderships. */
+  get #isStarting(): boolean {
+    const { nodeId, bootId } = this.#settings;
+    return this.isLoadingSnapshot || this.image.nodeOf(nodeId)?.bootId !== bootId;
   }
 
   #sendHeartbeats(raft: Raft): void {
@@ -610,7 +628,7 @@ export class ControlNode {
     const membership = this.#membership;
     const { ring } = membership;
     membership.updateRing(this.image, raft.configuration);
-    const dataAgeMs = membership.pollHeartbeat(this.isLoadingSnapshot);
+    const dataAgeMs = membership.pollHeartbeat(this.#isStarting);
     if (dataAgeMs !== null) {
       const heartbeat = {
         kind: "node-heartbeat",
@@ -683,6 +701,15 @@ export class ControlNode {
     }
   }
 
+  #onPeerUp(node: NodeId, member: MemberId): void {
+    this.#discovery.onPeerUp(node, member);
+    // A process that keeps starting without the node's disk must not postpone its fencing or rebuild.
+    if ((this.image.nodeOf(node)?.memberId ?? member) === member)
+      this.#membership.onProcessStart(node);
+    this.#reachability.refused.delete(node);
+    this.#stepRaft({ kind: "member-connected", member });
+  }
+
   #onPeerDown(node: NodeId, isRefused: boolean): void {
     const member = this.#discovery.onPeerDown(node);
     if (isRefused) this.#reachability.refused.add(node);
@@ -713,6 +740,10 @@ export class ControlNode {
         // Exiting would also stop the other nodes of its machine.
         this.isRemoved = true;
         return this.#out.log("warn", "node-removed", removedFields);
+      case "node-rejected":
+        return message.member === this.#options.member
+          ? this.#fatal("node-rejected", message.reason)
+          : undefined;
       case "redirect":
         return this.#discovery.onRedirect(message);
       case "node-heartbeat":
@@ -724,7 +755,7 @@ export class ControlNode {
         this.#membership.onReport(from, message);
         return this.#membership.onHeartbeat(from, message.dataAgeMs);
       case "heartbeat-request": {
-        const dataAgeMs = this.#membership.dataAgeMs(this.isLoadingSnapshot);
+        const dataAgeMs = this.#membership.dataAgeMs(this.#isStarting);
         const { bootId } = this.#settings;
         const { report } = this.#membership;
         return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs, ...report });
@@ -743,6 +774,8 @@ export class ControlNode {
         return this.#proposals.onResponse(request, outcome, index, this.#raft?.applied ?? 0);
       }
       default:
+        // A copy of a member's disk must not vote or acknowledge in its name.
+        if (this.#discovery.isCopy(from, message.from)) return;
         return this.#stepRaft({ kind: "message", message });
     }
   }
@@ -798,7 +831,14 @@ export class ControlNode {
 
 const removedFields = {
   reason: "this node was removed from the cluster, or another data directory has replaced this one",
-  remedy: "stop it; to join as a new node, start it with an empty data directory",
+  remedy:
+    'stop it; "pyralog recover --from" can read its records, and a new node needs an empty data directory',
 };
 const tornJournalMessage =
-  "the latest journal record is corrupt, so this node's Raft vote is unknown; if the cluster has other voters, restart this node with an empty data directory to rejoin";
+  "the latest journal record is corrupt, so this node's Raft vote is unknown; if the cluster has other voters, restart this node with an empty data directory and cluster.replace_node = true";
+
+const rolledBackMessage =
+  "this disk lacks metadata that it has acknowledged, so it was restored or ignores fsync; the node repairs its replicas from the others";
+
+const divergedMessage =
+  'this node has committed metadata that the controller lacks, because disks were restored to an earlier time; keep this data directory for "pyralog recover --from", and start the node with an empty one and cluster.replace_node = true';

@@ -3,7 +3,12 @@
 
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import { announceIntervalMs } from "../../limits/limits.ts";
-import type { ClusterImage } from "../metadata/metadata.ts";
+import {
+  type ClusterImage,
+  findDiskConflict,
+  findReplacementConflict,
+  nodeRejectionLevel,
+} from "../metadata/metadata.ts";
 import { emptyConfiguration, type Raft, type RaftInput } from "../raft/raft.ts";
 import type { Bootstrap } from "./bootstrap.ts";
 import type { ControlMessage, Greeting } from "./control_codec.ts";
@@ -49,19 +54,30 @@ export class Discovery {
   }
 
   onPeerUp(node: NodeId, member: MemberId): void {
-    this.nodeByMember.set(member, node);
+    if (!this.isCopy(node, member)) this.nodeByMember.set(member, node);
     this.memberByNode.set(node, member);
     this.#greetAt = 0;
     this.#disconnected = null;
+  }
+
+  /** Whether the node runs on a copy of another node's data directory. */
+  isCopy(node: NodeId, member: MemberId): boolean {
+    const { image } = this.#host;
+    if (image.nodeOf(node)?.memberId === member) return false;
+    return (
+      (this.nodeByMember.get(member) ?? node) !== node ||
+      findDiskConflict(image, node, member) !== null
+    );
   }
 
   /** Returns the node's member ID if it was connected. */
   onPeerDown(node: NodeId): MemberId | undefined {
     const member = this.memberByNode.get(node);
     this.memberByNode.delete(node);
-    if (member !== undefined) this.nodeByMember.delete(member);
     this.bootstrap?.onDisconnect(node);
     this.#disconnected = null;
+    if (member === undefined || this.nodeByMember.get(member) !== node) return undefined;
+    this.nodeByMember.delete(member);
     return member;
   }
 
@@ -102,7 +118,7 @@ export class Discovery {
   }
 
   /** Greets the peers if that is due. Returns the new cluster once the bootstrap servers agree. */
-  greet(now: number, raft: Raft | null): Origin | null {
+  greet(now: number, raft: Raft | null, isReplacement: boolean): Origin | null {
     const { address } = this.#host;
     // A node that is the only bootstrap server has no peer to wait for.
     if (now < this.#greetAt || (this.memberByNode.size === 0 && this.bootstrap === null))
@@ -110,7 +126,7 @@ export class Discovery {
     if (raft !== null && this.#hasControllerAddress(raft)) return null;
     this.#greetAt = now + announceIntervalMs;
     const { clusterId, seen } = this.bootstrap?.greeting() ?? { clusterId: "", seen: [] };
-    const greeting: Greeting = { kind: "greeting", ...address, clusterId, seen };
+    const greeting: Greeting = { kind: "greeting", ...address, clusterId, seen, isReplacement };
     for (const node of this.memberByNode.keys()) this.#effects.send(node, greeting);
     return this.bootstrap?.agreedOrigin() ?? null;
   }
@@ -143,6 +159,13 @@ export class Discovery {
     const isInitialMember = [...initial.voters, ...initial.learners].includes(member);
     const isBootstrapping = isInitialMember && greeting.clusterId !== "";
     if (!isBootstrapping && raft.role !== "leader") return this.#redirectToController(from);
+    // Before it becomes a learner, so that a rejected node leaves no trace.
+    const { image } = this.#host;
+    const reason =
+      findDiskConflict(image, from, member) ??
+      (greeting.isReplacement ? null : findReplacementConflict(image, from, member));
+    if (reason !== null && image.featureLevel >= nodeRejectionLevel)
+      return this.#effects.send(from, { kind: "node-rejected", member, reason });
     if (!isInitialMember) this.#admit(raft, member);
     if (greeting.clusterId === "") return;
     const clusterId = origin?.clusterId ?? this.#host.image.clusterId;

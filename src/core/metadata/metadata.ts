@@ -84,14 +84,26 @@ export {
   featureLevelMax,
   featureLevelMin,
   featureName,
+  nodeRejectionLevel,
 } from "./plan/plan_features.ts";
-export { findIdConflict, validateUnregister } from "./plan/plan_nodes.ts";
+export {
+  findDiskConflict,
+  findIdConflict,
+  findReplacementConflict,
+  validateUnregister,
+} from "./plan/plan_nodes.ts";
 export {
   type LocalFaults,
   type Observations,
   PartitionStatuses,
 } from "./image/partition_status.ts";
-export { hasOnlineQuorum, hasRecords, minIsrOf, ReplicaStates } from "./image/replica_states.ts";
+export {
+  hasOnlineQuorum,
+  hasRecords,
+  minIsrOf,
+  conflictingReplicas,
+  ReplicaStates,
+} from "./image/replica_states.ts";
 export { snapshotRecords, snapshotSteps } from "./image/snapshot.ts";
 export { topicConfigs } from "./configs/topic_configs.ts";
 export { isInternalTopic, schemasTopic, validateTopicName } from "./image/topic_names.ts";

@@ -79,6 +79,7 @@ import { PartitionTransactions } from "./transactions/transactions.ts";
 import { RemoteIo } from "./tiered_storage/remote_io.ts";
 import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
 import { Uploader } from "./tiered_storage/uploader.ts";
+import { Conflicts } from "./conflicts.ts";
 
 export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
@@ -147,6 +148,7 @@ export class Partitions {
   readonly #appends: AppendContext;
   readonly #host: ReplicationHost;
   readonly #backlog: StoreBacklog;
+  readonly #conflicts: Conflicts;
   readonly #loader: ProducerLoader;
   /** Null until this boot is registered: earlier metadata describes the previous process. */
   #replicator: Replicator | null = null;
@@ -208,6 +210,7 @@ export class Partitions {
     this.#deposed = features.register(new DeposedAppends(env));
     this.blocks = features.register(new BlockSizes(env, this));
     this.#retention = features.register(new Retention(env, this));
+    this.#conflicts = features.register(new Conflicts(env, this.#host));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
     const [offsets, buffers, deposed] = [this.#offsets, this.buffers, this.#deposed];
@@ -517,7 +520,7 @@ export class Partitions {
     this.isr.tick();
     this.unclean.tick(this.#replicator);
     this.#configureThrottles();
-    effects.disk.sweep(this.#isAssigned);
+    effects.disk.sweep(this.#isNeeded);
   }
 
   /** A read that fails locally goes on to the other replicas. */
@@ -540,8 +543,13 @@ export class Partitions {
   }
 
   #hasClosed(slot: Slot, gap: Gap): boolean {
-    if (!this.isStored(slot)) return !this.streams.isAssigned(slot);
-    const hasBatches = this.isLocal(slot) || this.#started.repair.hasClosed(slot, gap);
+    if (!this.isStored(slot))
+      return !((gap.conflictEpoch ?? 0) > 0
+        ? this.#keepsStream(slot)
+        : this.streams.isAssigned(slot));
+    const hasBatches = this.isLocal(slot)
+      ? !this.isInLimbo(slot)
+      : this.#started.repair.hasClosed(slot, gap);
     return hasBatches && this.chunks.isComplete(slot);
   }
 
@@ -555,10 +563,15 @@ export class Partitions {
     if (gap !== undefined) this.#replicator?.repair.prioritize(slot, gap.from);
   }
 
-  readonly #isAssigned = (topic: TopicId, partition: PartitionIndex): boolean => {
+  /** Whether the store must keep a stream that it has. */
+  readonly #isNeeded = (topic: TopicId, partition: PartitionIndex): boolean => {
     const slot = this.#env.image.topicById(topic)?.slotOf(partition);
-    return slot !== undefined && this.streams.isAssigned(slot);
+    return slot !== undefined && this.#keepsStream(slot);
   };
+
+  #keepsStream(slot: Slot): boolean {
+    return this.streams.isAssigned(slot) || this.#conflicts.has(slot) || this.streams.inspect(slot);
+  }
 
   /** Must run at the end of every step. */
   flush(): void {
@@ -638,7 +651,8 @@ export class Partitions {
     const { image, settings, now } = this.#env;
     const record = image.nodeOf(node);
     if (record === undefined) return this.#replicator?.removeNode(node);
-    if (this.#replicator !== null) return this.#replicator.applyNode(record, this.#host);
+    if (this.#replicator !== null)
+      return this.#replicator.applyNode(record, this.#host, image.isLoadingSnapshot);
     if (node !== settings.nodeId || record.bootId !== settings.bootId) return;
     // A snapshot lists the nodes before the partitions, which must all be known to enter limbo.
     if (image.isLoadingSnapshot) return;
@@ -671,6 +685,7 @@ export class Partitions {
       highWatermark: stored.highWatermark,
     });
     const epochs = image.epochsOf(slot);
+    if (this.#conflicts.detectStored(slot, epochs, stored)) return this.#hold(slot);
     const last = unsealedEpoch(epochs);
     assert(last !== undefined, "a partition has an unsealed epoch");
     const wasSoleReplica =
@@ -710,11 +725,18 @@ export class Partitions {
     this.#reconfigured.delete(slot);
     this.#deposed.resolve(slot);
     if (this.#replicator === null) return;
+    if (this.#conflicts.has(slot)) {
+      if (!this.#conflicts.release(slot)) return;
+      if (this.streams.isAssigned(slot)) return this.streams.reopen(slot);
+      return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    }
     if (!this.isStored(slot)) {
       if (this.#epochsAtRegistration.has(slot) && !this.streams.isAssigned(slot))
         this.#epochsAtRegistration.delete(slot);
       return this.streams.openEventually(slot);
     }
+    // Before the assignment, which a seal ends if it leaves this node's epoch empty.
+    if (this.#conflicts.detectOpen(slot, this.#replicator)) return this.#hold(slot);
     if (!this.streams.isAssigned(slot)) return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     this.#applyEpochs(slot);
     // Until a local partition's first append in an epoch, its replication state follows from the
@@ -729,6 +751,7 @@ export class Partitions {
   #applyEpochs(slot: Slot): void {
     const epochs = this.#env.image.epochsOf(slot);
     const previous = this.#open[slot]?.leader;
+
     this.#started.applyEpochs(slot, epochs, this.#host);
     this.#prioritizeGap(slot);
     const leader = this.#started.leaderOf(slot);
@@ -788,8 +811,19 @@ export class Partitions {
 
   /** Deletes the local replica and fails waiting requests with `code`. */
   #remove(slot: Slot, code: number): void {
-    this.#reconfigured.delete(slot);
+    this.#conflicts.remove(slot);
     this.streams.remove(slot);
+    this.#closeReplica(slot, code);
+  }
+
+  /** Leaves a conflicting replica on disk as it is. */
+  #hold(slot: Slot): void {
+    this.streams.hold(slot);
+    this.#closeReplica(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  }
+
+  #closeReplica(slot: Slot, code: number): void {
+    this.#reconfigured.delete(slot);
     this.#epochsAtRegistration.delete(slot);
     this.#host.idempotent.delete(slot);
     this.#replicator?.remove(slot);

@@ -17,7 +17,7 @@ import { type Offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import type { OpenedPartition } from "../../contracts/host/node_contract.ts";
 import type { Environment } from "./environment.ts";
 
-const State = { closed: 0, opening: 1, open: 2 } as const;
+const State = { closed: 0, opening: 1, open: 2, held: 3 } as const;
 const opensPerTick = 64;
 const trimsPerTick = 64;
 
@@ -35,6 +35,8 @@ export class StreamStates {
   readonly #queued = new Set<Slot>();
   /** Streams that the store could not open, in retry order. */
   readonly #failed = new Set<Slot>();
+  /** Stored streams of partitions that are no longer assigned here, and whether each is yet to be opened. */
+  readonly #leftovers = new Map<Slot, boolean>();
   readonly #canTrim: (slot: Slot) => boolean;
   /** Log start offsets that wait for `canTrim`, in retry order. */
   readonly #deferredTrims = new Map<Slot, Offset>();
@@ -77,7 +79,8 @@ export class StreamStates {
     this.#failed.delete(slot);
     if (image.isLoadingSnapshot) return void this.#queued.add(slot);
     this.#queued.delete(slot);
-    if (topic === undefined || !this.isAssigned(slot)) return;
+    if (topic === undefined || !(this.isAssigned(slot) || this.#leftovers.get(slot) === true))
+      return;
     this.#state[slot] = State.opening;
     this.#openCount += 1;
     effects.open(slot, topic.id, image.slotPartition(slot));
@@ -89,6 +92,14 @@ export class StreamStates {
     if (slot >= this.#cursor && (this.#env.image.nodeCount === 1 || this.isLocal(slot))) return;
     if (this.#openCount < openCountMax) this.open(slot);
     else this.#queued.add(slot);
+  }
+
+  /** Opens an unassigned stream once, to check it for a conflict. Returns false once that is done. */
+  inspect(slot: Slot): boolean {
+    if (this.#leftovers.get(slot) === false) return false;
+    this.#leftovers.set(slot, true);
+    if (u8At(this.#state, slot) === State.closed) this.#queued.add(slot);
+    return true;
   }
 
   openIfQueued(slot: Slot): void {
@@ -127,7 +138,20 @@ export class StreamStates {
     this.#env.effects.disk.trim(slot, logStart);
   }
 
+  /** Closes the stream without deleting it. Only `reopen` opens it again. */
+  hold(slot: Slot): void {
+    this.#deferredTrims.delete(slot);
+    this.#state[slot] = State.held;
+  }
+
+  reopen(slot: Slot): void {
+    this.#state[slot] = State.closed;
+    this.open(slot);
+  }
+
   remove(slot: Slot): void {
+    if (this.#env.image.slotTopic(slot) === undefined) this.#leftovers.delete(slot);
+    else this.#leftovers.set(slot, false);
     this.#deferredTrims.delete(slot);
     this.#queued.delete(slot);
     this.#state[slot] = State.closed;

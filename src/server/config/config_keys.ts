@@ -425,7 +425,7 @@ export const configKeys = {
     ),
     replace_node: boolean(
       false,
-      "Lets an empty data directory take over the node_id of a stopped node that had another peer address.",
+      "Lets an empty data directory replace the lost disk of a stopped node with this node_id. The old disk can then never rejoin.",
     ),
     secret: optionalText(
       "Shared secret that authenticates the nodes: at least 32 random characters. Required unless all peers use loopback.",

@@ -22,6 +22,8 @@ export type PeerSelf = Identity & PeerCredentials;
 export type DisconnectReason = "reset" | "refused" | "closed";
 
 export interface PeerSink {
+  /** Another process at this address runs on a copy of this data directory, or on its original. */
+  onSameDisk?(address: PeerAddress): void;
   /** `frame` is a view that is valid only during the call. */
   onFrame(from: NodeId, onFrame: Uint8Array): void;
   /** Called after all frames of one read event have been delivered. */

@@ -126,8 +126,13 @@ function macEquals(mac: Uint8Array, expected: Uint8Array): boolean {
   return mac.byteLength === expected.byteLength && timingSafeEqual(mac, expected);
 }
 
+/** Starts every nonce of this thread, so that it can tell itself from a process on a copy of its disk. */
+const threadMark = crypto.getRandomValues(new Uint8Array(8));
+
 function nonce(): Bytes {
-  return crypto.getRandomValues(new Uint8Array(nonceBytes));
+  const bytes = crypto.getRandomValues(new Uint8Array(nonceBytes));
+  bytes.set(threadMark);
+  return bytes;
 }
 
 /** Returns the reason why the two nodes must not connect, or null. */
@@ -182,6 +187,13 @@ export class ClientHandshake {
     view.setUint8(6, channels.indexOf(channel));
     putIdentity(view, 7, self);
     this.#hello.set(nonce(), 7 + identityBytes);
+  }
+
+  /** Whether the challenge came from another process. */
+  get isRemote(): boolean {
+    return threadMark.some(
+      (byte, i) => this.#challenge !== null && this.#challenge[1 + i] !== byte,
+    );
   }
 
   get hello(): Uint8Array {

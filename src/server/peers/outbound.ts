@@ -340,6 +340,8 @@ export class OutboundConnection implements FrameSink {
 
   /** One of the bootstrap addresses normally leads here, so that is checked less and less often. */
   #handleSelf(): void {
+    if (this.#attempt?.handshake?.isRemote === true)
+      this.#transport.sink.onSameDisk?.(this.#address);
     const isExpected = this.#address.node === null;
     if (!isExpected) this.#logOnce("peer-unreachable", remedies.self);
     this.isSelf = true;

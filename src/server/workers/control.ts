@@ -5,7 +5,7 @@ import { f64At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { metadataCopyBytes } from "../../limits/limits.ts";
 import { hostname } from "node:os";
-import { isWildcard } from "../../base/address.ts";
+import { formatAddress, isWildcard } from "../../base/address.ts";
 import {
   leaderEpoch,
   memberId,
@@ -126,6 +126,7 @@ class ControlServer implements ControlEffects, PeerSink {
     const stalls = new StallDetector(start.dataActivity);
     this.#node = new ControlNode(settings, {
       member: memberId(start.diskId),
+      isReplacement: start.isReplacement,
       hasPeers: (peers?.servers.length ?? 0) > 0,
       address: () => own?.now() ?? { host: "", port: 0 },
       dataAgeMs: () => stalls.stalledMs(performance.now()),
@@ -255,6 +256,7 @@ class ControlServer implements ControlEffects, PeerSink {
   #finishReplay(): void {
     this.#replayDone = true;
     this.#step({ kind: "start" });
+    if (this.#hasFailed) return;
     // Before connecting, so that a cluster that has replaced this node's cluster rejects it.
     const { clusterId, image } = this.#node;
     if (clusterId) this.#peers?.join(clusterId, image.featureLevel);
@@ -459,6 +461,14 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#step({ kind: "frame", from, bytes: new Uint8Array(frame) });
   }
 
+  /** The two processes would keep evicting each other's connections, so the registered one stays. */
+  onSameDisk(address: PeerAddress): void {
+    if (this.#registration === "done" || this.#hasFailed) return;
+    this.fatal("node-rejected", {
+      reason: `the node at ${formatAddress(address)} runs on a copy of the same data directory: stop one of them, or give this one a new server.node_id and an empty data directory`,
+    });
+  }
+
   onConnect(node: NodeId): void {
     const disk = this.#peers?.identityOf(node)?.disk;
     if (disk !== undefined) this.#step({ kind: "peer-up", node, member: memberId(disk) });
@@ -478,6 +488,11 @@ class ControlServer implements ControlEffects, PeerSink {
 
   fatal(event: string, fields: Readonly<Record<string, string | number>>): void {
     this.#hasFailed = true;
+    if (event === "node-rejected")
+      return post({
+        kind: "rejected",
+        message: `this node could not be registered: ${fields["reason"]}`,
+      });
     if (event === "unsupported-level")
       return post({ kind: "rejected", message: String(fields["reason"]) });
     const details = Object.entries(fields).map(([name, value]) => `${name} ${value}`);

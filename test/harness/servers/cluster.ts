@@ -75,11 +75,11 @@ export class Cluster {
   }
 
   /** Starts the process of a new node, on an empty disk, and does not wait for it. */
-  add(id: number): Promise<Server> {
+  add(id: number, settings: ClusterOptions["node"] = {}): Promise<Server> {
     const port = this.#peerPorts.get(id) ?? freePort();
     this.#peerPorts.set(id, port);
     const dataDir = this.#options.dataDirOf?.(id);
-    return this.#launch(id, port, dataDir === undefined ? {} : { dataDir });
+    return this.#launch(id, port, dataDir === undefined ? {} : { dataDir }, settings);
   }
 
   /** Restarts stopped nodes on their data at new addresses, without reconfiguring their peers. */
@@ -102,10 +102,19 @@ export class Cluster {
     }
   }
 
-  /** Starts a second process with the same node ID, on an empty disk at another address. */
-  async startDuplicate(id: number, settings: ClusterOptions["node"] = {}): Promise<Server> {
+  /** Starts a second process with the same node ID, at another address. Its disk is empty by default. */
+  async startDuplicate(
+    id: number,
+    settings: ClusterOptions["node"] = {},
+    dataDir?: string,
+  ): Promise<Server> {
     const first = this.server(id);
-    const second = await this.#launch(id, freePort(), {}, settings);
+    const second = await this.#launch(
+      id,
+      freePort(),
+      dataDir === undefined ? {} : { dataDir },
+      settings,
+    );
     this.servers.set(id, first);
     this.#retired.push(second);
     return second;
@@ -217,7 +226,7 @@ export class Cluster {
     const old = this.server(id);
     if (old.running) await old.kill9();
     await old.dispose();
-    return this.add(id);
+    return this.add(id, { "cluster.replace_node": true });
   }
 
   /**

@@ -19,6 +19,7 @@ import { shareBugs } from "./share.ts";
 import { stripingBugs } from "./striping.ts";
 import { transactionBugs } from "./transactions.ts";
 import { remoteStorageBugs } from "./remote_storage.ts";
+import { diskBugs } from "./disks.ts";
 
 export interface CatalogEntry extends PlantedBug {
   readonly simulator: SimulatorName;
@@ -58,6 +59,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, stripingBugs),
   ...entries("cluster", 1000, retentionBugs),
   ...entries("cluster", 1000, poolBugs),
+  ...entries("cluster", 1000, diskBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

@@ -43,6 +43,7 @@ export class ControlThread implements ControlEffects {
     });
     this.core = new ControlNode(settings, {
       member: memberId(node.drive.id),
+      isReplacement: node.isReplacement,
       hasPeers: bootstrapNodes.some((id) => id !== node.id),
       address: () => ({ host: "127.0.0.1", port: 7000 + node.id }),
       dataAgeMs: () => data.msSinceTick(),
@@ -110,7 +111,7 @@ export class ControlThread implements ControlEffects {
       fileDefaults: fileDefaultsOf(this.#data.settings),
       failedBoot: 0,
       lostCache: lostPageCache,
-      isReplacement: false,
+      isReplacement: this.#node.isReplacement,
       bootId: this.#data.settings.bootId,
       diskId: drive.id,
       bootCount: drive.bootCount,
@@ -120,7 +121,7 @@ export class ControlThread implements ControlEffects {
     this.propose(command, (outcome) => {
       if (outcome.kind !== "register") this.#needsRegistration = true;
       else if (outcome.result.code === 0) this.#data.isReady = true;
-      else this.#node.exitAndRestart(`registration rejected: ${outcome.result.message}`);
+      else this.#node.reject(`${outcome.result.message}`);
     });
   }
 
@@ -208,6 +209,8 @@ export class ControlThread implements ControlEffects {
   }
 
   fatal(event: string, fields: object): void {
+    if (event === "node-rejected")
+      return this.loop.schedule(0, () => this.#node.reject(JSON.stringify(fields)));
     fail(`node ${this.#node.id} exited with ${event} ${JSON.stringify(fields)}`);
   }
 }

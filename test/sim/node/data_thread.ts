@@ -208,6 +208,7 @@ export class DataThread implements Effects {
   }
 
   truncate(...args: Parameters<LogStore["truncate"]>): void {
+    for (const observer of this.machine.cluster.observers) observer.onTruncate?.(this, ...args);
     this.store.truncate(...args);
   }
 

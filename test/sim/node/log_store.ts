@@ -100,6 +100,16 @@ export class LogStore extends Store {
     this.headersRead.length = 0;
   }
 
+  /** As if everything staged had been synced, and the process had then crashed. */
+  copy(): LogStore {
+    const copy = new LogStore(this.ringBytes);
+    for (const [key, stream] of this.streams)
+      copy.streams.set(key, { ...stream, batches: [...stream.batches] });
+    copy.staged = this.staged;
+    copy.syncAll();
+    return copy;
+  }
+
   streamOf(slot: Slot): Stream {
     const stream = this.#open.get(slot);
     assert(stream !== undefined, "the partition is open");

@@ -20,6 +20,13 @@ export class MetadataStore extends Store {
     return position;
   }
 
+  copy(): MetadataStore {
+    const copy = new MetadataStore();
+    copy.journal = this.journal.map((record) => ({ ...record }));
+    copy.snapshot = this.snapshot;
+    return copy;
+  }
+
   trim(offset: number): void {
     const before = this.journal;
     this.journal = before.filter((record) => record.offset >= offset);

@@ -41,6 +41,10 @@ export class SimNode {
   process: { readonly control: ControlThread; readonly data: DataThread } | null = null;
   /** What the next process registers. A lower level stands for an older release. */
   featureLevelMax = featureLevelMax;
+  /** `cluster.replace_node`. */
+  isReplacement = false;
+  /** Processes that have exited because they could not register. */
+  rejectionCount = 0;
   hasPower = true;
   /** Whether the previous process ended in a power failure. */
   lostPageCache = false;
@@ -100,6 +104,20 @@ export class SimNode {
     };
   }
 
+  /** What an operator does after a disk has failed. */
+  replaceDrive(): void {
+    this.drive = this.createDrive();
+    this.isReplacement = true;
+  }
+
+  /** An atomic snapshot of the volume. */
+  copyDrive(): Drive {
+    const { log, metadata } = this.drive;
+    const chunks = new ChunkStore();
+    for (const file of this.drive.chunks.files) chunks.files.set(...file);
+    return { ...this.drive, chunks, log: log.copy(), metadata: metadata.copy() };
+  }
+
   diskLatency(): DiskLatency {
     const { write, sync } = this.cluster.options.latency.disk();
     return { write, sync: sync + this.diskDelayMs };
@@ -127,7 +145,7 @@ export class SimNode {
 
   /** Starts a process unless one is running. Startup writes to the disk, so it waits for a stall. */
   start(): void {
-    if (this.process !== null) return;
+    if (this.process !== null || !this.cluster.nodes.includes(this)) return;
     if (this.isDiskStalled) return this.#io.write.run(() => this.start());
     this.log("debug", "start", {});
     this.hasPower = true;
@@ -156,6 +174,11 @@ export class SimNode {
     this.log("warn", "exit", { reason });
     this.crash();
     this.cluster.clock.schedule(100, () => this.start());
+  }
+
+  reject(reason: string): void {
+    this.rejectionCount += 1;
+    this.exitAndRestart(`registration rejected: ${reason}`);
   }
 
   #stop(isPowerCut: boolean, survivingFraction: number): void {

@@ -122,7 +122,12 @@ function awaitProposals(scenario: Scenario, probeAt: number): Task {
   const busy = new Set(nodes);
   return scenario.waitFor(() => {
     for (const node of busy)
-      if (scenario.faultyNodes.has(node) || node.process?.control.core.isIdle) busy.delete(node);
+      if (
+        !nodes.includes(node) ||
+        scenario.faultyNodes.has(node) ||
+        node.process?.control.core.isIdle
+      )
+        busy.delete(node);
       else if (clock.now >= probeAt && node.isReady)
         node.process?.control.propose({ kind: "transfer", partitions: [] }, ({ kind }) => {
           if (kind !== "rejected") busy.delete(node);

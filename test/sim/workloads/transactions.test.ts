@@ -16,7 +16,11 @@ import { awaitSettled } from "./transactions.ts";
 function failPreload() {
   const random = new SimRandom(1);
   const scenario = new Scenario(
-    drawParameters(random, { nodes: 1 }, { faults: [], outageFaults: [], workloads: [] }),
+    drawParameters(
+      random,
+      { nodes: 1 },
+      { faults: [], outageFaults: [], diskMistakes: [], workloads: [] },
+    ),
     random,
     null,
   );

@@ -15,6 +15,7 @@ import type { HealthReason, PartitionCounts } from "../../../contracts/operation
 import {
   localProblems,
   type PartitionProblem,
+  replicaProblems,
 } from "../../../contracts/operations/partition_problems.ts";
 import { type NodeId, none, type Slot } from "../../../base/ids.ts";
 import { metadataSnapshotBytesMax } from "../../../limits/limits.ts";
@@ -23,6 +24,7 @@ import { plural, pluralWithExample } from "../../../text/plural.ts";
 import type { Job } from "../../../limits/work_queue.ts";
 import {
   type ClusterImage,
+  conflictingReplicas,
   type LocalFaults,
   type PartitionStatuses,
   ReplicaStates,
@@ -68,6 +70,8 @@ class Census {
   readonly leaderless = new Tally();
   readonly underReplicated = new Tally();
   readonly underMinIsr = new Tally();
+  /** By the node that has the conflicting replica. */
+  readonly conflicts = new Map<NodeId, Tally>();
   /** `underMinIsr` by cause. */
   readonly minIsr = { tooHigh: new Tally(), outOfSync: new Tally() };
   /** The first topic in `minIsr.tooHigh`, and the replicas that it needs. */
@@ -126,6 +130,11 @@ class Census {
           name: topic.name,
           replicas: topic.minInsyncReplicas(image.placementOf(slot).table.width),
         };
+    }
+    for (const node of conflictingReplicas(image, slot)) {
+      const tally = this.conflicts.get(node) ?? new Tally();
+      this.conflicts.set(node, tally);
+      tally.add(image, slot);
     }
     if (status.isReassigning) this.#reassigning += 1;
     if (problem === null) return;
@@ -314,6 +323,14 @@ export class ClusterHealth {
           message: `${partitions(tally)} ${problem.reason}`,
           remedy: problem.remedy,
         };
+    for (const [node, tally] of this.census().conflicts)
+      yield {
+        code: "replica-conflict",
+        severity: "degraded",
+        node,
+        message: `node ${node} keeps committed records that the logs of ${partitions(tally)} have lost, probably because another disk was restored`,
+        remedy: replicaProblems.replicaConflict.remedy,
+      };
     yield* this.#domainRisks.latest() ?? [];
     const { tooHigh, outOfSync } = minIsr;
     if (tooHighExample !== null) {

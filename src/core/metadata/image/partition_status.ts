@@ -11,7 +11,7 @@ import {
 } from "../../../contracts/operations/partition_problems.ts";
 import type { ControllerState } from "../../../contracts/host/node_contract.ts";
 import type { ClusterImage } from "./image.ts";
-import { ReplicaStates } from "./replica_states.ts";
+import { conflictingReplicas, ReplicaStates } from "./replica_states.ts";
 
 /** What a node knows in addition to the metadata. */
 export interface Observations {
@@ -100,6 +100,7 @@ export class PartitionStatuses {
       const mayBeDeposed = controller.unreachable.length > 0 && !this.#isWritable(slot);
       return mayBeDeposed ? leaderProblems.leaderUnconfirmed : null;
     }
+    if (this.#hasLostOnlyReplica(slot, leader)) return leaderProblems.replicaLost;
     const target = image.targetPlacementOf(slot);
     const { onlineCount, deficit } = this.replicas.stateOf(slot, target);
     const needed = negativeQuorum(target);
@@ -110,8 +111,29 @@ export class PartitionStatuses {
     return isShort ? leaderProblems.failoverBlocked : leaderProblems.failoverStalled;
   }
 
+  /** Such a partition is not among the failovers, because it normally stays unsealed until it is used. */
+  #hasLostOnlyReplica(slot: Slot, node: NodeId): boolean {
+    const image = this.#image;
+    const record = image.nodeOf(node);
+    const target = image.targetOf(slot);
+    const isLimbo =
+      (record?.isLimbo === true && !record.isSyncedDataIntact) ||
+      (image.gaps.find(slot, node)?.limboEpoch ?? 0) >= target;
+    if (!isLimbo || !image.isOnlyOn(slot, node)) return false;
+    return (
+      image.slotTopic(slot)?.durability !== "os" &&
+      (image.uncleanElectionOf(slot)?.epoch ?? 0) < target
+    );
+  }
+
   #requestProblem(slot: Slot, isReadable: boolean, faults: LocalFaults): PartitionProblem | null {
     if (!this.#isWritable(slot)) return replicaProblems.noWriteQuorum;
+    const conflicting = conflictingReplicas(this.#image, slot);
+    if (
+      conflicting.length > 0 &&
+      !this.#isWritable(slot, new ReplicaStates(this.#image, conflicting))
+    )
+      return replicaProblems.replicaConflict;
     if (!isReadable) return replicaProblems.recordsOffline;
     if (this.#observations.failingOver.has(slot)) return replicaProblems.leadersResigning;
     if (!this.#image.isLedBy(slot, this.#image.settings.nodeId)) return null;

@@ -42,6 +42,14 @@ export function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boole
   return image.placementsOf(slot).every(({ table }) => hasMember(table, node));
 }
 
+/** The replicas that keep committed batches which the log lacks, until an unclean election (ADR 130). */
+export function conflictingReplicas(image: ClusterImage, slot: Slot): readonly NodeId[] {
+  const electedEpoch = image.uncleanElectionOf(slot)?.epoch ?? 0;
+  return image.gaps
+    .of(slot)
+    .flatMap(({ node, conflictEpoch }) => (conflictEpoch > electedEpoch ? node : []));
+}
+
 /** Whether a write quorum is online. Without one, a new leader could not finish its epoch recovery. */
 export function hasOnlineQuorum(
   image: ClusterImage,

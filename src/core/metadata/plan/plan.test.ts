@@ -645,7 +645,14 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
         clusterId: fixture.settings.clusterId,
       } as const;
       fixture.run({ ...register, diskId: "d", bootCount: 5, logPosition: 100 });
-      const outcome = fixture.run({ ...register, diskId, bootId: 2, bootCount, logPosition });
+      const outcome = fixture.run({
+        ...register,
+        diskId,
+        bootId: 2,
+        isReplacement: true,
+        bootCount,
+        logPosition,
+      });
       expect(outcome.kind === "register" && outcome.result).toMatchObject({ code: 0 });
       expect(outcome.kind === "register" && outcome.result.message !== null).toBe(warns);
     });

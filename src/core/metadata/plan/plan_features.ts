@@ -24,6 +24,8 @@ export const featureLevelMin = 4;
 export const epochRulesLevel = 3;
 /** From this level, a pong lists unreachable peers, and a node announces its shutdown (ADR 126). */
 export const peerReportLevel = 5;
+/** From this level, the controller rejects a wrong data directory before it joins Raft (ADR 130). */
+export const nodeRejectionLevel = 5;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {

@@ -343,7 +343,7 @@ describe("metadata: limbo", () => {
     test(`the state of its disk decides whether a node is in limbo (${what})`, () => {
       const fixture = new MetadataFixture(replicated, 3);
       fixture.start(2, { logPosition: 100 });
-      fixture.start(2, { logPosition: 100, ...overrides });
+      fixture.start(2, { isReplacement: true, logPosition: 100, ...overrides });
       expect(fixture.image.nodeOf(nodeId(2))?.isLimbo).toBe(isLimbo);
     });
 

@@ -62,13 +62,6 @@ export function planRegister(
       `the cluster is finalized at feature level ${image.featureLevel}, but version ${command.version} supports only ${command.featureLevelMax}: start a newer version`,
     );
   }
-  // Its replicas are recorded under the old node ID and could not be found under a new one.
-  const holder = nodesExcept(image, node).find((each) => each.memberId === command.diskId);
-  if (holder !== undefined) {
-    return rejectRegistration(
-      `the data directory belongs to node ${holder.node}, not to node ${node}: set server.node_id = ${holder.node}`,
-    );
-  }
   const machine = command.machine === none ? node : command.machine;
   const { isCoordinatorOnly } = command;
   const conflict =
@@ -134,20 +127,33 @@ export function planDefaults(image: ClusterImage, command: CommandOf<"report-def
   return { records: [{ kind: "node-defaults", node, fileDefaults }], outcome: { kind } };
 }
 
-/**
- * Returns why the node cannot have its ID, or null. A new disk at the same address is a replacement. At
- * another address, it is more likely a copied configuration, and would discard that node's replicas.
- */
+/** Returns why the node cannot have its ID, or null. */
 export function findIdConflict(image: ClusterImage, command: CommandOf<"register">): string | null {
-  const { node, machine, diskId, peerHost, peerPort, isReplacement } = command;
-  const conflict =
-    machine === none || machine === node ? null : findMachineConflict(image, command);
+  const { node, machine, diskId, isReplacement } = command;
+  return (
+    findDiskConflict(image, node, diskId) ??
+    (machine === none || machine === node ? null : findMachineConflict(image, command)) ??
+    (isReplacement ? null : findReplacementConflict(image, node, diskId))
+  );
+}
+
+/** Returns an error if the disk is another node's, under whose ID its replicas are recorded. */
+export function findDiskConflict(image: ClusterImage, node: NodeId, diskId: string): string | null {
+  const holder = nodesExcept(image, node).find((each) => each.memberId === diskId);
+  if (holder === undefined) return null;
+  return `the data directory belongs to node ${holder.node}, not to node ${node}: set server.node_id = ${holder.node}, or use an empty data directory if this one is a copy`;
+}
+
+/** Returns an error if the node is known with another disk, which a registration would lock out. */
+export function findReplacementConflict(
+  image: ClusterImage,
+  node: NodeId,
+  diskId: string,
+): string | null {
   const existing = image.nodeOf(node);
-  if (conflict !== null || existing === undefined || existing.memberId === diskId) return conflict;
-  if (isReplacement) return null;
-  if (existing.peerHost === peerHost && existing.peerPort === peerPort) return null;
+  if (existing === undefined || existing.memberId === diskId) return null;
   const address = formatAddress({ host: existing.peerHost, port: existing.peerPort });
-  return `node ID ${node} belongs to the node at ${address}, which has another data directory: choose a new server.node_id, or set cluster.replace_node = true if that node's disk is lost`;
+  return `node ID ${node} belongs to the node at ${address}, which has another data directory: mount its volume at server.data_dir, choose a new server.node_id, or set cluster.replace_node = true if that node's disk is lost`;
 }
 
 /** Returns why the node cannot join the machine of another node, or null. */

@@ -44,7 +44,8 @@ test("prefix: a commit moves the start of the tail but not of the log, and is in
 const races: Record<string, (state: ReturnType<typeof afterPass>) => unknown> = {
   "the leader has changed": ({ fixture, name }) =>
     fixture.run({ kind: "transfer", partitions: [{ ...name, leader: nodeId(2) }] }),
-  "an acknowledging node has a new disk": ({ fixture }) => fixture.start(2, { diskId: "new" }),
+  "an acknowledging node has a new disk": ({ fixture }) =>
+    fixture.start(2, { diskId: "new", isReplacement: true }),
   "a node has acknowledged a different chunk": ({ command }) =>
     elementAt(command.acks, 1).sequences.fill(7),
   "a reassignment has started": ({ fixture, name }) =>

@@ -7,7 +7,7 @@ import type { Command, CommandResult } from "../../../contracts/host/commands.ts
 import { replicaNodesOf } from "../../../contracts/log/copyset.ts";
 import { chunksOnly, type EpochRecord } from "../../../contracts/log/epochs.ts";
 import type { ClusterImage } from "../image/image.ts";
-import { ReplicaStates } from "../image/replica_states.ts";
+import { conflictingReplicas, ReplicaStates } from "../image/replica_states.ts";
 import { groupByTopic } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -35,7 +35,7 @@ function isServing(image: ClusterImage, slot: Slot, replicas: ReplicaStates): bo
 
 /**
  * An election applies to a partition that is failing over, or that has sealed epochs of which no
- * online replica is complete.
+ * online replica is complete. It also lets a conflicting replica discard its batches.
  */
 export function previewUncleanElection(
   image: ClusterImage,
@@ -73,7 +73,7 @@ export function previewUncleanElection(
       ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
       "no replica of the partition is online",
     );
-  else if (!isNeeded) result = notNeeded;
+  else if (!isNeeded && conflictingReplicas(image, slot).length === 0) result = notNeeded;
   return { result, epoch, abandoned, survivors };
 }
 
@@ -93,7 +93,7 @@ export function planUncleanElections(
       continue;
     }
     // A request may name every partition of the cluster.
-    if (isServing(image, slot, replicas)) {
+    if (isServing(image, slot, replicas) && conflictingReplicas(image, slot).length === 0) {
       partitions.push(notNeeded);
       continue;
     }

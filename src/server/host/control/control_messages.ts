@@ -26,6 +26,7 @@ export interface ControlStart {
   /** Handle of the metadata store. */
   readonly store: number;
   readonly diskId: string;
+  readonly isReplacement: boolean;
   readonly settings: Settings;
   /** Shared memory for the thread's event loop statistics; null if metrics are not served. */
   readonly loopStats: Float64Array | null;
