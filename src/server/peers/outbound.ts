@@ -209,7 +209,7 @@ export class OutboundConnection implements FrameSink {
         tls: { ...self.tls, serverName: host, rejectUnauthorized: true },
       }),
       socket: {
-        open: (socket) => (isCurrent() ? this.#onOpen(socket, attempt) : void socket.end()),
+        open: (socket) => (isCurrent() ? this.#onOpen(socket, attempt) : socket.terminate()),
         handshake: (socket, success, error) => {
           if (!isCurrent()) return;
           if (success && error === null && socket.authorized)
