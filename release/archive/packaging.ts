@@ -68,9 +68,10 @@ const completions = { bash: "pyralog.bash", zsh: "_pyralog", fish: "pyralog.fish
 /**
  * Copies the Helm chart. Its templates are not rendered here, because Helm uses the same braces.
  */
-function copyChart(folder: string): void {
+export function copyChart(folder: string): void {
   cpSync(join(root, "release", "packaging", "chart"), folder, { recursive: true });
   writeFileSync(join(folder, "Chart.yaml"), render("chart/Chart.yaml"));
+  cpSync(join(root, "release/packaging/monitoring/alerts.yaml"), join(folder, "files/alerts.yaml"));
 }
 
 /** Fills the folder of an archive with everything but the executable. */

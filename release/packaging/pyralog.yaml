@@ -1,7 +1,7 @@
 # Three nodes on Kubernetes 1.28 or later, using the image built from the release's Dockerfile.
 # Create the certificate, the cluster secret and the admin's password once, then apply this file:
 #   NS=default
-#   pyralog init secrets --tls --hosts pyralog-clients --san "pyralog-clients.$NS.svc,pyralog-0.pyralog,pyralog-1.pyralog,pyralog-2.pyralog,*.pyralog.$NS.svc,*.pyralog.$NS.svc.cluster.local"
+#   pyralog init secrets --tls --hosts pyralog-clients --san "pyralog-clients.$NS.svc,*.pyralog.$NS.svc"
 #   kubectl -n $NS create secret generic pyralog --from-file=secrets/node-1
 #   kubectl -n $NS apply -f pyralog.yaml
 # Clients inside Kubernetes bootstrap from pyralog-clients:9092 with SASL_SSL and secrets/ca.crt.
@@ -9,6 +9,8 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: pyralog
+  labels:
+    app.kubernetes.io/name: pyralog
 data:
   # Environment variables from the image and the pod override this file.
   node.toml: |
@@ -16,9 +18,9 @@ data:
     peer_addr = "0.0.0.0:7070"
 
     [cluster]
-    bootstrap_servers = ["pyralog-0.pyralog:7070", "pyralog-1.pyralog:7070", "pyralog-2.pyralog:7070"]
     secret_file = "/etc/pyralog-secret/secret"
-    # Only one pod can have an ordinal, so an empty volume is always a replaced disk.
+    # A pod does not start without its claim, so an empty volume is a replaced disk. Turn this off
+    # with local volumes, which are also empty while their disk is not mounted.
     replace_node = true
 
     [security]
@@ -51,6 +53,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pyralog-clients
+  labels:
+    app.kubernetes.io/name: pyralog
 spec:
   selector:
     app.kubernetes.io/name: pyralog
@@ -62,11 +66,15 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: pyralog
+  labels:
+    app.kubernetes.io/name: pyralog
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: pyralog
+  labels:
+    app.kubernetes.io/name: pyralog
 spec:
   maxUnavailable: 1
   selector:
@@ -77,6 +85,8 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: pyralog
+  labels:
+    app.kubernetes.io/name: pyralog
 spec:
   serviceName: pyralog
   replicas: 3
@@ -92,9 +102,6 @@ spec:
     spec:
       serviceAccountName: pyralog
       automountServiceAccountToken: false
-      # A node advertises its host name until it finds itself among the bootstrap servers. The name
-      # is limited to 64 characters, which leaves 28 for the namespace.
-      setHostnameAsFQDN: true
       # Service links would add PYRALOG_ variables that are not settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
@@ -142,14 +149,15 @@ spec:
                   fieldPath: metadata.namespace
             - name: PYRALOG_SERVER_ADVERTISED_ADDR
               value: $(POD_NAME).pyralog.$(POD_NAMESPACE).svc:9092
+            - name: PYRALOG_SERVER_ADVERTISED_PEER_HOST
+              value: $(POD_NAME).pyralog.$(POD_NAMESPACE).svc
+            - name: PYRALOG_CLUSTER_BOOTSTRAP_SERVERS
+              value: pyralog-0.pyralog.$(POD_NAMESPACE).svc:7070,pyralog-1.pyralog.$(POD_NAMESPACE).svc:7070,pyralog-2.pyralog.$(POD_NAMESPACE).svc:7070
             # Kubernetes 1.35 and later copy this label from the machine. Otherwise it is empty.
             - name: PYRALOG_KAFKA_BROKER_RACK
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            # A restarted pod has a new IP address, and its peers would cache the old one for 30 s.
-            - name: BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS
-              value: "0"
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: http, containerPort: 8080 }

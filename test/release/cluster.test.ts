@@ -173,7 +173,7 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   writeFileSync(join(folder, "hosts"), names);
   expect(await sandbox.run(network)).toEqual({ code: 0, text: "" });
 
-  const start = ({ i, name, full }: (typeof pods)[number]): SandboxProcess => {
+  const start = ({ i, name }: (typeof pods)[number]): SandboxProcess => {
     const podFields: Readonly<Record<string, string>> = {
       PYRALOG_SERVER_NODE_ID: `${i}`,
       POD_NAME: name,
@@ -191,7 +191,7 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
     const image = environmentOfImage().join(" ");
     const volume = `PYRALOG_SERVER_DATA_DIR=${folder}/pod-${i}`;
     const node = `env -i ${image} ${envArgs(Object.fromEntries(settings))} ${volume} ./pyralog`;
-    const inside = `hostname ${full}; exec ${node} --config ../node.toml`;
+    const inside = `hostname ${name}; exec ${node} --config ../node.toml`;
     return sandbox.start(`exec ip netns exec ${i} unshare --uts sh -c "${inside}"`, unpacked);
   };
   const nodes = pods.map(start);
@@ -199,13 +199,13 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   await expectCluster(
     nodes,
     addresses,
-    `${cli} --profile secrets --bootstrap pyralog-2.pyralog:9092`,
+    `${cli} --profile secrets --bootstrap pyralog-2.pyralog.tea.svc:9092`,
   );
 
   const { path, port } = container.readinessProbe.httpGet;
   const number = container.ports.find(({ name }) => name === port)?.containerPort;
   needTool("curl", "curl");
-  const probe = `curl --silent --show-error --fail --cacert ${unpacked}/secrets/ca.crt https://pyralog-1.pyralog:${number}${path}`;
+  const probe = `curl --silent --show-error --fail --cacert ${unpacked}/secrets/ca.crt https://pyralog-1.pyralog.tea.svc:${number}${path}`;
   expect(await sandbox.run(probe)).toEqual({ code: 0, text: '{"status":"ready"}' });
   for (const node of nodes) expect(node.text).not.toContain("is not a known setting");
   await stop(nodes.splice(1, 1));

@@ -1,17 +1,16 @@
+{{- $name := include "pyralog.fullname" . -}}
 {{- if .Values.serviceMonitor.enabled -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ .Release.Name }}
-  {{- with .Values.serviceMonitor.labels }}
+  name: {{ $name }}
   labels:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+    {{- merge (dict) .Values.serviceMonitor.labels (include "pyralog.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   # The headless service, which also lists the pods that are not ready.
   selector:
     matchLabels:
-      app.kubernetes.io/name: {{ .Release.Name }}
+      app.kubernetes.io/name: {{ $name }}
       app.kubernetes.io/component: nodes
   endpoints:
     - port: http
@@ -21,10 +20,10 @@ spec:
       scheme: https
       tlsConfig:
         # Prometheus connects to the pod's IP address, which is not in the certificate.
-        serverName: {{ .Release.Name }}-clients
+        serverName: {{ $name }}-clients
         ca:
           secret:
-            name: {{ .Values.tls.secret | default .Values.secret | default .Release.Name }}
+            name: {{ .Values.tls.secret | default .Values.secret | default $name }}
             key: ca.crt
       {{- end }}
       {{- if .Values.authentication }}

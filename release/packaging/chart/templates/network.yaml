@@ -1,16 +1,20 @@
+{{- $name := include "pyralog.fullname" . -}}
 # A headless service for the nodes, which must resolve each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels:
-    app.kubernetes.io/name: {{ .Release.Name }}
+    {{- include "pyralog.labels" $ | nindent 4 }}
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
+  {{- if $.Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   publishNotReadyAddresses: true
   selector:
-    app.kubernetes.io/name: {{ .Release.Name }}
+    app.kubernetes.io/name: {{ $name }}
   ports:
     - { name: kafka, port: 9092 }
     - { name: http, port: 8080 }
@@ -20,35 +24,59 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-clients
+  name: {{ $name }}-clients
+  labels:
+    {{- include "pyralog.labels" $ | nindent 4 }}
   {{- with .Values.serviceAnnotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
+  {{- if $.Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   selector:
-    app.kubernetes.io/name: {{ .Release.Name }}
+    app.kubernetes.io/name: {{ $name }}
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: http, port: 8080, targetPort: http }
-{{- if .Values.external.host }}
-{{- if gt (int .Values.replicas) 10 }}{{ fail "external.host supports at most 10 replicas" }}{{ end }}
+{{- $external := .Values.external }}
+{{- if or $external.host $external.domain }}
 {{- range $pod := until (int .Values.replicas) }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-external-{{ . }}
+  name: {{ $name }}-external-{{ . }}
+  labels:
+    {{- include "pyralog.labels" $ | nindent 4 }}
+  {{- $annotations := deepCopy $external.annotations }}
+  {{- with $external.domain }}
+  {{- $_ := set $annotations "external-dns.alpha.kubernetes.io/hostname" (printf "%s-%d.%s" $name $pod .) }}
+  {{- end }}
+  {{- with $annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
-  type: NodePort
+  type: {{ if $external.host }}NodePort{{ else }}LoadBalancer{{ end }}
+  {{- with $external.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  {{- if $.Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   # A node can lead partitions before it is ready.
   publishNotReadyAddresses: true
   selector:
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ . }}
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ . }}
   ports:
-    - { name: external, port: 9094, nodePort: {{ add $.Values.external.firstNodePort . }} }
-    {{- range untilStep 1 (int $.Values.nodesPerPod) 1 }}
-    - { name: external-{{ . }}, port: {{ add 9094 (mul 10 .) }}, nodePort: {{ add $.Values.external.firstNodePort $pod (mul 10 .) }} }
+    {{- range until (int $.Values.nodesPerPod) }}
+    - name: external{{ if . }}-{{ . }}{{ end }}
+      port: {{ add 9094 (mul 10 .) }}
+      {{- if $external.host }}
+      nodePort: {{ add $external.firstNodePort $pod (mul 10 .) }}
+      {{- end }}
     {{- end }}
 {{- end }}
 {{- end }}

@@ -1,28 +1,28 @@
+{{- $name := include "pyralog.fullname" . -}}
 {{- $scheme := ternary ", scheme: HTTPS" "" .Values.tls.enabled -}}
-{{- $secret := .Values.secret | default .Release.Name -}}
+{{- $secret := .Values.secret | default $name -}}
 {{- $volumes := ternary (int .Values.nodesPerPod) 1 .Values.storage.volumePerNode -}}
-{{- $account := .Values.serviceAccount.name | default (ternary .Release.Name "default" .Values.serviceAccount.create) -}}
+{{- $account := .Values.serviceAccount.name | default (ternary $name "default" .Values.serviceAccount.create) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
+  labels:
+    {{- include "pyralog.labels" $ | nindent 4 }}
 spec:
-  serviceName: {{ .Release.Name }}
+  serviceName: {{ $name }}
   replicas: {{ .Values.replicas }}
   # Bootstrap needs all initial voters, so the pods must start together.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
-      app.kubernetes.io/name: {{ .Release.Name }}
+      app.kubernetes.io/name: {{ $name }}
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: {{ .Release.Name }}
-        {{- with omit .Values.podLabels "app.kubernetes.io/name" }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- merge (dict) (omit .Values.podLabels "app.kubernetes.io/name") (include "pyralog.labels" . | fromYaml) | toYaml | nindent 8 }}
       annotations:
-        # A node does not watch its file, so a new configuration must change the pod.
+        # A node does not watch node.toml, so a new configuration must change the pod.
         checksum/configuration: {{ include (print .Template.BasePath "/configuration.yaml") . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -35,20 +35,15 @@ spec:
       {{ $key }}: {{ toJson . }}
       {{- end }}
       {{- end }}
-      # A node advertises its host name until it finds itself among the bootstrap servers. The name
-      # is limited to 64 characters.
-      setHostnameAsFQDN: true
       # Service links would add PYRALOG_ variables that are not settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+        {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+        {{- omit .Values.podSecurityContext "runAsUser" "runAsGroup" "fsGroup" | toYaml | nindent 8 }}
+        {{- else }}
+        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- end }}
       {{- with .Values.zones.spread }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -56,7 +51,7 @@ spec:
           whenUnsatisfiable: {{ . }}
           labelSelector:
             matchLabels:
-              app.kubernetes.io/name: {{ $.Release.Name }}
+              app.kubernetes.io/name: {{ $name }}
       {{- end }}
       affinity:
         {{- with .Values.affinity }}
@@ -69,7 +64,7 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels:
-                    app.kubernetes.io/name: {{ .Release.Name }}
+                    app.kubernetes.io/name: {{ $name }}
         {{- end }}
       containers:
         - name: node
@@ -90,7 +85,26 @@ spec:
                 fieldRef:
                   fieldPath: metadata.namespace
             - name: PYRALOG_SERVER_ADVERTISED_ADDR
-              value: $(POD_NAME).{{ .Release.Name }}.$(POD_NAMESPACE).svc:9092
+              value: $(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc:9092
+            - name: PYRALOG_SERVER_ADVERTISED_PEER_HOST
+              value: $(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc
+            - name: PYRALOG_CLUSTER_BOOTSTRAP_SERVERS
+              value: {{ range until (min 3 .Values.replicas | int) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.{{ $name }}.$(POD_NAMESPACE).svc:7070{{ end }}
+            {{- if eq (int .Values.replicas) 1 }}
+            - name: PYRALOG_REPLICATION_REPLICATION_FACTOR
+              value: "1"
+            {{- end }}
+            {{- if .Values.ipv6 }}
+            - name: PYRALOG_SERVER_BIND_ADDR
+              value: "[::]:9092"
+            - name: PYRALOG_SERVER_HTTP_ADDR
+              value: "[::]:8080"
+            {{- end }}
+            {{- if .Values.tls.clientCaSecret }}
+            # The kubelet's probes have no certificate, so HTTP clients log in without one.
+            - name: PYRALOG_LISTENERS_HTTP_AUTHENTICATION
+              value: {{ without .Values.authentication "mTLS" | join "," | default "PLAIN" }}
+            {{- end }}
             {{- if .Values.zones.rack }}
             # Kubernetes 1.35 and later copy this label from the machine. Otherwise it is empty.
             - name: PYRALOG_KAFKA_BROKER_RACK
@@ -98,16 +112,17 @@ spec:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
             {{- end }}
-            {{- if .Values.external.host }}
+            {{- if or .Values.external.host .Values.external.domain }}
             - name: PYRALOG_LISTENERS_EXTERNAL_BIND_ADDR
-              value: 0.0.0.0:9094
-            # The pod's ordinal is the last digit of its node port.
+              value: "{{ include "pyralog.wildcard" . }}:9094"
             - name: PYRALOG_LISTENERS_EXTERNAL_ADVERTISED_ADDR
-              value: "{{ .Values.external.host }}:{{ div .Values.external.firstNodePort 10 }}$(PYRALOG_SERVER_NODE_ID)"
+              {{- with .Values.external.host }}
+              # The pod's ordinal is the last digit of its node port.
+              value: "{{ contains ":" . | ternary (printf "[%s]" (trimAll "[]" .)) . }}:{{ div $.Values.external.firstNodePort 10 }}$(PYRALOG_SERVER_NODE_ID)"
+              {{- else }}
+              value: $(POD_NAME).{{ .Values.external.domain }}:9094
+              {{- end }}
             {{- end }}
-            # A restarted pod has a new IP address, and its peers would cache the old one for 30 s.
-            - name: BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS
-              value: "0"
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -139,10 +154,7 @@ spec:
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            {{- toYaml .Values.securityContext | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/pyralog }
             {{- range untilStep 1 $volumes 1 }}
@@ -153,10 +165,16 @@ spec:
             {{- if .Values.tls.enabled }}
             - { name: tls, mountPath: /etc/pyralog-tls, readOnly: true }
             {{- end }}
+            {{- if .Values.tls.clientCaSecret }}
+            - { name: client-ca, mountPath: /etc/pyralog-client-ca, readOnly: true }
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap:
-            name: {{ .Release.Name }}
+            name: {{ $name }}
         - name: secret
           secret:
             secretName: {{ $secret }}
@@ -164,6 +182,15 @@ spec:
         - name: tls
           secret:
             secretName: {{ .Values.tls.secret | default $secret }}
+        {{- end }}
+        {{- with .Values.tls.clientCaSecret }}
+        - name: client-ca
+          secret:
+            secretName: {{ . }}
+            items: [{ key: ca.crt, path: ca.crt }]
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     {{- range until $volumes }}
@@ -182,18 +209,22 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
+  labels:
+    {{- include "pyralog.labels" $ | nindent 4 }}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
-      app.kubernetes.io/name: {{ .Release.Name }}
+      app.kubernetes.io/name: {{ $name }}
 {{- if .Values.serviceAccount.create }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $account }}
+  labels:
+    {{- include "pyralog.labels" $ | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
