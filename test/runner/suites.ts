@@ -161,6 +161,14 @@ export const suites: readonly Suite[] = [
   }),
   system.files("release", "archive and packaging", `test/release !${helmChart}`, sandbox),
   long.files("chart", "the Helm chart", helmChart, sandbox),
+  ...["updates", "ipv6", "staging"].map((scenario) =>
+    long.command(
+      `pods-${scenario}`,
+      `the chart's pods in namespaces (${scenario})`,
+      `bun test/release/pods.ts ${scenario}`,
+      executable,
+    ),
+  ),
   system.command(
     "smoke",
     "release/smoke.sh",

@@ -50,6 +50,7 @@ export async function issueCertificate(
   authority: KeyPair,
   subject: string,
   hosts: readonly string[],
+  days = certificateDays,
 ): Promise<KeyPair> {
   const issuer = new x509.X509Certificate(authority.cert);
   const issuerKey = x509.PemConverter.decodeFirst(authority.key);
@@ -58,7 +59,7 @@ export async function issueCertificate(
   const certificate = await x509.X509CertificateGenerator.create({
     subject,
     issuer: issuer.subject,
-    ...validity(certificateDays),
+    ...validity(days),
     signingAlgorithm: algorithm,
     publicKey: keys.publicKey,
     signingKey: await crypto.subtle.importKey("pkcs8", issuerKey, algorithm, false, ["sign"]),

@@ -1,0 +1,171 @@
+// `bun test/release/pods.ts SCENARIO` runs the chart's pods in namespaces, with a producer. It fails if
+// a record is lost, repeated or reordered, or a write waits for over 10 s. It needs root.
+//
+//   updates   three rolling updates with reused addresses and stale DNS, and a certificate renewal
+//   ipv6      one such update, on a network without IPv4
+//   staging   one pod that requires client certificates, and then grows to three
+
+import { deepEqual, ok } from "node:assert/strict";
+import { Client } from "../../src/client/client.ts";
+import { exitOnSignals, scratchDir } from "../harness/process/child.ts";
+import { rejectionOf } from "../harness/rejection.ts";
+import { createAuthority, issueCertificate } from "../harness/servers/pki.ts";
+import { needRoot } from "../harness/tier.ts";
+import { needTool } from "../harness/tools/tools.ts";
+import { until } from "../harness/until.ts";
+import { needHelm } from "./helm.ts";
+import { clientHost, domain, PodNetwork } from "./pod_network.ts";
+
+const writeMsMax = 10_000;
+const firstCertificateMs = 45_000;
+/** How long the old address of a pod stays in the DNS caches of the clients and the other pods. */
+const staleMs = { client: 5000, pods: [2000, 12_000] };
+const partitions = [0, 1, 2, 3, 4, 5];
+const valuesByScenario: Readonly<Record<string, string>> = {
+  updates: "replicas=3",
+  ipv6: "ipv6=true",
+  staging: "replicas=1,authentication={mTLS},tls.clientCaSecret=ca,superUsers={User:CN=app}",
+};
+
+exitOnSignals();
+const [scenario = "", folder] = process.argv.slice(2);
+const values = valuesByScenario[scenario] ?? "";
+ok(values !== "", `the scenarios are ${Object.keys(valuesByScenario).join(", ")}`);
+if (folder === undefined) {
+  needRoot("create namespaces");
+  needTool("ip", "iproute2");
+  needHelm();
+  const enclose = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount"];
+  const { exited } = Bun.spawn([...enclose, ...process.argv, scratchDir("pods")], {
+    env: { ...process.env, BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS: "0", NO_PROXY: "*", no_proxy: "*" },
+    stdio: ["ignore", "inherit", "inherit"],
+  });
+  process.exit(await exited);
+}
+
+const network = await PodNetwork.create(folder, scenario === "ipv6");
+const authority = await createAuthority();
+const [secret, password] = [crypto.randomUUID(), crypto.randomUUID()];
+const login =
+  scenario === "staging"
+    ? { tls: { ca: authority.cert, ...(await issueCertificate(authority, "CN=app", ["app"])) } }
+    : ({
+        tls: { ca: authority.cert },
+        sasl: { mechanism: "SCRAM-SHA-256", username: "admin", password },
+      } as const);
+const addressOf = (pod: number): string => `pyralog-${pod}.${domain}:9092`;
+/** The address that the last deleted pod has released. */
+let freeHost = 5;
+const previousHosts = new Map<number, number>();
+
+async function issue(days: number): Promise<void> {
+  const { cert, key } = await issueCertificate(authority, "CN=node", [`*.${domain}`], days);
+  await network.setSecret({
+    "tls.crt": cert,
+    "tls.key": key,
+    "ca.crt": authority.cert,
+    secret,
+    "admin.password": password,
+  });
+}
+
+/** Each pod gets the address of the one before it, which its own DNS cache still has for that one. */
+async function rollingUpdate(): Promise<void> {
+  for (const pod of [2, 1, 0]) {
+    const [host, old] = [freeHost, network.pod(pod).host];
+    await network.stop(pod);
+    freeHost = old;
+    previousHosts.set(pod, old);
+    network.cache(clientHost, pod, old, staleMs.client);
+    for (const [other, previous] of previousHosts)
+      network.cache(host, other, previous, staleMs.client);
+    for (const [i, ms] of staleMs.pods.entries())
+      network.cache(network.pod((pod + 1 + i) % 3).host, pod, old, ms);
+    await network.start(pod, host, values);
+    await network.whenReady();
+    console.log(`pod ${pod} has moved from address ${old} to ${host}`);
+  }
+  ok(network.staleResponseCount > 0, "DNS was stale");
+}
+
+/** No pod restarts or gets a signal until the first certificate has expired. */
+async function renewCertificate(expiresAt: number): Promise<void> {
+  await issue(1);
+  await until("the first certificate has expired", () => Date.now() > expiresAt + 1000);
+  for (const pod of network.pods.keys()) {
+    await using client = new Client({ bootstrap: [addressOf(pod)], ...login });
+    await client.admin.createTopic({ name: `renewed-${pod}`, partitions: 1 });
+  }
+  console.log("every pod accepts clients after the first certificate has expired");
+}
+
+async function grow(): Promise<void> {
+  await using anonymous = new Client({
+    bootstrap: [addressOf(0)],
+    tls: { ca: authority.cert },
+    retryMs: 1000,
+  });
+  await rejectionOf(anonymous.admin.createTopic({ name: "denied", partitions: 1 }));
+  for (const pod of [1, 2]) await network.start(pod, 2 + pod, `${values},replicas=3`);
+  await network.whenReady();
+  await using client = new Client({ bootstrap: [addressOf(2)], ...login });
+  await client.admin.createTopic({ name: "wide", partitions: 1, replicas: 3 });
+}
+
+/** Writes 0, 1, 2 and so on to each partition until `work` is done, and then reads them. */
+async function produceDuring(work: () => Promise<void>): Promise<void> {
+  const bootstrap = Array.from(network.pods.keys(), addressOf);
+  await using client = new Client({ bootstrap, ...login });
+  await client.admin.createTopic({ name: "t", partitions: partitions.length });
+  const producer = client.producer();
+  const state = { isDone: false, slowestMs: 0 };
+  const write = async (partition: number): Promise<string[]> => {
+    const sent: string[] = [];
+    for (; !state.isDone; await Bun.sleep(100)) {
+      const [value, startMs] = [`${sent.length}`, performance.now()];
+      await producer.send({ topic: "t", partition, value });
+      sent.push(value);
+      state.slowestMs = Math.max(state.slowestMs, Math.ceil(performance.now() - startMs));
+      ok(state.slowestMs <= writeMsMax, `a write to t/${partition} took ${state.slowestMs} ms`);
+    }
+    return sent;
+  };
+  const [sent] = await Promise.all([
+    Promise.all(partitions.map(write)),
+    work().then(() => (state.isDone = true)),
+  ]);
+  // These end the read even if records are missing.
+  for (const partition of partitions) await producer.send({ topic: "t", partition, value: "end" });
+  const read = partitions.map((): string[] => []);
+  for await (const { partition, records } of client.consumer([{ topic: "t", from: "earliest" }])) {
+    read[partition]?.push(...records.map(({ value }) => Buffer.from(value ?? []).toString()));
+    if (read.every((each) => each.at(-1) === "end")) break;
+  }
+  deepEqual(
+    read,
+    sent.map((each) => [...each, "end"]),
+  );
+  console.log(`ok    ${sent.flat().length} records; the slowest write took ${state.slowestMs} ms`);
+}
+
+try {
+  await issue(scenario === "updates" ? firstCertificateMs / 86_400_000 : 1);
+  const expiresAt = Date.now() + firstCertificateMs;
+  for (const pod of scenario === "staging" ? [0] : [0, 1, 2])
+    await network.start(pod, 2 + pod, values);
+  await network.whenReady();
+  await produceDuring(async () => {
+    if (scenario === "staging") return grow();
+    if (scenario === "ipv6") return rollingUpdate();
+    await renewCertificate(expiresAt);
+    for (let round = 0; round < 3; round += 1) await rollingUpdate();
+  });
+} catch (error) {
+  console.error(error);
+  process.exitCode = 1;
+}
+for (const [pod, { child }] of network.pods)
+  for (const line of child.log().split("\n"))
+    if (process.exitCode === 1 || /"level":"(warn|error)"/.test(line))
+      console.log(`pod ${pod}: ${line}`);
+process.exit();
