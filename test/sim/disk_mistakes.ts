@@ -39,6 +39,7 @@ export const diskMistakes: Readonly<Record<string, Mistake>> = {
     node.drive = node.createDrive();
     expectRejection(scenario, node);
     node.drive = drive;
+    scenario.nodeWithWrongDisk = null;
     node.start();
   },
 
@@ -122,7 +123,7 @@ export function planDiskMistakes(scenario: Scenario): () => void {
       scenario.runUntil(timeoutMs, () => findMembershipProblem(cluster));
       scenario.trace?.(`disk mistake ${name} at node ${node.id}`);
       scenario.count(name);
-      if (name.startsWith("restore")) scenario.restoredNode = node.id;
+      scenario.nodeWithWrongDisk = name === "clone" ? null : node.id;
       diskMistakes[name]?.(scenario, node, snapshot);
       run(scenario, 200);
     }

@@ -39,8 +39,8 @@ export class Scenario {
   readonly faultyNodes = new Map<SimNode, string>();
   /** Faults so far that may have destroyed data on one node. */
   lossyFaults = 0;
-  /** The node whose disk has gone back in time, if any. */
-  restoredNode: number | null = null;
+  /** The node whose disk is unmounted or has gone back in time, if any. */
+  nodeWithWrongDisk: number | null = null;
   /** Set when the faults exceed the durability guarantee, so acknowledged data may be gone. */
   mayHaveLostData = false;
   /** When a node's monotonic clock last jumped, in virtual time. */

@@ -104,7 +104,7 @@ export function checkChunks(scenario: Scenario): Checker {
   const isTrusted = (id: NodeId): boolean => {
     const node = cluster.image.nodeOf(id);
     // It lacks chunks that it has reported. `verify` checks that it gets them back.
-    if (id === scenario.restoredNode) return false;
+    if (id === scenario.nodeWithWrongDisk) return false;
     if (!("diskLoss" in scenario.counters)) return true;
     return node?.memberId === cluster.node(id).drive.id && !node.isLimbo;
   };
