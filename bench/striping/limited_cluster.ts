@@ -15,7 +15,7 @@ import { join } from "node:path";
 import type { NodeDescription } from "../../src/server/listeners/http/api.ts";
 import { Volume } from "../../test/chaos/volume.ts";
 import { Cluster, type ClusterOptions } from "../../test/harness/servers/cluster.ts";
-import { Operator } from "../../test/operations/operator.ts";
+import { Operator } from "./operator.ts";
 
 const blkio = "/sys/fs/cgroup/blkio";
 let group: string | null = null;

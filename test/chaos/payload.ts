@@ -1,6 +1,7 @@
 // Generates records from a seed and a sequence number, so the checker can verify every byte without
 // storing them.
 
+import { elementAt } from "../../src/base/arrays.ts";
 import type { NewRecord, StoredRecord } from "../harness/kafka/batch.ts";
 
 /** A seeded pseudo-random number generator (sfc32). */
@@ -34,6 +35,10 @@ export class Random {
 
   chance(percent: number): boolean {
     return this.below(100) < percent;
+  }
+
+  pick<T extends {}>(choices: readonly T[]): T {
+    return elementAt(choices, this.below(choices.length));
   }
 }
 

@@ -8,11 +8,13 @@ import {
   mkdirSync,
   mkdtempSync,
   openSync,
+  renameSync,
   rmSync,
   statfsSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { output } from "../harness/process/child.ts";
 import { needRoot } from "../harness/tier.ts";
 import { needTool, run } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
@@ -87,6 +89,21 @@ export class Volume {
     this.mount();
   }
 
+  /** Copies the image as it is at one moment, and returns the path of the copy. */
+  async snapshot(): Promise<string> {
+    const copy = `${this.#image}.snapshot`;
+    this.freeze();
+    await output(["cp", "--sparse=always", this.#image, copy]).finally(() => this.thaw());
+    return copy;
+  }
+
+  /** Replaces the contents with a snapshot of any volume, which this uses up. */
+  restore(snapshot: string): void {
+    this.unmount();
+    renameSync(snapshot, this.#image);
+    this.mount();
+  }
+
   /**
    * Data synced before this call survives. A concurrent sync may report success and still lose its
    * data, which a real power loss cannot cause, so callers must not trust it. With 64 KiB synced
@@ -157,7 +174,7 @@ export class Volume {
     Bun.spawnSync(["umount", "-l", this.path], { stderr: "ignore" });
     // rmdir fails if the volume is still mounted, so it cannot delete its contents.
     Bun.spawnSync(["rmdir", this.path], { stderr: "ignore" });
-    Bun.spawnSync(["rm", "-f", this.#image], { stderr: "ignore" });
+    Bun.spawnSync(["rm", "-f", this.#image, `${this.#image}.snapshot`], { stderr: "ignore" });
     Bun.spawnSync(["rmdir", this.#folder], { stderr: "ignore" });
   }
 }

@@ -1,4 +1,4 @@
-// Several nodes on each machine, as real processes (ADR 94). test/chaos/machines.ts loses machines.
+// Several nodes on each machine, as real processes (ADR 94). `bun run chaos machines` loses machines.
 
 import { afterEach, expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync } from "node:fs";

@@ -6,7 +6,6 @@ import { Client } from "../../src/client/client.ts";
 import { attempt, listAll } from "../../src/server/background/tiered_storage/bucket.ts";
 import { RetryingBucket } from "../../src/server/background/tiered_storage/retrying_bucket.ts";
 import { openStore, type StoreOptions } from "../../src/object_store/object_store.ts";
-import { runRemoteStorageScenario } from "../chaos/remote_storage.ts";
 import { cli } from "../harness/process/cli.ts";
 import { backends, secret, TestBucket } from "../harness/servers/object_stores.ts";
 import { Server } from "../harness/servers/server.ts";
@@ -188,15 +187,4 @@ test("tiered storage: pyralog recover joins a survivor's records to those in the
   } finally {
     await server.dispose();
   }
-});
-
-test("[long] tiered storage: three nodes survive a kill, request faults, an outage and the loss of all disks", async () => {
-  await using bucket = await TestBucket.start("s3");
-  await runRemoteStorageScenario(bucket, {
-    strategy: "per_partition",
-    megabytes: 12,
-    localMegabytes: 2,
-    kills: 1,
-    outageSeconds: 2,
-  });
 });

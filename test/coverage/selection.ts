@@ -21,7 +21,8 @@ export const defaultRuns: readonly (readonly string[])[] = [
     "--tier=system",
     "--tier=long",
     "console",
-    ...filesIn("cluster", "object_stores operations tracing"),
+    ...filesIn("cluster", "object_stores tracing"),
+    ...["chaos-catch-up-small", "chaos-resize-small", "chaos-tiered-outage-small"],
   ],
   [
     ...["src", "broker", "test/sim/explore", "http", "cli", "server"],

@@ -1,6 +1,7 @@
 // The table of test suites. Suites start in table order, so the slowest come first, and so do those
 // whose files run one at a time under a lock.
 
+import { presets } from "../chaos/presets.ts";
 import type { Tier } from "../harness/tier.ts";
 
 interface SuiteOptions {
@@ -95,8 +96,15 @@ const helmChart = "test/release/chart.test.ts";
 const featureClusters = "test/{access,authentication,registry}/cluster.test.ts";
 /** `zig build test` prints stack traces, but first compiles its build runner. */
 const zigTests = "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline";
-const smallRun = "--megabytes 100 --local-megabytes 16 --kills 2";
 const prepare = "bun test/runner/prepare.ts";
+const chaosPresets = Object.entries(presets).flatMap(([name, { description, isPerStrategy }]) => {
+  const row = (suffix: string, flags: string) =>
+    long.command(`chaos-${name}${suffix}`, description, `bun run chaos ${name}${flags}`, machine);
+  const striped = (isPerStrategy ? ["hybrid", "coordinator"] : []).map((each) =>
+    row(`-${each}`, ` --set replication.copyset_strategy=per_record_${each}`),
+  );
+  return [row("-small", " --small"), row("", ""), ...striped];
+});
 
 export const suites: readonly Suite[] = [
   setup.command("library", "the native library", `${prepare} library`),
@@ -268,30 +276,7 @@ export const suites: readonly Suite[] = [
     "bun run exactly-once",
     { ...machine, needs: ["build", "kafka-jars", "confluent"] },
   ),
-  long.command(
-    "long-powercut-transactions",
-    "20 whole-cluster power losses during transactions",
-    "bun test/chaos/transactions.ts",
-    machine,
-  ),
-  long.command(
-    "long-racks",
-    "lost racks and a frozen disk during transactions",
-    "bun test/chaos/racks.ts",
-    machine,
-  ),
-  long.command(
-    "long-machines",
-    "lost machines and a rolling restart with four nodes on each",
-    "bun test/chaos/machines.ts",
-    machine,
-  ),
-  long.command(
-    "long-operations",
-    "catching up on 1 GB, and resizing a cluster",
-    "bun run operations",
-    machine,
-  ),
+  ...chaosPresets,
   long.command("long-console", "every console page", "bun test/console/screenshots.ts", executable),
   long.command("long-image", "the container image", "bun test/release/container.ts", sandbox),
   long.command("long-coverage", "line coverage", "bun run coverage", devPorts),
@@ -303,49 +288,12 @@ export const suites: readonly Suite[] = [
     machine,
   ),
   long.command("long-powercut", "40 power losses", "bun run powercut", machine),
-  long.command("long-mirror", "2 GB from Kafka under kills", "bun test/chaos/mirror.ts", {
-    ...machine,
-    needs: ["build", "kafka-jars"],
-  }),
-  long.command("long-retention", "retention under faults", "bun test/chaos/retention.ts", machine),
-  long.command("long-consumers", "three clients under 100 faults", "bun test/chaos/consumers.ts", {
-    ...machine,
-    needs: ["build", "kafka-jars"],
-  }),
   long.command("long-cpu-quota", "a quarter core per node", "bun test/load/cpu_quota.ts", machine),
   long.command("long-kill", "50 kills", "bun test/chaos/kill9.ts", machine),
   long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),
-  long.command("long-cluster", "cluster faults", "bun test/chaos/cluster.ts", machine),
-  long.command(
-    "long-compaction",
-    "compaction under kill -9",
-    "bun test/chaos/compaction.ts",
-    machine,
-  ),
-  ...Object.entries({
-    s3: "--backend s3",
-    outage: "--megabytes 300 --local-megabytes 32 --kills 2 --outage-seconds 120",
-    azure: `--backend az ${smallRun}`,
-    gcs: `--backend gs --strategy per_record_hybrid ${smallRun}`,
-    directory: `--backend file --strategy per_record_coordinator ${smallRun}`,
-  }).map(([name, flags]) =>
-    long.command(
-      `long-remote-${name}`,
-      "tiered storage and restore",
-      `bun test/chaos/remote_storage.ts ${flags}`,
-      machine,
-    ),
-  ),
   long.command("long-replay", "replay from MinIO", "bun test/load/remote_replay.ts", machine),
   long.command("long-ordinary", "the largest ordinary loads", "bun test/load/ordinary.ts", machine),
   long.command("long-metadata", "metadata of 1 PB", "bun test/load/large_metadata.ts", machine),
-  long.command(
-    "long-combined-once",
-    "all features at once under six faults",
-    "bun run combined --minutes 0 --seed 1",
-    machine,
-  ),
-  long.command("long-combined", "all features at once for 45 minutes", "bun run combined", machine),
   long.command("long-soak", "15 minutes of steady load", "bun bench/endurance/soak.ts", machine),
   long.command(
     "long-disk-use",

@@ -1,133 +1,99 @@
-// Cluster nodes that can fail independently. Each has its own user, IP address and volume.
+// The cluster of a fault run. Each machine has its own group ID, IP address and volume, so that it can
+// fail alone.
 
-import { chmodSync, chownSync, copyFileSync, existsSync, openSync, readSync } from "node:fs";
-import { closeSync, fstatSync, mkdirSync, readdirSync, writeFileSync, writeSync } from "node:fs";
-import { dirname, join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
+import { ok } from "node:assert/strict";
+import { closeSync, fstatSync, openSync, readdirSync, readSync } from "node:fs";
+import { rmSync, writeFileSync, writeSync } from "node:fs";
+import { join } from "node:path";
+import { scratchDir } from "../../harness/process/child.ts";
 import { treeOf } from "../../harness/process/proc.ts";
-import { root } from "../../harness/tools/tools.ts";
-import { node } from "../../harness/servers/pyralog.ts";
-import { Server, type ServerKind } from "../../harness/servers/server.ts";
+import { Pki } from "../../harness/servers/pki.ts";
+import { node, nodeCommand } from "../../harness/servers/pyralog.ts";
+import { Server } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";
 import type { Random } from "../payload.ts";
 import { type LossMode, Volume } from "../volume.ts";
-import type { Endpoint, Namespace } from "./network.ts";
-import type { ClientOptions } from "../../../src/client/client.ts";
-import { Security } from "./security.ts";
+import { type Endpoint, Namespace } from "./network.ts";
 
-type Settings = Readonly<Record<string, string | number>>;
+export type Settings = Readonly<Record<string, string | number>>;
 
-const firstUid = 20_000;
-const ports = { kafka: 9092, peer: 7070, data: 7071 } as const;
-const segmentBytes = 16 * 1024 * 1024;
+export interface Layout {
+  readonly machines: number;
+  /** One letter for each machine. */
+  readonly racks?: string;
+  /** The nodes of each machine. Default: one. */
+  readonly nodeCounts?: readonly number[];
+  readonly memoryBytesPerNode?: number;
+  readonly volumeSize: string;
+  /** TLS, logins and ACLs. */
+  readonly isSecure?: boolean;
+  /** Gives each machine a network namespace instead of a loopback address. */
+  readonly hasNamespaces?: boolean;
+}
+
+export const ports = { kafka: 9092, http: 8080, peer: 7070, data: 7071 } as const;
 const unprovenBytes = 1024 * 1024;
-
-/** Copies the executable to a folder that the nodes' users can read. */
-function sharedExecutable(folder: string): string {
-  const built = process.env["PYRALOG_BIN"] ?? join(root, "dist", "pyralog");
-  if (!existsSync(built)) throw new Error(`there is no ${built}; build with: bun run build`);
-  const shared = join(folder, "pyralog");
-  copyFileSync(built, shared);
-  return shared;
-}
-
-/** A node detects a power loss by a change of the kernel's boot ID. */
-const bootIdPath = "/proc/sys/kernel/random/boot_id";
-
-function kindOf(
-  executable: string,
-  uid: number,
-  bootId: string,
-  prefix: readonly string[],
-): ServerKind {
-  return {
-    name: "pyralog",
-    async prepare(options, folder, dataDir) {
-      const prepared = await node.prepare(options, folder, dataDir);
-      const mounted = `mount --bind ${bootId} ${bootIdPath} && exec "$@"`;
-      const as = [
-        ...prefix,
-        ...["unshare", "--mount", "--propagation", "slave", "sh", "-c", mounted, "sh"],
-        ...["setpriv", `--reuid=${uid}`, `--regid=${uid}`, "--clear-groups"],
-        ...["--pdeathsig=keep", executable],
-      ];
-      return {
-        ...prepared,
-        // Replace the executable and keep its arguments.
-        command: async (port) => [...as, ...(await prepared.command(port)).slice(1)],
-      };
-    },
-  };
-}
 
 export class Member implements Endpoint {
   readonly id: number;
-  readonly uid: number;
+  readonly gid: number;
   readonly host: string;
+  readonly namespace: Namespace | undefined;
+  readonly rack: string | undefined;
+  readonly nodes: readonly number[];
   readonly server: Server;
   readonly volume: Volume;
-  readonly #dataDir: string;
-  readonly #bootId: string;
+  isDrained = false;
+  /** A node detects a power loss by a change of the kernel's boot ID. */
+  readonly #bootId = join(scratchDir("boot"), "id");
 
-  private constructor(
-    id: number,
-    host: string,
-    server: Server,
-    volume: Volume,
-    dataDir: string,
-    bootId: string,
-  ) {
+  constructor(id: number, at: Endpoint, layout: Layout, server: Server, volume: Volume) {
     this.id = id;
-    this.uid = firstUid + id;
-    this.host = host;
+    ({ gid: this.gid, host: this.host, namespace: this.namespace } = at);
+    this.rack = layout.racks?.[id - 1];
+    this.nodes = Array.from({ length: layout.nodeCounts?.[id - 1] ?? 1 }, (_, i) => 1000 * i + id);
     this.server = server;
     this.volume = volume;
-    this.#dataDir = dataDir;
-    this.#bootId = bootId;
-  }
-
-  static async create(
-    id: number,
-    executable: string,
-    settings: Settings,
-    volumeSize: string,
-    namespace?: Namespace,
-  ): Promise<Member> {
-    const volume = new Volume("ext4", volumeSize);
-    const dataDir = join(volume.path, "data");
-    chmodSync(dirname(volume.path), 0o755);
-    const uid = firstUid + id;
-    const host = namespace?.host ?? hostOf(id);
-    const own = {
-      "server.node_id": id,
-      "server.bind_addr": `${host}:${ports.kafka}`,
-      "server.http_addr": "off",
-      "server.peer_addr": `${host}:${ports.peer}`,
-      "server.replication_addr": `${host}:${ports.data}`,
-      "storage.segment_max_size": segmentBytes,
-      ...settings,
-    };
-    const bootId = join(dirname(executable), `boot-${id}`);
-    writeFileSync(bootId, `${crypto.randomUUID()}\n`);
-    const server = await Server.create(
-      { node: own, dataDir },
-      kindOf(executable, uid, bootId, namespace?.prefix ?? []),
-    );
-    chownSync(dataDir, uid, uid);
-    return new Member(id, host, server, volume, dataDir, bootId);
+    writeFileSync(this.#bootId, `${crypto.randomUUID()}\n`);
+    const mount = `mount --bind ${this.#bootId} /proc/sys/kernel/random/boot_id && exec "$@"`;
+    server.executable = [
+      ...(at.namespace?.prefix ?? []),
+      ...["unshare", "--mount", "--propagation", "slave", "sh", "-c", mount, "sh"],
+      ...["setpriv", `--regid=${at.gid}`, "--clear-groups", "--pdeathsig=keep", ...nodeCommand()],
+    ];
   }
 
   get address(): string {
     return `${this.host}:${ports.kafka}`;
   }
 
+  /** Starts once with an environment variable, given as NAME=VALUE. */
+  async startWith(variable: string): Promise<void> {
+    const { executable } = this.server;
+    this.server.executable = ["env", variable, ...(executable ?? [])];
+    await this.server.start();
+    this.server.executable = executable;
+  }
+
+  /** Returns the processes that got the signal. With server.nodes, the nodes are children. */
+  signal(signal: NodeJS.Signals): readonly number[] {
+    const tree = treeOf(this.server.pid);
+    for (const pid of tree) process.kill(pid, signal);
+    return tree;
+  }
+
   async kill(): Promise<void> {
     if (!this.server.running) return;
-    // With server.nodes, the nodes are children. They would stop cleanly without their supervisor.
-    const tree = treeOf(this.server.pid);
-    for (const signal of ["SIGSTOP", "SIGKILL"]) for (const pid of tree) process.kill(pid, signal);
+    // Nodes would stop cleanly without their supervisor.
+    const tree = this.signal("SIGSTOP");
+    for (const pid of tree) process.kill(pid, "SIGKILL");
     await this.server.exited;
     await until("the nodes have exited", () => !tree.some(hasOpenFiles));
+  }
+
+  async wipe(): Promise<void> {
+    await this.kill();
+    rmSync(this.server.dataDir, { recursive: true });
   }
 
   /**
@@ -146,7 +112,7 @@ export class Member implements Endpoint {
    * corruption looks like a torn write until a later commit group proves them durable.
    */
   flipBits(random: Random, flips: number): number {
-    const folder = join(this.#dataDir, "log");
+    const folder = join(this.server.dataDir, "log");
     const names = readdirSync(folder).filter((name) => name.endsWith(".seg"));
     let flipped = 0;
     for (let i = 0; i < flips; i += 1) {
@@ -172,7 +138,7 @@ export class Member implements Endpoint {
     return flipped;
   }
 
-  async dispose(): Promise<void> {
+  async [Symbol.asyncDispose](): Promise<void> {
     // A process cannot exit while it writes to a frozen volume.
     this.volume.thaw();
     await this.kill();
@@ -203,59 +169,91 @@ function writtenEnd(file: number): number {
   return 0;
 }
 
-function hostOf(id: number): string {
-  return `127.0.0.${10 + id}`;
-}
-
 export class Members {
-  readonly #folder: string;
-  readonly all: readonly Member[];
+  readonly all: Member[] = [];
+  readonly removed: Member[] = [];
   /** Null for a plaintext cluster without logins. */
-  security: Security | null = null;
+  pki: Pki | null = null;
+  /** What remains of the rotation of `pki`. */
+  readonly rotationSteps: (() => Promise<unknown>)[] = [];
+  readonly #layout: Layout;
+  readonly #settings: Settings;
+  readonly #namespaces: readonly Namespace[];
+  readonly #initialHosts: readonly string[];
 
-  private constructor(folder: string, all: readonly Member[]) {
-    this.#folder = folder;
-    this.all = all;
+  private constructor(layout: Layout, settings: Settings) {
+    this.#layout = layout;
+    this.#settings = settings;
+    this.#namespaces = layout.hasNamespaces ? Namespace.connect(layout.machines) : [];
+    this.#initialHosts = Array.from(
+      { length: layout.machines },
+      (_, i) => this.#endpoint(i + 1).host,
+    );
   }
 
-  static async start(
-    count: number,
-    settings: Settings | ((host: string, id: number) => Settings),
-    { isSecure = false, volumeSize = "2G", namespaces = [] as readonly Namespace[] } = {},
-  ): Promise<Members> {
-    const folder = scratchDir("cluster");
-    chmodSync(folder, 0o755);
-    const executable = sharedExecutable(folder);
-    const hosts = Array.from({ length: count }, (_, i) => namespaces[i]?.host ?? hostOf(i + 1));
-    const initialVoters = hosts.map((host) => `${host}:${ports.peer}`);
-    const all: Member[] = [];
-    const members = new Members(folder, all);
-    try {
-      if (isSecure) members.security = await Security.create(folder, hosts);
-      for (const [i, host] of hosts.entries()) {
-        const id = i + 1;
-        const nodeSettings = {
-          "cluster.bootstrap_servers": initialVoters.join(","),
-          ...members.security?.settings,
-          ...(typeof settings === "function" ? settings(host, id) : settings),
-        };
-        all.push(await Member.create(id, executable, nodeSettings, volumeSize, namespaces[i]));
-      }
-      await members.startAll();
-      await members.security?.addUser(members.addresses);
-      return members;
-    } catch (error) {
-      await members.dispose();
-      throw error;
+  /** Does not start the machines. */
+  static async create(layout: Layout, settings: Settings): Promise<Members> {
+    const members = new Members(layout, settings);
+    if (layout.isSecure) {
+      members.pki = await Pki.create(scratchDir("pki"), ["127.0.0.1", ...members.#initialHosts]);
+      members.rotationSteps.push(...members.pki.rotationSteps);
     }
+    for (let id = 1; id <= layout.machines; id += 1) members.all.push(await members.prepare(id));
+    return members;
+  }
+
+  #endpoint(id: number): Endpoint {
+    const namespace = this.#namespaces[id - 1];
+    return { gid: 20_000 + id, host: namespace?.host ?? `127.0.0.${10 + id}`, namespace };
+  }
+
+  /** Returns a stopped machine with an empty volume, at the address of machine `addressId`. */
+  async prepare(id: number, addressId = id): Promise<Member> {
+    const { racks, nodeCounts, memoryBytesPerNode, volumeSize, hasNamespaces } = this.#layout;
+    const at = this.#endpoint(addressId);
+    const [rack, nodeCount] = [racks?.[id - 1], nodeCounts?.[id - 1] ?? 1];
+    const settings = {
+      "server.node_id": id,
+      "server.nodes": nodeCount,
+      "server.bind_addr": `${at.host}:${ports.kafka}`,
+      "server.http_addr": `${at.host}:${ports.http}`,
+      "server.peer_addr": `${at.host}:${ports.peer}`,
+      "server.replication_addr": `${at.host}:${ports.data}`,
+      "cluster.bootstrap_servers": this.#initialHosts.map((host) => `${host}:${ports.peer}`).join(),
+      ...(rack && { "kafka.broker_rack": rack }),
+      ...(memoryBytesPerNode && { "server.memory_limit": nodeCount * memoryBytesPerNode }),
+      ...(hasNamespaces && {
+        "cluster.secret": "a secret for machines in network namespaces",
+        "security.insecure_listeners": "kafka,http,peer",
+      }),
+      ...this.pki?.settings,
+      ...this.#settings,
+    };
+    const volume = new Volume("ext4", volumeSize);
+    const server = await Server.create(
+      { node: settings, dataDir: join(volume.path, "data") },
+      node,
+    );
+    return new Member(id, at, this.#layout, server, volume);
   }
 
   get addresses(): readonly string[] {
     return this.all.map(({ address }) => address);
   }
 
-  get clientOptions(): ClientOptions {
-    return { bootstrap: this.addresses, ...this.security?.credentials };
+  /** Returns the machine of a node. */
+  of(nodeId: number): Member {
+    const member = this.all.find(({ nodes }) => nodes.includes(nodeId));
+    ok(member !== undefined, `there is no node ${nodeId}`);
+    return member;
+  }
+
+  except(excluded: readonly Member[]): Member[] {
+    return this.all.filter((member) => !excluded.includes(member));
+  }
+
+  remove(id: number): void {
+    this.removed.push(...this.all.splice(this.all.indexOf(this.of(id)), 1));
   }
 
   /** Starts all stopped nodes at once, because a node may need a quorum to become ready. */
@@ -270,16 +268,11 @@ export class Members {
       console.error(`--- node ${id}, running: ${server.running}\n${server.logTail().slice(-1500)}`);
   }
 
-  /** Saves the nodes' logs under .cache/test and returns the folder. */
-  saveLogs(name: string): string {
-    const folder = join(root, ".cache", "test", name);
-    mkdirSync(folder, { recursive: true });
-    for (const { id, server } of this.all) writeFileSync(join(folder, `${id}.log`), server.log());
-    return folder;
+  checkRunning(): void {
+    for (const { id, server } of this.all) ok(server.running, `node ${id} exited by itself`);
   }
 
-  async dispose(): Promise<void> {
-    for (const member of this.all) await member.dispose();
-    removeScratchDir(this.#folder);
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const member of [...this.all, ...this.removed]) await member[Symbol.asyncDispose]();
   }
 }

@@ -1,7 +1,8 @@
-// Network faults between nodes on one machine. Each node has its own user and IP address, so an
+// Network faults between nodes on one machine. Each node has its own group ID and IP address, so an
 // nftables rule can match both sender and receiver. The rules live in a temporary network
 // namespace.
 
+import { ok } from "node:assert/strict";
 import { mkdirSync } from "node:fs";
 import { needRoot } from "../../harness/tier.ts";
 import { needTool, run } from "../../harness/tools/tools.ts";
@@ -9,8 +10,9 @@ import { needTool, run } from "../../harness/tools/tools.ts";
 const table = "chaos";
 
 export interface Endpoint {
-  readonly uid: number;
+  readonly gid: number;
   readonly host: string;
+  readonly namespace: Namespace | undefined;
 }
 
 /** Drop all packets, reset connections, or lose 30% of packets. */
@@ -50,15 +52,22 @@ function filter(command: string): void {
 }
 
 /** Disrupts packets from `from` to `to`, in that direction only. */
-export function disrupt(from: Endpoint, to: Endpoint, fault: LinkFault): void {
-  const packets = `meta skuid ${from.uid} ip daddr ${to.host}`;
-  filter(`add rule inet ${table} out ${packets} ${verdicts[fault]}`);
+export function disrupt(
+  from: readonly Endpoint[],
+  to: readonly Endpoint[],
+  fault: LinkFault,
+): void {
+  ok(from[0]?.namespace === undefined, "packets between namespaces cannot be filtered");
+  const [gids, hosts] = [from.map(({ gid }) => gid).join(), to.map(({ host }) => host).join()];
+  filter(
+    `add rule inet ${table} out meta skgid { ${gids} } ip daddr { ${hosts} } ${verdicts[fault]}`,
+  );
 }
 
 /** Drops all packets to and from these nodes, including those of clients. */
 export function isolate(nodes: readonly Endpoint[]): void {
-  for (const { uid, host } of nodes)
-    for (const packets of [`meta skuid ${uid}`, `ip saddr ${host}`, `ip daddr ${host}`])
+  for (const { gid, host } of nodes)
+    for (const packets of [`meta skgid ${gid}`, `ip saddr ${host}`, `ip daddr ${host}`])
       filter(`add rule inet ${table} out ${packets} drop`);
 }
 

@@ -84,6 +84,11 @@ const launchers: Readonly<Record<Exclude<Backend, "file">, Launch>> = {
   },
 };
 
+/** Downloads the server of a backend, which `TestBucket.start` otherwise does. */
+export function installBackend(backend: Backend): void {
+  if (backend !== "file") launchers[backend](scratchDir("install"), 0);
+}
+
 export class TestBucket {
   readonly backend: Backend;
   readonly port = freePort();

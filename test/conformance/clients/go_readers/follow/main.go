@@ -1,4 +1,4 @@
-// A franz-go consumer for test/chaos/consumers.ts, which describes the arguments and the output. It
+// A franz-go consumer for test/chaos/workloads/consumers.ts, which describes the arguments and the output. It
 // supports only the classic group protocol.
 package main
 
