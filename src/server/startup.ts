@@ -109,7 +109,8 @@ export function loadLibrary(config: Config): string {
   );
 }
 
-export function openDirectory(config: Config, libraryPath: string): Directory {
+/** If `overlay` is given, the engine opens that, and the data directory does not change. */
+export function openDirectory(config: Config, libraryPath: string, overlay?: string): Directory {
   const { storage } = config;
   makeDirectory(config.server.data_dir);
   const marker = resolve(config.server.data_dir, interruptedRecoveryFile);
@@ -118,14 +119,15 @@ export function openDirectory(config: Config, libraryPath: string): Directory {
       ExitCode.format,
       `the recovery of ${config.server.data_dir} was interrupted. Run "pyralog recover" again to finish it.`,
     );
-  const opened = Directory.open(libraryPath, config.server.data_dir, {
+  const opened = Directory.open(libraryPath, overlay ?? config.server.data_dir, {
+    isOverlay: overlay !== undefined,
     segmentBytes: storage.segment_max_size,
     spareSegmentsMax: storage.max_spare_segments,
     ringBytes: config.memory.staging,
     activeIndexBytes: config.memory.activeIndex,
     indexInterval: storage.index_interval,
     enableMmap: storage.enable_mmap,
-    direct: storage.io === "direct",
+    direct: storage.io === "direct" && overlay === undefined,
     flushIntervalMs: storage.cache.flush_interval_ms,
     retentionCheckMs: Number(config.kafka.log_retention_check_interval_ms),
     mergeBytesPerSecond: storage.merge_rate,
@@ -136,6 +138,11 @@ export function openDirectory(config: Config, libraryPath: string): Directory {
     scrubIntervalMs: storage.scrub_interval_ms,
   });
   if (opened instanceof Directory) return opened;
+  if (overlay !== undefined && (opened.status === "access" || opened.status === "disk_full"))
+    throw new FatalError(
+      ExitCode.readOnly,
+      `data directory ${config.server.data_dir} cannot be read (${opened.reason}). Check that this user may read its files, and that TMPDIR has free space.`,
+    );
   throw openFailure(config, opened);
 }
 

@@ -52,6 +52,8 @@ export interface DirectoryOptions {
   readonly readerThreads?: number;
   /** At most `readSlotsMax`, which is the default. */
   readonly readSlots?: number;
+  /** The directory has symbolic links to files that must not change. Nothing may be appended. */
+  readonly isOverlay?: boolean;
 }
 
 export type BootKind = "first" | "clean" | "process-crash" | "power-cut" | "failed-sync";
@@ -93,6 +95,7 @@ const metaRingBytes = 16 * 1024 * 1024;
 const prezeroMibPerSecond = 256;
 const flagMmap = 1;
 const flagDirect = 2;
+const flagOverlay = 4;
 /** One data directory: lock, identity, boot record and the stores `log` and `meta`. */
 export class Directory {
   readonly log: Store;
@@ -163,7 +166,7 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setUint32(at.read_slots, u32(options.readSlots ?? readSlotsMax), true);
   view.setUint32(at.read_slot_bytes, readSlotBytes, true);
   const flags = (options.enableMmap ? flagMmap : 0) | (options.direct ? flagDirect : 0);
-  view.setUint32(at.flags, flags, true);
+  view.setUint32(at.flags, flags | (options.isOverlay === true ? flagOverlay : 0), true);
   view.setUint32(at.flush_interval_ms, u32(options.flushIntervalMs), true);
   view.setUint32(at.prezero_mib_per_s, prezeroMibPerSecond, true);
   view.setUint32(at.retention_check_ms, u32(options.retentionCheckMs), true);

@@ -113,7 +113,7 @@ async function install(dataDir: string, image: ClusterImage): Promise<number> {
   const set = [`storage.segment_max_size=${16 * 1024 * 1024}`];
   const readFile = (path: string) => readFileSync(path, "utf8");
   const config = loadConfig({ file: null, set, env: {}, readFile, warn: console.error });
-  const directory = new OfflineDirectory(config, dataDir);
+  const directory = new OfflineDirectory(config, dataDir, "write");
   const { clusterId, diskId } = directory.opened;
   image.apply({ kind: "cluster", clusterId }, image.index + 1);
   const { index, snapshot, batches } = initialMetadata(image, memberId(diskId), Date.now());

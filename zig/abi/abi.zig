@@ -142,7 +142,7 @@ fn dir_open(
         const dirs = memory.reserve(DataDir, 1) catch return release_entry(entry, .no_memory);
         entry.dir = &dirs[0];
     }
-    entry.dir.io = .{};
+    entry.dir.io = .{ .is_overlay = options.flags & 4 != 0 };
     entry.dir.threads = true;
     entry.dir.wall_ms = null;
     const status = entry.dir.open(path[0..path_length], options, out);

@@ -15,6 +15,7 @@ pub const OpenOptions = extern struct {
     /// A batch larger than a slot uses one shared overflow buffer.
     read_slot_bytes: u32,
     /// Bit 0 enables mmap reads. Bit 1 enables direct I/O for the partition log.
+    /// Bit 2: the directory is an overlay (os/io.zig), and is only read.
     flags: u32,
     flush_interval_ms: u32,
     prezero_mib_per_s: u32,

@@ -27,6 +27,8 @@ pub const File = struct {
     fd: i32,
     /// Whether the file system honors RWF_DSYNC. Some ignore the flag and report success.
     supports_dsync: bool = false,
+    /// The descriptor is read-only, and writes succeed without effect. See `Real.is_overlay`.
+    discards_writes: bool = false,
 };
 
 pub const Mode = enum {
@@ -88,6 +90,9 @@ const descriptor_wait_ms_max = 30_000;
 pub const Real = struct {
     /// The most recent errno on any thread. For diagnostics only: another thread may overwrite it.
     errno_last: std.atomic.Value(i32) = .init(0),
+    /// The directory is temporary, and has symbolic links to files that must not change. Writes to
+    /// such a file are discarded, except that `create_or_open` replaces its link with an empty file.
+    is_overlay: bool = false,
 
     pub fn open(io: *Real, path: [:0]const u8, mode: Mode) Error!File {
         var flags: c.O = .{ .ACCMODE = .RDWR, .CLOEXEC = true };
@@ -104,6 +109,7 @@ pub const Real = struct {
             },
             .create_or_open => flags.CREAT = true,
         }
+        flags.NOFOLLOW = io.is_overlay and flags.ACCMODE == .RDWR;
         var waited_ms: u32 = 0;
         // The mode is variadic in C, so it needs the type that C promotes it to.
         while (true) {
@@ -114,6 +120,11 @@ pub const Real = struct {
                 return .{ .fd = fd, .supports_dsync = is_writable and supports_dsync(fd) };
             }
             if (mode == .read_direct and c.errno(fd) == .INVAL) return io.open(path, .read);
+            if (flags.NOFOLLOW and c.errno(fd) == .LOOP) {
+                if (!flags.CREAT) return .{ .fd = (try io.open(path, .read)).fd, .discards_writes = true };
+                try io.unlink(path);
+                continue;
+            }
             try io.check_open(&waited_ms);
         }
     }
@@ -158,6 +169,7 @@ pub const Real = struct {
 
     /// After an error any part of the bytes may have been written.
     pub fn pwrite(io: *Real, file: File, bytes: []const u8, position: u64) Error!void {
+        if (file.discards_writes) return;
         var done: usize = 0;
         while (done < bytes.len) {
             const rest = bytes[done..];
@@ -201,6 +213,7 @@ pub const Real = struct {
         position: u64,
         durability: Durability,
     ) Error!void {
+        if (file.discards_writes) return;
         const is_single_call = durability == .unsynced or file.supports_dsync;
         var done: usize = 0;
         var total: usize = 0;
@@ -242,6 +255,7 @@ pub const Real = struct {
 
     /// Makes the file's data, and the metadata needed to read it, durable.
     pub fn sync_data(io: *Real, file: File) Error!void {
+        if (io.is_overlay) return;
         if (builtin.os.tag.isDarwin()) return io.sync(file);
         while (true) {
             const rc = c.fdatasync(file.fd);
@@ -251,6 +265,7 @@ pub const Real = struct {
     }
 
     pub fn sync(io: *Real, file: File) Error!void {
+        if (io.is_overlay) return;
         while (true) {
             // On macOS, only F_FULLFSYNC flushes the drive's cache. Network file systems do not
             // support it, so fall back to fsync.
@@ -274,6 +289,7 @@ pub const Real = struct {
     /// Preallocates blocks and extends the file to `size_new` bytes; never shrinks it. If the file
     /// system cannot preallocate, the file is sparse and later writes may fail with `NoSpace`.
     pub fn allocate(io: *Real, file: File, size_new: u64) Error!void {
+        if (io.is_overlay) return io.truncate(file, @max(size_new, try io.size(file)));
         if (builtin.os.tag == .linux) {
             while (true) {
                 const rc = c.fallocate(file.fd, 0, 0, @intCast(size_new));
@@ -315,6 +331,7 @@ pub const Real = struct {
     }
 
     pub fn truncate(io: *Real, file: File, size_new: u64) Error!void {
+        if (file.discards_writes) return;
         while (true) {
             const rc = c.ftruncate(file.fd, @intCast(size_new));
             if (rc == 0) return;
@@ -387,7 +404,9 @@ pub const Real = struct {
     /// `error.Locked` if another descriptor holds it.
     pub fn lock(io: *Real, file: File) Error!void {
         while (true) {
-            const rc = c.flock(file.fd, c.LOCK.EX | c.LOCK.NB);
+            var rc = c.flock(file.fd, c.LOCK.EX | c.LOCK.NB);
+            // On NFS, a read-only descriptor can take only a shared lock.
+            if (c.errno(rc) == .BADF) rc = c.flock(file.fd, c.LOCK.SH | c.LOCK.NB);
             if (rc == 0) return;
             if (c.errno(rc) == .AGAIN) return error.Locked;
             try io.check(rc);

@@ -139,7 +139,7 @@ pub fn DataDirType(comptime IO: type) type {
             try dir.io.sync_dir(dir.parent(&buffer));
             // Before the lock, which writes the LOCK file.
             const exists = try dir.load_identity(out);
-            try dir.take_lock(out);
+            try dir.take_lock(if (options.flags & 4 != 0) .read_write else .create_or_open, out);
             errdefer dir.io.close(dir.lock_file);
 
             // Another process may have initialized the directory in between.
@@ -246,9 +246,9 @@ pub fn DataDirType(comptime IO: type) type {
             };
         }
 
-        fn take_lock(dir: *DataDir, out: *abi.OpenResult) io_layer.Error!void {
+        fn take_lock(dir: *DataDir, mode: io_layer.Mode, out: *abi.OpenResult) io_layer.Error!void {
             var buffer: PathBuffer = undefined;
-            dir.lock_file = try dir.io.open(dir.path(&buffer, "LOCK", .{}), .create_or_open);
+            dir.lock_file = try dir.io.open(dir.path(&buffer, "LOCK", .{}), mode);
             errdefer dir.io.close(dir.lock_file);
 
             var text: [16]u8 = undefined;
@@ -462,6 +462,7 @@ pub fn DataDirType(comptime IO: type) type {
                 .merge_bytes_per_s = if (is_log) options.merge_bytes_per_s else 0,
                 .erasure_interval_s = if (is_log) options.erasure_interval_s else 0,
                 .threads = dir.threads,
+                .is_overlay = options.flags & 4 != 0,
                 .wall_ms = dir.wall_ms,
                 .failed = .{ .context = dir, .call = record_failure },
             }, dir.identity, .{

@@ -73,6 +73,8 @@ pub const Options = struct {
     wall_ms: ?*const std.atomic.Value(i64) = null,
     /// If false, the caller drives each component through its `step` function.
     threads: bool = true,
+    /// The store is only read, so maintenance does nothing but rebuild corrupt indexes.
+    is_overlay: bool = false,
 };
 
 /// Identifies the files of one data directory.

@@ -24,7 +24,7 @@ export async function createCluster(
   const { data_dir: dataDir, node_id } = config.server;
   const staging = join(dataDir, stagingName);
   rmSync(staging, { recursive: true, force: true });
-  const target = new OfflineDirectory(config, staging);
+  const target = new OfflineDirectory(config, staging, "write");
   const { clusterId, diskId } = target.opened;
   try {
     const identity = { clusterId, node: nodeId(node_id), memberId: memberId(diskId) };

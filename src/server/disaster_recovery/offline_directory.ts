@@ -12,6 +12,7 @@ import type { Config } from "../config/config.ts";
 import { ExitCode, FatalError } from "../process/exit.ts";
 import { loadLibrary, openDirectory, settingsOf } from "../startup.ts";
 import { OfflineStore } from "./offline_store.ts";
+import { createOverlay, removeOverlay } from "./overlay.ts";
 
 export function isDataDirectory(path: string): boolean {
   return existsSync(join(path, "identity"));
@@ -25,18 +26,29 @@ export class OfflineDirectory {
   readonly chunks: ChunkDirectory;
   readonly #config: Config;
   readonly #directory: Directory;
+  readonly #overlay: string | undefined;
 
-  /** Creates the directory if necessary. Retention, merging and scrubbing do not run. */
-  constructor(config: Config, path: string) {
+  /**
+   * "read" changes nothing in the directory, and "write" creates it if necessary. Retention, merging
+   * and scrubbing do not run.
+   */
+  constructor(config: Config, path: string, mode: "read" | "write") {
     const server = { ...config.server, data_dir: path };
     const storage = { ...config.storage, merge_rate: 0, scrub_rate: 0 };
-    this.#directory = openDirectory({ ...config, server, storage }, loadLibrary(config));
+    const library = loadLibrary(config);
+    this.#overlay = mode === "read" ? createOverlay(path) : undefined;
+    try {
+      this.#directory = openDirectory({ ...config, server, storage }, library, this.#overlay);
+    } catch (error) {
+      if (this.#overlay !== undefined) removeOverlay(this.#overlay);
+      throw error;
+    }
     this.#config = config;
     this.path = path;
     this.opened = this.#directory.opened;
     this.log = new OfflineStore(this.#directory.log, path);
     this.meta = new OfflineStore(this.#directory.meta, path);
-    this.chunks = new ChunkDirectory(join(path, "chunks"));
+    this.chunks = new ChunkDirectory(join(this.#overlay ?? path, "chunks"));
   }
 
   /** Throws `FatalError` if the directory has no usable metadata. */
@@ -63,6 +75,8 @@ export class OfflineDirectory {
   /** Returns whether everything that was written is durable. */
   close(): boolean {
     this.#directory.meta.detach();
-    return this.#directory.close(true);
+    const isDurable = this.#directory.close(true);
+    if (this.#overlay !== undefined) removeOverlay(this.#overlay);
+    return isDurable;
   }
 }

@@ -5,6 +5,7 @@ import { leaderEpoch, offset, type PartitionIndex, type TopicId } from "../../ba
 import {
   type Completion,
   CompletionKind,
+  corruptIndexFile,
   Status,
   type Store,
   type StreamEntry,
@@ -17,11 +18,15 @@ const request = 1;
 const diskFull = 1;
 /** Also keeps the event loop alive, which the store's wake callback does not. */
 const pollMs = 10;
+/** The engine reads one segment to rebuild its index. */
+const indexRebuildMsMax = 120_000;
 
 export class OfflineStore {
   readonly #store: Store;
   readonly #path: string;
   readonly #streams = new Map<string, number>();
+  /** The log positions of the segments whose index was found corrupt. */
+  readonly #corruptIndexes = new Set<number>();
   #wake = (): void => {};
 
   /** `path` names the data directory in errors. Every method throws `FatalError` on an I/O error. */
@@ -48,12 +53,12 @@ export class OfflineStore {
   async *pages({ stream, logStart, end }: StreamEntry, from: number): AsyncGenerator<Uint8Array> {
     const store = this.#store;
     for (let at = offset(Math.max(from, logStart)); at < end; ) {
-      let read = await this.#complete(
+      let read = await this.#read(() =>
         store.readAsync(request, stream, at, offset(end), pageBytes, true),
       );
       // Every batch matches this timestamp, so the lookup finds the first one after the gap.
       if (read.status === Status.absent)
-        read = await this.#complete(
+        read = await this.#read(() =>
           store.lookupAsync(request, stream, 0, Number.MIN_SAFE_INTEGER, at, offset(end)),
         );
       if (read.status !== Status.corrupt) {
@@ -103,6 +108,21 @@ export class OfflineStore {
     }
   }
 
+  /** A corrupt index loses no batch, so the read waits until the engine has rebuilt it. */
+  async #read(submit: () => number): Promise<Completion & { readonly data: Uint8Array }> {
+    for (let position = -1, deadline = 0; ; await Bun.sleep(pollMs)) {
+      const read = await this.#complete(submit());
+      if (read.status !== Status.corrupt || !this.#corruptIndexes.has(read.position)) return read;
+      if (read.position !== position)
+        [position, deadline] = [read.position, performance.now() + indexRebuildMsMax];
+      if (performance.now() >= deadline)
+        throw new FatalError(
+          ExitCode.diskFailed,
+          `the corrupt index of segment ${read.segment} in ${this.#path} could not be rebuilt. Check the disk, and that TMPDIR has free space.`,
+        );
+    }
+  }
+
   async #complete(submitted: number): Promise<Completion & { readonly data: Uint8Array }> {
     if (submitted !== Status.ok) throw this.#failure(submitted);
     for (;;) {
@@ -119,6 +139,9 @@ export class OfflineStore {
   #poll() {
     const progress = this.#store.poll();
     if (progress.failure !== 0) throw this.#failure(progress.failure);
+    for (const { kind, file, position } of progress.completions)
+      if (kind === CompletionKind.corruption && file === corruptIndexFile)
+        this.#corruptIndexes.add(position);
     return progress;
   }
 

@@ -1,5 +1,5 @@
 // `pyralog recover`: reads the surviving data directories, reports what is lost, and copies the rest
-// into a new cluster (ADR 45). No record is removed from the survivors.
+// into a new cluster (ADR 45). The survivors' files do not change.
 
 import { readFileSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
@@ -46,7 +46,7 @@ export async function recover(options: DisasterRecoveryOptions): Promise<Disaste
   try {
     for (const path of survivorPaths(config, options.from)) {
       onProgress(`opening ${path}`);
-      directories.push(new OfflineDirectory(config, path));
+      directories.push(new OfflineDirectory(config, path, "read"));
     }
     const metadata = await newestMetadata(directories);
     const survivors = new Survivors(directories);

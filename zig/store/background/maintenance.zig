@@ -84,6 +84,7 @@ pub fn MaintenanceType(comptime Store: type) type {
         pub fn step(store: *Store) bool {
             const maintenance = &store.maintenance;
             if (store.has_failed()) return record_failure(store);
+            if (store.options.is_overlay) return rebuild_index(store) catch false;
             if (Store.Snapshots.step(store)) return true;
             if (maintenance.retry_ns != 0) {
                 if (store.io.now_ns() < maintenance.retry_ns) return false;
