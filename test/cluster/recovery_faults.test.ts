@@ -3,8 +3,14 @@
 import { expect, spyOn, test } from "bun:test";
 import fs from "node:fs";
 import { join } from "node:path";
+import { memberId, nodeId, partitionIndex } from "../../src/base/ids.ts";
 import { Client } from "../../src/client/client.ts";
+import { snapshotBatches } from "../../src/core/controller/image_codec.ts";
+import { initialConfiguration, snapshotBytes } from "../../src/core/controller/raft_values.ts";
+import { recordGaps } from "../../src/core/metadata/plan/plan_isr.ts";
+import { loadConfig } from "../../src/server/config/config.ts";
 import { install, stagingName } from "../../src/server/disaster_recovery/install.ts";
+import { OfflineDirectory } from "../../src/server/disaster_recovery/offline_directory.ts";
 import { recover } from "../../src/server/disaster_recovery/recover.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -107,6 +113,95 @@ test("recover: a secured survivor that lags uses the bucket, or else its older c
   } finally {
     await server.dispose();
     for (const path of [bucket, old]) removeScratchDir(path);
+  }
+});
+
+/** Gives `to` the metadata and chunks of `from`, with its report of a conflict in `names`. */
+async function copyMetadata(from: string, to: string, names: readonly string[]): Promise<void> {
+  const config = loadConfig({ file: null, set: [], env: {}, readFile: () => "", warn: () => {} });
+  const source = new OfflineDirectory(config, from, "read");
+  const { image, last } = await source.readMetadata();
+  source.close();
+  const gap = {
+    partition: partitionIndex(0),
+    node: nodeId(1),
+    from: 1,
+    epoch: 0,
+    conflictEpoch: 1,
+  };
+  const reported = [...image.topics()].filter(({ name }) => names.includes(name));
+  const gaps = reported.map(({ id }) => ({ ...gap, topic: id }));
+  for (const record of recordGaps(image, gaps)) image.apply(record, image.index + 1);
+  const target = new OfflineDirectory(config, to, "write");
+  const voters = initialConfiguration([memberId(target.opened.diskId)], 1);
+  const snapshot = snapshotBytes(last.index, last.term, voters, snapshotBatches(image, 0));
+  await target.meta.writeSnapshot(last.index, snapshot);
+  target.close();
+  fs.cpSync(join(from, "chunks"), join(to, "chunks"), { recursive: true });
+}
+
+function hashFiles(path: string): string[] {
+  const names = [...new Bun.Glob("**").scanSync(path)].sort();
+  return names.map((name) => `${name} ${Bun.hash(fs.readFileSync(join(path, name)))}`);
+}
+
+test("recover: a replica alone returns the committed batches that a seal left out", async () => {
+  const [early, kept] = [scratchDir("early"), scratchDir("kept")];
+  const node = { "server.node_id": 1, "kafka.log_cleaner_backoff_ms": 50, ...saslSettings };
+  const server = await Server.start({ node });
+  const reported = ["reported", "compacted", "trimmed"];
+  const names = ["stored", "orphan", ...reported];
+  /** Appends one batch to each topic. */
+  const send = async (to: readonly string[], ...values: string[]): Promise<void> => {
+    await using client = connect(server);
+    const producer = client.producer();
+    for (const topic of to)
+      await Promise.all(values.map((value) => producer.send({ topic, key: "k", value })));
+  };
+  try {
+    await using client = connect(server);
+    for (const name of names) await client.admin.createTopic({ name, partitions: 1 });
+    await send(names, "a");
+    process.kill(server.pid, "SIGSTOP");
+    fs.cpSync(server.dataDir, early, { recursive: true });
+    process.kill(server.pid, "SIGCONT");
+    await send(names, "b", "c");
+    // This batch stores the high watermark of the previous one.
+    await send(["stored"], "d");
+    await server.kill9();
+    fs.renameSync(server.dataDir, kept);
+    fs.renameSync(early, server.dataDir);
+    // The second of these epochs starts inside the kept batch.
+    await server.start();
+    await send(names, "x");
+    await server.stop();
+    await server.start();
+    await send(names, "y", "z");
+    await client.admin.deleteRecords("trimmed", 0, 4);
+    await client.admin.configureTopic("compacted", compacted);
+    await until("it is compacted", async () => (await read(client, "compacted")).length === 1);
+    await server.stop();
+    await copyMetadata(server.dataDir, kept, reported);
+
+    const before = hashFiles(kept);
+    const settings = [`server.data_dir=${server.dataDir}`, "server.node_id=1"];
+    const command = ["recover", "--from", kept, ...settings.flatMap((each) => ["--set", each])];
+    expect((await cli([...command, "--dry-run"])).err).toContain("recover that directory alone");
+    fs.rmSync(server.dataDir, { recursive: true });
+    expect(await cli([...command, "--yes"])).toMatchObject({ code: 0 });
+    expect(hashFiles(kept)).toEqual(before);
+    await server.start();
+    await send(["stored"], "e");
+    await using reader = connect(server);
+    const contents = async (topic: string) => (await read(reader, topic)).join(" ");
+    expect(await contents("stored")).toBe("a@0 b@1 c@2 d@3 e@4");
+    expect(await contents("orphan")).toBe("a@0");
+    expect(await contents("reported")).toBe("a@0 b@1 c@2");
+    expect(await contents("trimmed")).toBe("a@0 b@1 c@2");
+    expect(await contents("compacted")).toEndWith("c@2");
+  } finally {
+    await server.dispose();
+    for (const path of [early, kept]) removeScratchDir(path);
   }
 });
 

@@ -6,6 +6,7 @@ import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { nodeStates } from "../../contracts/host/commands.ts";
 import {
+  type LeaderEpoch,
   leaderEpoch,
   type MemberId,
   type NodeId,
@@ -25,6 +26,8 @@ export interface RecoveredLog {
   readonly intoBatch: number;
   readonly prefix: Prefix | null;
   readonly end: number;
+  /** If set, the whole log belongs to this epoch, whatever the old metadata says. */
+  readonly epoch?: LeaderEpoch | undefined;
 }
 
 interface Identity {
@@ -153,7 +156,8 @@ function moveTo(leader: NodeId, state: PartitionState, log: RecoveredLog): Parti
   const epoch = leaderEpoch(state.epoch + skippedEpochs);
   const sealed: PartitionState["sealed"][number][] = [];
   let { end } = log;
-  for (const each of [{ epoch: state.target, start: state.targetStart }, ...state.sealed]) {
+  const listed = [{ epoch: state.target, start: state.targetStart }, ...state.sealed];
+  for (const each of log.epoch === undefined ? listed : [{ epoch: log.epoch, start: offset(0) }]) {
     if (each.start >= end || end <= log.logStart) continue;
     sealed.push({
       epoch: each.epoch,

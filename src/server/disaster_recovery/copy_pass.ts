@@ -16,6 +16,7 @@ import type { PartitionReport } from "../../contracts/operations/disaster_recove
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import {
   CommittedTransactions,
+  type Conflict,
   GroupOffsets,
   LogRebuilder,
   type RecoveredLog,
@@ -79,7 +80,8 @@ export class CopyPass {
    */
   async #readTransactions(slot: Slot, name: PartitionName): Promise<void> {
     const start = this.#image.logStartOf(slot);
-    const log = new LogRebuilder(this.#image.epochsOf(slot), start, this.#committed, this.#wall);
+    const epochs = this.#chooseConflict(slot, name)?.epochs ?? this.#image.epochsOf(slot);
+    const log = new LogRebuilder(epochs, start, this.#committed, this.#wall);
     for await (const { bytes } of this.#survivors.batchesOf(
       name,
       start,
@@ -91,15 +93,41 @@ export class CopyPass {
     this.logs.set(slot, { logStart: 0, intoBatch: 0, prefix: null, end: 0 });
   }
 
+  /** Two histories cannot be merged, so a replica's own wins only if it is the sole survivor. */
+  #chooseConflict(slot: Slot, name: PartitionName): Conflict | undefined {
+    const conflicts = this.#survivors.conflictsOf(this.#image, slot, name);
+    const isAlone = this.#survivors.count === 1;
+    const outcome = isAlone
+      ? "They are recovered instead of the cluster's records at those offsets."
+      : "They are left out. To read them, recover that directory alone.";
+    for (const { path, from } of conflicts)
+      this.warnings.push(
+        `${path} has committed records of ${this.#image.slotTopic(slot)?.name}/${name.partition}, at or after offset ${from}, that the cluster had lost. ${outcome}`,
+      );
+    return isAlone ? conflicts[0] : undefined;
+  }
+
+  /** Ignores the trims and chunks that the cluster has made of its own records at conflicting offsets. */
+  #startsOf(slot: Slot, conflict: Conflict | undefined) {
+    const { logStart, intoBatch } = this.#image.partitionStateOf(slot);
+    const tailStart: number = this.#image.tailStartOf(slot);
+    if (conflict === undefined || tailStart <= Math.max(conflict.from, conflict.logStart))
+      return { logStart, intoBatch, tailStart, isRewound: false };
+    const start = Math.min(logStart - intoBatch, conflict.logStart);
+    return { logStart: start, intoBatch: 0, tailStart: conflict.logStart, isRewound: true };
+  }
+
   /** Prefers the survivors to the bucket, whose objects may have been deleted since a backup. */
   async #choosePrefix(
     topic: Topic,
     slot: Slot,
     name: PartitionName,
     files: readonly SurvivingChunk[],
+    conflict: Conflict | undefined,
   ): Promise<Prefix | null> {
     const image = this.#image;
     const { prefix: stored } = image.partitionStateOf(slot);
+    if (this.#startsOf(slot, conflict).isRewound) return null;
     // An incomplete download starts over.
     const prefix = stored?.isRemote
       ? withLocalPart(stored, { ...emptyPrefix, version: stored.version })
@@ -108,7 +136,9 @@ export class CopyPass {
     const hasChunks = filesOf(chunks, files).length === chunks.length;
     const remoteEnd = image.remoteEndOf(slot);
     const canUseBucket =
-      image.settings.remote !== undefined && remoteEnd > image.localStartOf(slot);
+      image.settings.remote !== undefined &&
+      remoteEnd > image.localStartOf(slot) &&
+      remoteEnd <= (conflict?.from ?? Infinity);
     // The chunk of a remote prefix has no records.
     const hasPrefix = hasChunks || isRemote;
     if (canUseBucket && !(hasPrefix && (await this.#hasTailUpTo(slot, name, remoteEnd)))) {
@@ -135,13 +165,17 @@ export class CopyPass {
 
   async #copy(topic: Topic, slot: Slot, name: PartitionName, plan?: CopyPass): Promise<void> {
     const image = this.#image;
-    const { logStart, intoBatch, targetStart } = image.partitionStateOf(slot);
-    const tailStart = image.tailStartOf(slot);
+    const conflict = this.#chooseConflict(slot, name);
+    const { logStart, intoBatch, tailStart, isRewound } = this.#startsOf(slot, conflict);
+    const targetStart = conflict === undefined ? image.partitionStateOf(slot).targetStart : 0;
     const files = this.#survivors.chunksOf(name);
     const planned = plan?.logs.get(slot);
-    const prefix = planned ? planned.prefix : await this.#choosePrefix(topic, slot, name, files);
+    const prefix = planned
+      ? planned.prefix
+      : await this.#choosePrefix(topic, slot, name, files, conflict);
     const start = Math.max(logStart - intoBatch, prefix?.end ?? 0);
-    const log = new LogRebuilder(image.epochsOf(slot), start, this.#committed, this.#wall);
+    const epochs = conflict?.epochs ?? image.epochsOf(slot);
+    const log = new LogRebuilder(epochs, start, this.#committed, this.#wall);
     const offsets = topic.name === offsetsTopic ? new GroupOffsets() : null;
     const flush = async (): Promise<void> => {
       const batches = log.take();
@@ -172,6 +206,7 @@ export class CopyPass {
       start,
       start < tailStart ? files : [],
     )) {
+      if (isCompacted && isRewound && base >= tailStart) continue;
       log.skip(Math.min(base, tailStart));
       if (isCompacted) log.addCompacted(bytes);
       else log.add(bytes);
@@ -197,6 +232,7 @@ export class CopyPass {
       intoBatch,
       prefix,
       end: log.end,
+      epoch: conflict?.epoch,
     });
   }
 

@@ -7,6 +7,7 @@ import { batchBaseOffset, batchEndOffset, batchesOf, batchLeaderEpoch } from "..
 import { minCopysetOverlap } from "../../contracts/log/copyset.ts";
 import { unsealedEpoch } from "../../contracts/log/epochs.ts";
 import type { Slot } from "../../base/ids.ts";
+import { type Conflict, findConflict } from "../../core/disaster_recovery/disaster_recovery.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import type { ChunkFiles } from "../background/chunks/chunk_files.ts";
 import {
@@ -98,6 +99,24 @@ export class Survivors {
         nodes.map(({ node }) => node),
       ) > 0
     );
+  }
+
+  get count(): number {
+    return this.#directories.length;
+  }
+
+  /** The survivors that have committed batches beyond the end of their epoch. */
+  conflictsOf(
+    image: ClusterImage,
+    slot: Slot,
+    { topic, partition }: PartitionName,
+  ): (Conflict & { readonly path: string })[] {
+    return this.#directories.flatMap(({ path, opened, log }) => {
+      const node = [...image.nodes()].find(({ memberId }) => memberId === opened.diskId)?.node;
+      const entry = log.find(topic, partition);
+      const conflict = entry && findConflict(image, slot, node, entry);
+      return conflict === null ? [] : { ...conflict, path };
+    });
   }
 
   /** Every offset below the result was committed, or is in a corrupt batch. */
