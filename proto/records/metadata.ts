@@ -74,12 +74,14 @@ const assignment = { leader: node, placement: int32 };
 export const chunkId = { epoch: int32, sequence: int64 };
 
 const chunk = { ...chunkId, end: int64, bytes: int64, maxTimestamp: int64 };
+/** Feature level 5. */
+const overheadBytes = int64.tag(3);
 
 /** The compacted part of a partition. src/contracts/log/prefix.ts documents the fields. */
 export const prefix = struct({
   version: struct(chunkId),
   end: int64,
-  chunks: array(chunk),
+  chunks: array({ ...chunk, overheadBytes }),
   tombstones: array({ end: int64, ageMs: int64, start: int64.tag(0) }),
   cleanedAt: int64,
   isRemote: bool,
@@ -101,6 +103,7 @@ export const remoteLogChange = struct({
     level: int32.tag(0),
     count: int64.tag(1).default(1),
     manifestBytes: int64.tag(2),
+    overheadBytes,
   }),
   compactedTo: int64,
   restoredEnds: array(int64),

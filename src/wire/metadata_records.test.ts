@@ -52,7 +52,7 @@ const named = { partition: partitionIndex(1), epoch: leaderEpoch(5) };
 const prefix = {
   version: { epoch: 4, sequence: 2 ** 40 },
   end: 9,
-  chunks: [{ epoch: 3, sequence: 7, end: 9, bytes: 2 ** 33, maxTimestamp: -1 }],
+  chunks: [{ epoch: 3, sequence: 7, end: 9, bytes: 2 ** 33, overheadBytes: 0, maxTimestamp: -1 }],
   tombstones: [{ start: 1, end: 5, ageMs: 2 ** 35 }],
   isRemote: true,
   dirtyStart: 3,
@@ -225,6 +225,7 @@ const samples: readonly MetadataRecord[] = [
           origin: 1,
           metadataIndex: 70,
           uploadedAt: 1e12,
+          overheadBytes: 0,
           level: 0,
           count: 1,
           manifestBytes: 0,

@@ -5,7 +5,9 @@ import { slot as slotOf } from "../../src/base/ids.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
+import { mediumValue, steppedTable } from "./compaction_fixture.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
+import { allRemote, Tiered } from "./tiered_fixture.ts";
 
 const slot = slotOf(0);
 const dayMs = 86_400_000;
@@ -188,4 +190,51 @@ test.each([
   expect(log.reasonOf("defaults-differ")).toContain(used);
   log.configure(name, value, 3);
   expect([log.wait(), log.reasonOf("defaults-differ")]).toEqual([1, undefined]);
+});
+
+/** Writes batches of the same size, each from a new producer. */
+function writeAsNewProducers(tiered: Tiered, from: number, to: number): void {
+  for (let producerId = from; producerId < to; producerId += 1) {
+    const batch = batchOf(
+      ["a"],
+      { producerId, producerEpoch: 0, baseSequence: 0 },
+      tiered.cluster.wall,
+    );
+    expect(produceBatch(tiered.leader, batch)?.errorCode).toBe(0);
+    tiered.wait(1000);
+  }
+}
+
+const smallManifests = { manifests: { entriesMax: 2, fanout: 2 } };
+
+test("retention: the size of a tiered partition counts only its batches", () => {
+  const tiered = new Tiered(smallManifests).create({ "retention.bytes": `${8 * batchBytes}` });
+  writeAsNewProducers(tiered, 0, 11);
+  expect(tiered.wait().offsets).toEqual([3, 3, 11]);
+});
+
+test("retention: the size of a compacted partition counts only its batches", () => {
+  const table = steppedTable();
+  const { chunks } = table.prefix;
+  const rest = chunks.slice(1).reduce((sum, { bytes }) => sum + bytes, 0);
+  table.configure("cleanup.policy", "compact,delete");
+  table.configure("retention.bytes", `${rest}`);
+  table.wait();
+  expect(table.logStart).toBe(0);
+  table.configure("retention.bytes", `${rest - mediumValue.length}`);
+  table.wait();
+  expect(table.logStart).toBe(2);
+});
+
+test("retention: below feature level 5, chunks and manifests keep the format of 0.4.0", () => {
+  const tiered = new Tiered(smallManifests, 1, { featureLevel: 4 }).create(allRemote);
+  writeAsNewProducers(tiered, 0, 4);
+  const { image, bucket } = tiered.cluster;
+  const chunks = [...image.remoteLogOf(slot).chunks, ...image.prefixOf(slot).chunks];
+  expect(chunks[0]).toMatchObject({ level: 2 });
+  expect(chunks.filter(({ overheadBytes }) => overheadBytes > 0)).toEqual([]);
+  // Both formats have their version before the last checksum.
+  for (const key of tiered.objects)
+    expect(Buffer.from(bucket.objects.get(key)?.slice(-16) ?? []).readDoubleLE()).toBe(1);
+  expect(tiered.read()).toEqual([0, 1, 2, 3]);
 });

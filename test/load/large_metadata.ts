@@ -58,7 +58,7 @@ function addHistory(image: ClusterImage, topic: Topic, chunkCount: number): void
     apply({ kind: "bumps", topics: [{ topicId, partitions }] });
   }
   const version = { epoch: epochsPerPartition, sequence: chunkCount };
-  const chunk = { ...version, end, bytes: chunkBytes, maxTimestamp: now };
+  const chunk = { ...version, end, bytes: chunkBytes, overheadBytes: 200, maxTimestamp: now };
   const prefix = { ...emptyPrefix, version, end, chunks: [chunk], isRemote: !topic.compacts };
   const uploaded = {
     ...chunk,

@@ -15,6 +15,8 @@ export interface Chunk extends ChunkId {
   readonly end: number;
   /** Size of the file. */
   readonly bytes: number;
+  /** The part of `bytes` that is index and producer state. 0 if written below feature level 5. */
+  readonly overheadBytes: number;
   /** Unix ms, or -1 if no record has a timestamp. */
   readonly maxTimestamp: number;
 }
@@ -103,6 +105,11 @@ export function compareIds(a: ChunkId, b: ChunkId): number {
 
 export function totalBytes(chunks: readonly Chunk[]): number {
   return chunks.reduce((sum, { bytes }) => sum + bytes, 0);
+}
+
+/** The size that counts for retention. */
+export function totalBatchBytes(chunks: readonly Chunk[]): number {
+  return chunks.reduce((sum, { bytes, overheadBytes }) => sum + bytes - overheadBytes, 0);
 }
 
 /**

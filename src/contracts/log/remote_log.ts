@@ -10,7 +10,7 @@
 
 import { elementAt } from "../../base/arrays.ts";
 import type { ChunkId } from "../host/chunk_tasks.ts";
-import { type Chunk, totalBytes } from "./prefix.ts";
+import { type Chunk, totalBatchBytes, totalBytes } from "./prefix.ts";
 
 /** A manifest has the sums and maxima of its chunks, which may include some that it no longer covers. */
 export interface RemoteChunk extends Chunk {
@@ -111,6 +111,7 @@ export function summarize(chunks: readonly RemoteChunk[]): RemoteChunk {
   return {
     ...elementAt(chunks, chunks.length - 1),
     bytes: totalBytes(chunks),
+    overheadBytes: totalBytes(chunks) - totalBatchBytes(chunks),
     maxTimestamp: maxOf("maxTimestamp"),
     uploadedAt: maxOf("uploadedAt"),
     level: maxOf("level") + 1,

@@ -175,6 +175,7 @@ const commands: ByKind<Command> = {
           origin: 1,
           metadataIndex: 70,
           uploadedAt: 1e12,
+          overheadBytes: 0,
           level: 0,
           count: 1,
           manifestBytes: 0,
@@ -191,7 +192,9 @@ const commands: ByKind<Command> = {
     prefix: {
       version: { epoch: 4, sequence: 2 ** 40 },
       end: 9,
-      chunks: [{ epoch: 3, sequence: 7, end: 9, bytes: 2 ** 33, maxTimestamp: -1 }],
+      chunks: [
+        { epoch: 3, sequence: 7, end: 9, bytes: 2 ** 33, overheadBytes: 0, maxTimestamp: -1 },
+      ],
       tombstones: [{ start: 1, end: 5, ageMs: 2 ** 35 }],
       isRemote: true,
       dirtyStart: 3,

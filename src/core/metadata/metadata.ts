@@ -79,6 +79,7 @@ export {
 } from "./plan/plan_topics.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
+  chunkOverheadLevel,
   describeOldLevel,
   peerReportLevel,
   featureLevelMax,

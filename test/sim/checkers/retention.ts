@@ -7,7 +7,6 @@
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { epochContaining } from "../../../src/contracts/log/epochs.ts";
-import type { RemoteChunk } from "../../../src/contracts/log/remote_log.ts";
 import { ConfigResource } from "../../../src/core/metadata/metadata.ts";
 import { batchMaxTimestamp } from "../../../src/wire/batch.ts";
 import type { Observer } from "../cluster.ts";
@@ -24,13 +23,6 @@ interface Batch {
 /** What the correct files say. No wrong one may shorten it. */
 const defaults = { "retention.ms": 7 * 24 * 3_600_000, "retention.bytes": -1 };
 
-/** retention.bytes is a stored size, which includes the index and footer of each object in the bucket. */
-const objectOverheadBytes = 160;
-
-function overheadOf(chunks: readonly RemoteChunk[]): number {
-  return chunks.reduce((sum, { count }) => sum + count * objectOverheadBytes, 0);
-}
-
 export class RetentionModel implements Observer {
   readonly #scenario: Scenario;
   readonly #name: string;
@@ -40,8 +32,6 @@ export class RetentionModel implements Observer {
   /** The retained batches by base offset, including those that have left the disks for the bucket. */
   readonly #batches = new Map<number, Batch>();
   #epochs;
-  /** The objects in the bucket before the last commit. */
-  #chunks: readonly RemoteChunk[] = [];
   #checkedIndex = 0;
 
   constructor(scenario: Scenario, name: string, slot: Slot) {
@@ -67,17 +57,12 @@ export class RetentionModel implements Observer {
     this.#epochs = image.epochsOf(this.#slot);
     const [ms, bytes] = [this.#limitOf("retention.ms"), this.#limitOf("retention.bytes")];
     let laterBytes = log.reduce((sum, batch) => sum + batch.bytes, 0);
-    const trimmed = this.#chunks.filter(({ end }) => end <= image.logStartOf(this.#slot));
-    this.#chunks = image.remoteLogOf(this.#slot).chunks;
-    laterBytes += overheadOf(this.#chunks);
     for (const batch of log.filter(({ base }) => base < image.logStartOf(this.#slot))) {
       laterBytes -= batch.bytes;
-      // One trim can delete an object by size, and the next one, which counted for that, by time.
-      const trimmedLater = trimmed.filter(({ end }) => end > batch.base).slice(1);
       const ageMs = this.time + this.#excusedSkewMs() - batch.timestamp;
       this.#scenario.count(ageMs > ms ? "expiredByTime" : "expiredBySize");
       this.#scenario.checkDurable(
-        ageMs > ms || laterBytes + overheadOf(trimmedLater) >= bytes,
+        ageMs > ms || laterBytes >= bytes,
         () =>
           `R1: offset ${batch.base} was deleted at ${ageMs} of ${ms} ms, before ${laterBytes} of ${bytes} bytes`,
       );

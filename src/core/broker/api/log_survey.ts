@@ -4,7 +4,7 @@ import type { Slot } from "../../../base/ids.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { totalBytes } from "../../../contracts/log/prefix.ts";
+import { totalBatchBytes } from "../../../contracts/log/prefix.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { sampleSize } from "../../partition/partition.ts";
 import type { Broker } from "../broker.ts";
@@ -94,7 +94,9 @@ export function* estimateBytes(
 ): Steps<number | null> {
   const { image, partitions } = broker;
   const localStart = image.localStartOf(slot);
-  const remote = totalBytes(image.remoteLogOf(slot).chunks.filter(({ end }) => end <= localStart));
+  const remote = totalBatchBytes(
+    image.remoteLogOf(slot).chunks.filter(({ end }) => end <= localStart),
+  );
   const isStriped = image
     .placementsOf(slot)
     .some(({ table }) => table.strategy !== "per_partition");
@@ -105,5 +107,5 @@ export function* estimateBytes(
   const tail = yield* sampleSize(partitions.reads, slot, from, limit, call);
   if (tail.kind === "failed") return null;
   const tailBytes = tail.kind === "sampled" ? Math.round(tail.bytes) : 0;
-  return remote + (isRemote ? 0 : totalBytes(chunks)) + tailBytes;
+  return remote + (isRemote ? 0 : totalBatchBytes(chunks)) + tailBytes;
 }

@@ -26,6 +26,8 @@ export const epochRulesLevel = 3;
 export const peerReportLevel = 5;
 /** From this level, the controller rejects a wrong data directory before it joins Raft (ADR 130). */
 export const nodeRejectionLevel = 5;
+/** From this level, the metadata and manifests have each chunk's `overheadBytes`. */
+export const chunkOverheadLevel = 5;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {

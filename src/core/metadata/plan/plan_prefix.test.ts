@@ -18,7 +18,7 @@ function afterPass() {
   };
   fixture.run({ kind: "create-topics", topics: [topic], validateOnly: false });
   const name = { topic: image.topicByName("t")?.id ?? noTopicId, partition: partitionIndex(0) };
-  const chunks = [{ epoch: 1, sequence: 1, end: 9, bytes: 100, maxTimestamp: 5 }];
+  const chunks = [{ epoch: 1, sequence: 1, end: 9, bytes: 100, overheadBytes: 0, maxTimestamp: 5 }];
   const prefix = { ...emptyPrefix, version: { epoch: 1, sequence: 2 }, end: 9, chunks };
   const acks = [...image.nodes()].slice(0, 2).map((node) => ({ ...node, sequences: [1] }));
   const command = {

@@ -41,7 +41,12 @@ import {
   withLocalPart,
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
-import { hasTooManyChunks, hasTooManyRanges, type Topic } from "../../metadata/metadata.ts";
+import {
+  chunkOverheadLevel,
+  hasTooManyChunks,
+  hasTooManyRanges,
+  type Topic,
+} from "../../metadata/metadata.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "../environment.ts";
@@ -195,7 +200,7 @@ export class Pass {
     if (table === null) return "the producer snapshot in the bucket has an unknown format";
     this.#producers = table;
     const remote = { isRemote: true, dirtyStart: 0, cleanedTo: 0, unreadableAt: -1 };
-    const chunk = (yield* this.#begin(0)) ?? (yield* this.#finishChunk(end, true));
+    const chunk = (yield* this.#begin(0)) ?? (yield* this.#finishChunk(end, 0, true));
     if (typeof chunk === "string") return chunk;
     return yield* this.#commitStep({ ...remote, end, chunks: [chunk], tombstones: [] });
   }
@@ -422,7 +427,7 @@ export class Pass {
       const hasProducers = isAtEnd && (endsStep || next >= to);
       // The range of a chunk without batches passes to the next chunk.
       if (pendingBytes > 0 || hasProducers) {
-        const chunk = yield* this.#finishChunk(next, hasProducers);
+        const chunk = yield* this.#finishChunk(next, pendingBytes, hasProducers);
         if (typeof chunk === "string") return chunk;
         written.push(chunk);
         if (hasProducers) throttle.take(this.#snapshotBytes);
@@ -494,8 +499,8 @@ export class Pass {
   }
 
   /** Returns the new chunk, or an error message. */
-  *#finishChunk(end: number, hasProducers: boolean): Steps<Chunk | string> {
-    const { chunks } = this.#host;
+  *#finishChunk(end: number, batchBytes: number, hasProducers: boolean): Steps<Chunk | string> {
+    const { env, chunks } = this.#host;
     const { slot } = this.plan;
     const id = chunks.nextId(slot);
     assert(compareIds(id, this.#parent.version) > 0, "a new chunk is newer than the prefix");
@@ -514,7 +519,9 @@ export class Pass {
       }),
     );
     if (result.kind === "error") return result.message;
-    const finished = { ...id, end, bytes: result.bytes, maxTimestamp: result.maxTimestamp };
+    const { bytes, maxTimestamp } = result;
+    const overheadBytes = env.image.featureLevel >= chunkOverheadLevel ? bytes - batchBytes : 0;
+    const finished = { ...id, end, bytes, overheadBytes, maxTimestamp };
     this.offers.chunks.push(finished);
     return finished;
   }

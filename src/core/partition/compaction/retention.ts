@@ -3,7 +3,7 @@
 
 import { viewOf } from "../../../base/arrays.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
-import { totalBytes } from "../../../contracts/log/prefix.ts";
+import { totalBatchBytes } from "../../../contracts/log/prefix.ts";
 import { batchEndOffset, batchesOf, batchMaxTimestamp } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
@@ -31,10 +31,10 @@ export function* retainedFrom(
   let start = image.logStartOf(slot);
   if (topic.retentionBytes >= 0) {
     // Like a segment in Kafka, a chunk is deleted only if the rest still reaches the limit.
-    let rest = totalBytes(chunks);
+    let rest = totalBatchBytes(chunks);
     if (!tail.isExtrapolated) rest += tail.cleanableBytes + tail.activeBytes;
     for (const chunk of chunks) {
-      rest -= chunk.bytes;
+      rest -= chunk.bytes - chunk.overheadBytes;
       if (rest >= topic.retentionBytes) start = offset(chunk.end);
     }
   }

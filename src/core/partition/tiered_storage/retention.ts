@@ -2,7 +2,7 @@
 // only if the rest still reaches the limit. Records that are not uploaded never expire.
 
 import type { RetentionLimits } from "../../../contracts/host/commands.ts";
-import { totalBytes } from "../../../contracts/log/prefix.ts";
+import { totalBatchBytes } from "../../../contracts/log/prefix.ts";
 import { isManifest, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
 
 /**
@@ -16,10 +16,10 @@ export function expiredTo(
   time: number,
   timeOf: (chunk: RemoteChunk) => number,
 ): number {
-  let rest = bytes < 0 ? 0 : totalBytes(chunks) + laterBytes;
+  let rest = bytes < 0 ? 0 : totalBatchBytes(chunks) + laterBytes;
   let end = 0;
   for (const chunk of chunks) {
-    rest -= chunk.bytes;
+    rest -= chunk.bytes - chunk.overheadBytes;
     // A manifest's timestamp does not account for chunks that have none.
     const isOld = ms >= 0 && !isManifest(chunk) && time - timeOf(chunk) > ms;
     if (!isOld && !(bytes >= 0 && rest >= bytes)) break;

@@ -17,6 +17,7 @@ import {
   batchesOf,
 } from "../../../wire/batch.ts";
 import { BatchFilter } from "../../../wire/markers.ts";
+import { chunkOverheadLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { JobMemory } from "../job_memory.ts";
 import { replayRuns } from "../producers/producer_loader.ts";
@@ -298,6 +299,7 @@ export class Upload {
       ...id,
       end,
       bytes: 0,
+      overheadBytes: 0,
       maxTimestamp: -1,
       uploadedAt: 0,
       ...singleChunk,
@@ -314,7 +316,9 @@ export class Upload {
     });
     if (result.kind === "error") return result.message;
     const { bytes, maxTimestamp } = result;
-    this.chunks.push({ ...draft, bytes, maxTimestamp, uploadedAt: this.#host.logs.clock.stamp });
+    const overheadBytes = env.image.featureLevel >= chunkOverheadLevel ? bytes - this.#bytes : 0;
+    const uploadedAt = this.#host.logs.clock.stamp;
+    this.chunks.push({ ...draft, bytes, overheadBytes, maxTimestamp, uploadedAt });
     this.totals.batchBytes += this.#bytes;
     this.totals.snapshotBytes = producers.byteLength;
     this.#bytes = 0;

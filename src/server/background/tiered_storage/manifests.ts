@@ -1,5 +1,5 @@
 // A manifest is an immutable object that lists chunks and smaller manifests (ADR 43). It consists of
-// little-endian f64s: the `fields` of each entry, the format version, and the CRC-32C of its key and
+// little-endian f64s: the fields of each entry, the format version, and the CRC-32C of its key and
 // those entries.
 //
 // An entry in the metadata or in another manifest is a view: it covers the offsets from the end of
@@ -29,9 +29,8 @@ import { attempt, type Bucket } from "./bucket.ts";
 /** Returns all entries as they are stored. */
 export type LoadManifest = (object: RemoteObject) => Steps<readonly RemoteChunk[]>;
 
-const formatVersion = 1;
 const footerBytes = 16;
-const fields = [
+const firstFields = [
   "epoch",
   "sequence",
   "metadataIndex",
@@ -44,9 +43,20 @@ const fields = [
   "count",
   "manifestBytes",
 ] as const;
+const formats = [
+  { version: 1, fields: firstFields },
+  { version: 2, fields: [...firstFields, "overheadBytes"] },
+] as const;
 
-function manifestBytesOf(entryCount: number): number {
-  return entryCount * fields.length * Float64Array.BYTES_PER_ELEMENT + footerBytes;
+/** Below feature level 5, no chunk has `overheadBytes`, so release 0.4.0 can read every manifest. */
+function formatOf(chunks: readonly RemoteChunk[]) {
+  return formats[chunks.some(({ overheadBytes }) => overheadBytes > 0) ? 1 : 0];
+}
+
+function manifestBytesOf(chunks: readonly RemoteChunk[]): number {
+  return (
+    chunks.length * formatOf(chunks).fields.length * Float64Array.BYTES_PER_ELEMENT + footerBytes
+  );
 }
 
 function checksumOf(object: RemoteObject, entries: Uint8Array): number {
@@ -55,19 +65,21 @@ function checksumOf(object: RemoteObject, entries: Uint8Array): number {
 }
 
 function encodeManifest(object: RemoteObject, chunks: readonly RemoteChunk[]): Uint8Array {
+  const { version, fields } = formatOf(chunks);
   const entries = encodeNumbers(chunks.flatMap((chunk) => fields.map((field) => chunk[field])));
   return new Uint8Array(
-    Buffer.concat([entries, encodeNumbers([formatVersion, checksumOf(object, entries)])]),
+    Buffer.concat([entries, encodeNumbers([version, checksumOf(object, entries)])]),
   );
 }
 
 export function decodeManifest(object: RemoteObject, bytes: Uint8Array): RemoteChunk[] {
   const entries = bytes.subarray(0, -footerBytes);
   const numbers = decodeNumbers(bytes.length === object.bytes ? bytes : new Uint8Array(0));
-  if (numbers.at(-2) !== formatVersion || numbers.at(-1) !== checksumOf(object, entries))
+  const fields = formats.find(({ version }) => version === numbers.at(-2))?.fields;
+  if (fields === undefined || numbers.at(-1) !== checksumOf(object, entries))
     throw new ChunkFailure("corrupt", `the manifest ${objectKey(object)} is corrupt`);
   return Array.from({ length: (numbers.length - 2) / fields.length }, (_, row) => {
-    const entry: Partial<Record<(typeof fields)[number], number>> = {};
+    const entry: Partial<Record<(typeof fields)[number], number>> = { overheadBytes: 0 };
     for (const [i, field] of fields.entries())
       entry[field] = f64At(numbers, row * fields.length + i);
     return entry as RemoteChunk; // proof: every field was set
@@ -138,7 +150,7 @@ export function* foldRange(
   const unused = [...ids];
   function* write(chunks: readonly RemoteChunk[]): Steps<RemoteChunk> {
     const name = { ...elementAt(unused.splice(0, 1), 0), origin: 0, metadataIndex };
-    const entry = { ...summarize(chunks), ...name, manifestBytes: manifestBytesOf(chunks.length) };
+    const entry = { ...summarize(chunks), ...name, manifestBytes: manifestBytesOf(chunks) };
     const object = objectOf(range, entry);
     yield* bucket.put(objectKey(object), encodeManifest(object, chunks));
     return entry;

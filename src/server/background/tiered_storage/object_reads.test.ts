@@ -36,7 +36,15 @@ function start(
   }
   const name = { ...place, ...id, cluster: "c" };
   const summary = writer.finish({ kind: "put", upload: 1, name, aborted: [], producers });
-  const chunk = { ...id, ...summary, ...singleChunk, end: count, uploadedAt: 0, origin: 0 };
+  const chunk = {
+    ...id,
+    ...summary,
+    ...singleChunk,
+    end: count,
+    overheadBytes: 0,
+    uploadedAt: 0,
+    origin: 0,
+  };
   const waits: (() => void)[] = [];
   const inFlight = { bytes: 0, bytesMax: 0 };
   const bucket: Pick<Bucket, "get" | "pause"> = {
