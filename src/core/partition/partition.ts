@@ -176,7 +176,10 @@ export class Partitions {
     const peers = new PeerChannel(env, (slot) => unowned.ownedSince(slot));
     this.peers = peers;
     this.buffers = new BatchBuffers(peers);
-    this.streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
+    this.streams = new StreamStates(
+      env,
+      (slot, from) => this.chunks.canDropReplaced(slot) && !this.chunks.isLastCopy(slot, from),
+    );
     this.unclean = new UncleanElections(env);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
     this.#host = new ReplicationHost(env, peers, this.disk, this.streams, this.isr);

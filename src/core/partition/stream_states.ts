@@ -37,11 +37,12 @@ export class StreamStates {
   readonly #failed = new Set<Slot>();
   /** Stored streams of partitions that are no longer assigned here, and whether each is yet to be opened. */
   readonly #leftovers = new Map<Slot, boolean>();
-  readonly #canTrim: (slot: Slot) => boolean;
+  /** `from` is the store's log start offset. */
+  readonly #canTrim: (slot: Slot, from: number) => boolean;
   /** Log start offsets that wait for `canTrim`, in retry order. */
   readonly #deferredTrims = new Map<Slot, Offset>();
 
-  constructor(env: Environment, canTrim: (slot: Slot) => boolean) {
+  constructor(env: Environment, canTrim: (slot: Slot, from: number) => boolean) {
     this.#canTrim = canTrim;
     this.#env = env;
   }
@@ -133,7 +134,8 @@ export class StreamStates {
   trim(slot: Slot, logStart: Offset): void {
     if (logStart <= f64At(this.#logStart, slot)) return;
     this.#deferredTrims.delete(slot);
-    if (!this.#canTrim(slot)) return void this.#deferredTrims.set(slot, logStart);
+    if (!this.#canTrim(slot, f64At(this.#logStart, slot)))
+      return void this.#deferredTrims.set(slot, logStart);
     this.#logStart[slot] = logStart;
     this.#env.effects.disk.trim(slot, logStart);
   }

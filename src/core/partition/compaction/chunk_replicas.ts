@@ -10,9 +10,16 @@ import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts"
 import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../limits/limits.ts";
-import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../contracts/log/prefix.ts";
+import {
+  type Chunk,
+  compareIds,
+  localEndOf,
+  replicasOf,
+  totalBytes,
+} from "../../../contracts/log/prefix.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { MessageOf } from "../peer_messages.ts";
+import { rejectDeletion } from "../deletion_checks.ts";
 import { type Environment, isOnline, isResponsive, logPartition } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { IsrReporter } from "../isr_reporter.ts";
@@ -35,6 +42,8 @@ interface ChunkFile {
   retryAt: number;
   /** How many pulls and deletions of the file have started. */
   generation: number;
+  /** A deletion has been rejected and logged because the file is lost. */
+  isLossLogged?: boolean;
 }
 
 /**
@@ -137,6 +146,36 @@ export class ChunkReplicas implements PartitionFeature {
    */
   canDropReplaced(slot: Slot): boolean {
     return this.#hasWriteFailed || this.isComplete(slot);
+  }
+
+  /** Whether this node's log, which starts at `logStart`, may have records of a chunk that no replica has. */
+  isLastCopy(slot: Slot, logStart: number): boolean {
+    return this.#keepFor(
+      slot,
+      this.#lostChunks(slot).find(({ end }) => end > logStart),
+    );
+  }
+
+  #lostChunks(slot: Slot): readonly Chunk[] {
+    const prefix = this.#env.image.prefixOf(slot);
+    return prefix.chunks.filter(
+      (chunk) => this.#find(slot, chunk)?.state === "lost" && chunk.end <= localEndOf(prefix),
+    );
+  }
+
+  /** Returns whether there is such a chunk, and logs once that what it has replaced stays. */
+  #keepFor(slot: Slot, lost: Chunk | undefined): boolean {
+    const file = lost && this.#find(slot, lost);
+    if (lost === undefined || file === undefined) return false;
+    if (file.isLossLogged !== true)
+      rejectDeletion(
+        this.#env,
+        slot,
+        `no replica has the chunk that ends at offset ${lost.end}, so this node keeps any older data that it replaced`,
+        'to read that data, stop this node, copy its data directory and run "pyralog recover --from COPY"; to give it up, run "pyralog topic trim" up to that offset',
+      );
+    file.isLossLogged = true;
+    return true;
   }
 
   /** A partition that stays in limbo by itself does not count. */
@@ -279,6 +318,7 @@ export class ChunkReplicas implements PartitionFeature {
     }
     let isSettled = true;
     const canDelete = this.canDropReplaced(slot);
+    const lost = this.#lostChunks(slot);
     for (const file of this.#files.get(slot)?.values() ?? []) {
       const { name, state, retryAt } = file;
       const chunk = assigned.get(file);
@@ -286,6 +326,8 @@ export class ChunkReplicas implements PartitionFeature {
       isSettled = false;
       if (chunk !== undefined && state === "missing") this.#leaveIsr(slot);
       if (state === "busy" || this.#env.now < retryAt) continue;
+      const newer = lost.find((each) => compareIds(each, name) > 0);
+      if (chunk === undefined && this.#keepFor(slot, newer)) continue;
       if (chunk === undefined && canDelete && this.#canStart("pass"))
         this.#startJob("pass", file, this.#delete(slot, name));
       else if (chunk !== undefined && this.#canStart("repair"))

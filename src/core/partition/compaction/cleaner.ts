@@ -31,6 +31,7 @@ import {
 } from "../../../contracts/log/prefix.ts";
 import { batchEndOffset } from "../../../wire/batch.ts";
 import { Throttle } from "../../replication/replication.ts";
+import { checkPrefix } from "../deletion_checks.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
@@ -723,11 +724,13 @@ export class Cleaner implements PartitionFeature, PassHost {
   }
 
   /** Commits `draft` under a new version. It still has the version of the prefix that it replaces. */
-  #commit(led: Led, draft: Prefix, acks: readonly ChunkAck[]): Steps<JobError> {
+  *#commit(led: Led, draft: Prefix, acks: readonly ChunkAck[]): Steps<JobError> {
+    const error = checkPrefix(this.env, led.slot, draft, this.highWatermarkOf(led.slot));
+    if (error !== null) return error;
     const { deleteRetentionMs = -1, minCompactionLagMs = -1 } = led.pass?.plan.configs ?? {};
     const reasons = { deleteRetentionMs, minCompactionLagMs };
     const command = { kind: "commit-prefix", parent: draft.version, acks, ...reasons } as const;
-    return this.#scheduler.commit(
+    return yield* this.#scheduler.commit(
       led,
       (name, version) => ({ ...command, ...name, prefix: { ...draft, version } }),
       () => this.env.image.prefixOf(led.slot).version,

@@ -48,6 +48,7 @@ import {
   type Topic,
 } from "../../metadata/metadata.ts";
 import type { Throttle } from "../../replication/replication.ts";
+import { checkTailRead } from "../deletion_checks.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
@@ -556,7 +557,7 @@ export class Pass {
       this.#readBytes += read.records.byteLength;
       stats.readBytes += read.records.byteLength;
       throttle.take(read.records.byteLength);
-      return read;
+      return checkTailRead(env, part.slot, start, [read.records], read.nextOffset) ?? read;
     }
   }
 

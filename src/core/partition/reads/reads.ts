@@ -221,6 +221,17 @@ export class Reads implements PartitionFeature {
     );
   }
 
+  /** Like `readOne`, but tries only this node's log. */
+  readLocal(part: ReadPart): Steps<ReadOutcome> {
+    return waitFor((done) => {
+      const id = this.local.add(
+        (all) => done(elementAt(all, 0)),
+        () => [empty("failed", part)],
+      );
+      this.#env.effects.read(id, [part], part.bytesMax, 0);
+    });
+  }
+
   #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client?: Client): void {
     const id = this.local.add(
       (outcomes) => {

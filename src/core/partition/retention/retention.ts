@@ -8,10 +8,13 @@
 //
 // Invariant: nothing is deleted at or after the first record that must be kept.
 
+import { viewOf } from "../../../base/arrays.ts";
 import { type Offset, offset, type Slot, slot as slotOf } from "../../../base/ids.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { RetentionLimits } from "../../../contracts/host/commands.ts";
+import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
+import { rejectDeletion } from "../deletion_checks.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { Reads } from "../reads/reads.ts";
@@ -205,11 +208,34 @@ export class Retention implements PartitionFeature {
       if (to < part.end) break;
       bytes += part.bytes;
       if (bytes < progressBytes) continue;
-      this.#expire(slot, to, limits);
+      if (!(yield* this.#expireIfOld(slot, to, limits, stopTimestamp))) return;
       bytes = 0;
     }
     if (checked.oldest === Infinity) checked.start = -1;
-    if (to === limit || isTimeStepDue(topic, time, checked.oldest)) this.#expire(slot, to, limits);
+    if (to === limit || isTimeStepDue(topic, time, checked.oldest))
+      yield* this.#expireIfOld(slot, to, limits, stopTimestamp);
+  }
+
+  /**
+   * Spans come from indexes, so this checks them against the last batch to delete, which is usually the
+   * newest. Returns false if they disagree. A batch that this node cannot read must still expire.
+   */
+  *#expireIfOld(
+    slot: Slot,
+    to: number,
+    limits: RetentionLimits,
+    stopTimestamp: number,
+  ): Steps<boolean> {
+    if (to <= this.#env.image.logStartOf(slot)) return true;
+    const part = { slot, offset: offset(to - 1), limit: offset(to), bytesMax: 1 };
+    const header = viewOf((yield* this.#logs.reads.readLocal(part)).records);
+    if (header.byteLength > 0 && batchMaxTimestamp(header, 0) >= stopTimestamp) {
+      const because = `an index says that offset ${batchBaseOffset(header, 0)} has expired, but its timestamp is ${batchMaxTimestamp(header, 0)}`;
+      rejectDeletion(this.#env, slot, because);
+      return false;
+    }
+    this.#expire(slot, to, limits);
+    return true;
   }
 
   /**

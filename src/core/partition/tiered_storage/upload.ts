@@ -18,6 +18,7 @@ import {
 } from "../../../wire/batch.ts";
 import { BatchFilter } from "../../../wire/markers.ts";
 import { chunkOverheadLevel } from "../../metadata/metadata.ts";
+import { checkTailRead } from "../deletion_checks.ts";
 import type { Environment } from "../environment.ts";
 import type { JobMemory } from "../job_memory.ts";
 import { replayRuns } from "../producers/producer_loader.ts";
@@ -256,7 +257,8 @@ export class Upload {
     const { records, status, nextOffset } = elementAt(outcomes, 0);
     if (records.byteLength === 0) return `offset ${from} cannot be read (${status})`;
     this.#stride = Math.ceil(strideRatio * (nextOffset - from));
-    return joinParts(outcomes);
+    const joined = joinParts(outcomes);
+    return checkTailRead(env, this.#slot, from, joined.runs, joined.nextOffset) ?? joined;
   }
 
   #planRead(from: number, limit: number): ReadPart[] {

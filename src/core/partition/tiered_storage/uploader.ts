@@ -74,6 +74,8 @@ const chunkToSnapshotRatio = 4;
 const prefixChunksMax = 256;
 /** An upload waits for memory only if its reads and producers take this many times its chunk. */
 const ordinaryChunkCount = 2;
+/** A lower local retention can expire thousands at once, and the partition's uploads wait meanwhile. */
+const chunksPerOffload = 64;
 
 export class Uploader implements PartitionFeature, UploadHost {
   readonly env: Environment;
@@ -374,12 +376,23 @@ export class Uploader implements PartitionFeature, UploadHost {
     return yield* this.#commit(led, { ...log, compactedTo }, { from, to, chunks: [] });
   }
 
-  /** The replicas keep the producer state at the new local start, so failover needs no bucket. */
-  *#offload(slot: Slot, end: number): Steps<JobError> {
-    const { status, bytes, message } = yield* this.io.read(slot, end - 1, { kind: "producers" });
-    if (status !== "ok") return message ?? interrupted;
-    this.logs.cleaner.offload(slot, { end, producers: bytes });
-    return null;
+  /**
+   * Reads the end of every object that is about to be the only copy, so that a lost one is uploaded
+   * again. The replicas keep the producer state of the last one, so failover needs no bucket.
+   */
+  *#offload(slot: Slot, limit: number): Steps<JobError> {
+    const { image } = this.env;
+    for (let end = image.localStartOf(slot), count = 1; ; count += 1) {
+      const chunks = yield* this.io.open(slot, end);
+      if (typeof chunks === "string") return chunks;
+      end = chunks[0]?.end ?? Infinity;
+      if (end > limit) return interrupted;
+      const { status, bytes, message } = yield* this.io.read(slot, end - 1, { kind: "producers" });
+      if (status !== "ok") return message ?? interrupted;
+      if (end < limit && (count < chunksPerOffload || end < image.prefixOf(slot).end)) continue;
+      this.logs.cleaner.offload(slot, { end, producers: bytes });
+      return null;
+    }
   }
 
   *#uploadTail(led: Led, chunkBytes: number, limit: number): Steps<JobError> {
