@@ -15,8 +15,8 @@ import type { Fixture, Workload } from "../workload.ts";
 
 const recordsPerBatch = 100;
 const [requestTimeoutMs, deadlineMs] = [5000, 120_000];
-/** All batches have one size. A node may count a frame header or an object's index on top. */
-const [batchBytes, overheadBytesMax] = [batchOf(0, 0).length, 256];
+/** All batches have one size. A node may count a frame header and its padding on top. */
+const [batchBytes, framingBytesMax] = [batchOf(0, 0).length, 72];
 /** The offset and the leader epoch come before this position of a batch. */
 const immutableFrom = 16;
 
@@ -51,7 +51,7 @@ class Model {
       const laterCount = (highWatermark - this.keptFrom) / recordsPerBatch - 1;
       const isExpired = ({ ms, bytes }: Retention): boolean =>
         (ms >= 0 && Date.now() - batch.timestamp >= ms) ||
-        (bytes >= 0 && laterCount * (batchBytes + overheadBytesMax) >= bytes);
+        (bytes >= 0 && laterCount * (batchBytes + framingBytesMax) >= bytes);
       if (!this.retentions.some(isExpired)) return this.keptFrom;
     }
     // A batch can expire before its acknowledgment arrives.
