@@ -151,6 +151,8 @@ export class KafkaListener {
   }
 
   #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, tls: ServerTls | null): void {
+    // A connection that was reset in the backlog has no address.
+    if (!socket.remoteAddress) return socket.terminate();
     const host = this.#host;
     const isPlaintext = tls === null;
     const address = unmapAddress(socket.remoteAddress);
