@@ -19,7 +19,7 @@ import { shareBugs } from "./share.ts";
 import { stripingBugs } from "./striping.ts";
 import { transactionBugs } from "./transactions.ts";
 import { remoteStorageBugs } from "./remote_storage.ts";
-import { diskBugs } from "./disks.ts";
+import { diskMistakeBugs } from "./disk_mistakes.ts";
 
 export interface CatalogEntry extends PlantedBug {
   readonly simulator: SimulatorName;
@@ -59,7 +59,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, stripingBugs),
   ...entries("cluster", 1000, retentionBugs),
   ...entries("cluster", 1000, poolBugs),
-  ...entries("cluster", 1000, diskBugs),
+  ...entries("cluster", 1000, diskMistakeBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

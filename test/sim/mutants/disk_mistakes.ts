@@ -1,0 +1,63 @@
+// Planted bugs that let a restored, missing or copied disk harm other nodes (ADR 130).
+
+import type { PlantedBug } from "./plant.ts";
+
+const small = { nodes: 3, faults: "", workloads: "", bucket: 0, durationMs: 500 };
+
+export const diskMistakeBugs: readonly PlantedBug[] = [
+  {
+    name: "restarted-replica-ends-epoch",
+    description: "a recovery trusts the absences of a node that has just restarted",
+    edits: [
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "!restarts.hasRestartedAfter(node, this.trustedUntil)",
+        "true",
+      ],
+    ],
+    violation: /replica-conflict|changed from|were lost|fell/,
+    overrides: { ...small, diskMistakes: "restoreAfterPowerCut", replicationFactor: 2 },
+  },
+  {
+    name: "match-index-never-falls",
+    description: "the controller does not resend the entries that a restored node has lost",
+    edits: [
+      [
+        "src/core/raft/replication.ts",
+        "progress.restartAt(Math.min(reply.hintIndex, reply.index))",
+        "void 0",
+      ],
+    ],
+    violation: /liveness/,
+    overrides: { ...small, diskMistakes: "restore" },
+  },
+  {
+    name: "empty-directory-replaces-disk",
+    description: "a node registers with an empty directory, and locks out its own disk",
+    edits: [
+      [
+        "src/core/metadata/plan/plan_nodes.ts",
+        "existing === undefined || existing.memberId === diskId) return null",
+        "true) return null",
+      ],
+    ],
+    violation: /registered with a wrong disk/,
+    overrides: { ...small, diskMistakes: "unmountedVolume" },
+  },
+  {
+    name: "restarted-voter-decides-election",
+    description: "a restored voter and a lagging one elect a controller without the third",
+    edits: [["src/core/raft/rollback.ts", " && !unverified.has(member)", ""]],
+    violation: /metadata.diverged/,
+    overrides: { ...small, diskMistakes: "restoreAfterPowerCut" },
+  },
+  {
+    name: "truncate-committed-batches",
+    description: "a replica follows a seal that ends below its high watermark",
+    edits: [
+      ["src/core/partition/conflicts.ts", "return isReported ? null : next.start;", "return null;"],
+    ],
+    violation: /below its high watermark/,
+    overrides: { ...small, diskMistakes: "restoreDuringOutage", replicationFactor: 2 },
+  },
+];
