@@ -54,7 +54,7 @@ export const replicaProblems = {
     code: "replica-conflict",
     reason: "cannot be written: a replica keeps committed records that the log has lost",
     remedy:
-      'save them with "pyralog recover --from" and a copy of that node\'s data directory; then discard them: pyralog topic elect-unclean TOPIC/PARTITION',
+      'save them with "pyralog recover --set server.data_dir=NEW --from" and a copy of that node\'s data directory; then discard them: pyralog topic elect-unclean TOPIC/PARTITION',
   },
   recordsOffline: {
     code: "records-offline",

@@ -7,7 +7,7 @@ import type { Slot } from "../../base/ids.ts";
 import type { OpenedPartition } from "../../contracts/host/node_contract.ts";
 import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
 import { replicaProblems } from "../../contracts/operations/partition_problems.ts";
-import { conflictingReplicas } from "../metadata/metadata.ts";
+
 import { type Environment, logPartition } from "./environment.ts";
 import type { PartitionFeature } from "./features.ts";
 import type { ReplicationHost } from "./replication_host.ts";
@@ -56,17 +56,23 @@ export class Conflicts implements PartitionFeature {
     { epoch, end, highWatermark }: OpenedPartition,
   ): boolean {
     const { image, settings } = this.#env;
-    // The previous process may have known a higher high watermark than it stored.
-    if (conflictingReplicas(image, slot).includes(settings.nodeId))
-      return this.#detect(slot, epochs, { epoch, end });
+    // The previous process may have known a higher high watermark than it stored, or an epoch's end that
+    // compaction has since removed from the metadata.
+    const gap = image.gaps.find(slot, settings.nodeId);
+    if (gap !== undefined && epoch <= gap.conflictEpoch && end > gap.from)
+      return this.#hold(slot, gap.from, { epoch, end });
     // Such a high watermark may be left from truncated batches; see `Member.dropDivergence`.
     if (highWatermark <= (epochs.divergedTo ?? 0)) return false;
     return this.#detect(slot, epochs, { epoch, end: Math.min(end, highWatermark) });
   }
 
   #detect(slot: Slot, epochs: PartitionEpochs, committed: Committed): boolean {
-    const from = this.#truncatedFrom(slot, epochs, committed);
-    if (from === null) return false;
+    const from = truncatedFrom(epochs, committed);
+    return from !== null && this.#hold(slot, from, committed);
+  }
+
+  #hold(slot: Slot, from: number, committed: Committed): boolean {
+    if (this.#isGivenUp(slot, committed)) return false;
     const { epoch, end } = committed;
     this.#held.set(slot, committed);
     logPartition(this.#env, slot, "error", "replica-conflict", {
@@ -85,24 +91,16 @@ export class Conflicts implements PartitionFeature {
   release(slot: Slot): boolean {
     const committed = this.#held.get(slot);
     if (committed === undefined) return false;
-    return (
-      this.#truncatedFrom(slot, this.#env.image.epochsOf(slot), committed) === null &&
-      this.#held.delete(slot)
-    );
+    return this.#isGivenUp(slot, committed) && this.#held.delete(slot);
   }
 
   remove(slot: Slot): void {
     this.#held.delete(slot);
   }
 
-  /** The first committed offset that the log has lost without a report, or null. */
-  #truncatedFrom(slot: Slot, epochs: PartitionEpochs, { epoch, end }: Committed): number | null {
-    const next = epochs.epochs.find((each) => each.epoch > epoch && each.start >= 0);
-    if (next === undefined || end <= Math.max(next.start, epochs.logStart)) return null;
-    if (epoch <= (this.#env.image.uncleanElectionOf(slot)?.epoch ?? 0)) return null;
-    // An epoch that has lost all its batches is not listed.
-    const isReported = epochRecord(epochs, epoch)?.lossPossible ?? epochs.durability === "os";
-    return isReported ? null : next.start;
+  #isGivenUp(slot: Slot, { epoch, end }: Committed): boolean {
+    const { image } = this.#env;
+    return end <= image.logStartOf(slot) || epoch <= (image.uncleanElectionOf(slot)?.epoch ?? 0);
   }
 
   tick(): void {
@@ -113,4 +111,14 @@ export class Conflicts implements PartitionFeature {
       if (image.isLedBy(slot, settings.nodeId))
         this.#host.propose({ kind: "resign", slot, epoch: image.epochOf(slot) });
   }
+}
+
+/** The first committed offset that the log has lost without a report, or null. */
+function truncatedFrom(epochs: PartitionEpochs, { epoch, end }: Committed): number | null {
+  const next = epochs.epochs.find((each) => each.epoch > epoch && each.start >= 0);
+  if (next === undefined || end <= Math.max(next.start, epochs.logStart)) return null;
+
+  // An epoch that has lost all its batches is not listed.
+  const isReported = epochRecord(epochs, epoch)?.lossPossible ?? epochs.durability === "os";
+  return isReported ? null : next.start;
 }
