@@ -5,6 +5,9 @@
 export const tiers = ["plain", "system", "long"] as const;
 export type Tier = (typeof tiers)[number];
 
+/** In the long tier, the runner derives this from the source, so that each commit gets new seeds. */
+export const firstSeed = Number(process.env["TEST_SEED"] ?? 1);
+
 /** The only programs on the PATH of a plain test: what a machine that cloned this repository has. */
 export const plainPrograms: readonly string[] = [
   ...["node", "npm", "npx", "python3", "git", "sh", "bash", "tar", "gzip", "setpriv"],

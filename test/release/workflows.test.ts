@@ -19,7 +19,8 @@ test("workflows: actionlint and shellcheck accept them, and reject mistakes", as
   const shellcheck = join(needLinters(), "bin/shellcheck");
   const lint = (...paths: string[]) =>
     output([actionlint, "-shellcheck", shellcheck, ...paths], { cwd: root, codes: [0, 1] });
-  expect(await lint(".github/workflows/ci.yml", ".github/workflows/release.yml")).toBe("");
+  const paths = ["ci", "nightly", "release"].map((name) => `.github/workflows/${name}.yml`);
+  expect(await lint(...paths)).toBe("");
   expect(await output([shellcheck, "release/smoke.sh", ".ci/run"], { cwd: root })).toBe("");
 
   const copy = join(folder, "ci.yml");

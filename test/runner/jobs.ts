@@ -92,12 +92,14 @@ function shareProcesses(jobs: readonly Job[]): readonly Job[] {
 /**
  * Returns the jobs of `tiers` and the setup steps they need, in table order. `filters` are suite
  * names, files or folders; an empty list selects everything. A file that is named explicitly runs in
- * the tier of its suite too. Throws if a filter matches no job.
+ * the tier of its suite too. Throws if a filter matches no job. `isWanted` sees each match once,
+ * in order, and can leave it out.
  */
 export function selectJobs(
   suites: readonly Suite[],
   tiers: readonly string[],
   filters: readonly string[],
+  isWanted: (job: Job) => boolean = () => true,
 ): readonly Job[] {
   const all = suites.flatMap(jobsOf);
   const selected = new Set(all.filter(({ tier }) => filters.length === 0 && tiers.includes(tier)));
@@ -113,6 +115,7 @@ export function selectJobs(
     }
     for (const job of matches) selected.add(job);
   }
+  for (const job of selected) if (!isWanted(job)) selected.delete(job);
   // Iterating a Set also visits what is added meanwhile, which picks up transitive needs.
   for (const { suite } of selected) {
     for (const job of all) if (suite.needs?.includes(job.suite.name)) selected.add(job);

@@ -6,15 +6,20 @@ import { parseArgs } from "node:util";
 import { logLine, SetupError, seconds } from "../../release/build/progress.ts";
 import { runMain, findTools } from "../../release/build/toolchain.ts";
 import { tiers } from "../harness/tier.ts";
+import { Checkpoint } from "./checkpoint.ts";
 import type { Counts } from "./counts.ts";
-import { selectJobs } from "./jobs.ts";
+import { type Job, selectJobs } from "./jobs.ts";
 import { runJobs } from "./runner.ts";
 import { suites } from "./suites.ts";
 
 const usage = `usage: bun run test [options] [SUITE | FILE | FOLDER]...
   --tier NAME  also run this tier: ${tiers.join(", ")}
   --jobs N     cores to use, with two jobs on each (default: all, but at most 4)
-  --list       list the suites`;
+  --list       list the suites
+The long tier skips the jobs that have passed on the current source:
+  --remaining  only list the others, and exit with 1 if there are any
+  --again      skip none
+  --shard I/N  take every Nth job, starting with job I`;
 
 function parseOptions() {
   try {
@@ -24,18 +29,36 @@ function parseOptions() {
         tier: { type: "string", multiple: true, default: ["plain"] },
         jobs: { type: "string", default: `${Math.min(4, availableParallelism())}` },
         list: { type: "boolean" },
+        remaining: { type: "boolean" },
+        again: { type: "boolean" },
+        shard: { type: "string", default: "1/1" },
         help: { type: "boolean" },
       },
     });
     const unknown = values.tier.find((name) => tiers.every((tier) => tier !== name));
     if (unknown !== undefined) throw new Error(`unknown tier "${unknown}"`);
     if (!/^[1-9]\d*$/.test(values.jobs)) throw new Error("--jobs must be a positive integer");
-    return { ...values, filters: positionals };
+    const [, shard = 0, shardCount = 0] = /^(\d+)\/(\d+)$/.exec(values.shard)?.map(Number) ?? [];
+    if (shard < 1 || shard > shardCount) throw new Error("--shard must be I/N, with I from 1 to N");
+    if (!values.tier.includes("long") && (values.remaining || values.again || shardCount > 1))
+      throw new Error("--remaining, --again and --shard need the long tier");
+    return { ...values, shard, shardCount, filters: positionals };
   } catch (error) {
     throw new SetupError(
       `${error instanceof Error ? error.message : "invalid arguments"}\n${usage}`,
     );
   }
+}
+
+/** Prints the long jobs that have not passed, and returns their number. */
+function printRemaining(jobs: readonly Job[], checkpoint: Checkpoint): number {
+  const failures = checkpoint.read();
+  const long = jobs.filter(({ tier }) => tier === "long");
+  const remaining = long.filter(({ target }) => failures[target] !== 0);
+  for (const { target } of remaining)
+    console.log(`${target in failures ? "failed " : "not run"}  ${target}`);
+  console.log(`${remaining.length} of ${long.length} long jobs remain for this source`);
+  return remaining.length;
 }
 
 await runMain(async () => {
@@ -50,8 +73,19 @@ await runMain(async () => {
   const startMs = performance.now();
   let total: Counts = { passed: 0, failed: 1 };
   try {
-    const jobs = selectJobs(suites, options.tier, options.filters);
-    total = await runJobs(jobs, await findTools(), Number(options.jobs));
+    const { tier, filters, shard, shardCount } = options;
+    const checkpoint = tier.includes("long") ? new Checkpoint("long", ["."]) : null;
+    const select = (failures: Readonly<Record<string, number>> = {}) => {
+      let index = 0;
+      const isDue = ({ target }: Job) =>
+        index++ % shardCount === shard - 1 && failures[target] !== 0;
+      return selectJobs(suites, tier, filters, (job) => job.tier !== "long" || isDue(job));
+    };
+    if (checkpoint !== null && options.remaining)
+      return Math.min(1, printRemaining(select(), checkpoint));
+    const jobs = select(options.again ? {} : checkpoint?.read());
+    total = await runJobs(jobs, await findTools(), Number(options.jobs), checkpoint);
+    if (checkpoint !== null) printRemaining(select(), checkpoint);
     logLine(`finished in ${seconds(startMs)}`);
   } catch (error) {
     console.error(error instanceof SetupError ? `error: ${error.message}` : error);

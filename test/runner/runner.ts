@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { heartbeat, root, run, logLine, seconds } from "../../release/build/progress.ts";
 import type { Toolchain } from "../../release/build/toolchain.ts";
 import { plainPrograms } from "../harness/tier.ts";
+import type { Checkpoint } from "./checkpoint.ts";
 import { commandCounts, type Counts, junitCounts, zigCounts } from "./counts.ts";
 import { type Job, namePatternOf } from "./jobs.ts";
 import { schedule } from "./scheduler.ts";
@@ -52,9 +53,14 @@ function labelOf({ suite, tier, target }: Job): string {
   return tier === suite.tier ? target : `${target} [${tier}]`;
 }
 
-function commandOf(job: Job, tools: Toolchain, reportPath: string): readonly string[] {
+function commandOf(
+  job: Job,
+  tools: Toolchain,
+  reportPath: string,
+  seed: number,
+): readonly string[] {
   if (job.suite.kind === "command") {
-    const [program, ...args] = job.suite.command.split(" ");
+    const [program, ...args] = job.suite.command.replace("$SEED", `${seed}`).split(" ");
     return [program === "zig" ? tools.zig : tools.bun, ...args];
   }
   const pattern = namePatternOf(job);
@@ -93,11 +99,16 @@ interface JobResult extends Counts {
 export async function runJob(
   job: Job,
   tools: Toolchain,
-  { lane, lanes, plainPath }: { lane: number; lanes: number; plainPath: string },
+  {
+    lane,
+    lanes,
+    plainPath,
+    seed = 1,
+  }: { lane: number; lanes: number; plainPath: string; seed?: number },
 ): Promise<JobResult> {
   const { suite, tier } = job;
   const reportPath = join(tmpdir(), `pyralog-junit-${crypto.randomUUID()}.xml`);
-  const command = commandOf(job, tools, reportPath);
+  const command = commandOf(job, tools, reportPath, seed);
   const result = await run([...wrapperOf(suite), ...command], {
     env: {
       OXLINT_TSGOLINT_PATH: join(root, tsgolint),
@@ -109,6 +120,7 @@ export async function runJob(
       ...jitOptionsOf(job),
       ...suite.env,
       TEST_TIER: tier,
+      TEST_SEED: `${seed}`,
       TEST_LANE: `${lane}`,
       TEST_LANES: `${lanes}`,
       ...(tier === "plain" && suite.kind === "files" && { PATH: plainPath }),
@@ -130,11 +142,15 @@ function notRun(blocker: Job): JobResult {
   return { passed: 0, failed: 1, note, output: "", cpuMs: 0 };
 }
 
-/** Runs all jobs, continuing after failures, and returns the totals. */
+/**
+ * Runs all jobs, continuing after failures, and returns the totals. `checkpoint` gives each long job its
+ * seed, and saves its number of failures.
+ */
 export async function runJobs(
   jobs: readonly Job[],
   tools: Toolchain,
   width: number,
+  checkpoint: Checkpoint | null = null,
 ): Promise<Counts> {
   const plainPath = mkdtempSync(join(tmpdir(), "pyralog-path-"));
   process.on("exit", () => rmSync(plainPath, { recursive: true }));
@@ -148,10 +164,12 @@ export async function runJobs(
     const startMs = performance.now();
     const blocker = [...failures.keys()].find(({ suite }) => job.suite.needs?.includes(suite.name));
     running.add(job);
+    const seed = job.tier === "long" && checkpoint !== null ? checkpoint.seedOf(job.target) : 1;
     const { passed, failed, note, output, cpuMs } =
       blocker === undefined
-        ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath })
+        ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath, seed })
         : notRun(blocker);
+    if (job.tier === "long") checkpoint?.save(job.target, failed);
     totalCpuMs += cpuMs;
     running.delete(job);
     total.passed += passed;

@@ -43,7 +43,7 @@ function suitesOf(tier: Suite["tier"]) {
         .map((path) => (path.endsWith(".ts") ? path : `${path}/**/*.test.ts`));
       return { kind: "files", tier, name, description, patterns, ...options };
     },
-    /** Runs one `bun` or `zig` command, split at spaces. */
+    /** Runs one `bun` or `zig` command, split at spaces. In the long tier, `$SEED` is new for each commit. */
     command: (name: string, description: string, command: string, options?: Options): Suite => {
       return { kind: "command", tier, name, description, command, ...options };
     },
@@ -142,9 +142,9 @@ export const suites: readonly Suite[] = [
   ),
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
 
+  plain.files("broker", "broker on in-memory disks", `test/broker !${slowBroker}`, inProcess),
   plain.files("sim", "simulators", "test/sim !test/sim/{explore,mutants,scaling}", inProcess),
   plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),
-  plain.files("broker", "broker on in-memory disks", `test/broker !${slowBroker}`, inProcess),
   system.files("broker-full", "compaction and tiered storage at scale", slowBroker, inProcess),
   plain.files("core", "tests next to the code without I/O", `proto ${pureModules}`, inProcess),
   plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
@@ -239,7 +239,20 @@ export const suites: readonly Suite[] = [
     library,
   ),
 
-  long.command("long-sim", "2,000 simulator seeds", "bun run sim --seeds 2000", cpuBound),
+  ...[1, 2, 3, 4, 5, 6, 7, 8].map((part) =>
+    long.command(
+      `long-sim-${part}`,
+      "250 simulator seeds",
+      "bun run sim --seed $SEED --seeds 250 --keep-going",
+      cpuBound,
+    ),
+  ),
+  long.command(
+    "long-footprint",
+    "the cost of a partition on 10 and 50 nodes",
+    "bun test/sim/scaling/footprint_main.ts",
+    cpuBound,
+  ),
   long.files(
     "scaling",
     "work and failure detection in large clusters",
@@ -251,6 +264,7 @@ export const suites: readonly Suite[] = [
     needs: ["build", "zig-build"],
   }),
   long.command("long-zig", "Zig unit tests with every seed and position", zigTests, background),
+  long.command("long-leaks", "heap growth of a node", "bun test/chaos/leaks.ts", executable),
   long.command("long-fuzz-zig", "Zig parsers", "bun test/fuzz/zig.ts", zigBuild),
   long.command("long-fuzz-wire", "protocol codecs", "bun run fuzz", library),
   long.command("long-fuzz-requests", "requests in process", "bun test/fuzz/requests.ts", library),
@@ -304,7 +318,7 @@ export const suites: readonly Suite[] = [
   long.command(
     "long-hostile",
     "hostile clients on every listener",
-    "bun bench/endurance/hostile.ts",
+    "bun bench/endurance/hostile.ts --seed $SEED",
     machine,
   ),
 ];

@@ -1,0 +1,51 @@
+# Runs the long tier. It is divided, because a job may take only six hours.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4, 5, 6]
+    # The tests install Debian packages, create namespaces and mount loop devices.
+    container:
+      image: node:20-bookworm
+      options: --privileged --init
+      volumes:
+        - /dev:/dev
+        - /mnt/tmp:/tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # The upgrade test builds the previous release.
+          fetch-depth: 0
+      - name: Prepare the container
+        run: |
+          chmod 1777 /tmp
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update
+          apt-get install -y --no-install-recommends python3-pip python3-venv
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - uses: oven-sh/setup-bun@v2
+        with:
+          bun-version-file: package.json
+      - run: bun run test:long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+      - uses: actions/upload-artifact@v5
+        if: failure()
+        with:
+          name: test-logs-${{ matrix.shard }}
+          path: .cache/test
+          include-hidden-files: true
