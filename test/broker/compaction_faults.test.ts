@@ -273,3 +273,19 @@ test.each([
   table.wait(200);
   expect(statuses).toEqual([status]);
 });
+
+test("compaction: a drain waits until the new replica has stored the chunks", () => {
+  const table = new Table({}, 2, { replicationFactor: 1, writeQuorum: 1 });
+  const { cluster, leader } = table;
+  table.write("a=1 b=1");
+  table.wait();
+  expect(table.prefix.end).toBe(2);
+  const { chunks } = cluster.node(3 - leader.machine.id).machine.drive;
+  chunks.isFull = true;
+  cluster.commit({ kind: "drain", node: leader.machine.id, isMachine: false });
+  table.wait(5000);
+  expect(cluster.image.slotsOn(leader.machine.id)).toEqual([slot]);
+  chunks.isFull = false;
+  table.wait(30_000);
+  expect([cluster.image.slotsOn(leader.machine.id), table.read()]).toEqual([[], "0:a 1:b"]);
+});

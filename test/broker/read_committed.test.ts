@@ -409,3 +409,46 @@ test("producers: a snapshot keeps open transactions past expiry, and only recent
     3,
   ]);
 });
+
+test('read_committed: a transactional batch waits for its sync at durability "os"', () => {
+  const cluster = startCluster(3, {}, { durability: "os" });
+  const producer = new TestProducer(cluster, 2);
+  expect(producer.produce()).toBe(0);
+  const highWatermarks = (): number[] =>
+    [0, 1].map((index) =>
+      leaderOf(cluster, "t", index).node.broker.partitions.highWatermarkOf(
+        slotOf(cluster, "t", index),
+      ),
+    );
+  const producePlain = () =>
+    leaderOf(cluster, "t", 1).request("Produce", 9, produceRequest(batchOf(["a"]), { index: 1 }));
+  producePlain();
+  const appends = [...cluster.nodes.values()].map((node) => {
+    node.autoSync = false;
+    return spyOn(node, "append");
+  });
+  const response = producer.beginProduce(0);
+  producePlain();
+  cluster.tick(30);
+  expect(highWatermarks()).toEqual([1, 2]);
+  for (const { mock } of appends)
+    expect(mock.calls.map(([, , , , , isSynced]) => isSynced)).toEqual([true, false]);
+  for (const node of cluster.nodes.values()) node.autoSync = true;
+  expect([response(), highWatermarks()]).toEqual([0, [2, 2]]);
+});
+
+test("read_committed: an abort is not listed after compaction has removed its marker", () => {
+  const cluster = startCluster(1, {
+    "log.cleanup.policy": "compact",
+    "log.cleaner.backoff.ms": "100",
+    "log.roll.ms": "1",
+  });
+  const producer = new TestProducer(cluster, 1);
+  producer.hasKeys = true;
+  for (const outcome of ["commit", "abort", "commit"] as const) write(producer, outcome);
+  cluster.tick(2000, 100);
+  expect(cluster.image.prefixOf(slotOf(cluster, "t")).end).toBe(6);
+  write(producer, "commit");
+  expect(beginFetch(cluster.node(1), 0)().abortedTransactions).toEqual([]);
+  expect(readCommitted(cluster.node(1))).toEqual([0, 4, 6]);
+});

@@ -8,7 +8,8 @@ import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
 import { readMarker } from "../../src/wire/markers.ts";
 import { complete, type Request, type Response } from "../differential/session.ts";
-import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
+import { buildBatch } from "../../src/wire/records.ts";
+import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, fetchRequest, produceRequest } from "./data_requests.ts";
 import { responseTo, send } from "./group_requests.ts";
 
@@ -31,8 +32,13 @@ export function begin<A extends ApiName>(
 }
 
 /** Starts a cluster with a topic "t" of three partitions, and one shard for each coordinator. */
-export function startCluster(nodes = 1, kafka: Record<string, string> = {}): ScriptedCluster {
+export function startCluster(
+  nodes = 1,
+  kafka: Record<string, string> = {},
+  options: ScriptedOptions = {},
+): ScriptedCluster {
   const cluster = new ScriptedCluster(nodes, {
+    ...options,
     kafka: {
       "offsets.topic.num.partitions": "1",
       "transaction.state.log.num.partitions": "1",
@@ -83,6 +89,8 @@ export function groupOffset(cluster: ScriptedCluster, requireStable = true): num
 /** Its methods return error codes. */
 export class TestProducer {
   readonly identity = { transactionalId: "", producerId: -1, producerEpoch: -1 };
+  /** Makes the sequence number the key of each record, for a compacted topic. */
+  hasKeys = false;
   readonly #cluster: ScriptedCluster;
   readonly #protocol: 1 | 2;
   readonly #sequences = new Map<string, number>();
@@ -115,11 +123,13 @@ export class TestProducer {
   beginProduce(index: number): () => number | undefined {
     const key = JSON.stringify([this.identity, index]);
     const baseSequence = this.#sequences.get(key) ?? 0;
-    const batch = batchOf(["v"], {
-      ...this.identity,
-      baseSequence,
-      attributes: Attribute.transactional,
-    });
+    const options = { ...this.identity, baseSequence, attributes: Attribute.transactional };
+    const keyed = {
+      key: Buffer.from(`${baseSequence}`),
+      value: Buffer.from("v"),
+      timestamp: this.#cluster.wall,
+    };
+    const batch = this.hasKeys ? buildBatch([keyed], options) : batchOf(["v"], options);
     const request = { ...produceRequest(batch, { ...this.identity, index }), timeoutMs: 30_000 };
     const response = begin(
       leaderOf(this.#cluster, "t", index),

@@ -2,9 +2,10 @@
 
 import { availableParallelism } from "node:os";
 import { Command, InvalidArgumentError, Option } from "commander";
+import { Checkpoint } from "../runner/checkpoint.ts";
 import { plantedBugs, recordSeed } from "./mutants/catalog.ts";
-import { findBug } from "./mutants/find.ts";
-import { type Overrides, type SimulatorName, simulators } from "./simulators.ts";
+import { BugNotFound, findBug } from "./mutants/find.ts";
+import { commandOf, type Overrides, type SimulatorName, simulators } from "./simulators.ts";
 
 function parseCount(text: string): number {
   if (!/^\d+$/.test(text)) throw new InvalidArgumentError("Expected a non-negative integer.");
@@ -28,7 +29,9 @@ const program = new Command("bun run sim")
   .option("--trace", "print faults, log events and client requests")
   .option("--keep-going", "report every failing seed instead of stopping at the first")
   .option("--bug <names...>", "plant bugs and find them: bug names, a simulator name, or all")
-  .option("--record", "with --bug, save the seeds that found the bugs")
+  .option("--record", "with --bug, save the seeds that found the bugs; a repeated run continues")
+  .option("--cpu-seconds <n>", "with --bug, how long to search for each bug", parseCount, 60)
+  .option("--jobs <n>", "with --bug, the number of processes", parseCount, availableParallelism())
   .option("--shrink <file>", "with --of replication, save a minimized failing run")
   .option("--replay <file>", "repeat a run saved by --shrink")
   .parse();
@@ -43,6 +46,8 @@ const options = program.opts<{
   keepGoing?: true;
   bug?: string[];
   record?: true;
+  cpuSeconds: number;
+  jobs: number;
   shrink?: string;
   replay?: string;
 }>();
@@ -50,11 +55,10 @@ const trace = options.trace ? (line: string) => console.log(line) : null;
 
 async function reportFailure(seed: number, error: unknown): Promise<void> {
   process.exitCode = 1;
-  const sets = Object.entries(options.set).map(([name, value]) => ` --set ${name}=${value}`);
   console.error(`seed ${seed}: ${String(error)}`);
   if (options.keepGoing) return;
   if (error instanceof Error) console.error(error.stack?.replace(/^.*\n/, ""));
-  console.error(`reproduce: bun run sim --of ${options.of} --seed ${seed}${sets.join("")} --trace`);
+  console.error(`reproduce: ${commandOf(options.of, seed, options.set)}`);
   if (options.shrink === undefined) return;
   (await import("./component/replication/run.ts")).saveShrunk(seed, options.set, options.shrink);
 }
@@ -98,20 +102,36 @@ async function runBugs(selectors: readonly string[]): Promise<void> {
     if (found.length === 0) program.error(`no planted bug "${selector}" in test/sim/mutants`);
     return found;
   });
-  const queue = bugs.values();
+  const source = ["src", "proto", "test/sim", ":!*.test.ts", ":!test/sim/mutants/seeds.json"];
+  const checkpoint = options.record ? new Checkpoint("seeds", source) : null;
+  const saved = checkpoint?.read() ?? {};
+  const remaining = new Set(bugs.filter(({ name, seed }) => saved[`${name} found`] !== seed));
+  const queue = [...remaining].values();
   const work = async (): Promise<void> => {
     for (const bug of queue) {
       try {
-        const { seed, violation } = await findBug(bug, options.seeds);
-        console.log(`${bug.name}: seed ${seed}: ${violation.slice(0, 160)}`);
+        const from = saved[`${bug.name} next`] ?? 1;
+        const to = from - 1 + (options.seeds ?? bug.seedsMax);
+        const { seed, violation } = await findBug(bug, {
+          from,
+          to,
+          cpuMs: 1000 * options.cpuSeconds,
+        });
+        const drift = seed === bug.seed ? "" : ` (was ${bug.seed})`;
+        console.log(`${bug.name}: seed ${seed}${drift}: ${violation.slice(0, 160)}`);
         if (options.record) recordSeed(bug.name, seed);
+        checkpoint?.save(`${bug.name} found`, seed);
+        remaining.delete(bug);
       } catch (error) {
-        process.exitCode = 1;
+        if (error instanceof BugNotFound) checkpoint?.save(`${bug.name} next`, error.nextSeed);
         console.log(`${bug.name}: NOT FOUND: ${String(error)}`);
       }
     }
   };
-  await Promise.all(Array.from({ length: availableParallelism() }, work));
+  await Promise.all(Array.from({ length: options.jobs }, work));
+  const names = [...remaining].map(({ name }) => name);
+  console.log(`${bugs.length - names.length} found, ${names.length} remaining ${names.join(" ")}`);
+  if (names.length > 0) process.exitCode = 1;
 }
 
 if (options.shrink !== undefined && options.of !== "replication")

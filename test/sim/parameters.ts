@@ -144,7 +144,8 @@ export function drawParameters(
     diskMistakes: diskMistakes.map((name) => known("diskMistakes", name, names.diskMistakes)),
     /** 1: a node opens one new partition per tick, unless a request or a peer needs another. */
     slowOpens: everyFourth("slowOpens", 2),
-    /** 1: leaders load all producer state in the background, as if the pool were filling up. */
+    /** 1: the cluster starts at the lowest feature level, and is upgraded during the faults. */
+    upgrade: everyFourth("upgrade", 3),
     nodesetSize: drawn.partitions === 1 ? 4 : 9,
     /** 1: the last node is a dedicated coordinator. */
     coordinators: Number(hasCoordinator && !hasOutage && drawn.racks + machines === 0),

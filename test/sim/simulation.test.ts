@@ -2,8 +2,11 @@
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { firstSeed } from "../harness/tier.ts";
+import { diskMistakes } from "./disk_mistakes.ts";
 import { faults } from "./faults.ts";
-import { simulate } from "./simulation.ts";
+import { outageFaults } from "./outage.ts";
+import { simulate, simulateOrExplain } from "./simulation.ts";
 import type { Overrides } from "./simulators.ts";
 
 // Only ends a hang. These tests run at low priority, so a busy machine slows them severalfold.
@@ -22,8 +25,52 @@ function overridesToCover(missing: ReadonlySet<string>): Overrides {
 }
 
 test.each([1, 2, 3, 4, 5, 6])("[system] cluster: seed %d passes", (seed) => {
-  expect(simulate(seed, {})).toHaveProperty("traceHash");
+  simulateOrExplain(seed);
 });
+
+const defaultCluster = {
+  nodes: 3,
+  replicationFactor: 3,
+  writeQuorum: 2,
+  quorumFloor: "majority",
+  strategy: "per_partition",
+  durability: "fsync",
+  durationMs: 1500,
+  faultIntervalMs: 100,
+  thinkMs: 120,
+};
+const brief = { durationMs: 400, outageMs: 1000, faults: "", workloads: "consumers,offsets" };
+
+/** A run, and the counters that show that its faults have occurred. */
+const runOf = (overrides: Overrides, ...counters: string[]) => ({ overrides, counters });
+const faultGroups = Map.groupBy(Object.keys(faults), (_, i) => i % 7);
+const faultRuns = [
+  ...faultGroups
+    .values()
+    .map((names) =>
+      runOf({ faults: names.join(), bucket: Number(names.includes("bucketFaults")) }, ...names),
+    ),
+  ...Object.keys(outageFaults).map((name) =>
+    runOf({ ...brief, outage: "nodes", outageFaults: name }, name),
+  ),
+  ...Object.keys(diskMistakes).map((name) => runOf({ ...brief, diskMistakes: name }, name)),
+  runOf({ ...brief, outage: "rack", nodes: 4 }, "toleratedOutages"),
+  runOf({ machines: 3, nodes: 6, faults: "crash,powerCut" }, "machineFaults"),
+  ...["partition", "powerCut"].map((name) =>
+    runOf({ upgrade: 1, faults: name, durationMs: 3000, faultIntervalMs: 600 }, "upgrades", name),
+  ),
+];
+
+for (const [i, { overrides, counters }] of faultRuns.entries())
+  test(`[system] cluster: the default configuration passes with ${counters.join(", ")}`, () => {
+    let missing = counters;
+    // A change to the core alters which faults a seed draws, so further seeds follow if necessary.
+    for (let attempt = 0; attempt < 20 && missing.length > 0; attempt += 1) {
+      const run = simulateOrExplain(100 + 21 * i + attempt, { ...defaultCluster, ...overrides });
+      missing = missing.filter((name) => !(name in run));
+    }
+    expect(missing).toEqual([]);
+  });
 
 test("[long] cluster: at least 10 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
   const missing = new Set([
@@ -57,14 +104,9 @@ test("[long] cluster: at least 10 seeds pass, and cover every strategy, durabili
   ]);
   for (let seed = 1; seed <= 10 || (missing.size > 0 && seed <= 300); seed += 1) {
     const overrides = seed <= 10 ? {} : overridesToCover(missing);
-    try {
-      const run = simulate(seed, overrides);
-      missing.delete(`${run.strategy} ${run.durability}`);
-      for (const counter of Object.keys(run)) missing.delete(counter);
-    } catch (cause) {
-      const flags = Object.entries(overrides).map(([name, value]) => ` --set ${name}=${value}`);
-      throw new Error(`reproduce: bun run sim --seed ${seed}${flags.join("")} --trace`, { cause });
-    }
+    const run = simulateOrExplain(seed, overrides);
+    missing.delete(`${run.strategy} ${run.durability}`);
+    for (const counter of Object.keys(run)) missing.delete(counter);
   }
   expect([...missing]).toEqual([]);
 });
@@ -79,16 +121,8 @@ test("[long] cluster: nodes that share machines survive the loss of one, in ever
 });
 
 test("[long] cluster: 100 seeds pass with nodes that share machines", () => {
-  for (let seed = 1; seed <= 100; seed += 1) {
-    const machines = 3 + (seed % 2);
-    try {
-      simulate(seed, { machines });
-    } catch (cause) {
-      throw new Error(`reproduce: bun run sim --seed ${seed} --set machines=${machines}`, {
-        cause,
-      });
-    }
-  }
+  for (let seed = firstSeed; seed < firstSeed + 100; seed += 1)
+    simulateOrExplain(seed, { machines: 3 + (seed % 2) });
 });
 
 for (const [tag, seeds] of [
@@ -96,17 +130,10 @@ for (const [tag, seeds] of [
   ["[long]", 2000],
 ] as const)
   test(`${tag} cluster: share groups keep their invariants in ${seeds} seeds`, () => {
-    for (let seed = 1; seed <= seeds; seed += 1) {
-      const overrides = { workloads: seed % 2 === 0 ? "share" : "share,deleteRecords,admin" };
-      try {
-        simulate(seed, overrides);
-      } catch (cause) {
-        throw new Error(
-          `reproduce: bun run sim --seed ${seed} --set workloads=${overrides.workloads}`,
-          { cause },
-        );
-      }
-    }
+    for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1)
+      simulateOrExplain(seed, {
+        workloads: seed % 2 === 0 ? "share" : "share,deleteRecords,admin",
+      });
   });
 
 test.each([

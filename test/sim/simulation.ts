@@ -25,7 +25,7 @@ import { drawParameters } from "./parameters.ts";
 import { checkIdlePools } from "./pools.ts";
 import { SimRandom } from "./random.ts";
 import { Scenario, type Task } from "./scenario.ts";
-import type { Overrides, Trace } from "./simulators.ts";
+import { commandOf, type Overrides, type Trace } from "./simulators.ts";
 import { admin } from "./workloads/admin.ts";
 import { compaction } from "./workloads/compaction.ts";
 import { consumerGroups } from "./workloads/consumer_groups.ts";
@@ -38,6 +38,7 @@ import { producers } from "./workloads/producers.ts";
 import { checkRebalance, rebalance } from "./workloads/rebalance.ts";
 import { checkRetention, retention } from "./workloads/retention.ts";
 import { share } from "./workloads/share.ts";
+import { prepareUpgrade } from "./workloads/upgrade.ts";
 import { createTopic, topicChurn } from "./workloads/topics.ts";
 import { uncleanElections } from "./workloads/unclean_elections.ts";
 import { transactions } from "./workloads/transactions.ts";
@@ -110,6 +111,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
   cluster.observers.push(...activeCheckers);
   trace?.(JSON.stringify(parameters));
 
+  const upgrade = parameters.upgrade === 1 ? prepareUpgrade(scenario) : null;
   for (const node of nodes) clock.schedule(random.below(100), () => node.start());
   if (parameters.earlyFaults === 0) {
     scenario.spawn(
@@ -118,6 +120,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
     );
     scenario.finishTasks();
   }
+  if (upgrade !== null) scenario.spawn("upgrade", upgrade);
   scenario.spawn("setup", startWorkloads(scenario));
   if (parameters.outage !== "none") countLostDomains(scenario);
   const makeDiskMistakes = planDiskMistakes(scenario);
@@ -147,4 +150,13 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
     ...scenario.counters,
     traffic: nodes.map(({ id, traffic }) => ({ node: id, ...traffic })),
   };
+}
+
+/** Like `simulate`, but its error has the command that repeats the run. */
+export function simulateOrExplain(seed: number, overrides: Overrides = {}) {
+  try {
+    return simulate(seed, overrides);
+  } catch (cause) {
+    throw new Error(`reproduce: ${commandOf("cluster", seed, overrides)}`, { cause });
+  }
 }

@@ -27,3 +27,13 @@ export const simulators = {
 };
 
 export type SimulatorName = keyof typeof simulators;
+
+/** The command that traces one run. */
+export function commandOf(
+  simulator: SimulatorName,
+  seed: number,
+  overrides: Overrides = {},
+): string {
+  const sets = Object.entries(overrides).map(([name, value]) => ` --set ${name}=${value}`);
+  return `bun run sim --of ${simulator} --seed ${seed}${sets.join("")} --trace`;
+}

@@ -1,6 +1,6 @@
 // All planted bugs, each with its simulator and the seed that last found it.
 
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { SimulatorName } from "../simulators.ts";
 import { clusterBugs } from "./cluster.ts";
@@ -28,7 +28,7 @@ export interface CatalogEntry extends PlantedBug {
   readonly seedsMax: number;
 }
 
-const seeds: Record<string, number> = { ...recordedSeeds };
+const seeds: Readonly<Record<string, number>> = recordedSeeds;
 
 function entries(
   simulator: SimulatorName,
@@ -71,7 +71,9 @@ export function bugNamed(name: string | undefined): CatalogEntry {
 }
 
 export function recordSeed(name: string, seed: number): void {
-  seeds[name] = seed;
+  const path = join(import.meta.dir, "seeds.json");
+  // Another process may be recording other bugs.
+  const updated = { ...JSON.parse(readFileSync(path, "utf8")), [name]: seed };
   const names = plantedBugs.map((bug) => bug.name).sort();
-  writeFileSync(join(import.meta.dir, "seeds.json"), `${JSON.stringify(seeds, names, 2)}\n`);
+  writeFileSync(path, `${JSON.stringify(updated, names, 2)}\n`);
 }

@@ -2,13 +2,32 @@
 // that the parent keeps the unmodified code.
 
 import { join } from "node:path";
-import { simulators } from "../simulators.ts";
+import { commandOf, simulators } from "../simulators.ts";
 import { bugNamed, type CatalogEntry } from "./catalog.ts";
 import { root } from "./plant.ts";
 
 interface Finding {
   readonly seed: number;
   readonly violation: string;
+}
+
+/** The seeds to try after the recorded one, and the CPU time after which no further one starts. */
+interface Bounds {
+  readonly from: number;
+  readonly to: number;
+  readonly cpuMs: number;
+}
+
+export class BugNotFound extends Error {
+  /** Where a later search can continue. */
+  readonly nextSeed: number;
+
+  constructor({ name, violation }: CatalogEntry, nextSeed: number, details: string) {
+    super(
+      `no seed below ${nextSeed} fails with ${violation}; search on with "bun run sim --bug ${name} --record", or change the bug's overrides\n${details}`.trim(),
+    );
+    this.nextSeed = nextSeed;
+  }
 }
 
 export const searchTimeoutMs = 3_600_000;
@@ -38,29 +57,35 @@ export async function runWithBug(
 }
 
 /** Returns a seed that fails with the bug and passes without it. Throws if there is none. */
-export async function findBug(bug: CatalogEntry, seedsMax = bug.seedsMax): Promise<Finding> {
+export async function findBug(bug: CatalogEntry, bounds: Partial<Bounds> = {}): Promise<Finding> {
   const { exitCode, stdout, stderr } = await runWithBug(bug.name, [
     import.meta.path,
-    `${seedsMax}`,
+    JSON.stringify({ from: 1, to: bug.seedsMax, cpuMs: searchTimeoutMs / 6, ...bounds }),
   ]);
   if (exitCode !== 0) throw new Error(stderr.trim());
-  const finding: Finding = JSON.parse(stdout);
+  const finding: Finding | number = JSON.parse(stdout);
+  if (typeof finding === "number") throw new BugNotFound(bug, finding, stderr);
   const simulate = await simulators[bug.simulator]();
   const run = JSON.stringify([bug.simulator, finding.seed, bug.overrides]);
   try {
     if (!passedRuns.has(run)) simulate(finding.seed, bug.overrides);
     passedRuns.add(run);
   } catch (error) {
-    throw new Error(`seed ${finding.seed} also fails without the bug: ${String(error)}`);
+    const command = commandOf(bug.simulator, finding.seed, bug.overrides);
+    throw new Error(`"${command}" also fails without the bug: ${String(error)}`);
   }
   return finding;
 }
 
-async function search(bug: CatalogEntry, seedsMax: number): Promise<Finding | null> {
+/** Returns the first seed that it has not tried if it finds nothing. */
+async function search(bug: CatalogEntry, { from, to, cpuMs }: Bounds): Promise<Finding | number> {
   const simulate = await simulators[bug.simulator]();
   let unexpectedLeft = 10;
-  for (let attempt = 0; attempt <= seedsMax && unexpectedLeft > 0; attempt += 1) {
-    const seed = attempt === 0 ? bug.seed : attempt;
+  for (let attempt = from - 1; ; attempt += 1) {
+    const isOver = attempt > to || unexpectedLeft === 0 || process.cpuUsage().user > cpuMs * 1000;
+    if (attempt >= from && isOver) return attempt;
+    if (attempt >= from && attempt === bug.seed) continue;
+    const seed = attempt < from ? bug.seed : attempt;
     try {
       simulate(seed, bug.overrides);
     } catch (error) {
@@ -72,14 +97,9 @@ async function search(bug: CatalogEntry, seedsMax: number): Promise<Finding | nu
       unexpectedLeft -= 1;
     }
   }
-  return null;
 }
 
 if (import.meta.main) {
   const bug = bugNamed(process.env["PLANTED_BUG"]);
-  const finding = await search(bug, Number(process.argv[2]));
-  if (finding === null) {
-    console.error(`no seed failed with ${bug.violation}`);
-    process.exitCode = 1;
-  } else console.log(JSON.stringify(finding));
+  console.log(JSON.stringify(await search(bug, JSON.parse(process.argv[2] ?? ""))));
 }

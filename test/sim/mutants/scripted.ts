@@ -1,6 +1,7 @@
 // Planted bugs that need an exact order of events. Each names the test that scripts that order,
 // so it needs no seed.
 
+import { bugNamed } from "./catalog.ts";
 import { diskBugs } from "./disks.ts";
 import { availabilityBugs } from "./availability.ts";
 import type { ScriptedBug } from "./plant.ts";
@@ -20,6 +21,11 @@ const coordinatorTests = "test/broker/transaction_coordinator.test.ts";
 const ringTests = "test/sim/scaling/failure_detection.test.ts";
 const order = "src/core/coordinator/transaction/message_order.ts";
 
+/** A simulator's bug that is too harmful to depend on a seed. */
+function alsoScripted(name: string, ...test: ScriptedBug["test"]): ScriptedBug {
+  return { ...bugNamed(name), test, violation: /error: expect\(received\)/ };
+}
+
 export const scriptedBugs: readonly ScriptedBug[] = [
   ...availabilityBugs,
   ...quorumBugs,
@@ -34,6 +40,14 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedRemoteBugs,
   ...scriptedMirrorBugs,
   ...scriptedShareBugs,
+  alsoScripted("unsynced-transactions", "test/broker/read_committed.test.ts", "waits for its sync"),
+  alsoScripted("abort-outlives-its-marker", "test/broker/read_committed.test.ts", "is not listed"),
+  alsoScripted(
+    "reassignment-without-chunks",
+    "test/broker/compaction_faults.test.ts",
+    "a drain waits",
+  ),
+  alsoScripted("barrier-without-quorum", "test/sim/controller.test.ts", "a barrier"),
   {
     name: "snapshot-of-uncommitted-metadata",
     description: "a metadata snapshot includes uncommitted entries",
