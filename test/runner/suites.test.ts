@@ -1,5 +1,6 @@
 import { expect, test } from "bun:test";
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { scripts } from "../../package.json" with { type: "json" };
 import { tiers } from "../harness/tier.ts";
 import { filesOf, type Job, selectJobs } from "./jobs.ts";
@@ -11,6 +12,33 @@ test("runner: every test file belongs to exactly one suite", () => {
     suite.kind === "files" ? filesOf(suite.patterns) : [],
   );
   expect(claimed.sort()).toEqual([...filesOf(["{src,proto,test,bench,release}/**/*.test.ts"])]);
+});
+
+/** Commands that run the tests, or that print or record something and check nothing. */
+const tools = ["test", "golden", "scaling", "wire:show"] as const;
+const runByGuides = "test/docs/open_transaction.ts";
+
+test("runner: every test script is run by a suite, directly or through another file", () => {
+  const byName: Readonly<Record<string, string>> = scripts;
+  const commands = suites.flatMap((suite) =>
+    suite.kind === "files"
+      ? filesOf(suite.patterns)
+      : suite.command.replace(/^bun run (\S+)/, (_, name) => byName[name] ?? ""),
+  );
+  const unreached = new Set(filesOf(["{src,test,bench,release}/**/*.ts"]));
+  const visit = (text: string, folder: string): void => {
+    for (const name of text.replace(/^\s*(\/\/|\/?\*).*/gm, "").match(/[\w./]+\.ts\b/g) ?? [])
+      for (const file of [join(folder, name), join(".", name)])
+        if (unreached.delete(file)) visit(readFileSync(file, "utf8"), dirname(file));
+  };
+  visit([...commands, runByGuides, ...tools.map((name) => scripts[name])].join(" "), ".");
+  const orphans = [...unreached].filter((file) => /^(test|bench\/endurance)\//.test(file));
+  expect(orphans, "add a suite for each script to test/runner/suites.ts").toEqual([]);
+});
+
+test("runner: a job that is left out needs no setup", () => {
+  const jobs = selectJobs(suites, ["long"], ["counts", "abi"], ({ target }) => target === "abi");
+  expect(jobs.map(({ target }) => target)).toEqual(["zig-build", "abi"]);
 });
 
 test("runner: a pattern or filter that matches nothing is an error", () => {
