@@ -12,47 +12,47 @@ import type { ReplicationLimits } from "./settings.ts";
 export class Restarts {
   /** The replicator's clock, in milliseconds. */
   now = 0;
-  readonly #limits: ReplicationLimits;
+  private readonly limits: ReplicationLimits;
   /** Infinity until the next tick, because the clock is not set before the first one. */
-  readonly #restartedAt = new Map<NodeId, number>();
-  #lastRestartAt = -Infinity;
+  private readonly restartedAt = new Map<NodeId, number>();
+  private lastRestartAt = -Infinity;
   /** Online nodes whose disk and replication port work. */
-  readonly #responsive = new Set<NodeId>();
+  private readonly responsive = new Set<NodeId>();
 
   constructor(limits: ReplicationLimits) {
-    this.#limits = limits;
+    this.limits = limits;
   }
 
   tick(now: number): void {
     this.now = now;
-    if (this.#lastRestartAt <= now) return;
-    this.#lastRestartAt = now;
-    for (const [node, at] of this.#restartedAt) this.#restartedAt.set(node, Math.min(at, now));
+    if (this.lastRestartAt <= now) return;
+    this.lastRestartAt = now;
+    for (const [node, at] of this.restartedAt) this.restartedAt.set(node, Math.min(at, now));
   }
 
   add(node: NodeId): void {
-    this.#restartedAt.set(node, Infinity);
-    this.#lastRestartAt = Infinity;
+    this.restartedAt.set(node, Infinity);
+    this.lastRestartAt = Infinity;
   }
 
   setResponsive(node: NodeId, isResponsive: boolean): void {
-    if (isResponsive) this.#responsive.add(node);
-    else this.#responsive.delete(node);
+    if (isResponsive) this.responsive.add(node);
+    else this.responsive.delete(node);
   }
 
   hasRestartedAfter(node: NodeId, time: number): boolean {
-    return (this.#restartedAt.get(node) ?? -Infinity) > time;
+    return (this.restartedAt.get(node) ?? -Infinity) > time;
   }
 
   /**
    * Whether a decision that has waited since `since`, by default the last restart, still waits for the
    * node. Nodes that start together are offline in the metadata until each has registered.
    */
-  isAwaited(node: NodeId, since = this.#lastRestartAt): boolean {
-    const { restartWaitMs, restartSkewMs } = this.#limits;
+  isAwaited(node: NodeId, since = this.lastRestartAt): boolean {
+    const { restartWaitMs, restartSkewMs } = this.limits;
     return (
       this.now <
-      (this.#responsive.has(node) ? since + restartWaitMs : this.#lastRestartAt + restartSkewMs)
+      (this.responsive.has(node) ? since + restartWaitMs : this.lastRestartAt + restartSkewMs)
     );
   }
 }
