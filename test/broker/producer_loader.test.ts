@@ -185,10 +185,12 @@ describe("producer loader", () => {
   });
 
   test.each([false, true])(
-    "a read quorum passes a gap without a delayed replica (transactional: %p)",
+    "a read quorum passes a gap once a delayed replica is offline (transactional: %p)",
     (isTransactional) => {
       const loads = Object.assign(new Loads([[0, 1, 2]], 2), { gap: 15, isTransactional });
       loads.start(0, 2000);
+      loads.respond((node) => node === 2);
+      loads.offline.add(2);
       loads.run((node) => node === 2);
       loads.expectLoaded(0);
     },
