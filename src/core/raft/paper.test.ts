@@ -264,7 +264,7 @@ describe("raft: replication", () => {
     const entries = [command(1, 1), command(2, 1)];
     const member = new OneMember(bootstrapped([a, b, c], { term: 1, commit: 2, entries }));
     member.append(b, 2, [0, 0], [command(1, 1), command(2, 2), command(3, 2)]);
-    expect(member.takeSent("append-reply").map(({ index }) => index)).toEqual([1]);
+    expect(member.takeSent("append-reply")).toEqual([]);
     expect(member.raft.machine.log.entries.map(({ term }) => term)).toEqual([1, 1]);
   });
 

@@ -126,7 +126,10 @@ export function onAppend(raft: RaftState, message: Append): void {
   const { log } = raft;
   const { from, prevIndex, entries } = message;
   raft.leaderCommit = message.commit;
-  raft.hasDiverged ||= contradictsCommitted(raft, message);
+  raft.hasDiverged ||= [{ index: prevIndex, term: message.prevTerm }, ...entries].some((entry) =>
+    contradictsCommitted(raft, entry),
+  );
+  if (raft.hasDiverged) return;
   // Committed entries always match the leader's.
   if (prevIndex < log.base) return accept(raft, from, Math.min(raft.commit, log.lastIntact));
   if (log.termAt(prevIndex) !== message.prevTerm || prevIndex > log.lastIntact)

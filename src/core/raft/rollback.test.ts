@@ -102,6 +102,8 @@ test("raft: a member notices a leader that contradicts a committed entry", () =>
   const member = new OneMember(stored);
   member.append(b, 2, [1, 1], [command(2, 2)]);
   expect(member.raft.hasDiverged).toBe(false);
+  member.sent = [];
   member.append(c, 3, [0, 0], [command(1, 3)]);
   expect(member.raft.hasDiverged).toBe(true);
+  expect(member.sent).toEqual([]);
 });

@@ -8,7 +8,7 @@
 // So a PreVote that needs an unverified member must be granted by every member, until a timeout. The
 // winner then has the newest log and term, and so no forgotten entry or vote matters.
 
-import { type Append, type Index, unknownTerm } from "./contract.ts";
+import { type Append, type Entry, type Index, unknownTerm } from "./contract.ts";
 import type { Election, RaftState } from "./machine.ts";
 import { isVoter, membersOf } from "./quorum.ts";
 
@@ -48,12 +48,12 @@ export function verifyIfCaughtUp(raft: RaftState, { commit }: Append, matches: I
   if (matches >= commit && raft.log.termAt(matches) === raft.term) raft.isUnverified = false;
 }
 
-/** Whether the leader has another entry in place of one that this member knows to be committed. */
-export function contradictsCommitted(raft: RaftState, append: Append): boolean {
-  const previous = { index: append.prevIndex, term: append.prevTerm };
-  return [previous, ...append.entries].some(({ index, term }) => {
-    if (index > raft.commit) return false;
-    const local = raft.log.termAt(index);
-    return local === undefined ? term > raft.log.baseTerm : local !== term && local !== unknownTerm;
-  });
+/** Whether this member has committed another entry at the index than one of this term. */
+export function contradictsCommitted(
+  { commit, log }: RaftState,
+  { index, term }: Pick<Entry, "index" | "term">,
+): boolean {
+  if (index > commit) return false;
+  const local = log.termAt(index);
+  return local === undefined ? term > log.baseTerm : local !== term && local !== unknownTerm;
 }

@@ -10,6 +10,7 @@ import type { Index, SnapshotChunk, SnapshotMetadata, SnapshotReply } from "./co
 import { mayMatchSnapshot } from "./log.ts";
 import type { IncomingSnapshot, RaftState } from "./machine.ts";
 import type { Progress } from "./progress.ts";
+import { contradictsCommitted } from "./rollback.ts";
 
 /** The state as of `index` is durable. */
 export function onSnapshotSaved(raft: RaftState, index: Index, bytes: number): void {
@@ -89,6 +90,8 @@ export function onSnapshotReply(raft: RaftState, reply: SnapshotReply): void {
 
 export function onSnapshotChunk(raft: RaftState, message: SnapshotChunk): void {
   const { snapshot, chunk, from } = message;
+  raft.hasDiverged ||= contradictsCommitted(raft, snapshot);
+  if (raft.hasDiverged) return;
   if (commitIfPresent(raft, snapshot)) return acknowledge(raft, from, snapshot.index);
   const incoming = incomingFor(raft, message);
   if (incoming === null) return;
