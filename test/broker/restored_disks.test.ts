@@ -89,6 +89,12 @@ test.each(["stopped", "cut off"])(
     for (let restarts = 0; restarts < 2; restarts += 1) {
       cluster.restart(2);
       cluster.tick(1000);
+      // An election for all partitions leaves this one out.
+      leader().request("ElectLeaders", 2, {
+        electionType: 1,
+        topicPartitions: null,
+        timeoutMs: 1000,
+      });
       expect(stored(2)).toEqual(all);
       expect(reasons()).toContain("replica-conflict");
       expect(fetchPartition(leader(), 0, { maxWaitMs: 0 })).toMatchObject({ highWatermark: 0 });

@@ -16,6 +16,7 @@ import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
+import { conflictingReplicas } from "../../metadata/metadata.ts";
 
 const uncleanType = 1;
 
@@ -24,7 +25,7 @@ function handle(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResp
   const requested =
     topicPartitions?.flatMap(({ topic, partitions }) =>
       partitions.map((partition) => ({ topic, partition })),
-    ) ?? allPartitions(broker);
+    ) ?? allPartitions(broker, electionType === uncleanType);
   const reply = (commandResults: readonly CommandResult[]): void => {
     const results = requested.map((target, i) => ({
       ...target,
@@ -57,11 +58,13 @@ function handle(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResp
   );
 }
 
-function allPartitions({ image }: Broker): readonly RequestedPartition[] {
+function allPartitions({ image }: Broker, isUnclean: boolean): readonly RequestedPartition[] {
   const requested: RequestedPartition[] = [];
   for (const topic of image.topics())
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: the image stores only valid slots
+      // Its election would discard records that may exist nowhere else, so it has to be named.
+      if (isUnclean && conflictingReplicas(image, slot).length > 0) continue;
       requested.push({ topic: topic.name, partition: image.slotPartition(slot) });
     }
   return requested;

@@ -47,8 +47,9 @@ export function previewUncleanElection(
   const records = image.epochsOf(slot).epochs.filter((each) => each.epoch <= epoch);
   const nodes = [...new Set(records.flatMap(({ placement }) => replicaNodesOf(placement)))];
   const abandoned = nodes.filter((node) => !replicas.isOnline(node)).sort((a, b) => a - b);
+  const conflicting = conflictingReplicas(image, slot);
   const survivors = nodes
-    .filter((node) => replicas.isOnline(node))
+    .filter((node) => replicas.isOnline(node) && !conflicting.includes(node))
     .sort((a, b) => a - b)
     .map((node) => {
       const from = image.nodeOf(node)?.isLimbo === true ? 0 : image.gaps.find(slot, node)?.from;
@@ -73,7 +74,7 @@ export function previewUncleanElection(
       ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
       "no replica of the partition is online",
     );
-  else if (!isNeeded && conflictingReplicas(image, slot).length === 0) result = notNeeded;
+  else if (!isNeeded && conflicting.length === 0) result = notNeeded;
   return { result, epoch, abandoned, survivors };
 }
 
