@@ -68,7 +68,7 @@ test("cluster: an empty disk at another address replaces a stopped node only on 
   const original = cluster.server(3);
   await original.kill9();
   const copy = await cluster.startDuplicate(3);
-  expect(await copy.exited).toBe(ExitCode.usage);
+  expect(await copy.exited).toBe(ExitCode.wrongDisk);
   expect(copy.log()).toContain("or set cluster.replace_node = true");
   await original.start();
   await create(3, "t");

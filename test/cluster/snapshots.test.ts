@@ -37,7 +37,7 @@ async function produce(topic: string, from: number): Promise<void> {
 
 test("cluster: a copy of a running node exits, and its original goes on", async () => {
   const copy = await fixture.cluster.startDuplicate(2, {}, await snapshot(2, "clone"));
-  expect(await copy.exited).toBe(ExitCode.usage);
+  expect(await copy.exited).toBe(ExitCode.wrongDisk);
   expect(copy.log()).toContain("runs on a copy of the same data directory");
   await fixture.client.admin.createTopic({
     name: "all",

@@ -21,6 +21,8 @@ export const ExitCode = {
   library: 15,
   /** Not enough space to start. An existing log can still be opened on a full disk. */
   diskFull: 16,
+  /** The cluster knows this node with another data directory, or this directory is a copy. */
+  wrongDisk: 17,
   bug: 127,
 } as const;
 export type ExitCode = (typeof ExitCode)[keyof typeof ExitCode];

@@ -490,7 +490,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#hasFailed = true;
     if (event === "node-rejected")
       return post({
-        kind: "rejected",
+        kind: "wrong-disk",
         message: `this node could not be registered: ${fields["reason"]}`,
       });
     if (event === "unsupported-level")

@@ -10,6 +10,7 @@ import { type Member, ports } from "../cluster/members.ts";
 import type { Random } from "../payload.ts";
 import { report, waitFor } from "../tasks.ts";
 import type { Fault, Round } from "../workload.ts";
+import { ExitCode } from "../../../src/server/process/exit.ts";
 
 /** No machine of a plan has this ID or its address. */
 const spareId = 99;
@@ -128,7 +129,10 @@ async function expectRejection({ logFolder }: Round, { id, server }: Member): Pr
   await waitFor(`the rejected node ${id} exits`, () => !server.running || server.logTail(), 60_000);
   appendFileSync(join(logFolder, "rejected.log"), server.log());
   const code = await server.exited;
-  ok(code === 2, `the rejected node ${id} exited with ${code}:\n${server.logTail()}`);
+  ok(
+    code === ExitCode.wrongDisk,
+    `the rejected node ${id} exited with ${code}:\n${server.logTail()}`,
+  );
   match(server.log(), /could not be registered/);
   return server.log();
 }

@@ -78,5 +78,5 @@ export type FromControl =
   /** The metadata store failed, or its bytes cannot be read. */
   | { readonly kind: "failed"; readonly message: string }
   /** The controller rejected this node's registration. */
-  | { readonly kind: "rejected"; readonly message: string }
+  | { readonly kind: "rejected" | "wrong-disk"; readonly message: string }
   | { readonly kind: "stopped" };

@@ -72,6 +72,8 @@ export class ControlThread implements ControlPort {
             });
           case "failed":
             return fail(ExitCode.diskFailed, received.message);
+          case "wrong-disk":
+            return fail(ExitCode.wrongDisk, received.message);
           case "rejected":
             return fail(ExitCode.usage, received.message);
           case "stopped":
