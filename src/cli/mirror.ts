@@ -40,6 +40,7 @@ export interface MirrorFlags extends ClusterTarget {
   readonly rate?: string;
   readonly shard?: string;
   readonly allowGaps?: string;
+  readonly recopy?: string;
   readonly quietPeriod: string;
   readonly timeout: string;
   readonly ignoreMembers?: boolean;
@@ -166,15 +167,17 @@ export async function run(flags: MirrorFlags): Promise<void> {
   const { schemas, rate } = flags;
   const bytesPerSecond = rate === undefined ? Infinity : parseSize(rate);
   if (bytesPerSecond < 1) throw usageError("--rate must be at least one byte per second");
+  const owned = () => mirror.findOwnership(clusters);
   let imported: ImportResult | undefined;
   const options = {
     ...copyOptionsOf(flags),
     allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
+    recopies: selector(flags.recopy, "--recopy", false),
     bytesPerSecond,
     copySchemas:
       schemas === undefined
         ? undefined
-        : async () => (imported = await importRegistry(flags, schemas, imported, true)).failures,
+        : async () => (imported = await importRegistry(flags, schemas, imported, owned)).failures,
   };
   await using clusters = await connect(flags, retryMs.running);
   const stop = new AbortController();
@@ -306,13 +309,15 @@ export async function promote(flags: MirrorFlags, format: Format): Promise<void>
   await using clusters = await connect(flags);
   const topics = await selectMirrored(clusters.destination, flags, topicsOf(flags));
   const print = statusPrinter();
+  const owned = () => mirror.findOwnership(clusters);
   const result = await mirror.promote(clusters, topics, {
     topics: topicsOf(flags),
     groups: groupsOf(flags),
     quietMs: parseDuration(flags.quietPeriod),
     timeoutMs: parseDuration(flags.timeout),
     ignoresMembers: flags.ignoreMembers === true,
-    copySchemas: async () => void (flags.schemas && (await importOnce(flags, flags.schemas, true))),
+    copySchemas: async () =>
+      void (flags.schemas && (await importOnce(flags, flags.schemas, owned))),
     onWait: (reason) => print(`waiting: ${reason}`),
     log: printMessage,
   });
@@ -339,9 +344,9 @@ export async function rollback(flags: MirrorFlags, format: Format): Promise<void
     allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
     ignoresMembers: flags.ignoreMembers === true,
     ignoresStrays: flags.ignoreStrayRecords === true,
-    copySchemas: async () =>
+    copySchemas: async (topics: ReadonlySet<string>) =>
       flags.schemas
-        ? exportMissing(flags, flags.schemas)
+        ? exportMissing(flags, flags.schemas, await mirror.findOwnership(clusters), topics)
         : printMessage(
             "warning: schemas that were registered since the promotion stay behind, and consumers cannot decode records that use them; add --schemas to copy them",
           ),

@@ -8,3 +8,4 @@ export { commitOffsets } from "./group_offsets.ts";
 export { backoffMs, Network, networkOptionsOf } from "./network.ts";
 export { atLeader, leaderOf, listOffsets } from "./offsets.ts";
 export { recordBytes } from "./partition_queue.ts";
+export { Producer } from "./producer.ts";

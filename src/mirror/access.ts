@@ -5,6 +5,7 @@ import { isQuotaKey, type QuotaEntity } from "../contracts/access/quotas.ts";
 import type { Acl } from "../contracts/access/acls.ts";
 import { plural } from "../text/plural.ts";
 import type { Cluster, Clusters } from "./cluster.ts";
+import { findOwnership } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
 
 /** A kind of entry. Entries with the same key replace each other. */
@@ -48,13 +49,9 @@ export const quotas: Kind<{ entity: QuotaEntity; key: string; value: number }> =
   },
 };
 
-/**
- * Returns a test for the ACLs in which the source no longer has a say: those that cover a promoted
- * topic, and those that its users have on groups, transactional IDs and the cluster.
- */
-export async function findMovedAcls(destination: Cluster, current: readonly Acl[]) {
-  const { topics } = await destination.topics(() => true);
-  const promotions = await destination.promotions([...topics.keys()]);
+/** `users` are the principals that the destination's ACLs allow to use a promoted topic. */
+async function findMovedUsers(clusters: Clusters, current: readonly Acl[]) {
+  const promotions = (await findOwnership(clusters)).promoted;
   const names = [...promotions.keys()];
   const coversPromoted = ({ resourceType, resourceName, patternType }: Acl) =>
     resourceType === "Topic" &&
@@ -65,6 +62,24 @@ export async function findMovedAcls(destination: Cluster, current: readonly Acl[
   const users = new Set(grants.map(({ principal }) => principal));
   const hasMoved = (user: string) =>
     user === "User:*" ? users.size > 0 : users.has(user) || users.has("User:*");
+  return { names, users, coversPromoted, hasMoved };
+}
+
+/** Returns a test for the quotas that can apply to a client of a promoted topic. */
+export async function findMovedQuotas(clusters: Clusters) {
+  // Without ACLs to tell them apart, any user may have moved, which is the safe assumption.
+  const current = await acls.list(clusters.destination).catch(() => []);
+  const { names, users, hasMoved } = await findMovedUsers(clusters, current);
+  return ({ entity: { user } }: { entity: QuotaEntity }) =>
+    names.length > 0 && (!user || users.size === 0 || hasMoved(`User:${user}`));
+}
+
+/**
+ * Returns a test for the ACLs in which the source no longer has a say: those that cover a promoted
+ * topic, and those that its users have on groups, transactional IDs and the cluster.
+ */
+export async function findMovedAcls(clusters: Clusters, current: readonly Acl[]) {
+  const { coversPromoted, hasMoved } = await findMovedUsers(clusters, current);
   return (acl: Acl) =>
     acl.resourceType === "Topic" ? coversPromoted(acl) : hasMoved(acl.principal);
 }
@@ -74,7 +89,7 @@ export function entryCopier<T>(
   kind: Kind<T>,
   { source, destination }: Clusters,
   log: Log,
-  findMoved?: (destination: Cluster, current: readonly T[]) => Promise<(entry: T) => boolean>,
+  findMoved?: (clusters: Clusters, current: readonly T[]) => Promise<(entry: T) => boolean>,
 ): () => Promise<void> {
   /** The keys that the source has had, until a copy has removed them. */
   let seen = new Set<string>();
@@ -85,7 +100,8 @@ export function entryCopier<T>(
   return async () => {
     const [wanted, current] = [await read(source), await read(destination)];
     // This comes last, so that it knows every promotion that preceded a change.
-    const isMoved = (await findMoved?.(destination, [...current.values()])) ?? (() => false);
+    const isMoved =
+      (await findMoved?.({ source, destination }, [...current.values()])) ?? (() => false);
     const logged = ignored;
     ignored = new Set();
     const isCopied = ([key, entry]: [string, T]): boolean => {

@@ -25,7 +25,15 @@ import {
 } from "./cluster.ts";
 import { type ConfigOverrides, omissionReason, valueOf } from "./configs.ts";
 import { findHiddenGroups, type GroupPositions, offsetsOf } from "./group_offsets.ts";
-import { type Finding, findLeftBehind, findObstacles, findUnmatched } from "./obstacles.ts";
+import {
+  type Finding,
+  findLeftBehind,
+  findLostConfigs,
+  findMembers,
+  findObstacles,
+  findUnmatched,
+} from "./obstacles.ts";
+import { findOwnership, isPromoted } from "./ownership.ts";
 
 interface CheckOptions {
   readonly topics: Selector;
@@ -69,7 +77,10 @@ class Check {
       this.#add("error", "topics", message);
     /** By topic that is still to be promoted. */
     const configs = new Map<string, readonly ConfigEntry[]>();
-    const clusters = { source: this.#source, destination: this.#destination };
+    const [kind, destination] = ["promotion", this.#destination] as const;
+    const clusters = { kind, source: this.#source, destination };
+    const ownership = await findOwnership(clusters);
+    const others: TopicMetadata[] = [];
     await forEachConcurrently(topics.values(), (topic) =>
       this.#attempt(topic.name, async () => {
         const source = `${id}/${topic.topicId}`;
@@ -79,19 +90,23 @@ class Check {
             ? each
             : { ...each, value: withoutUnit(each.name, override) };
         });
-        if (!existing.has(topic.name)) await this.#checkCreation(topic, source, entries);
-        else if (sources.get(topic.name) !== source)
-          return void this.#findings.push(...(await findLeftBehind(clusters, id, [topic])));
+        if (!existing.has(topic.name) && !isPromoted(ownership, topic))
+          await this.#checkCreation(topic, source, entries);
+        else if (sources.get(topic.name) !== source) return void others.push(topic);
         await this.#checkRecords(topic, entries);
         configs.set(topic.name, entries);
       }),
     );
+    for (const message of await findLostConfigs(clusters, []))
+      this.#add("warning", "brokers", message);
     await this.#attempt("permissions", () => this.#checkPermissions([...topics.keys()]));
     const groups = (await this.#attempt("groups", () => this.#checkGroups())) ?? [];
     await this.#attempt("promotion", async () => {
       const isPending = ({ name }: TopicMetadata) => configs.has(name);
       this.#findings.push(
+        ...(await findLeftBehind(clusters, id, others)),
         ...(await findObstacles(clusters, [...topics.values()].filter(isPending), configs, groups)),
+        ...(await findMembers(clusters, this.#options.groups, configs, true)),
       );
     });
     await this.#checkAccess();

@@ -64,6 +64,9 @@ export interface TopicReport {
   readonly report: MirrorReport;
 }
 
+/** In a destination, it keeps the promotions of deleted topics. See ownership.ts. */
+export const promotionsTopic = "__pyralog_promotions";
+
 /** Even the longest reports then stay below the 4 MiB of one OffsetCommit. */
 const reportsPerCommit = 256;
 
@@ -80,7 +83,8 @@ export class Cluster implements AsyncDisposable {
   async topics(selects: Selector) {
     const { clusterId, topics } = await this.admin.cluster();
     const selected = topics.filter(
-      ({ name, internal }) => !internal && name !== "_schemas" && selects(name),
+      ({ name, internal }) =>
+        !internal && !["_schemas", promotionsTopic].includes(name) && selects(name),
     );
     return { id: clusterId ?? "", topics: new Map(selected.map((each) => [each.name, each])) };
   }
@@ -317,4 +321,11 @@ export async function forEachConcurrently<T>(
 
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
+}
+
+/** For a change that a second mirror has made first. */
+export function ignoring(code: number): (error: unknown) => void {
+  return (error) => {
+    if (!(error instanceof KafkaError && error.code === code)) throw error;
+  };
 }

@@ -44,3 +44,35 @@ export function valueOf(configs: readonly ConfigEntry[] | undefined, name: strin
 export function isCompacted(configs?: readonly ConfigEntry[]): boolean {
   return valueOf(configs, "cleanup.policy").includes("compact");
 }
+
+/** The limits and expiry times of a broker that a client can notice, and its defaults for new topics. */
+const brokerLimits = [
+  /^(transaction\.max\.timeout|(transactional|producer)\.id\.expiration|connections\.max\.idle)\.ms$/,
+  /^group\.((min|max|consumer|share)\.session\.timeout\.ms|(consumer\.|share\.)?max\.size)$/,
+  /^group\.share\.(max\.share\.sessions|partition\.max\.record\.locks)$/,
+  /^((socket\.request|offset\.metadata|message)\.max\.bytes|max\.connections\.per\.ip)$/,
+  /^(offsets\.retention\.minutes|log\.retention\.(ms|bytes)|num\.partitions)$/,
+  /^(auto\.create\.topics|delete\.topic)\.enable$/,
+];
+
+/** `room` is higher for a more generous value, and NaN if the broker lacks the config. */
+function limitOf(configs: readonly ConfigEntry[], name: string) {
+  const retention = (unit: string) => parseInt(valueOf(configs, `log.retention.${unit}`), 10);
+  const retentionMs = Math.max(-1, 60_000 * (retention("minutes") || 60 * retention("hours")));
+  const text = valueOf(configs, name) || (name === "log.retention.ms" ? `${retentionMs}` : "");
+  const value = name.endsWith(".enable") ? Number(text === "true") : parseInt(text, 10);
+  return { text, room: name.includes(".min.") ? -value : value < 0 ? Infinity : value };
+}
+
+/** Compares two brokers' configs, and says how to raise each limit that `after` has made stricter. */
+export function findStricter(before: readonly ConfigEntry[], after: readonly ConfigEntry[]) {
+  const isPyralog = after.some(({ name }) => name.startsWith("pyralog."));
+  return after.flatMap(({ name, readOnly }) => {
+    const [was, is] = [limitOf(before, name), limitOf(after, name)];
+    if (!(brokerLimits.some((each) => each.test(name)) && is.room < was.room)) return [];
+    const remedy = readOnly
+      ? `set ${isPyralog ? `kafka.${name.replaceAll(".", "_")}` : name}=${was.text} there, and restart`
+      : `run "pyralog cluster config --set ${name}=${was.text}" there`;
+    return `has ${name}=${is.text}, which can break clients that rely on ${was.text}; ${remedy}`;
+  });
+}

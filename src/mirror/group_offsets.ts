@@ -22,6 +22,7 @@ import { redriveGroupSuffix, redriveRetentionMs } from "../contracts/log/share.t
 import { mirrorGroup } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
 import { type Cluster, type Clusters, forEachConcurrently, type Selector } from "./cluster.ts";
+import { findOwnership, type Ownership } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
 
 /** The destination's log end, by `keyOf` a partition. Offsets of other partitions are not copied. */
@@ -37,7 +38,7 @@ export const noGroups: Selector = () => false;
  * ListGroups omits what the user may not describe. Returns a warning if that can have happened, which
  * is an error if it has left no group.
  */
-export async function findHiddenGroups(source: Cluster, selects: Selector) {
+export async function findHiddenGroups(source: Cluster, selects: Selector, side = "source") {
   if (selects === noGroups) return null;
   const request = { groups: [crypto.randomUUID()], includeAuthorizedOperations: false };
   const { groups } = await source.atAnyNode((node) => node.call("DescribeGroups", request));
@@ -45,7 +46,7 @@ export async function findHiddenGroups(source: Cluster, selects: Selector) {
   const { length } = selectGroups(await source.admin.groups.list(), selects);
   return {
     level: length === 0 ? "error" : "warning",
-    message: `the source's user may not describe every group, and sees ${plural(length, "group")}; the others lose their offsets unless you grant Describe on them${length === 0 ? ". If there are none, use --no-groups" : ""}`,
+    message: `the ${side}'s user may not describe every group, and sees ${plural(length, "group")}; the others lose their offsets unless you grant Describe on them${length === 0 ? ". If there are none, use --no-groups" : ""}`,
   } as const;
 }
 
@@ -124,6 +125,8 @@ export class GroupOffsets {
   /** By group: what this process last committed, and when. */
   readonly #copied = new Map<string, { offsets: readonly CommittedOffset[]; at: number }>();
   #configuredAt = -Infinity;
+  /** Found at most once in each `copyAll`. */
+  #ownership: Promise<Ownership> | null = null;
 
   constructor(clusters: Clusters, log: Log) {
     this.#clusters = clusters;
@@ -137,6 +140,7 @@ export class GroupOffsets {
   async copyAll(selects: Selector, findEnds: () => Promise<Ends>): Promise<void> {
     const { source } = this.#clusters;
     const errors: unknown[] = [];
+    this.#ownership = null;
     const listed = await source.admin.groups.list().catch((error: unknown) => {
       if (!(error instanceof IncompleteListError)) throw error;
       errors.push(error);
@@ -164,8 +168,10 @@ export class GroupOffsets {
     const configured = (await source.atAnyNode(listConfiguredGroups)).filter(selects);
     if (configured.length === 0) return;
     const known = new Set((await destination.admin.groups.list()).map(({ group }) => group));
+    const shared = (await source.admin.groups.list()).filter(({ type }) => type === "share");
     await forEachConcurrently(configured, async (group) => {
-      const reason = known.has(group) ? null : await this.#copyConfigs({ group, type: "unknown" });
+      const type = shared.find((each) => each.group === group)?.type ?? "unknown";
+      const reason = known.has(group) ? null : await this.#copyConfigs({ group, type });
       if (reason !== null) this.#log(reason);
     });
   }
@@ -173,8 +179,14 @@ export class GroupOffsets {
   async #copyConfigs({ group, type }: Group): Promise<string | null> {
     const planned = await planGroupConfigs(this.#clusters, { group, type });
     if (typeof planned === "string") return `group ${group} ${planned}`;
-    if (Object.keys(planned.changes).length > 0)
-      await this.#clusters.destination.admin.configure({ group }, planned.changes);
+    if (Object.keys(planned.changes).length === 0) return null;
+    const { source, destination } = this.#clusters;
+    const { promoted } = await (this.#ownership ??= findOwnership(this.#clusters));
+    const sides = promoted.size > 0 ? [source, destination] : [];
+    const offsets = await Promise.all(sides.map((each) => offsetsOf(each, { group, type })));
+    if (offsets.flat().some(({ topic }) => promoted.has(topic)))
+      this.#log(`not copying the configs of group ${group}, which reads a promoted topic`);
+    else await destination.admin.configure({ group }, planned.changes);
     return null;
   }
 
@@ -222,6 +234,6 @@ export async function commitPositions(
   }
 }
 
-async function offsetsByKey(cluster: Cluster, group: Group): Promise<Map<string, number>> {
+export async function offsetsByKey(cluster: Cluster, group: Group): Promise<Map<string, number>> {
   return new Map((await offsetsOf(cluster, group)).map((each) => [keyOf(each), each.offset]));
 }

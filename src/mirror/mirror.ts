@@ -5,6 +5,7 @@
 //   records   always      copier.ts, with the state of each partition in partition_copy.ts
 //   groups    every 5 s   group_offsets.ts
 //   access    every 10 s  access.ts
+//   ownership every 30 s  saves the promotions that their commands could not (ownership.ts)
 //   reports   every 2 s   commits each topic's progress to the destination
 //
 // Invariant: the process has no state of its own that matters. The destination marks the mirrored
@@ -13,27 +14,30 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { keyOf } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { KafkaError, type TopicMetadata, UsageError } from "../client/client.ts";
+import { type TopicMetadata, UsageError } from "../client/client.ts";
 import { type MirrorReport, mirrorSourceConfig } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
-import { acls, entryCopier, findMovedAcls, quotas } from "./access.ts";
+import { acls, entryCopier, findMovedAcls, findMovedQuotas, quotas } from "./access.ts";
 import {
   type Clusters,
   forEachConcurrently,
+  ignoring,
   messageOf,
   type Selector,
   type TopicReport,
 } from "./cluster.ts";
-import { type ConfigOverrides, configChanges, isCompacted } from "./configs.ts";
+import { type ConfigOverrides, configChanges, isCompacted, valueOf } from "./configs.ts";
 import { Copier } from "./copier.ts";
 import { type Ends, findHiddenGroups, GroupOffsets } from "./group_offsets.ts";
 import { findLeftBehind, findUnmatched } from "./obstacles.ts";
+import { findOwnership, isPromoted, savePromotions } from "./ownership.ts";
 import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts";
 
 export { check } from "./check.ts";
 export { Cluster, type Clusters, type Selector } from "./cluster.ts";
 export { noGroups } from "./group_offsets.ts";
 export { findUnmatched } from "./obstacles.ts";
+export { findOwnership, type Ownership } from "./ownership.ts";
 export { failOver, promote, type PromotedPartition } from "./promotion.ts";
 export { rollBack } from "./rollback.ts";
 export { verify } from "./verify.ts";
@@ -43,6 +47,8 @@ export interface MirrorOptions {
   readonly groups: Selector;
   /** The topics that continue after the source has deleted records that were not copied yet. */
   readonly allowsGaps: Selector;
+  /** The promoted topics that are copied again if the destination has deleted them. */
+  readonly recopies: Selector;
   /** Replace the source's values in every topic. */
   readonly configs: ConfigOverrides;
   /** Of new topics. Default: the destination's. */
@@ -116,6 +122,9 @@ export class Mirror {
     await Promise.all([
       this.#copier.run(),
       this.#repeat("follow the source's topics", intervalsMs.topics, () => this.#syncTopics()),
+      this.#repeat("save promotions", intervalsMs.configs, () =>
+        savePromotions(this.#clusters.destination, this.#notify),
+      ),
       this.#repeat("report progress", intervalsMs.reports, () => this.#report()),
       whileMirroring("copy group offsets", intervalsMs.groups, () =>
         offsets.copyAll(groups, () => this.#findEnds()),
@@ -128,7 +137,7 @@ export class Mirror {
       whileMirroring(
         "copy quotas",
         intervalsMs.access,
-        copiesQuotas && entryCopier(quotas, this.#clusters, this.#log),
+        copiesQuotas && entryCopier(quotas, this.#clusters, this.#log, findMovedQuotas),
       ),
       whileMirroring(
         "copy schemas",
@@ -184,7 +193,7 @@ export class Mirror {
 
   async #syncTopics(): Promise<void> {
     const { source, destination } = this.#clusters;
-    const selects = this.#options.topics;
+    const { topics: selects, recopies } = this.#options;
     const wasCreating = this.#creation !== null;
     // The destination comes first, so that a failover takes effect while the source is down.
     let mirrored = await destination.mirroredTopics(selects);
@@ -194,7 +203,11 @@ export class Mirror {
     if (theirs.id === ours.id)
       throw new UsageError("the source and the destination are the same cluster");
     findUnmatched(selects, [...theirs.topics.keys()]).forEach(this.#notify);
-    const missing = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
+    const absent = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
+    const owned = absent.length > 0 && (await findOwnership(this.#clusters));
+    const missing = absent.filter(
+      (each) => recopies(each.name) || !(owned && isPromoted(owned, each)),
+    );
     if (missing.length > 0 && !wasCreating) {
       this.#creation = forEachConcurrently(missing, (topic) =>
         this.#create(theirs.id, topic),
@@ -216,8 +229,9 @@ export class Mirror {
     await forEachConcurrently(mirrored, (topic) =>
       this.#extend(topic, theirs.topics.get(topic.name)),
     );
+    const created = new Set(missing.map(({ name }) => name));
     const others = [...theirs.topics.values()].filter(
-      ({ name }) => ours.topics.has(name) && !marked.has(name),
+      ({ name }) => !created.has(name) && !marked.has(name),
     );
     const behind = await findLeftBehind(this.#clusters, theirs.id, others);
     this.#skipped = behind.flatMap(({ subject: topic, message }) => {
@@ -288,6 +302,7 @@ export class Mirror {
     await forEachConcurrently(topics, async (topic) => {
       const [wanted, current] = [theirs.get(topic.name), ours.get(topic.name)];
       if (wanted === undefined || current === undefined) return;
+      if (valueOf(current, mirrorSourceConfig) === "") return;
       const changes = configChanges(wanted, current, this.#options.configs);
       topic.isCompacted ||= isCompacted(wanted) || isCompacted(current);
       topic.tombstoneMs = Number(
@@ -408,12 +423,5 @@ function skippedReport(message: string, partitions: number): MirrorReport {
       message.length > errorCharsMax
         ? `${message.slice(0, errorCharsMax)}... (see the mirror's log)`
         : message,
-  };
-}
-
-/** For a change that a second mirror has made first. */
-function ignoring(code: number): (error: unknown) => void {
-  return (error) => {
-    if (!(error instanceof KafkaError && error.code === code)) throw error;
   };
 }

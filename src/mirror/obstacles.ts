@@ -1,8 +1,9 @@
-// What would keep an application from continuing where it was after a promotion (ADR 119). `check`
-// lists these findings, and `promote` refuses while one of them is an error.
+// What would keep an application from continuing where it was in the other cluster (ADR 119). `check`
+// lists these findings, and `promote` and `rollback` refuse while one of them is an error.
 
-import { type ConfigEntry, keyOf, type PartitionId } from "../admin/admin.ts";
+import { type ConfigEntry, describeConfigs, keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt, viewOf } from "../base/arrays.ts";
+import { ErrorCode } from "../base/error_code.ts";
 import { Time, type TopicMetadata } from "../client/client.ts";
 import { plural } from "../text/plural.ts";
 import { batchMaxTimestamp } from "../wire/batch.ts";
@@ -10,11 +11,14 @@ import {
   type Cluster,
   type Clusters,
   forEachConcurrently,
+  ignoring,
+  messageOf,
   partitionsOf,
   type Selector,
 } from "./cluster.ts";
-import { valueOf } from "./configs.ts";
-import { type GroupPositions, planGroupConfigs } from "./group_offsets.ts";
+import { configChanges, findStricter, valueOf } from "./configs.ts";
+import { type GroupPositions, hasMembers, offsetsOf, planGroupConfigs } from "./group_offsets.ts";
+import { findOwnership, isPromoted } from "./ownership.ts";
 
 export interface Finding {
   /** An error prevents the copy or the promotion. A warning needs a decision before the cutover. */
@@ -22,6 +26,17 @@ export interface Finding {
   readonly subject: string;
   readonly message: string;
 }
+
+/** Applications move from `source` to `destination`, so a rollback passes the clusters in reverse. */
+export interface Move extends Clusters {
+  readonly kind: "promotion" | "rollback";
+}
+
+/** What the user calls the clusters. */
+const sides = {
+  promotion: { from: "source", to: "destination" },
+  rollback: { from: "destination", to: "source" },
+} as const;
 
 /** A longer backlog is not measured, and counts as endangered if its partition is above the limit. */
 const measuredBytesMax = 64 * 1024 * 1024;
@@ -46,12 +61,14 @@ export async function findLeftBehind(
 ): Promise<Finding[]> {
   if (originals.length === 0) return [];
   const promotions = await destination.promotions(originals.map(({ name }) => name));
+  const ownership = await findOwnership({ source, destination });
+  const existing = (await destination.topics(() => true)).topics;
   const ids = originals.flatMap(partitionsOf);
   const found = await source.offsets(ids, Time.latest);
   const ends = new Map(ids.map((id, i) => [keyOf(id), elementAt(found, i)]));
   return originals.flatMap((topic): Finding[] => {
     const { name: subject, topicId } = topic;
-    const promotion = promotions.get(subject);
+    const promotion = (isPromoted(ownership, topic) ? ownership.promoted : promotions).get(subject);
     if (promotion === undefined || promotion.rolledBackTo !== undefined) {
       const message = promotion
         ? `${subject} was rolled back to the source; to migrate it again, delete it in the destination, or else use --exclude`
@@ -65,22 +82,69 @@ export async function findLeftBehind(
       (id) => (ends.get(keyOf(id)) ?? 0) > (known[id.partition] ?? 0),
     );
     const message = `${subject} was promoted, but the source has later records in ${plural(strays.length, "partition")}; stop their producer, and save them with "pyralog --profile SOURCE export ${subject} --from ${from.join()}"`;
-    return strays.length > 0 ? [{ level: "warning", subject, message }] : [];
+    const deleted = `${subject} was promoted and then deleted in the destination; to copy it again, run the mirror with --recopy ${subject}`;
+    const messages = [strays.length > 0 && message, !existing.has(subject) && deleted];
+    return messages.flatMap((each) => (each ? { level: "warning", subject, message: each } : []));
   });
+}
+
+/** Returns the topic and broker configs that the applications would lose. */
+export async function findLostConfigs(move: Move, topics: readonly string[]): Promise<string[]> {
+  const { from, to } = sides[move.kind];
+  const before = await move.source.configs(topics);
+  const after = await move.destination.configs(topics);
+  const lost = topics.flatMap((topic) =>
+    Object.entries(configChanges(before.get(topic) ?? [], after.get(topic) ?? []))
+      .filter(([name, value]) => value !== valueOf(after.get(topic), name))
+      .map(([name, value]) => `${topic} has ${name}=${value} only in the ${from}`),
+  );
+  const read = ({ network }: Cluster) =>
+    network.eachNode((each, node) => describeConfigs(each, { node }));
+  const limits = await Promise.all([read(move.source), read(move.destination)]).then(
+    ([[first = []], brokers]) =>
+      brokers.flatMap((each) => findStricter(first, each)).map((text) => `the ${to} ${text}`),
+    (error: unknown) => [`cannot compare the configs of the brokers: ${messageOf(error)}`],
+  );
+  return [...lost, ...new Set(limits)];
+}
+
+/** A consumer that is caught up counts too: it would get no more records, and never show any lag. */
+export async function findMembers(
+  { source, kind }: Move,
+  selects: Selector,
+  topics: ReadonlyMap<string, unknown>,
+  isIgnored: boolean,
+): Promise<Finding[]> {
+  const { groups } = source.admin;
+  const findings: Finding[] = [];
+  const active = (await groups.list()).filter((each) => selects(each.group) && hasMembers(each));
+  await forEachConcurrently(active, async ({ group, type }) => {
+    const described = await groups.describe(group).catch(ignoring(ErrorCode.GROUP_ID_NOT_FOUND));
+    const assigned = described ? described.members.flatMap((each) => each.assigned) : [];
+    const used = [...assigned, ...(await offsetsOf(source, { group, type }))];
+    const message = `group ${group} is still consuming in the ${sides[kind].from}, which gets no records after the ${kind}; stop it${isIgnored ? "" : ", or use --ignore-members"}`;
+    if (used.some(({ topic }) => topics.has(topic)))
+      findings.push({ level: isIgnored ? "warning" : "error", subject: `group ${group}`, message });
+  });
+  return findings;
+}
+
+export function errorsOf(findings: readonly Finding[]): string[] {
+  return findings.flatMap(({ level, message }) => (level === "error" ? [message] : [])).sort();
 }
 
 /** `configs` are those that the topics will have in the destination. */
 export async function findObstacles(
-  clusters: Clusters,
+  move: Move,
   topics: readonly TopicMetadata[],
   configs: ReadonlyMap<string, readonly ConfigEntry[]>,
   groups: readonly GroupPositions[],
 ): Promise<Finding[]> {
-  const logs = await describeLogs(clusters.source, topics.flatMap(partitionsOf), configs);
+  const logs = await describeLogs(move.source, topics.flatMap(partitionsOf), configs);
   const findings: Finding[] = [];
   const exceeding = [...logs.values()].filter(({ exceeded }) => exceeded.length > 0);
   for (const [subject, all] of Map.groupBy(exceeding, ({ topic }) => topic)) {
-    const message = `${subject} may have records beyond its ${elementAt(all, 0).exceeded.join(" and ")} in ${plural(all.length, "partition")}, and Pyralog deletes those right after the promotion`;
+    const message = `${subject} may have records beyond its ${elementAt(all, 0).exceeded.join(" and ")} in ${plural(all.length, "partition")}, and the ${sides[move.kind].to} can delete those right after the ${move.kind}`;
     findings.push({ level: "warning", subject, message });
   }
   await forEachConcurrently(groups, async (positions) => {
@@ -90,10 +154,16 @@ export async function findObstacles(
       return log === undefined ? [] : [{ ...log, offset }];
     });
     if (used.length === 0) return;
-    const reasons = [
-      await findUnread(clusters.source, used),
-      ...(await findConfigObstacles(clusters, positions, used, configs)),
-    ];
+    const planned = await planGroupConfigs(move, positions);
+    const reasons = [await findUnread(move, used)];
+    if (typeof planned !== "string" && positions.type === "share")
+      reasons.push(...(await findShareObstacles(move, planned.configs, used, configs)));
+    // A rollback copies no configs.
+    if (move.kind === "promotion") reasons.push(typeof planned === "string" ? planned : null);
+    else if (typeof planned !== "string" && Object.keys(planned.changes).length > 0) {
+      const message = `${subject} has another ${Object.keys(planned.changes).join(" and ")} in the source`;
+      findings.push({ level: "warning", subject, message });
+    }
     for (const reason of reasons.filter((each) => each !== null)) {
       const message = `${subject} ${reason}, or leave it behind with --exclude-groups`;
       findings.push({ level: "error", subject, message });
@@ -152,12 +222,15 @@ type Position = NonNullable<ReturnType<Awaited<ReturnType<typeof describeLogs>>[
   readonly offset: number;
 };
 
-async function findUnread(source: Cluster, positions: readonly Position[]): Promise<string | null> {
+async function findUnread(
+  { source, kind }: Move,
+  positions: readonly Position[],
+): Promise<string | null> {
   for (const { offset, start, end, expiredTo, isLarge, timestamp, bytesMax, ...id } of positions) {
     const from = Math.max(offset, start);
     if (from >= end || (from >= expiredTo && !isLarge)) continue;
     const reason = (config: string) =>
-      `has not read ${keyOf(id)} from offset ${from}, which ${config} could delete right after the promotion; let it catch up, raise ${config} in the source`;
+      `has not read ${keyOf(id)} from offset ${from}, which ${config} could delete right after the ${kind}; let it catch up, raise ${config} in the source`;
     let bytes = 0;
     for await (const { batch } of source.batchesFrom(id, from)) {
       if (bytes === 0 && from < expiredTo && batchMaxTimestamp(viewOf(batch), 0) < timestamp)
@@ -171,28 +244,26 @@ async function findUnread(source: Cluster, positions: readonly Position[]): Prom
   return null;
 }
 
-async function findConfigObstacles(
-  clusters: Clusters,
-  group: GroupPositions,
+async function findShareObstacles(
+  { destination, kind }: Move,
+  configs: readonly ConfigEntry[],
   positions: readonly Position[],
   promoted: ReadonlyMap<string, unknown>,
 ): Promise<string[]> {
-  const { destination } = clusters;
-  const planned = await planGroupConfigs(clusters, group);
-  if (typeof planned === "string") return [planned];
-  if (group.type !== "share") return [];
   const reasons: string[] = [];
   // Kafka's leader keeps the start offset in memory until the first acknowledgment.
   const unknown = positions.find(({ offset, start, end }) => offset < 0 && start < end);
-  if (unknown && valueOf(planned.configs, "share.auto.offset.reset") !== "earliest")
+  if (unknown && valueOf(configs, "share.auto.offset.reset") !== "earliest")
     reasons.push(
-      `has no stored start offset for ${keyOf(unknown)}, and could skip waiting jobs; set one in the source with kafka-share-groups.sh --reset-offsets`,
+      `has no stored start offset for ${keyOf(unknown)}, and could skip waiting jobs; set one in the ${sides[kind].from} with kafka-share-groups.sh --reset-offsets`,
     );
-  const deadLetters = valueOf(planned.configs, "errors.deadletterqueue.topic.name");
+  const deadLetters = valueOf(configs, "errors.deadletterqueue.topic.name");
   if (deadLetters === "" || promoted.has(deadLetters)) return reasons;
   const selects = (name: string) => name === deadLetters;
   const { topics } = await destination.topics(selects);
   if (topics.size === 0 || (await destination.mirroredTopics(selects)).length > 0)
-    reasons.push(`needs its dead-letter topic; add ${deadLetters} to --topics`);
+    reasons.push(
+      `needs its dead-letter topic; ${kind === "promotion" ? `add ${deadLetters} to --topics` : `create ${deadLetters} in the source`}`,
+    );
   return reasons;
 }

@@ -22,16 +22,18 @@ import {
   partitionsOf,
   type Selector,
 } from "./cluster.ts";
-import { configChanges, isCompacted } from "./configs.ts";
+import { isCompacted } from "./configs.ts";
 import { compareTails } from "./compare.ts";
+import { type Ends, findHiddenGroups, GroupOffsets, readGroups } from "./group_offsets.ts";
 import {
-  type Ends,
-  findHiddenGroups,
-  GroupOffsets,
-  hasMembers,
-  readGroups,
-} from "./group_offsets.ts";
-import { findLeftBehind, findObstacles, findUnmatched } from "./obstacles.ts";
+  errorsOf,
+  findLeftBehind,
+  findLostConfigs,
+  findMembers,
+  findObstacles,
+  findUnmatched,
+} from "./obstacles.ts";
+import { savePromotions } from "./ownership.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
 
 export interface PromotedPartition extends PartitionId {
@@ -46,7 +48,7 @@ export interface PromoteOptions {
   /** How long the source must have had no writes. */
   readonly quietMs: number;
   readonly timeoutMs: number;
-  /** Proceeds although a group that is behind still has members in the source. */
+  /** Proceeds although a group still has members in the source. */
   readonly ignoresMembers: boolean;
   /** Runs once the source has stopped, and throws if a schema cannot be copied. */
   readonly copySchemas: () => Promise<void>;
@@ -74,7 +76,11 @@ export async function promote(
   const hidden = await findHiddenGroups(source, options.groups);
   if (hidden?.level === "error") return hidden.message;
   if (hidden !== null) options.log(`warning: ${hidden.message}`);
-  const compacted = await compareConfigs(clusters, topics, options.log);
+  const names = topics.map(({ name }) => name);
+  for (const message of await findLostConfigs({ ...clusters, kind: "promotion" }, names))
+    options.log(`warning: ${message}`);
+  const configs = await source.configs(names);
+  const compacted = new Set(names.filter((name) => isCompacted(configs.get(name))));
   const deadline = performance.now() + options.timeoutMs;
   let quiet = { ends: new Array<number>(), since: 0, reason: "", isCompared: false };
   // The loop ends only if the source has not moved while the final offsets were copied.
@@ -162,17 +168,14 @@ async function copyGroups(
   ends: Ends,
   { groups: selects, ignoresMembers, log }: PromoteOptions,
 ): Promise<string | null> {
-  const groups = await readGroups(clusters.source, selects, ends);
-  const consuming = groups
-    .filter(hasMembers)
-    .find(({ offsets }) =>
-      offsets.some((each) => Math.max(0, each.offset) < (ends.get(keyOf(each)) ?? 0)),
-    );
-  if (consuming !== undefined && !ignoresMembers)
-    return `group ${consuming.group} is still consuming in the source; stop it, or use --ignore-members`;
+  const move = { ...clusters, kind: "promotion" } as const;
   const configs = await clusters.destination.configs(topics.map(({ name }) => name));
-  const findings = await findObstacles(clusters, topics, configs, groups);
-  const errors = findings.flatMap(({ level, message }) => (level === "error" ? [message] : []));
+  // The members come first, because they commit as they leave.
+  const findings = await findMembers(move, selects, configs, ignoresMembers);
+  if (errorsOf(findings).length > 0) return errorsOf(findings).join("\n");
+  const groups = await readGroups(clusters.source, selects, ends);
+  findings.push(...(await findObstacles(move, topics, configs, groups)));
+  const errors = errorsOf(findings);
   const copier = new GroupOffsets(clusters, log);
   await forEachConcurrently(errors.length > 0 ? [] : groups, async (group) => {
     const reason = await copier.copy(group, ends);
@@ -183,22 +186,6 @@ async function copyGroups(
   for (const { message } of findings) log(`warning: ${message}`);
   log(`copied the offsets of ${plural(groups.length, "group")}`);
   return null;
-}
-
-/** Logs the differences, and returns the compacted topics. */
-async function compareConfigs(
-  { source, destination }: Clusters,
-  topics: readonly Mirrored[],
-  log: Log,
-): Promise<Set<string>> {
-  const names = topics.map(({ name }) => name);
-  const [theirs, ours] = [await source.configs(names), await destination.configs(names)];
-  for (const name of names)
-    for (const [config, value] of Object.entries(
-      configChanges(theirs.get(name) ?? [], ours.get(name) ?? []),
-    ))
-      log(`warning: ${name} has ${config}=${value} only in the source`);
-  return new Set(names.filter((name) => isCompacted(theirs.get(name))));
 }
 
 /** Returns the first difference in the last records. */
@@ -282,5 +269,6 @@ async function makeWritable(
   });
   const ids = topics.flatMap(partitionsOf);
   const ends = await destination.offsets(ids, Time.latest);
+  await savePromotions(destination, log);
   return ids.map((id, i) => ({ ...id, end: elementAt(ends, i) }));
 }

@@ -9,8 +9,22 @@ import { mirrorPromotionConfig, type Promotion } from "../contracts/operations/m
 import { plural } from "../text/plural.ts";
 import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
 import { isCompacted, valueOf } from "./configs.ts";
-import { commitPositions, findHiddenGroups, hasMembers, readGroups } from "./group_offsets.ts";
-import { findUnmatched } from "./obstacles.ts";
+import {
+  commitPositions,
+  findHiddenGroups,
+  type GroupPositions,
+  hasMembers,
+  offsetsByKey,
+  readGroups,
+} from "./group_offsets.ts";
+import {
+  errorsOf,
+  findLostConfigs,
+  findMembers,
+  findObstacles,
+  findUnmatched,
+} from "./obstacles.ts";
+import { savePromotions } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
 import { PartitionReturn, rollbackGroup } from "./partition_return.ts";
 
@@ -22,8 +36,8 @@ export interface RollbackOptions {
   readonly ignoresMembers: boolean;
   /** Proceeds although other producers have written to the source since the promotion. */
   readonly ignoresStrays: boolean;
-  /** Runs before the first record is copied. */
-  readonly copySchemas: () => Promise<void>;
+  /** Runs before the first record is copied, with the topics that go back. */
+  readonly copySchemas: (topics: ReadonlySet<string>) => Promise<void>;
   readonly onProgress: Log;
   readonly log: Log;
 }
@@ -36,14 +50,21 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   const { source, destination } = clusters;
   const plan = await planRollback(clusters, options);
   if (typeof plan === "string") return plan;
-  const { partitions, promotions } = plan;
+  const { partitions, promotions, returning, limits } = plan;
   const byKey = new Map(partitions.map((each) => [keyOf(each), each]));
-  const hidden = await findHiddenGroups(destination, options.groups);
-  if (hidden !== null) options.log("warning: groups that your user may not describe stay behind");
+  const names = [...promotions.keys()];
+  const move = { source: destination, destination: source, kind: "rollback" } as const;
+  const hidden = await findHiddenGroups(destination, options.groups, "destination");
+  if (hidden?.level === "error") return hidden.message;
+  const findings = await findMembers(move, options.groups, promotions, options.ignoresMembers);
+  if (errorsOf(findings).length > 0) return errorsOf(findings).join("\n");
   const groups = await readGroups(destination, options.groups, byKey);
-  const active = groups.find(hasMembers);
-  if (active !== undefined && !options.ignoresMembers)
-    return `group ${active.group} still has members; stop them, or use --ignore-members`;
+  findings.push(...(await findObstacles(move, returning, limits, groups)));
+  const errors = [...errorsOf(findings), ...(await findStayed(clusters, groups, promotions))];
+  if (errors.length > 0) return errors.sort().join("\n");
+  for (const { message } of hidden ? [hidden, ...findings] : findings)
+    options.log(`warning: ${message}`);
+  for (const message of await findLostConfigs(move, names)) options.log(`warning: ${message}`);
   for (const { group, offsets } of groups)
     for (const { offset, ...id } of offsets)
       if (byKey.get(keyOf(id))?.addPosition(offset) === false)
@@ -53,7 +74,7 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   if (stray !== undefined && !options.ignoresStrays)
     return `another producer has written to ${keyOf(stray)} in the source, from offset ${stray.strayFrom}, and groups could skip those records; stop it, save them with "pyralog --profile SOURCE export", and add --ignore-stray-records`;
 
-  await options.copySchemas();
+  await options.copySchemas(new Set(names));
   let copied = 0;
   const onCopied = (count: number) =>
     options.onProgress(`copied ${plural((copied += count), "record")}`);
@@ -83,10 +104,43 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
         text.length <= stringBytesMax ? text : JSON.stringify({ ...promotion, rolledBackTo: [] }),
     });
   });
+  await savePromotions(destination, options.log);
   options.log(
     `copied ${plural(copied, "record")} and the offsets of ${plural(groups.length, "group")}`,
   );
   return partitions.map(({ topic, partition, sourceEnd: end }) => ({ topic, partition, end }));
+}
+
+/**
+ * Names the groups that run in the source, or have read further there. Only the operator knows whether
+ * such a group never moved, or was rewound in the destination.
+ */
+async function findStayed(
+  { source }: Clusters,
+  groups: readonly GroupPositions[],
+  promotions: ReadonlyMap<string, Promotion>,
+): Promise<string[]> {
+  const active = new Set(
+    (await source.admin.groups.list()).filter(hasMembers).map(({ group }) => group),
+  );
+  const errors: string[] = [];
+  await forEachConcurrently(groups, async (positions) => {
+    const theirs = await offsetsByKey(source, positions);
+    // Above the end at the promotion, the clusters' offsets are not comparable.
+    const behind = positions.offsets.find(
+      ({ offset, ...id }) =>
+        offset >= 0 &&
+        offset <= (promotions.get(id.topic)?.ends[id.partition] ?? 0) &&
+        offset < (theirs.get(keyOf(id)) ?? -1),
+    );
+    const reason = active.has(positions.group)
+      ? "has members in the source; stop them"
+      : behind &&
+        `is at offset ${theirs.get(keyOf(behind))} of ${keyOf(behind)} in the source, and would be rewound to ${behind.offset}; reset it there`;
+    if (reason)
+      errors.push(`group ${positions.group} ${reason}, or keep its offsets with --exclude-groups`);
+  });
+  return errors;
 }
 
 async function planRollback(
@@ -144,5 +198,6 @@ async function planRollback(
         }),
       );
   }
-  return { partitions, promotions };
+  const returning = [...topics.values()].filter(({ name }) => promotions.has(name));
+  return { partitions, promotions, returning, limits };
 }

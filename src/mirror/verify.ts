@@ -7,6 +7,7 @@ import { plural } from "../text/plural.ts";
 import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
 import { type Comparison, verifyPartition } from "./compare.ts";
 import { isCompacted } from "./configs.ts";
+import { findOwnership, isPromoted } from "./ownership.ts";
 
 /** Each holds a few fetch responses, and the keys of a compacted partition. */
 const concurrency = 4;
@@ -23,10 +24,14 @@ export async function verify(
 ): Promise<Comparison[]> {
   const { topics } = await clusters.source.topics(selects);
   const copies = (await clusters.destination.topics(selects)).topics;
+  const promotions = await clusters.destination.promotions([...copies.keys()]);
+  const ownership = await findOwnership(clusters);
+  // The destination has deleted these since their promotion.
+  for (const [name, topic] of topics)
+    if (isPromoted(ownership, topic) && !promotions.has(name)) topics.delete(name);
   const configs = await clusters.source.configs([...topics.keys()]);
   const ids = [...topics.values()].flatMap(partitionsOf);
   const shared = ids.filter((id) => copies.get(id.topic)?.partitions[id.partition]);
-  const promotions = await clusters.destination.promotions([...copies.keys()]);
   const ends = await awaitCopies(clusters, shared, promotions);
   const compare = async (id: PartitionId): Promise<Comparison> => {
     const end = ends.get(keyOf(id));

@@ -7,7 +7,13 @@ import { Client } from "../../src/client/client.ts";
 import { Connection } from "../../src/client/connection.ts";
 import type { Acl } from "../../src/contracts/access/acls.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
-import { acls, entryCopier, findMovedAcls } from "../../src/mirror/access.ts";
+import {
+  acls,
+  entryCopier,
+  findMovedAcls,
+  findMovedQuotas,
+  quotas,
+} from "../../src/mirror/access.ts";
 import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
 import { valueOf } from "../../src/mirror/configs.ts";
 import { commitPositions } from "../../src/mirror/group_offsets.ts";
@@ -23,13 +29,15 @@ type Side = Awaited<ReturnType<typeof start>>;
 const stack = new AsyncDisposableStack();
 let old: Side;
 let next: Side;
+let mirror: RunningCli;
 
-async function start() {
+async function start(kafka = {}) {
   const http = await startHttp({
     kafka: {
       "offsets.topic.num.partitions": 1,
       "transaction.state.log.num.partitions": 1,
       "log.retention.check.interval.ms": 86_400_000,
+      ...kafka,
     },
     authorization: { superUser: "User:ANONYMOUS", allowsUnprotected: false },
   });
@@ -94,9 +102,17 @@ const commit = (
   });
 
 beforeAll(async () => {
-  [old, next] = await Promise.all([start(), start()]);
+  [old, next] = await Promise.all([
+    start({
+      "transaction.max.timeout.ms": 3_600_000,
+      "group.min.session.timeout.ms": 1000,
+      "group.initial.rebalance.delay.ms": 0,
+    }),
+    start({ "log.retention.hours": 200 }),
+  ]);
   const topics: Record<string, Record<string, string>> = {
     ...{ jobs: {}, moved: {}, typed: {}, stray: {}, large: {}, __named: {} },
+    ...{ first: {}, second: {}, reset: {}, live: {}, back: {} },
     "dlq.jobs": { "errors.deadletterqueue.group.enable": "true" },
     "retention.ms": { "retention.ms": "3600000" },
     "retention.bytes": { "retention.bytes": "1000" },
@@ -113,7 +129,7 @@ beforeAll(async () => {
     );
     await send(old, name, "b");
   }
-  const mirror = new RunningCli(command("run", Object.keys(topics).join(), ...schemaFlags()));
+  mirror = new RunningCli(command("run", Object.keys(topics).join(), ...schemaFlags()));
   stack.defer(() => mirror.signal("SIGKILL"));
   for (const name of Object.keys(topics))
     await until(`${name} is copied`, async () => (await read(next, name).catch(String)) === "ab");
@@ -232,6 +248,18 @@ test("cutover: the source has no say in the ACLs of a promoted topic and of its 
   expect(new Set(await next.admin.acls.list())).toEqual(new Set(kept));
 });
 
+test("cutover: the source has no say in the quotas that can apply to a user who has moved", async () => {
+  for (const entity of [{ user: "shop" }, { user: "other" }, { clientId: "any" }])
+    await old.admin.quotas.alter(entity, { producer_byte_rate: 1 });
+  await entryCopier(
+    quotas,
+    { source: old.cluster, destination: next.cluster },
+    () => {},
+    findMovedQuotas,
+  )();
+  expect(await next.admin.quotas.list()).toMatchObject([{ entity: { user: "other" } }]);
+});
+
 test("cutover: both registries accept schemas without sharing an ID, and a rollback merges them", async () => {
   expect(await promote("typed", ...schemaFlags())).toMatchObject({ code: 0 });
   expect(await call(next.server, "POST /subjects/new/versions", { schema: '"int"' })).toMatchObject(
@@ -341,3 +369,137 @@ test("cutover: a rollback that fails before and after each append moves every re
   for (const group of groups)
     expect(await read(old, topic, group)).toBe(await read(next, topic, group));
 });
+
+test("cutover: stricter broker configs and a consumer without lag are named", async () => {
+  await commit(old, "forgotten", "live", 2);
+  const consumer = new RunningCli([
+    "consume",
+    "live",
+    "-g",
+    "forgotten",
+    "--follow",
+    "-b",
+    old.server.address,
+  ]);
+  stack.defer(() => consumer.signal("SIGKILL"));
+  await until(
+    "it has joined",
+    async () => (await old.admin.groups.describe("forgotten")).state === "Stable",
+  );
+  expect(await promote("live")).toMatchObject(failure("group forgotten is still consuming"));
+  for (const { code, out, err } of [
+    await cli(command("check", "live")),
+    await promote("live", "--ignore-members"),
+  ]) {
+    expect([code, out + err]).toEqual([0, expect.stringContaining("group forgotten")]);
+    expect((out + err).match(/(?<=set )\S+=\d+/g)).toEqual([
+      "kafka.group_min_session_timeout_ms=1000",
+      "kafka.transaction_max_timeout_ms=3600000",
+    ]);
+  }
+  await send(next, "live", "c");
+  expect(await cli(command("rollback", "live"))).toMatchObject(failure("members in the source"));
+  expect(await read(old, "live")).toBe("ab");
+});
+
+test("cutover: a rollback neither rewinds a group that stayed, nor lets unread records expire", async () => {
+  await commit(old, "nightly", "back", 1);
+  await promote("back");
+  await commit(old, "nightly", "back", 2);
+  await commit(next, "down", "back", 0);
+  await old.admin.configureTopic("back", { "retention.ms": 3_600_000 });
+  await send(next, "back", "c");
+  const refused = await cli(command("rollback", "back"));
+  expect(refused.err).toContain("down has not read back/0 from offset 0, which retention.ms");
+  expect(refused).toMatchObject(failure("nightly is at offset 2 of back/0 in the source"));
+  await old.admin.configureTopic("back", { "retention.ms": 86_400_000 });
+  const { err } = await cli(command("rollback", "back", "--exclude-groups", "nightly"));
+  expect(err).toContain("back has retention.ms=604800000 only in the destination");
+  expect(err).toContain("--set log.retention.ms=720000000");
+  expect([await read(old, "back", "nightly"), await read(old, "back", "down")]).toEqual([
+    "c",
+    "abc",
+  ]);
+});
+
+test("cutover: a deleted topic is copied again only after a rollback, or with --recopy", async () => {
+  await promote("reset");
+  for (const name of ["reset", "back"]) await next.admin.deleteTopic(name);
+  const copy = async (name: string, ...flags: string[]) => {
+    const restarted = new RunningCli(command("run", "reset,back", ...flags));
+    stack.defer(() => restarted.signal("SIGKILL"));
+    await until(`${name} is copied`, async () =>
+      (await read(next, name).catch(String)).startsWith("ab"),
+    );
+    restarted.signal("SIGKILL");
+  };
+  await copy("back");
+  expect((await cli(command("check", "reset"))).out).toContain("--recopy reset");
+  await next.admin.createTopic({ name: "reset" });
+  expect(await cli(command("verify", "reset,back"))).toMatchObject({ code: 0 });
+  expect(await promote("reset,back")).toMatchObject({ code: 0 });
+  await next.admin.deleteTopic("reset");
+  await copy("reset", "--recopy", "reset");
+}, 60_000);
+
+test("cutover: a later stage leaves the schemas and group configs of an earlier one alone", async () => {
+  // Its imports would change the mode of the registry too.
+  mirror.signal("SIGTERM");
+  await mirror.waitForExit();
+  const register = (subject: string, type: string) =>
+    call(old.server, `POST /subjects/${subject}/versions`, { schema: `"${type}"` });
+  const subjects = ["first-key", "first-value", "second-value", "shared"];
+  const versionsIn = ({ server }: Side) =>
+    Promise.all(subjects.map((each) => call(server, `GET /subjects/${each}/versions`)));
+  for (const subject of subjects) await register(subject, "int");
+  for (const topic of ["first", "second"]) await commit(old, "both", topic, 1, "share");
+  expect(await promote("first", ...schemaFlags())).toMatchObject({ code: 0 });
+  for (const query of ["", "?permanent=true"])
+    await call(next.server, `DELETE /subjects/first-key${query}`);
+  for (const subject of subjects.slice(1)) {
+    await call(old.server, `PUT /config/${subject}`, { compatibility: "NONE" });
+    await register(subject, "long");
+    await call(old.server, `DELETE /subjects/${subject}/versions/1`);
+  }
+  await call(old.server, "PUT /config", { compatibility: "FULL" });
+  await next.admin.configure({ group: "both" }, { "share.delivery.count.limit": 9 });
+
+  expect(await promote("second", ...schemaFlags())).toMatchObject({ code: 0 });
+  const [gone, ...kept] = await versionsIn(next);
+  expect([Array.isArray(gone), ...kept]).toEqual([false, [1], [2], [1, 2]]);
+  for (const subject of subjects)
+    expect(await call(next.server, `GET /config/${subject}?defaultToGlobal=true`)).toMatchObject({
+      compatibilityLevel: subject === "second-value" ? "NONE" : "BACKWARD",
+    });
+  expect(valueOf(await next.admin.groups.configs("both"), "share.delivery.count.limit")).toBe("9");
+
+  // Ctrl-C arrives while both registries are in IMPORT mode.
+  using proxy = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    async fetch(request): Promise<Response> {
+      const { pathname, search } = new URL(request.url);
+      if (search.includes("force")) interrupted.signal("SIGINT");
+      const { method } = request;
+      const body = method === "GET" ? null : await request.text();
+      return fetch(`${old.base()}/registry${pathname}${search}`, {
+        method,
+        body,
+        headers: { "content-type": "application/json" },
+      });
+    },
+  });
+  const interrupted = new RunningCli(
+    command("rollback", "first", ...schemaFlags().with(1, proxy.url.href)),
+  );
+  expect({ code: await interrupted.waitForExit(), err: interrupted.err }).toMatchObject(
+    failure("interrupted"),
+  );
+  for (const { server } of [old, next])
+    expect(await call(server, "GET /mode")).toEqual({ mode: "READWRITE" });
+  expect(await cli(command("rollback", "first", ...schemaFlags()))).toMatchObject({
+    code: 0,
+    err: expect.stringContaining("group both has another share.delivery.count.limit"),
+  });
+  expect(await versionsIn(old)).toEqual([[1], [1, 2], [2], [1, 2]]);
+}, 60_000);

@@ -616,6 +616,7 @@ test("mirror: a topic that is slow to create does not delay the others", async (
   const options = {
     topics: (name: string) => name.startsWith("creation."),
     groups: () => false,
+    recopies: () => false,
     allowsGaps: () => false,
     configs: {},
     bytesPerSecond: Infinity,

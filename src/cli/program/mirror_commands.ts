@@ -54,6 +54,7 @@ export function addMirror(program: Command): void {
   )
     .option("--schemas <url>", "also import this schema registry, keeping its IDs")
     .option(...http)
+    .option("--recopy <patterns>", "promoted topics to copy again once they are deleted here")
     .option("--rate <size>", "most bytes per second, such as 50MiB")
     .option("--shard <n/count>", "copy only this share of the topics, such as 1/3")
     .option(
@@ -90,7 +91,7 @@ export function addMirror(program: Command): void {
     .option(...http)
     .option("--quiet-period <duration>", "how long the source must have had no writes", "2s")
     .option("--timeout <duration>", "how long to wait for that and for the copy", "1m")
-    .option("--ignore-members", "do not wait for groups that are behind to leave the source");
+    .option("--ignore-members", "proceed although stopped consumers are still in their groups");
   promote.action(async () => (await load()).promote(flagsOf(promote), format(promote)));
 
   const rollback = withTopics(

@@ -3,6 +3,7 @@
 // Any user of the source can make a subject fail, so the other subjects are still copied.
 
 import { unescape } from "node:querystring";
+import type { Ownership } from "../../mirror/mirror.ts";
 import type { VersionView } from "../../server/listeners/http/api.ts";
 import { plural } from "../../text/plural.ts";
 import type { ClusterTarget } from "../cluster.ts";
@@ -70,8 +71,12 @@ async function forEachWithProgress<T>(
 
 /** The first error of each subject that is not copied in full. */
 class Failures extends Map<string, string> {
+  /** Fires at Ctrl-C while a registry is in IMPORT mode. No further step starts then. */
+  readonly interruption = new AbortController();
+
   /** Returns whether `step` succeeded. Throws if a registry is unreachable, which no subject causes. */
   async attempt(subject: string, step: () => Promise<unknown>): Promise<boolean> {
+    this.interruption.signal.throwIfAborted();
     try {
       await step();
       return true;
@@ -151,6 +156,7 @@ async function copyLevels(
   call: Call,
   subjects: readonly string[],
   failures: Failures,
+  copiesGlobal: boolean,
 ): Promise<void> {
   const unchecked: (string | undefined)[] = [];
   const copy = async (subject?: string): Promise<void> => {
@@ -163,7 +169,7 @@ async function copyLevels(
       await call("PUT", path, { compatibility, normalize });
     if (compatibility === "NONE") unchecked.push(subject);
   };
-  await copy();
+  if (copiesGlobal) await copy();
   await forEachWithProgress(subjects, "copying level", (subject) =>
     failures.attempt(subject, () => copy(subject)),
   );
@@ -176,6 +182,45 @@ async function copyLevels(
     );
 }
 
+const topicOf = (subject: string): string => subject.replace(/-(key|value)$/, "");
+
+/**
+ * Returns what the source may still change after a promotion (ADR 128): everything in the subjects of
+ * mirrored topics, and nothing in those of promoted ones. Applications on both sides may use any other
+ * subject, or a referenced version, so there it may only add.
+ */
+async function selectOwned(
+  call: Call,
+  versions: readonly VersionView[],
+  isDue: (subject: string) => boolean,
+  { promoted, mirrored }: Ownership,
+) {
+  const existing = new Set(await call<string[]>("GET", "/subjects?deleted=true"));
+  const isOwned = (subject: string) =>
+    mirrored.has(topicOf(subject)) || !(promoted.has(topicOf(subject)) || existing.has(subject));
+  const due: VersionView[] = [];
+  const [referenced, ignored] = [new Set<string>(), new Set<string>()];
+  for (const each of versions.toReversed()) {
+    const { subject, version, id, deleted, references = [] } = each;
+    const isReferenced = referenced.has(keyOf(each));
+    if (!isDue(subject) && !isReferenced) continue;
+    if (!isOwned(subject)) {
+      const path = `${pathOf("subjects", subject, "versions", version)}?deleted=true`;
+      const ours = await ignoreNotFound(call<VersionView>("GET", path));
+      const isSame = ours?.id === id;
+      if (isSame || (promoted.has(topicOf(subject)) && !isReferenced)) {
+        if (!isSame || (deleted && !ours.deleted)) ignored.add(subject);
+        continue;
+      }
+    }
+    due.push(each);
+    for (const reference of references) referenced.add(keyOf(reference));
+  }
+  for (const subject of ignored)
+    printMessage(escapeControls(`not copying changes to "${subject}" after a promotion`));
+  return { due: due.reverse(), isOwned };
+}
+
 export interface ImportResult {
   /** Those of the source. */
   readonly versions: readonly VersionView[];
@@ -184,33 +229,38 @@ export interface ImportResult {
 }
 
 /**
- * Imports only the subjects that have changed since `previous`, or that failed then. With
- * `reservesIds`, new schemas here get IDs far above the source's, so both can accept schemas.
+ * Imports only the subjects that have changed since `previous`, or that failed then. A mirror passes
+ * `findOwnership`. New schemas here then get IDs far above the source's, so both can accept schemas.
  */
 export async function importRegistry(
   target: ClusterTarget,
   url: string,
   previous?: ImportResult,
-  reservesIds = false,
+  findOwnership?: () => Promise<Ownership>,
 ): Promise<ImportResult> {
   const read = readerOf(connectSource(url));
   const failures = new Failures();
   const listed = await read<string[]>("/subjects?deleted=true");
   const versions = await readVersions(read, listed, failures);
   const isChanged = !Bun.deepEquals(versions, previous?.versions);
-  // The applications that have moved cannot register during an import, and own their subjects.
+  // The applications that have moved cannot register during an import.
   const [before, now] = [previous?.versions ?? [], versions].map((all) =>
     Map.groupBy(all, ({ subject }) => subject),
   );
   const isDue = (subject: string) =>
     !Bun.deepEquals(before?.get(subject), now?.get(subject)) ||
     previous?.failures.has(subject) === true;
-  const due = versions.filter(({ subject }) => isDue(subject));
-  if (!isChanged && due.length === 0) return { versions, failures };
+  const changed = versions.filter(({ subject }) => isDue(subject));
+  if (!isChanged && changed.length === 0) return { versions, failures };
   const call = await connectRegistry(target);
-  await inImportMode(call, reservesIds ? reservationAbove(versions) : "", async () => {
+  const ownership = await findOwnership?.();
+  const { due, isOwned } = ownership?.promoted.size
+    ? await selectOwned(call, versions, isDue, ownership)
+    : { due: changed, isOwned: () => true };
+  await inImportMode(call, ownership ? reservationAbove(versions) : "", failures, async () => {
     await writeVersions(call, due, failures);
-    await copyLevels(read, call, listed.filter(isDue), failures);
+    const subjects = listed.filter(isDue).filter(isOwned);
+    await copyLevels(read, call, subjects, failures, !ownership?.promoted.size);
   });
   const copiedCount = versions.filter(({ subject }) => !failures.has(subject)).length;
   if (isChanged || failures.size !== previous?.failures.size)
@@ -223,41 +273,69 @@ export async function importRegistry(
 export async function importOnce(
   target: ClusterTarget,
   url: string,
-  reservesIds = false,
+  findOwnership?: () => Promise<Ownership>,
 ): Promise<void> {
-  const { failures } = await importRegistry(target, url, undefined, reservesIds);
+  const { failures } = await importRegistry(target, url, undefined, findOwnership);
   throwFailures(
     failures,
     "resolve that and repeat the import; until then, new schemas here can take the missing IDs",
   );
 }
 
-/** The way back: gives the registry at `url` the versions that it lacks, with their IDs. */
-export async function exportMissing(target: ClusterTarget, url: string): Promise<void> {
+/**
+ * The way back: gives the registry at `url` the versions that it lacks, with their IDs, and restores
+ * the soft-deleted ones that the `returning` topics may use.
+ */
+export async function exportMissing(
+  target: ClusterTarget,
+  url: string,
+  { promoted, mirrored }: Ownership,
+  returning: ReadonlySet<string>,
+): Promise<void> {
   const [call, own, failures] = [connectSource(url), await connectRegistry(target), new Failures()];
   const readAll = async (read: Read) =>
     readVersions(read, await read<string[]>("/subjects?deleted=true"), failures);
-  const known = new Map((await readAll(readerOf(call))).map((each) => [keyOf(each), each.id]));
+  const known = new Map((await readAll(readerOf(call))).map((each) => [keyOf(each), each]));
   const ours = await readAll(readerOf(own));
-  const missing = ours.filter((each) => known.get(keyOf(each)) !== each.id);
+  const mayUse = (topic: string) =>
+    returning.has(topic) || (returning.size > 0 && !promoted.has(topic) && !mirrored.has(topic));
+  const missing = ours.filter((each) => {
+    const theirs = known.get(keyOf(each));
+    if (theirs?.id !== each.id) return true;
+    return theirs.deleted && !each.deleted && mayUse(topicOf(each.subject));
+  });
   // The old registry continues after the imported IDs, so the applications that stay need a new range.
-  if (missing.length > 0)
-    await inImportMode(own, reservationAbove(missing), () =>
-      inImportMode(call, "", () => writeVersions(call, missing, failures)),
+  // A command that was killed after its last version has yet to restore the modes.
+  if (missing.length > 0 || (await modeOf(own)) === "IMPORT")
+    await inImportMode(own, reservationAbove(missing), failures, () =>
+      inImportMode(call, "", failures, () => writeVersions(call, missing, failures)),
     );
   throwFailures(failures, "resolve that in the old registry, and repeat the command");
 }
 
-/** Keeps clients from taking an ID that is still to be imported. */
-async function inImportMode(call: Call, query: string, write: () => Promise<void>): Promise<void> {
-  const { mode } = await call<{ mode: string }>("GET", "/mode");
+const modeOf = async (call: Call) => (await call<{ mode: string }>("GET", "/mode")).mode;
+
+/** Keeps clients from taking an ID that is still to be imported. A first Ctrl-C restores the mode. */
+async function inImportMode(
+  call: Call,
+  query: string,
+  { interruption }: Failures,
+  write: () => Promise<void>,
+): Promise<void> {
+  const mode = await modeOf(call);
+  const error = new CommandError(CommandExit.failed, "interrupted", "repeat the command");
+  const interrupt = () => interruption.abort(error);
+  using cleanup = new DisposableStack();
+  process.once("SIGINT", interrupt).once("SIGTERM", interrupt);
+  cleanup.defer(() => process.off("SIGINT", interrupt).off("SIGTERM", interrupt));
   await call("PUT", `/mode?force=true${query}`, { mode: "IMPORT" });
   try {
     await write();
   } finally {
-    // IMPORT is what an interrupted import leaves behind.
+    // IMPORT is what a killed import leaves behind.
     await call("PUT", "/mode", { mode: mode === "IMPORT" ? "READWRITE" : mode });
   }
+  interruption.signal.throwIfAborted();
 }
 
 function reservationAbove(versions: readonly VersionView[]): string {
