@@ -60,6 +60,8 @@ export class InboundConnection implements FrameSink {
   /** Bun reports success even for an untrusted certificate, together with an error. */
   onTlsHandshake(success: boolean, error: Error | null): void {
     if (success && error === null && this.#socket.authorized) return;
+    // A node that stops or abandons an attempt disconnects. One that distrusts this node logs that itself.
+    if (error !== null && "code" in error && error.code === "ECONNRESET") return this.close();
     const reason = error?.message ?? "the TLS handshake failed";
     const from = this.#socket.remoteAddress;
     this.#transport.logRejection({ from, reason, remedy: tlsRemedy });

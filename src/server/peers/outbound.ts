@@ -176,7 +176,7 @@ export class OutboundConnection implements FrameSink {
     // retries. So while one hangs, or to choose among addresses, probes that can be canceled go first.
     for (const ip of ips) {
       const probe = connectTcp({ host: ip, port: this.#address.port });
-      // A TLS listener would log an orderly close as a failed handshake.
+      // The TLS listener of 0.4.0 would log an orderly close as a failed handshake.
       const handle = {
         destroy: () => void (probe.connecting ? probe.destroy() : probe.resetAndDestroy()),
       };
@@ -209,7 +209,7 @@ export class OutboundConnection implements FrameSink {
         tls: { ...self.tls, serverName: host, rejectUnauthorized: true },
       }),
       socket: {
-        open: (socket) => (isCurrent() ? this.#onOpen(socket, attempt) : socket.terminate()),
+        open: (socket) => (isCurrent() ? this.#onOpen(socket, attempt) : void socket.end()),
         handshake: (socket, success, error) => {
           if (!isCurrent()) return;
           if (success && error === null && socket.authorized)

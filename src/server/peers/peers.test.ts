@@ -619,6 +619,14 @@ test("server: a TLS peer does not log a probe as a failed handshake", async () =
   expect(peer.lines.join()).not.toContain("peer-rejected");
 });
 
+test("server: a TLS peer does not log a node that disconnects before the handshake", async () => {
+  const authority = await createAuthority();
+  const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
+  const local = new TestNode({ node: one, tls: { ...certificate, ca: authority.cert } });
+  await once(connect(local.peers.port, "127.0.0.1").resume().end(), "close");
+  expect(local.lines).toEqual([]);
+});
+
 test("server: a TLS peer closes stalled handshakes with large certificates", async () => {
   const authority = await createAuthority();
   const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
