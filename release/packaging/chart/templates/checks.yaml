@@ -42,6 +42,6 @@
     {{- range until (int .Values.nodesPerPod) }}
       {{- $commands = printf "%s  pyralog cluster drain %d\n" $commands (add $last (mul 1000 .)) }}
     {{- end }}
-    {{- fail (printf "lowering replicas from %d to %d can stop partitions. Remove one pod at a time, and first run:\n%s  pyralog cluster   # until it shows the drained nodes as empty\nThen upgrade with --set replicas=%d,drainedPod=%d, and run:\n%s" $running $replicas $commands $last $last (replace "drain" "remove" $commands)) }}
+    {{- fail (printf "lowering replicas from %d to %d can stop partitions. Remove one pod at a time, and first run:\n%s  pyralog cluster   # until it shows the drained nodes as empty\nThen repeat this upgrade with --set replicas=%d,drainedPod=%d, and run:\n%s" $running $replicas $commands $last $last (replace "drain" "remove" $commands)) }}
   {{- end }}
 {{- end }}
