@@ -36,7 +36,7 @@ export interface Plan extends Layout {
   /** The range of a fault's duration, and of the time before the next one. */
   readonly faultMs: readonly [number, number];
   readonly calmMs: readonly [number, number];
-  /** After a fault has healed, every workload must make progress within this time. */
+  /** Every workload must make progress within this time after a fault, or during a tolerated one. */
   readonly recoveryMsMax: number;
   /** If false, the next fault may find replicas still under repair. */
   readonly waitsForHealth: boolean;
@@ -136,6 +136,7 @@ export const presets: Readonly<Record<string, Preset>> = {
     description: "lost machines and a rolling restart, with several nodes on each",
     ...{ workloads: "transactions", faults: "machine,shutdown", hasNamespaces: true },
     ...{ nodeCounts: [2, 2, 2], sizes: { clients: 0, partitions: 6 } },
+    recoveryMsMax: 60_000,
     full: { faults: "machine=3,shutdown=3", nodeCounts: [4, 4, 4], sizes: { partitions: 12 } },
   },
   compaction: {

@@ -111,7 +111,7 @@ class Scenario {
   }
 
   async #runRound(round: number, name: FaultName): Promise<void> {
-    const { plan, members, access, tasks } = this.#fixture;
+    const { plan, members, access } = this.#fixture;
     const count = this.#faultCounts[name] ?? 0;
     this.#faultCounts[name] = count + 1;
     await this.#each((workload) => workload.beforeFault?.(round));
@@ -129,16 +129,21 @@ class Scenario {
         if (victims) await this.#each((workload) => workload.duringFault?.(name, victims));
         await this.#sleep(plan.faultMs);
       },
-      waitForProgress: () => this.#waitForProgress(),
+      waitForProgress: () => this.#expectProgress(`during ${name}`),
     });
     const healedAt = performance.now();
-    const message = `a workload made no progress within ${plan.recoveryMsMax} ms after ${name}`;
-    const timer = setTimeout(() => tasks.fail(message), plan.recoveryMsMax);
-    await this.#waitForProgress();
-    clearTimeout(timer);
+    await this.#expectProgress(`after ${name}`);
     report(`  recovered in ${Math.round(performance.now() - healedAt)} ms`);
     await this.#each((workload) => workload.afterFault?.(round));
     if (plan.waitsForHealth) await access.waitForHealth();
+  }
+
+  async #expectProgress(when: string): Promise<void> {
+    const { plan, tasks } = this.#fixture;
+    const message = `a workload made no progress within ${plan.recoveryMsMax} ms ${when}`;
+    const timer = setTimeout(() => tasks.fail(message), plan.recoveryMsMax);
+    await this.#waitForProgress();
+    clearTimeout(timer);
   }
 
   #sleep([min, max]: readonly [number, number]): Promise<void> {

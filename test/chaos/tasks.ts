@@ -73,8 +73,9 @@ export function waitForGrowth(
   what: string,
   counts: () => readonly number[],
   step = 1,
+  timeoutMs = deadlineMs,
 ): Promise<void> {
   const before = [...counts()];
   const hasGrown = () => counts().every((count, i) => count >= (before[i] ?? 0) + step);
-  return waitFor(what, () => hasGrown() || { before, now: counts() });
+  return waitFor(what, () => hasGrown() || { before, now: counts() }, timeoutMs);
 }

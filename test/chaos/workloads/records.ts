@@ -31,7 +31,7 @@ export async function startRecords(fixture: Fixture): Promise<Workload> {
       );
       ok(available.length > 0, "no partition has a quorum on the larger side");
       const acked = () => available.map(({ partition }) => elementAt(load.acked(), partition));
-      await waitForGrowth("the majority accepts records", acked);
+      await waitForGrowth("the majority accepts records", acked, 1, fixture.plan.recoveryMsMax);
     },
     async checkpoint() {
       verifiedCount += await load.finish();
