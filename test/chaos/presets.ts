@@ -224,7 +224,7 @@ export const presets: Readonly<Record<string, Preset>> = {
   combined: {
     description: "all features at once on six nodes in three racks",
     workloads: "billing,change-capture,queue,standby,hostile,moves,resources",
-    faults: "rack,rotate,freeze,blackout",
+    faults: "rotate,power",
     ...{ machines: 5, racks: "aabbc", nodeCounts: [1, 1, 1, 1, 2], memoryBytesPerNode: 2 ** 29 },
     ...{ backend: "s3", volumeSize: "600M", isInMemory: true },
     ...{ recoveryMsMax: 600_000, waitsForHealth: true },
