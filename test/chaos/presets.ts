@@ -89,6 +89,8 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ faults: "kill,pause,network,power,blackout", machines: 4, faultMs: [0, 3000] },
     ...{ sizes: { restMs: 1000, keys: 500 }, volumeSize: "1G", isInMemory: true },
     settings: { ...slowTimeouts, "storage.remote.upload_interval_ms": 4000 },
+    // The queue's one worker must first get through its backlog.
+    recoveryMsMax: 300_000,
     full: { minutes: 10, faultMs: [0, 6000] },
   },
   cluster: {
