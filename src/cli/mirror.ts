@@ -260,10 +260,11 @@ export async function verify(flags: MirrorFlags, format: Format): Promise<void> 
   await using clusters = await connect(flags);
   const print = statusPrinter();
   const startedAt = performance.now();
-  const rows = await mirror.verify(clusters, topicsOf(flags), (done, total) => {
+  const onProgress = (done: number, total: number) => {
     if (performance.now() - startedAt > 5000)
       print(`compared ${count(done)} of ${plural(total, "partition")}`);
-  });
+  };
+  const rows = await mirror.verify(clusters, topicsOf(flags), onProgress, printMessage);
   if (rows.length === 0)
     throw new CommandError(CommandExit.notFound, "the source has no matching topic");
   await show(format, rows, rows, [

@@ -8,6 +8,7 @@ import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from 
 import { type Comparison, verifyPartition } from "./compare.ts";
 import { isCompacted } from "./configs.ts";
 import { findOwnership, isPromoted } from "./ownership.ts";
+import type { Log } from "./partition_copy.ts";
 
 /** Each holds a few fetch responses, and the keys of a compacted partition. */
 const concurrency = 4;
@@ -21,14 +22,19 @@ export async function verify(
   clusters: Clusters,
   selects: Selector,
   onProgress: (done: number, total: number) => void,
+  log: Log = () => {},
 ): Promise<Comparison[]> {
   const { topics } = await clusters.source.topics(selects);
   const copies = (await clusters.destination.topics(selects)).topics;
   const promotions = await clusters.destination.promotions([...copies.keys()]);
   const ownership = await findOwnership(clusters);
-  // The destination has deleted these since their promotion.
-  for (const [name, topic] of topics)
-    if (isPromoted(ownership, topic) && !promotions.has(name)) topics.delete(name);
+  for (const [name, topic] of topics) {
+    if (!isPromoted(ownership, topic) || promotions.has(name)) continue;
+    topics.delete(name);
+    log(
+      `warning: not comparing ${name}, which was promoted and then deleted in the destination; the mirror copies it again only with --recopy ${name}`,
+    );
+  }
   const configs = await clusters.source.configs([...topics.keys()]);
   const ids = [...topics.values()].flatMap(partitionsOf);
   const shared = ids.filter((id) => copies.get(id.topic)?.partitions[id.partition]);

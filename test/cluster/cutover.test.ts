@@ -436,7 +436,10 @@ test("cutover: a deleted topic is copied again only after a rollback, or with --
   await copy("back");
   expect((await cli(command("check", "reset"))).out).toContain("--recopy reset");
   await next.admin.createTopic({ name: "reset" });
-  expect(await cli(command("verify", "reset,back"))).toMatchObject({ code: 0 });
+  expect(await cli(command("verify", "reset,back"))).toMatchObject({
+    code: 0,
+    err: expect.stringContaining("not comparing reset"),
+  });
   expect(await promote("reset,back")).toMatchObject({ code: 0 });
   await next.admin.deleteTopic("reset");
   await copy("reset", "--recopy", "reset");
