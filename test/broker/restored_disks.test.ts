@@ -28,7 +28,7 @@ function start(brokerIds: readonly number[]) {
     produce,
     stored: (id: number) => stream(id)?.batches.map(({ base }) => base),
     /** No batch is left. The metadata has not changed since, so Raft notices nothing. */
-    restore(id: number): void {
+    restore: (id: number): void => {
       cluster.kill(id);
       stream(id)?.batches.splice(0);
       cluster.restart(id);
@@ -38,7 +38,7 @@ function start(brokerIds: readonly number[]) {
         .node(3)
         .node.broker.clusterHealth.problems("cluster")
         .map(({ code }) => code),
-    electUnclean(): void {
+    electUnclean: (): void => {
       cluster.commit({
         kind: "elect-unclean",
         partitions: [{ topic: topic.id, partition: partitionIndex(0) }],

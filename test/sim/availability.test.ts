@@ -15,6 +15,7 @@ import type { SimNode } from "./node/node.ts";
 import { addressOf, type Channel } from "./node/transport.ts";
 import { SteadyCluster } from "./scaling/steady_cluster.ts";
 import { fail } from "./violation.ts";
+import { restartSkewMs } from "../../src/limits/limits.ts";
 
 setDefaultTimeout(120_000);
 
@@ -248,7 +249,8 @@ test("availability: a failover without enough replicas has no leader at once, un
     cluster.health(survivor).problems.find(({ partitions }) => partitions.includes("t/0"))?.code;
   expect(codeOf()).toBe("failover-blocked");
   follower.start();
-  cluster.runFor(1000);
+  // The recovery relies on a restarted node, so the former leader gets time to return too.
+  cluster.runFor(restartSkewMs + 1000);
   expect([codeOf(), cluster.write().includes(0)]).toEqual([undefined, true]);
 });
 
