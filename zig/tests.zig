@@ -12,6 +12,9 @@ test {
     _ = @import("store/tests/replica_test.zig");
     _ = @import("store/index/truncations.zig");
     _ = @import("store/background/unowned.zig");
+    _ = @import("store/background/pacer.zig");
+    _ = @import("store/tests/summary_test.zig");
+    _ = @import("store/tests/sort_test.zig");
     _ = @import("store/recovery/corruption.zig");
     _ = @import("store/write/alignment.zig");
     _ = @import("store/write/prezero.zig");

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xd9456680;
+export const abiHash = 0x506dac04;
 
 export const Status = {
   ok: 0,
@@ -182,7 +182,9 @@ export const layouts = {
     erasure_overdue_seconds: 272,
     positions_exhausted: 280,
     streams_deleted: 288,
-    size: 296,
+    unsorted_bytes: 296,
+    summary_bytes: 304,
+    size: 312,
   },
   Snapshot: {
     index: 0,

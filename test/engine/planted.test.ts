@@ -109,9 +109,22 @@ const bugs: readonly PlantedBug[] = [
   {
     name: "continues a search across a merge",
     file: "zig/store/index/search.zig",
-    original: "if (scan.merges !=",
-    replacement: "if (!BUG and scan.merges !=",
+    original: "if (scan.version !=",
+    replacement: "if (!BUG and scan.version !=",
     firstSeed: mergeSeed,
+  },
+  {
+    name: "trusts the summary of a segment that a merge has replaced",
+    file: "zig/store/index/summary.zig",
+    original: "if (summaries.find(generation)) |summary| summary.invalidate(generation);",
+    replacement:
+      "if (summaries.find(generation)) |summary| if (!BUG) summary.invalidate(generation);",
+  },
+  {
+    name: "bisects timestamps that are out of order",
+    file: "zig/store/index/walk.zig",
+    original: "if (series.is_time_ordered)",
+    replacement: "if (BUG or series.is_time_ordered)",
   },
 ];
 
@@ -140,6 +153,7 @@ async function compile(): Promise<void> {
     "merge: a corrupt",
     "merge: a read",
     "merge: an unsynced",
+    "summary: lookups match",
   ].flatMap((name) => ["--test-filter", name]);
   await output([await findZig(), "test", "zig/tests.zig", ...flags, ...filter, ...paths], {
     cwd: copy,

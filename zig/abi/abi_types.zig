@@ -197,6 +197,10 @@ pub const Stats = extern struct {
     positions_exhausted: f64 = 0,
     /// Deleted streams whose ids cannot be reused yet.
     streams_deleted: f64 = 0,
+    /// Live bytes of the segments that wait to be sorted.
+    unsorted_bytes: f64 = 0,
+    /// Memory of the summaries of the sealed indexes.
+    summary_bytes: f64 = 0,
 };
 
 /// An entry returned by `stream_list`.

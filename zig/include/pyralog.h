@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xd9456680u
+#define PYRALOG_ABI_HASH 0x506dac04u
 
 typedef int32_t pyralog_status;
 
@@ -288,6 +288,8 @@ struct pyralog_stats {
   double erasure_overdue_seconds;
   double positions_exhausted;
   double streams_deleted;
+  double unsorted_bytes;
+  double summary_bytes;
 };
 
 static_assert(offsetof(struct pyralog_stats, appends) == 0, "offset");
@@ -330,7 +332,9 @@ static_assert(offsetof(struct pyralog_stats, merge_remaining_bytes) == 264, "off
 static_assert(offsetof(struct pyralog_stats, erasure_overdue_seconds) == 272, "offset");
 static_assert(offsetof(struct pyralog_stats, positions_exhausted) == 280, "offset");
 static_assert(offsetof(struct pyralog_stats, streams_deleted) == 288, "offset");
-static_assert(sizeof(struct pyralog_stats) == 296, "size");
+static_assert(offsetof(struct pyralog_stats, unsorted_bytes) == 296, "offset");
+static_assert(offsetof(struct pyralog_stats, summary_bytes) == 304, "offset");
+static_assert(sizeof(struct pyralog_stats) == 312, "size");
 
 struct pyralog_snapshot {
   double index;

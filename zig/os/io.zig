@@ -68,7 +68,7 @@ pub fn assert_interface(comptime IO: type) void {
         "open",             "close",   "pread",      "pwrite",      "sync_data", "sync",   "allocate",
         "size",             "unlink",  "truncate",   "rename",      "make_dir",  "unmap",  "sync_dir",
         "lock",             "list",    "free_space", "map_read",    "random",    "now_ns", "boot_id",
-        "enable_direct_io", "pwritev", "exchange",   "modified_ms",
+        "enable_direct_io", "pwritev", "exchange",   "modified_ms", "prefetch",
     }) |name| {
         if (!@hasDecl(IO, name)) @compileError(@typeName(IO) ++ " has no " ++ name);
     }
@@ -165,6 +165,18 @@ pub const Real = struct {
             done += @intCast(rc);
         }
         return done;
+    }
+
+    /// Starts reading a range into the page cache. Best effort: the read that follows reports errors.
+    pub fn prefetch(_: *Real, file: File, position: u64, bytes: u32) void {
+        if (builtin.os.tag != .linux) return;
+        const linux = std.os.linux;
+        // Linux may ignore what exceeds the device's readahead size, which is this by default.
+        const call_bytes_max = 128 << 10;
+        var done: u32 = 0;
+        while (done < bytes) : (done += call_bytes_max) {
+            _ = linux.fadvise(file.fd, @intCast(position + done), @min(bytes - done, call_bytes_max), linux.POSIX_FADV.WILLNEED);
+        }
     }
 
     /// After an error any part of the bytes may have been written.

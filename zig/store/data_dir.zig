@@ -447,6 +447,7 @@ pub fn DataDirType(comptime IO: type) type {
                     @as(u64, @trunc(options.log_index_bytes)) / limits.segments_unsealed_max
                 else
                     std.math.maxInt(u64),
+                .summary_bytes = if (options.log_index_bytes > 0) @trunc(3 * options.log_index_bytes) else std.math.maxInt(u64),
                 .readers = if (is_log) options.readers else 1,
                 .read_slots = if (is_log) options.read_slots else 4,
                 .read_slot_bytes = options.read_slot_bytes,

@@ -92,8 +92,15 @@ pub const checkpoint_interval_min_ns: u64 = std.time.ns_per_s;
 pub const checkpoint_interval_ns: u64 = 60 * std.time.ns_per_s;
 /// Bytes that the scrubber reads per step, unless a single frame is larger.
 pub const scrub_chunk_bytes: u32 = 1 << 20;
-/// The longest that the scrubber yields to foreground reads and writes.
-pub const scrub_yield_ns_max: u64 = std.time.ns_per_s;
+/// The longest that a step of the scrubber or of a sort yields to clients.
+pub const background_pause_ns_max: u64 = std.time.ns_per_s;
+/// The same for a merge that frees space or erases records. A step copies 1 MiB.
+pub const merge_pause_ns_max: u64 = 50 * std.time.ns_per_ms;
+/// Reads of this size use a volume's bandwidth before its IOPS: 3,000 of them are 188 MiB.
+pub const efficient_read_bytes: u32 = 64 << 10;
+/// A segment is sorted if that saves one read for this many bytes copied, and this many in all.
+pub const sort_bytes_per_read: u32 = 512 << 10;
+pub const sort_reads_min: u32 = 16;
 /// The longest delay between opening a store and its first scrub pass.
 pub const scrub_initial_delay_ns: u64 = 10 * std.time.ns_per_min;
 /// Minimum interval between passes of the usage scan.

@@ -52,14 +52,21 @@ pub const Usage = struct {
     reclaimable: u32 = 0,
     /// The part of it that belongs on other nodes (background/unowned.zig).
     unowned: u32 = 0,
-    /// The part of `live` that retention is about to delete, and the part that stays but is
-    /// interleaved with other streams in small pieces.
+    /// The part of `live` that retention is about to delete.
     expiring: u32 = 0,
-    scattered: u32 = 0,
+    /// The reads that sorting would save a consumer of the rest.
+    extra_reads: u32 = 0,
     /// It may contain truncated batches or batches of a deleted stream.
     has_obsolete: bool = false,
     /// The earliest erasure deadline of its dead batches, if they had died now.
     erase_at_ms: i64 = never_ms,
+
+    /// Whether sorting is worth a second write. If most of the segment is about to expire, the merge
+    /// that frees that space sorts the rest.
+    pub fn is_fragmented(usage: Usage) bool {
+        const reads_min = @max(limits.sort_reads_min, usage.live / limits.sort_bytes_per_read);
+        return usage.extra_reads >= reads_min and usage.expiring <= usage.live / 2;
+    }
 };
 
 pub const Segment = struct {
@@ -155,6 +162,11 @@ pub const Segment = struct {
     pub fn set_file_size(segment: *Segment, size: u64) void {
         const whole = std.mem.alignBackward(u64, size, io.direct_bytes);
         segment.unallocated = if (size >= segment.bytes) 0 else @intCast(segment.bytes - whole);
+    }
+
+    /// Whether lookups use its index file, because it has left the active index.
+    pub fn is_evicted(segment: *const Segment) bool {
+        return segment.state == .sealed and segment.table == table_none;
     }
 
     pub fn is_merged(segment: *const Segment) bool {
@@ -282,6 +294,14 @@ pub const Table = struct {
             }
         }
         return low;
+    }
+
+    /// Returns the first evicted segment at or above `generation`.
+    pub fn next_evicted(table: *const Table, generation: u32) ?*Segment {
+        for (table.live[table.live_from(generation)..table.live_count]) |file_id| {
+            if (table.segments[file_id].is_evicted()) return &table.segments[file_id];
+        }
+        return null;
     }
 
     pub fn by_generation(table: *const Table, generation: u32) ?u32 {

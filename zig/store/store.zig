@@ -32,6 +32,7 @@ const segments = @import("segments.zig");
 const status = @import("../abi/status.zig");
 const stdx = @import("../os/stdx.zig");
 const streams = @import("streams.zig");
+const Pacer = @import("background/pacer.zig").Pacer;
 const Ring = @import("write/ring.zig").Ring;
 const Status = status.Status;
 
@@ -67,6 +68,8 @@ pub const Options = struct {
     /// A segment rolls when its table in the active index reaches this size. Recovery and merges
     /// accept segments with larger tables.
     index_table_bytes: u64 = std.math.maxInt(u64),
+    /// Once the summaries take this much memory, lookups visit each of the newer segments.
+    summary_bytes: u64 = std.math.maxInt(u64),
     /// Called once, on the maintenance thread, when the store fails.
     failed: ?FailureCallback = null,
     /// Overrides the wall clock (Unix milliseconds) in tests.
@@ -135,6 +138,8 @@ pub fn StoreType(comptime IO: type) type {
         pub const Recovery = @import("recovery/recovery.zig").RecoveryType(Store);
         pub const FdCache = @import("read/fd_cache.zig").FdCacheType(Store);
         pub const SealedIndex = @import("index/sealed.zig").SealedIndexType(Store);
+        pub const Summaries = @import("index/summary.zig").SummariesType(Store);
+        pub const Walk = @import("index/walk.zig").WalkType(Store);
         pub const Snapshots = @import("format/snapshot.zig").SnapshotsType(Store);
 
         io: *IO,
@@ -155,6 +160,7 @@ pub fn StoreType(comptime IO: type) type {
         truncations: truncations.Table,
         unowned: unowned.Table,
         active_index: active.ActiveIndex,
+        summaries: Summaries,
         segments: segments.Table,
         ring: Ring,
         /// The active segment, and the prepared segment that follows it.
@@ -185,6 +191,7 @@ pub fn StoreType(comptime IO: type) type {
         usage_scan: UsageScan,
         erasure: Erasure,
         prezero: Prezero,
+        pacer: Pacer,
         reserve_file: *Reserve,
         /// Counts trims, truncations and deletions. The recycler rescans when it changes.
         changes: std.atomic.Value(u64),
@@ -225,7 +232,6 @@ pub fn StoreType(comptime IO: type) type {
             /// Checksum failures and I/O errors that the scrubber encountered.
             scrub_corruptions: std.atomic.Value(u64) = .init(0),
             scrub_errors: std.atomic.Value(u64) = .init(0),
-            /// Changes only under the lock, so that a search can detect a concurrent merge.
             merges: std.atomic.Value(u64) = .init(0),
             merge_errors: std.atomic.Value(u64) = .init(0),
             merge_written_bytes: std.atomic.Value(u64) = .init(0),
@@ -314,6 +320,8 @@ pub fn StoreType(comptime IO: type) type {
             store.usage_scan = .{};
             store.erasure = .{};
             store.prezero = .{};
+            store.pacer = .{};
+            store.summaries = .{};
             store.changes = .init(0);
             store.recovered_end = 0;
             store.snapshots = .{};
@@ -374,6 +382,7 @@ pub fn StoreType(comptime IO: type) type {
             store.fd_cache.close_all(store);
             store.snapshots.deinit();
             store.merge.deinit();
+            store.summaries.deinit();
             for (store.segments.segments[0..store.segments.file_count]) |*segment| {
                 if (segment.file) |file| store.io.close(file);
                 segment.file = null;
@@ -590,12 +599,14 @@ pub fn StoreType(comptime IO: type) type {
             var bytes: u64 = 0;
             for (store.segments.segments[0..store.segments.file_count]) |*segment| bytes += segment.allocated();
             out.disk_bytes = @floatFromInt(bytes);
+            out.summary_bytes = @floatFromInt(store.summaries.size());
             out.erasure_overdue_seconds = @as(f64, @floatFromInt(Erasure.overdue_ms(store))) / std.time.ms_per_s;
             for (store.segments.live[0..store.segments.live_count]) |file_id| {
                 const segment = &store.segments.segments[file_id];
                 const usage = segment.usage orelse segments.Usage{ .live = segment.used -| frame.segment_header_bytes };
                 out.live_bytes += usage.live;
                 out.reclaimable_bytes += usage.reclaimable;
+                if (usage.is_fragmented()) out.unsorted_bytes += usage.live;
             }
             return .ok;
         }

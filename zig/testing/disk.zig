@@ -39,6 +39,8 @@ pub const Inode = struct {
     size_durable: u64 = 0,
     /// The descriptor that holds the lock.
     locked_by: ?i32 = null,
+    /// Valid only while the disk looks for inodes to free.
+    is_referenced: bool = false,
     /// Whether writes use direct I/O.
     is_direct: bool = false,
     /// Number of partial writes to uncached blocks, each of which needs a read-modify-write.
@@ -432,15 +434,13 @@ pub const Namespace = struct {
         }
     }
 
-    pub fn has_reference(names: *const Namespace, inode: *const Inode) bool {
+    pub fn mark_referenced(names: *const Namespace) void {
         for ([_][]const Name{ names.current.items, names.durable.items }) |list| {
-            for (list) |name| if (name.inode == inode) return true;
+            for (list) |name| (name.inode orelse continue).is_referenced = true;
         }
-        for (names.changes.items) |change| switch (change.kind) {
-            .add => |name| if (name.inode == inode) return true,
-            else => {},
-        };
-        return false;
+        for (names.changes.items) |change| {
+            if (change.kind == .add) (change.kind.add.inode orelse continue).is_referenced = true;
+        }
     }
 
     pub fn hash(names: *const Namespace) u64 {

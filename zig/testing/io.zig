@@ -117,6 +117,7 @@ pub const Disk = struct {
     counts: std.EnumArray(Site, Count) = .initFill(.{}),
     has_power: bool = true,
     power_failures: u32 = 0,
+    prefetches: struct { calls: u64 = 0, bytes: u64 = 0 } = .{},
     /// Called before each read, write and sync, so that tests can interleave other threads' work.
     before_io: ?IoHook = null,
     clock_ns: u64 = std.time.ns_per_s,
@@ -237,11 +238,13 @@ pub const Disk = struct {
 
     /// Frees inodes that have no directory entry and no open descriptor.
     fn free_unreferenced(disk: *Disk) void {
+        for (disk.inodes.items) |inode| inode.is_referenced = false;
+        for (disk.descriptors.items) |open| (open orelse continue).is_referenced = true;
+        disk.names.mark_referenced();
         var index: usize = 0;
         while (index < disk.inodes.items.len) {
             const inode = disk.inodes.items[index];
-            const open = std.mem.findScalar(?*Inode, disk.descriptors.items, inode) != null;
-            if (open or disk.names.has_reference(inode)) {
+            if (inode.is_referenced) {
                 index += 1;
             } else {
                 inode.deinit();
@@ -367,6 +370,14 @@ pub const Faulty = struct {
             else => unreachable,
         };
         return count;
+    }
+
+    pub fn prefetch(io: *Faulty, _: File, _: u64, bytes: u32) void {
+        const disk = io.lock_disk();
+        defer disk.mutex.unlock();
+
+        disk.prefetches.calls += 1;
+        disk.prefetches.bytes += bytes;
     }
 
     pub fn pwrite(io: *Faulty, file: File, bytes: []const u8, position: u64) Error!void {

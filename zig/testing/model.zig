@@ -184,6 +184,7 @@ pub const Model = struct {
         model.boot_count += 1;
         // Scaled down like the other intervals.
         model.log().options.mark_idle_ns = 5 * std.time.ns_per_ms;
+        model.log().summaries.segments_each = 4;
         return status;
     }
 

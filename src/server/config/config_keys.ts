@@ -471,9 +471,9 @@ export const configKeys = {
       "How long deleted, expired and compacted records may stay in this node's files. A compacted topic uses its max.compaction.lag.ms if that is lower.",
     ),
     merge_rate: byteSize(
-      67_108_864,
+      1_073_741_824,
       { min: 0, max: 4_294_967_295 },
-      "Bytes per second that segment merges write, unless the disk is full. 0 disables merging, and with it the erasure of shared segments.",
+      "Most bytes per second that segment merges write, unless the disk is full. They also yield to clients. 0 disables merging, and with it the erasure of shared segments.",
     ),
     scrub_rate: byteSize(
       8_388_608,

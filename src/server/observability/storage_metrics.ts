@@ -33,6 +33,8 @@ const engineMetrics = [
     "reclaimable_bytes",
     "Space in sealed segments that retained batches do not use.",
   ],
+  ["unsorted_bytes", "unsorted_bytes", "Retained bytes in segments that wait to be sorted."],
+  ["index_summary_bytes", "summary_bytes", "Memory of the summaries of the segment indexes."],
   ["merges_total", "merges", "Completed segment merges."],
   ["merge_errors_total", "merge_errors", "Merges abandoned because of corruption or an I/O error."],
   ["merge_written_bytes_total", "merge_written_bytes", "Bytes copied by merges."],

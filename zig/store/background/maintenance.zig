@@ -1,7 +1,7 @@
 //! A store's maintenance thread. Each step does one bounded unit of work, in priority order:
 //! metadata snapshots, sealing, preparing the next segment, checkpoints, recycling, trims,
-//! erasure, merging, prezeroing and scrubbing. An error here is retried later and does not fail the
-//! store. Recycling takes at most half of the steps while later tasks have work.
+//! summaries, erasure, merging, prezeroing and scrubbing. An error is retried later and does not fail
+//! the store. Recycling takes at most half of the steps while later tasks have work.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -141,6 +141,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (Store.TrimScan.step(store)) return true;
             // Report this only now, because the steps above can free space.
             if (is_out_of_space) return if (Store.Merge.step(store)) true else error.NoSpace;
+            if (Store.Summaries.step(store)) return true;
             // A usage pass takes one step for each segment, and the tasks below visit all of them.
             if (store.usage_scan.generation != 0) return Store.UsageScan.step(store);
             if (try rebuild_index(store)) return true;
@@ -189,6 +190,9 @@ pub fn MaintenanceType(comptime Store: type) type {
             store.usage_scan.tail_seen = 0;
             store.lock.unlock();
             store.io.close(file);
+            // The next usage pass may come only after the segment has left the page cache.
+            if (store.options.merge_bytes_per_s != 0) Store.UsageScan.update(store, segment);
+            store.merge.may_have_work = true;
             return true;
         }
 
@@ -205,6 +209,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             };
             const segment = &store.segments.segments[file_id];
             segment.pins += 1;
+            store.summaries.invalidate(segment.generation);
             store.lock.unlock();
             defer store.unpin(file_id);
             defer maintenance.spare.discard_pages();

@@ -6,7 +6,7 @@
 //! 2. Sync it, rename it to a segment file and write its index.
 //! 3. Replace the inputs in the live list. They become `retired`, and searches in progress restart.
 //! 4. Wait for a checkpoint, which lists the output instead of the inputs. This commits the merge.
-//! 5. Delete each input once no reader has it pinned.
+//! 5. Delete each input once no reader has it pinned, or reuse its file if it was only sorted.
 //!
 //! Recovery deletes whichever side the checkpoint does not list. A merge may act on a trim,
 //! truncation or deletion that is not yet durable, because a checkpoint is never ahead of the log.
@@ -39,6 +39,9 @@ pub fn MergeType(comptime Store: type) type {
         /// When the rate limit allows the next step, and when to continue after an error.
         next_ns: u64 = 0,
         paused_until_ns: u64 = 0,
+        /// `Policy.pause_ns_max`, and when to evaluate it again.
+        pause_ns_max: u64 = 0,
+        review_ns: u64 = 0,
 
         pub fn deinit(merge: *Merge) void {
             if (merge.copy) |*copy| copy.deinit();
@@ -61,7 +64,11 @@ pub fn MergeType(comptime Store: type) type {
 
         /// Returns when the merge in progress may continue, or null if there is none.
         pub fn next_time(store: *const Store) ?u64 {
-            return if (store.merge.copy != null and store.maintenance.retry_ns == 0) store.merge.next_ns else null;
+            return if (store.merge.copy != null and store.maintenance.retry_ns == 0) paced_time(store) else null;
+        }
+
+        fn paced_time(store: *const Store) u64 {
+            return store.pacer.next_time(.{ .due_ns = store.merge.next_ns, .pause_ns_max = store.merge.pause_ns_max });
         }
 
         pub fn is_input(store: *const Store, segment: *segments.Segment) bool {
@@ -77,7 +84,8 @@ pub fn MergeType(comptime Store: type) type {
             if (Store.UsageScan.step(store)) return true;
             const copy = if (merge.copy) |*copy| copy else return begin(store);
             const now = store.io.now_ns();
-            if (now < merge.next_ns and !store.out_of_space) return false;
+            if (now >= merge.review_ns) try review_urgency(store);
+            if (now < paced_time(store) and !store.out_of_space) return false;
             if (copy.is_complete()) {
                 try finish(store, copy);
                 merge.deinit();
@@ -98,6 +106,7 @@ pub fn MergeType(comptime Store: type) type {
             merge.may_have_work = inputs.len > 0;
             if (inputs.len == 0) return false;
             merge.copy = .init(store, inputs);
+            merge.review_ns = 0;
             try merge.copy.?.begin();
             return true;
         }
@@ -108,16 +117,22 @@ pub fn MergeType(comptime Store: type) type {
             return (space.free + reserve) -| store.checkpoint.pending_bytes;
         }
 
-        fn choose(store: *Store, space: Store.Maintenance.Space, buffer: []*segments.Segment) []*segments.Segment {
+        fn review_urgency(store: *Store) io_layer.Error!void {
+            const space = try Store.Maintenance.measure_space(store);
             const free_bytes = usable_bytes(store, space);
-            const now = store.io.now_ns();
             store.lock.lock();
             defer store.lock.unlock();
 
-            const table = &store.segments;
-            const policy: merge_policy.Policy = .{
-                .table = table,
-                .now_ns = now,
+            const policy = policy_of(store, space, free_bytes);
+            store.merge.pause_ns_max = policy.pause_ns_max();
+            store.merge.review_ns = policy.now_ns + limits.background_pause_ns_max;
+        }
+
+        /// Requires the lock.
+        fn policy_of(store: *Store, space: Store.Maintenance.Space, free_bytes: u64) merge_policy.Policy {
+            return .{
+                .table = &store.segments,
+                .now_ns = store.io.now_ns(),
                 .wall_ms = store.wall_ms(),
                 .is_space_low = space.is_low(),
                 .durable = store.durable.load(.seq_cst),
@@ -127,7 +142,15 @@ pub fn MergeType(comptime Store: type) type {
                 .is_disk_full = store.out_of_space,
                 .are_tables_filling = store.truncations.is_half_full() or store.streams.has_many_deleted(),
             };
-            const chosen = policy.choose(&store.merge.turns) orelse return buffer[0..0];
+        }
+
+        fn choose(store: *Store, space: Store.Maintenance.Space, buffer: []*segments.Segment) []*segments.Segment {
+            const free_bytes = usable_bytes(store, space);
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            const table = &store.segments;
+            const chosen = policy_of(store, space, free_bytes).choose(&store.merge.turns) orelse return buffer[0..0];
             const inputs = buffer[0 .. chosen.end - chosen.first];
             for (inputs, table.live[chosen.first..chosen.end]) |*input, file_id| input.* = &table.segments[file_id];
             return inputs;
@@ -205,6 +228,7 @@ pub fn MergeType(comptime Store: type) type {
             output.state = .sealed;
             store.segments.live_add(output.file_id);
             copy.relocate_snapshots();
+            store.summaries.invalidate(output.generation);
             _ = store.counters.merges.fetchAdd(1, .monotonic);
             _ = store.counters.merge_freed_bytes.fetchAdd(input_bytes -| output.bytes, .monotonic);
             return true;
@@ -217,14 +241,25 @@ pub fn MergeType(comptime Store: type) type {
             store.checkpoint.requested = true;
         }
 
-        /// Step 5. Returns whether a segment was deleted.
+        /// Step 5. Returns whether there was a segment to release.
         fn delete_retired(store: *Store) io_layer.Error!bool {
             const file_id = find_deletable(store) orelse return false;
-            Store.FdCache.forget(store, file_id);
-            try SegmentFile.delete(store, file_id);
+            if (is_reusable(&store.segments.segments[file_id])) {
+                try Store.Recycle.free(store, file_id);
+            } else {
+                Store.FdCache.forget(store, file_id);
+                try SegmentFile.delete(store, file_id);
+            }
             store.merge.may_have_work = true;
             Store.Recycle.request_pass(store);
             return true;
+        }
+
+        /// A log that is sorted as it grows would otherwise always write to new files, which sync more
+        /// slowly. A merge that was to free space or erase records must not keep the file.
+        fn is_reusable(input: *const segments.Segment) bool {
+            const usage = input.usage orelse return false;
+            return usage.is_fragmented() and usage.reclaimable < input.allocated() / 10 and input.erase_at_ms == segments.never_ms;
         }
 
         fn find_deletable(store: *Store) ?u32 {

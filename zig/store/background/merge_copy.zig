@@ -23,8 +23,10 @@ pub const Error = io_layer.Error || error{ OutOfMemory, Blocked };
 /// A step ends after this many bytes, or this many runs and streams.
 const step_bytes_max: u32 = 1 << 20;
 const step_items_max = 1024;
+/// A step of the preload ends by time, because cached ranges cost the volume nothing.
+const preload_step_ns = 2 * std.time.ns_per_ms;
 /// Frequent syncs keep the writer's own syncs from waiting behind a large writeback.
-const sync_interval_bytes: u32 = 4 << 20;
+const sync_interval_bytes: u32 = 2 << 20;
 
 /// An index entry of an input.
 const Run = struct {
@@ -68,6 +70,8 @@ pub fn CopyType(comptime Store: type) type {
         next_stream: u32 = 1,
         stream_count: u32 = 0,
         remaining_bytes: u64 = 0,
+        /// The part of the input that is still to be read into the page cache.
+        preload: struct { start: u32 = 0, end: u32 = 0 } = .{},
 
         file: ?io_layer.File = null,
         index: active.Table = .{},
@@ -128,6 +132,11 @@ pub fn CopyType(comptime Store: type) type {
             copy.buffer = try memory.reserve(u8, step_bytes_max + store.maintenance.scan_buffer.len);
             for (copy.inputs()) |input| copy.list_runs(input) catch return copy.block(input);
             std.mem.sortUnstable(Run, copy.runs.items, {}, Run.is_before);
+            // In partition order, an uncached input would take one read from the disk per run.
+            const last = copy.last_input();
+            if (copy.input_count == 1 and last.usage.?.extra_reads > last.used / limits.efficient_read_bytes) {
+                copy.preload.end = last.used;
+            }
             var path: Store.PathBuffer = undefined;
             copy.file = try store.io.open(store.path_of(&path, segment_file.merge_output_name, .{}), .create_or_open);
             try store.io.truncate(copy.file.?, 0);
@@ -179,6 +188,11 @@ pub fn CopyType(comptime Store: type) type {
 
         /// Copies the next frames and returns the number of bytes written.
         pub fn step(copy: *Copy) Error!u32 {
+            if (copy.preload.start < copy.preload.end) {
+                // The copy deals with unreadable runs.
+                copy.preload_next() catch {};
+                return 0;
+            }
             const bytes_max = @min(step_bytes_max, copy.store.options.segment_bytes / 16);
             for (0..step_items_max) |_| {
                 if (copy.buffered >= bytes_max or copy.is_complete()) break;
@@ -203,6 +217,26 @@ pub fn CopyType(comptime Store: type) type {
                 copy.synced = copy.written;
             }
             return bytes;
+        }
+
+        fn preload_next(copy: *Copy) io_layer.Error!void {
+            errdefer copy.preload = .{};
+
+            const store = copy.store;
+            const input = copy.last_input();
+            const file = try Store.FdCache.acquire(store, .segment, input.file_id, input.generation);
+            defer Store.FdCache.release(store, file);
+
+            const end_ns = store.io.now_ns() + preload_step_ns;
+            while (copy.preload.start < copy.preload.end) {
+                const bytes = @min(step_bytes_max, copy.preload.end - copy.preload.start);
+                store.io.prefetch(file.file.?, copy.preload.start, bytes);
+                copy.preload.start += bytes;
+                // Reading the last byte waits for the range without copying it.
+                var last: [1]u8 = undefined;
+                _ = try store.io.pread(file.file.?, &last, copy.preload.start - 1);
+                if (store.io.now_ns() >= end_ns) return;
+            }
         }
 
         /// The run's first offset that the output lacks. Runs overlap if a batch was stored twice.

@@ -6,12 +6,14 @@
 //! 3. A segment that keeps truncations or deleted stream ids in use, when those are running out.
 //!    This takes turns with 2, because a client can keep either from ever ending.
 //!    The same goes for 1, so 2 or 3 goes first once sparse merges have copied a whole segment,
-//!    unless space is low. Merges for 1 and 4 thus keep at least half of the rate limit.
+//!    unless space is low. Merges for 1 and 4 thus keep at least half of the bytes copied.
 //! 4. Eight or more small or merged segments, none larger than the others together. A byte is then
 //!    copied at most once each time its file doubles. Unless space is low, they go before 1 and use
 //!    its turns, because every erasure deadline can add a segment, and a cold read may search all.
-//! 5. A fragmented segment, which is rewritten once, in partition order.
+//! 5. A fragmented segment, which is rewritten once, in partition order, unless space is low. The
+//!    newest goes first, because it is the most likely to be cached and is retained the longest.
 
+const limits = @import("../limits.zig");
 const segments = @import("../segments.zig");
 const Segment = segments.Segment;
 
@@ -61,13 +63,21 @@ pub const Policy = struct {
             for (inputs.first..inputs.end) |index| turns.sparse_bytes +|= policy.at(index).usage.?.live;
             return inputs;
         }
-        return if (policy.is_disk_full) null else policy.find_single(is_fragmented);
+        return if (policy.is_disk_full or policy.is_space_low) null else policy.find_fragmented();
+    }
+
+    /// How long a step may yield to clients. Merges run one at a time, so the most urgent one decides,
+    /// even if it waits for a sort. Requires the store's lock.
+    pub fn pause_ns_max(policy: *const Policy) u64 {
+        if (policy.is_space_low) return 0;
+        const required = policy.find_sparse() orelse policy.find_due(false) orelse policy.find_small();
+        return if (required == null) limits.background_pause_ns_max else limits.merge_pause_ns_max;
     }
 
     fn find_due(policy: *const Policy, is_tables_turn: bool) ?Inputs {
         const overdue = policy.find_overdue();
         if (!policy.are_tables_filling or (overdue != null and !is_tables_turn)) return overdue;
-        return policy.find_single(has_obsolete) orelse overdue;
+        return policy.find_obsolete() orelse overdue;
     }
 
     fn at(policy: *const Policy, index: usize) *const Segment {
@@ -177,19 +187,20 @@ pub const Policy = struct {
         return null;
     }
 
-    fn find_single(policy: *const Policy, comptime matches: fn (segments.Usage) bool) ?Inputs {
+    fn find_obsolete(policy: *const Policy) ?Inputs {
         for (0..policy.table.live_count) |index| {
             const single: Inputs = .{ .first = @intCast(index), .end = @intCast(index + 1) };
-            if (matches(policy.usage_of(index) orelse continue) and policy.can_merge(single)) return single;
+            if ((policy.usage_of(index) orelse continue).has_obsolete and policy.can_merge(single)) return single;
         }
         return null;
     }
 
-    fn has_obsolete(usage: segments.Usage) bool {
-        return usage.has_obsolete;
-    }
-
-    fn is_fragmented(usage: segments.Usage) bool {
-        return usage.scattered > usage.live / 8;
+    fn find_fragmented(policy: *const Policy) ?Inputs {
+        var end = policy.table.live_count;
+        while (end > 0) : (end -= 1) {
+            const single: Inputs = .{ .first = end - 1, .end = end };
+            if ((policy.usage_of(single.first) orelse continue).is_fragmented() and policy.can_merge(single)) return single;
+        }
+        return null;
     }
 };

@@ -259,7 +259,8 @@ pub fn RecycleType(comptime Store: type) type {
             return true;
         }
 
-        fn free(store: *Store, file_id: u32) io_layer.Error!void {
+        /// Steps 3 and 4.
+        pub fn free(store: *Store, file_id: u32) io_layer.Error!void {
             const segment = &store.segments.segments[file_id];
             Store.FdCache.forget(store, file_id);
             try SegmentFile.write_free(store, file_id);

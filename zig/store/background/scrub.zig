@@ -20,7 +20,7 @@ const sealed = @import("../index/sealed.zig");
 const segment_file = @import("../format/segment_file.zig");
 const stdx = @import("../../os/stdx.zig");
 
-/// Retry delay while foreground I/O is in progress.
+/// Retry delay while no corruption can be reported.
 const retry_ns: u64 = 20 * std.time.ns_per_ms;
 /// Bytes that one step searches for a valid header after an invalid one.
 const window_bytes: u32 = frame.bytes_of(limits.payload_bytes_max) + frame.header_bytes;
@@ -43,8 +43,6 @@ pub fn ScrubType(comptime Store: type) type {
         boot_count: ?u16 = null,
         pass_ns: u64 = 0,
         next_ns: u64 = 0,
-        /// When the scrubber began yielding to foreground I/O, or null.
-        yielding_ns: ?u64 = null,
 
         const Target = struct {
             file_id: u32,
@@ -79,7 +77,11 @@ pub fn ScrubType(comptime Store: type) type {
                 scrub.next_ns = now + @min(limits.scrub_initial_delay_ns, store.options.scrub_interval_ns);
                 scrub.first_generation = random_generation(store);
             }
-            if (now < scrub.next_ns or !can_read(store, now)) return false;
+            if (now < next_time(store).?) return false;
+            if (is_event_queue_full(store)) {
+                scrub.next_ns = now + retry_ns;
+                return false;
+            }
             if (scrub.generation == 0) {
                 scrub.enter(scrub.first_generation);
                 scrub.last_generation = open_generation(store);
@@ -107,25 +109,7 @@ pub fn ScrubType(comptime Store: type) type {
         /// Returns when the next chunk may be read, or null if none is scheduled.
         pub fn next_time(store: *const Store) ?u64 {
             if (store.options.scrub_bytes_per_s == 0 or store.scrub.next_ns == 0) return null;
-            return store.scrub.next_ns;
-        }
-
-        /// Foreground I/O has priority but cannot starve the scrubber.
-        fn can_read(store: *Store, now: u64) bool {
-            const scrub = &store.scrub;
-            store.lock.lock();
-            const has_reads = store.reader.queue_count > 0;
-            const can_report = !store.is_event_queue_full();
-            store.lock.unlock();
-            const has_writes = store.durable.load(.acquire) != store.staged.load(.acquire);
-            const since = scrub.yielding_ns orelse now;
-            if (can_report and (!(has_reads or has_writes) or now >= since + limits.scrub_yield_ns_max)) {
-                scrub.yielding_ns = null;
-                return true;
-            }
-            scrub.yielding_ns = since;
-            scrub.next_ns = now + retry_ns;
-            return false;
+            return store.pacer.next_time(.{ .due_ns = store.scrub.next_ns });
         }
 
         /// Called when a merge replaces the file of this generation. The pass does not start over
@@ -137,7 +121,7 @@ pub fn ScrubType(comptime Store: type) type {
 
         /// Whether other maintenance has delayed the next chunk for as long as foreground I/O may.
         pub fn is_overdue(store: *Store) bool {
-            return store.io.now_ns() -| store.scrub.next_ns >= limits.scrub_yield_ns_max;
+            return store.io.now_ns() -| store.scrub.next_ns >= limits.background_pause_ns_max;
         }
 
         fn enter(scrub: *Scrub, generation: u32) void {

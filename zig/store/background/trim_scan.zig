@@ -1,5 +1,5 @@
-//! The trim scan: a pass over all segment indexes, oldest first, including the active segment. It
-//! deducts the bytes below each stream's log start offset from the stream's size.
+//! The trim scan: a pass over the indexes that may have newly trimmed batches, oldest first, including
+//! the active segment. It deducts the bytes below each stream's log start offset from its size.
 
 const memory = @import("../../os/memory.zig");
 const sealed = @import("../index/sealed.zig");
@@ -48,6 +48,7 @@ pub fn TrimScanType(comptime Store: type) type {
                 scan.next_ns = now + store.options.retention_check_ns;
                 if (!begin(store)) return false;
             }
+            if (skip_untrimmed(store)) return true;
             store.lock.lock();
             const table = &store.segments;
             const nth = table.live_from(scan.generation);
@@ -79,6 +80,24 @@ pub fn TrimScanType(comptime Store: type) type {
                 scan_sealed(store, file_id) catch {};
             }
             return true;
+        }
+
+        /// Moves to the next segment of the current summary that may have bytes to deduct. Returns true
+        /// if it has moved past the summary instead.
+        fn skip_untrimmed(store: *Store) bool {
+            const scan = &store.trim_scan;
+            const summary = store.summaries.find(scan.generation) orelse return false;
+            var trimmed = summary.unknown;
+            for (scan.accounts[1 .. scan.streams_count + 1], 1..) |*account, id| {
+                if (account.deducted_to >= account.log_start) continue;
+                var at = summary.first_series(id);
+                while (at) |series| : (at = summary.follow(series.next)) {
+                    if (series.first < account.log_start and series.end > account.deducted_to) trimmed.setUnion(series.segments);
+                }
+            }
+            const next = trimmed.intersectWith(summary.segments_from(scan.generation)).findFirstSet();
+            scan.generation = if (next) |index| summary.generations[index] else summary.last_generation() + 1;
+            return next == null;
         }
 
         /// Starts a pass. Returns false if no stream has a trim to deduct.

@@ -13,9 +13,10 @@ const pause_factor = 50;
 const idle_interval_ns: u64 = std.time.ns_per_min;
 /// Data that retention deletes within this time is not worth copying.
 const expiry_horizon_ms: i64 = std.time.ms_per_hour;
-/// A stream is scattered if it has at least this many pieces, smaller than a page on average.
-const scattered_pieces_min = 8;
-const page_bytes = 4096;
+/// The same for a size limit that the stream reaches within this many segments.
+const expiry_horizon_segments = 16;
+/// Sorting fewer pieces of a stream gains too little.
+const scattered_pieces_min = 3;
 const sampled_runs_max = 64;
 
 pub fn UsageScanType(comptime Store: type) type {
@@ -55,6 +56,13 @@ pub fn UsageScanType(comptime Store: type) type {
             update(store, segment);
             scan.spent_ns += store.io.now_ns() - now;
             return true;
+        }
+
+        /// Whether the first pass has yet to reach the segment. Requires the lock.
+        pub fn is_about_to_measure(store: *const Store, segment: *const segments.Segment) bool {
+            const scan = &store.usage_scan;
+            if (store.options.merge_bytes_per_s == 0 or segment.usage != null) return false;
+            return scan.finished_ns == 0 and scan.generation <= segment.generation;
         }
 
         fn next_sealed(store: *Store) ?*segments.Segment {
@@ -153,10 +161,11 @@ pub fn UsageScanType(comptime Store: type) type {
             const has_limit = stream.retention_ms >= 0 or stream.retention_bytes >= 0;
             const expires_soon = stream.retention_ms >= 0 and header.max_timestamp >= 0 and
                 header.max_timestamp +| stream.retention_ms < store.wall_ms() + expiry_horizon_ms;
+            const is_short = stream.retention_bytes >= 0 and stream.retention_bytes < @as(i64, live) * expiry_horizon_segments;
             if (expires_soon or (has_limit and is_trimmed)) {
                 usage.expiring += live;
-            } else if (!segment.is_merged() and try is_scattered(entries, header)) {
-                usage.scattered += live;
+            } else if (!segment.is_merged() and !is_short) {
+                usage.extra_reads += try count_extra_reads(store, entries, header);
             }
         }
 
@@ -167,20 +176,23 @@ pub fn UsageScanType(comptime Store: type) type {
             usage.erase_at_ms = @min(usage.erase_at_ms, Store.Erasure.deadline_of(store, id));
         }
 
-        fn is_scattered(entries: *Iterator, header: *const sealed.Header) Error!bool {
-            if (header.entry_count < scattered_pieces_min) return false;
-            if (header.bytes / header.entry_count >= page_bytes) return false;
+        /// Estimates the reads that sorting would save. It is 0 if the pieces are large enough.
+        fn count_extra_reads(store: *const Store, entries: *Iterator, header: *const sealed.Header) Error!u32 {
+            const large_bytes = @min(limits.efficient_read_bytes, store.options.segment_bytes / 16);
+            if (header.entry_count < scattered_pieces_min or header.bytes / header.entry_count >= large_bytes) return 0;
+            const sampled_count: u32 = @min(header.entry_count, sampled_runs_max);
             var pieces: u32 = 0;
             var bytes: u32 = 0;
             var previous_end: u32 = 0;
-            for (0..@min(header.entry_count, sampled_runs_max)) |nth| {
+            for (0..sampled_count) |nth| {
                 const entry = try entries.entry(header, @intCast(nth));
                 // A small gap, such as a mark frame, costs a reader little.
                 if (entry.position -% previous_end > entry.length) pieces += 1;
                 previous_end = entry.position + entry.length;
                 bytes += entry.length;
             }
-            return pieces >= scattered_pieces_min and bytes / pieces < page_bytes;
+            if (pieces < scattered_pieces_min or bytes / pieces >= large_bytes) return 0;
+            return pieces * header.entry_count / sampled_count - 1;
         }
     };
 }

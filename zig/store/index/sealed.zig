@@ -13,6 +13,7 @@ const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const Chunk = @import("../read/cursor.zig").Chunk;
 const Lookahead = @import("../read/lookahead.zig").Lookahead;
+const Segment = @import("../segments.zig").Segment;
 
 pub const FileHeader = extern struct {
     magic: [8]u8 = magic_expected,
@@ -77,6 +78,9 @@ pub const Header = extern struct {
     /// 1 if runs overlap, in which case their end offsets are not sorted.
     overlaps: u32,
 };
+
+/// What all the headers of one stream and epoch span. `max_timestamp` is at least -1.
+pub const Bounds = struct { stream: u32, epoch: u32, first: i64, end: i64, max_timestamp: i64 };
 
 pub const Entry = extern struct {
     /// Relative to the header's `first`.
@@ -376,19 +380,39 @@ pub fn SealedIndexType(comptime Store: type) type {
             }
         }
 
-        /// Returns the number of the first header whose stream id is at least `stream`.
+        /// Returns the bounds of the stream's last epoch up to `epoch_max`. The segment must be pinned.
+        pub fn last_bounds(store: *Store, segment: *const Segment, query: struct { stream: u32, epoch_max: u32 }) Reader.Error!?Bounds {
+            const cached = try Store.FdCache.acquire(store, .index, segment.file_id, segment.generation);
+            defer Store.FdCache.release(store, cached);
+
+            var headers = try HeaderIterator.init(store, segment.file_id, segment.generation, cached.file.?);
+            try headers.seek(query.stream);
+            var last: ?Bounds = null;
+            while (try headers.next_bounds()) |bounds| {
+                if (bounds.stream != query.stream or bounds.epoch > query.epoch_max) break;
+                last = bounds;
+            }
+            return last;
+        }
+
+        /// Returns the number of the first header whose stream id is at least `stream`. The first two
+        /// reads assume that the ids are consecutive, and the others bisect.
         fn first_header(reader: *Reader, file: *const FileHeader, stream: u32) Reader.Error!u32 {
+            const per_block = blocks.per_block(Header);
             var low: u32 = 0;
             var high = file.headers_count;
-            while (low < high) {
-                const middle = low + (high - low) / 2;
-                const header = try reader.record(
-                    Header,
-                    Section.headers,
-                    file.headers_block(),
-                    middle,
-                );
-                if (header.stream < stream) low = middle + 1 else high = middle;
+            var guess = stream -| 1;
+            var read_count: u32 = 0;
+            while (low < high) : (read_count += 1) {
+                const middle = if (read_count < 2) std.math.clamp(guess, low, high - 1) else low + (high - low) / 2;
+                const found = try reader.record(Header, Section.headers, file.headers_block(), middle);
+                guess = (middle + stream) -| found.stream;
+                const headers = reader.block.records(Header);
+                var below: u32 = 0;
+                while (below < headers.len and headers[below].stream < stream) below += 1;
+                const boundary = middle - middle % per_block + below;
+                if (below > 0) low = boundary;
+                if (below < headers.len) high = boundary;
             }
             return low;
         }
@@ -525,6 +549,27 @@ pub fn SealedIndexType(comptime Store: type) type {
                 );
                 iterator.nth += 1;
                 return header.*;
+            }
+
+            /// Consumes all the headers of the next stream and epoch.
+            pub fn next_bounds(iterator: *HeaderIterator) Reader.Error!?Bounds {
+                const first = try iterator.next() orelse return null;
+                var bounds: Bounds = .{
+                    .stream = first.stream,
+                    .epoch = first.epoch,
+                    .first = first.first,
+                    .end = first.end,
+                    .max_timestamp = @max(first.max_timestamp, -1),
+                };
+                while (try iterator.next()) |header| {
+                    if (header.stream != first.stream or header.epoch != first.epoch) {
+                        iterator.nth -= 1;
+                        break;
+                    }
+                    bounds.end = @max(bounds.end, header.end);
+                    bounds.max_timestamp = @max(bounds.max_timestamp, header.max_timestamp);
+                }
+                return bounds;
             }
 
             pub fn state(iterator: *HeaderIterator, nth: u32) Reader.Error!u32 {

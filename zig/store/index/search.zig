@@ -1,15 +1,15 @@
 //! Finds a cursor's next chunk, first in the active index and then in the sealed indexes.
 //!
 //! At or above a stream's `ordered_from`, log order equals offset order, so the first match is the
-//! result. Below it, every segment may have to be searched and the lowest offset wins. If a batch
-//! is stored twice, the later frame wins, because it may replace a corrupt one.
+//! result. Below it, the lowest offset wins among the segments that walk.zig selects. If a batch is
+//! stored twice, either frame will do. Once a cursor has met one that it cannot read, the later frame
+//! wins, because repair may have replaced the other.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const active = @import("active.zig");
 const limits = @import("../limits.zig");
 const sealed = @import("sealed.zig");
-const segments = @import("../segments.zig");
 const streams = @import("../streams.zig");
 const tail = @import("../read/tail.zig");
 const Chunk = @import("../read/cursor.zig").Chunk;
@@ -141,13 +141,22 @@ pub fn SearchType(comptime Store: type) type {
         const Scan = struct {
             cursor: *Cursor,
             is_ordered: bool,
-            /// The number of completed merges when the search began.
-            merges: u64,
+            /// `Summaries.version` and `Summaries.end_generation` when the search began.
+            version: u64,
+            unsummarized_from: u32,
+            /// The search may miss runs at or above this offset.
+            limit: i64,
             best: ?Chunk = null,
             best_key: i64 = std.math.maxInt(i64),
             best_pinned: bool = false,
-            /// `best` came from the active index.
-            best_in_memory: bool = false,
+
+            fn needs_latest(scan: *const Scan) bool {
+                return scan.cursor.suspect_position != null;
+            }
+
+            fn is_exact(scan: *const Scan) bool {
+                return scan.best_key == scan.cursor.next_offset;
+            }
         };
 
         /// Searches all indexes. The caller must not hold the lock. Returns true if `cursor.chunk`
@@ -161,16 +170,19 @@ pub fn SearchType(comptime Store: type) type {
                     cursor.finish(.stale);
                     return false;
                 };
+                // A corrupt range is reported up to the next run, wherever that is.
+                const may_be_corrupt = store.corruption.covers(cursor.query.stream, cursor.next_offset) != null;
                 var scan: Scan = .{
                     .cursor = cursor,
                     .is_ordered = stream.is_ordered(cursor.next_offset),
-                    .merges = store.counters.merges.load(.monotonic),
+                    .version = store.summaries.version,
+                    .unsummarized_from = store.summaries.end_generation,
+                    .limit = if (may_be_corrupt) std.math.maxInt(i64) else cursor.query.limit,
                 };
                 if (memory_best(cursor, stream)) |ref| {
                     cursor.select_run(stream, ref);
                     scan.best = cursor.chunk;
                     scan.best_key = @max(cursor.chunk.?.base, cursor.next_offset);
-                    scan.best_in_memory = true;
                     cursor.chunk = null;
                 }
                 const nearer_start = cursor.next_offset - stream.log_start < stream.end - cursor.next_offset;
@@ -179,13 +191,7 @@ pub fn SearchType(comptime Store: type) type {
                 else
                     null;
                 store.lock.unlock();
-                // Searching backward, a timestamp lookup could not stop before the oldest segment.
-                const ok = if (scan.is_ordered and
-                    (hint != null or nearer_start or cursor.minimum_timestamp != timestamp_any))
-                    search_forward(&scan, hint orelse 0)
-                else
-                    search_backward(&scan, hint);
-                if (!ok) return false;
+                search_sealed(&scan, hint, nearer_start) catch return false;
                 switch (accept_best(&scan)) {
                     .done => return cursor.pinned,
                     .retry => {},
@@ -193,84 +199,78 @@ pub fn SearchType(comptime Store: type) type {
             }
         }
 
-        /// Searches oldest first. In an ordered stream, the first match has the lowest offset.
-        fn search_forward(scan: *Scan, start: u32) bool {
-            var generation = start;
-            while (pin_from(scan, generation)) |file_id| {
-                const segment = &scan.cursor.store.segments.segments[file_id];
-                generation = segment.generation + 1;
-                if (!search_segment(scan, file_id)) return false;
-                if (scan.best != null and !scan.best_in_memory) return true;
-            }
-            return true;
-        }
+        /// An index is unreadable, and the cursor has its outcome.
+        const Error = error{Unreadable};
 
-        /// Searches newest first, to find the latest frame that contains the offset. With a hint, it
-        /// first goes forward from there, because most of a backfilled stream is still in order.
-        fn search_backward(scan: *Scan, hint: ?u32) bool {
-            const cursor = scan.cursor;
-            const any_time = cursor.minimum_timestamp == timestamp_any;
-            if (any_time and scan.best_key == cursor.next_offset) return true;
-            var generation: u32 = std.math.maxInt(u32);
-            if (any_time and hint != null) {
-                // The hint may lead to an older duplicate. If that is corrupt, the cursor retries
-                // without the hint.
-                generation = hint.?;
-                var from = generation;
-                while (pin_from(scan, from)) |file_id| {
-                    from = cursor.store.segments.segments[file_id].generation + 1;
-                    if (!search_segment(scan, file_id)) return false;
-                    if (scan.best_key == cursor.next_offset) return true;
+        fn search_sealed(scan: *Scan, hint: ?u32, is_nearer_start: bool) Error!void {
+            if (scan.is_exact()) return;
+            var end: u32 = std.math.maxInt(u32);
+            if (hint) |start| {
+                // Most of a backfilled stream is still in order.
+                try search_forward(scan, .{ .hint = start, .end = end });
+                if (scan.is_ordered or scan.is_exact()) return;
+                end = start;
+            }
+            // Shortly after a start, most segments have no summary, and most reads are of recent ones.
+            if (scan.cursor.minimum_timestamp == timestamp_any and !(scan.is_ordered and is_nearer_start)) {
+                while (pin_unsummarized_below(scan, end)) |file_id| {
+                    end = scan.cursor.store.segments.segments[file_id].generation;
+                    const result = try search_segment(scan, file_id);
+                    if (scan.is_exact() or (scan.is_ordered and result.all_below())) return;
                 }
             }
-            while (pin_below(scan, generation)) |file_id| {
-                const segment = &cursor.store.segments.segments[file_id];
-                generation = segment.generation;
-                if (!search_segment(scan, file_id)) return false;
-                if (!any_time) continue;
-                if (scan.best_key == cursor.next_offset) return true;
-                if (scan.is_ordered and scan.cursor.all_below) return true;
-            }
-            return true;
+            try search_forward(scan, .{ .end = end });
         }
 
-        /// Pins the first segment at or above `generation` that is not in the active index.
-        fn pin_from(scan: *Scan, generation: u32) ?u32 {
-            const store = scan.cursor.store;
-            store.lock.lock();
-            defer store.lock.unlock();
-
-            const table = &store.segments;
-            for (table.live[table.live_from(generation)..table.live_count]) |file_id| {
-                if (pin(store, file_id)) return file_id;
+        /// Searches the generations from `hint` to before `end`, oldest first.
+        fn search_forward(scan: *Scan, range: struct { hint: ?u32 = null, end: u32 }) Error!void {
+            const cursor = scan.cursor;
+            var walk: Store.Walk = .{
+                .store = cursor.store,
+                .stream = cursor.query.stream,
+                .offset = cursor.next_offset,
+                .minimum_timestamp = cursor.minimum_timestamp,
+                .generation = range.hint orelse 0,
+                // A sequential read continues in the same segment or in the stream's next one.
+                .linear_count = if (range.hint == null) 0 else 2,
+            };
+            while (pin_next(scan, &walk, range.end)) |file_id| {
+                const result = try search_segment(scan, file_id);
+                if (scan.is_ordered and result.found != null) return;
+                if (scan.is_exact() and !scan.needs_latest()) return;
             }
-            return null;
         }
 
-        fn pin_below(scan: *Scan, generation: u32) ?u32 {
+        fn pin_next(scan: *Scan, walk: *Store.Walk, end: u32) ?u32 {
+            walk.store.lock.lock();
+            defer walk.store.lock.unlock();
+
+            const limit = @min(scan.limit, scan.best_key +| @intFromBool(scan.needs_latest()));
+            const segment = walk.next(limit) orelse return null;
+            if (segment.generation >= end) return null;
+            segment.pins += 1;
+            return segment.file_id;
+        }
+
+        fn pin_unsummarized_below(scan: *Scan, generation: u32) ?u32 {
             const store = scan.cursor.store;
             store.lock.lock();
             defer store.lock.unlock();
 
             const table = &store.segments;
             var nth = table.live_from(generation);
-            while (nth > 0) {
-                nth -= 1;
-                if (pin(store, table.live[nth])) return table.live[nth];
+            while (nth > 0) : (nth -= 1) {
+                const segment = &table.segments[table.live[nth - 1]];
+                if (segment.generation < scan.unsummarized_from) break;
+                if (!segment.is_evicted()) continue;
+                segment.pins += 1;
+                return segment.file_id;
             }
             return null;
         }
 
-        fn pin(store: *Store, file_id: u32) bool {
-            const segment = &store.segments.segments[file_id];
-            if (segment.state != .sealed or segment.table != segments.table_none) return false;
-            segment.pins += 1;
-            return true;
-        }
-
         /// Searches one pinned segment, and keeps the pin only if it has the best match so far.
-        /// Returns false if the segment's index is unreadable.
-        fn search_segment(scan: *Scan, file_id: u32) bool {
+        fn search_segment(scan: *Scan, file_id: u32) Error!sealed.Result {
             const cursor = scan.cursor;
             const store = cursor.store;
             const segment = &store.segments.segments[file_id];
@@ -285,16 +285,15 @@ pub fn SearchType(comptime Store: type) type {
                 if (scan.best_pinned) store.unpin(scan.best.?.file_id);
                 fail_on_index_error(cursor, file_id, failure == error.Corrupt);
                 store.unpin(file_id);
-                return false;
+                return error.Unreadable;
             };
-            cursor.all_below = result.all_below();
             const found = result.found orelse {
                 store.unpin(file_id);
-                return true;
+                return result;
             };
-            if (found.key >= scan.best_key) {
+            if (found.key > scan.best_key or (found.key == scan.best_key and segment.generation <= scan.best.?.generation)) {
                 store.unpin(file_id);
-                return true;
+                return result;
             }
             if (scan.best_pinned) store.unpin(scan.best.?.file_id);
             scan.best = .{
@@ -310,8 +309,7 @@ pub fn SearchType(comptime Store: type) type {
             };
             scan.best_key = found.key;
             scan.best_pinned = true;
-            scan.best_in_memory = false;
-            return true;
+            return result;
         }
 
         fn fail_on_index_error(cursor: *Cursor, file_id: u32, corrupt: bool) void {
@@ -343,7 +341,7 @@ pub fn SearchType(comptime Store: type) type {
 
             // A merge may have moved the batch to a generation that the search had already passed.
             // Without a chunk, the cursor starts over.
-            if (scan.merges != store.counters.merges.load(.monotonic)) {
+            if (scan.version != store.summaries.version) {
                 if (scan.best_pinned) store.segments.segments[scan.best.?.file_id].pins -= 1;
                 return .done;
             }

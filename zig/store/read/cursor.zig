@@ -65,10 +65,10 @@ pub fn CursorType(comptime Store: type) type {
         chunk: ?Chunk = null,
         pinned: bool = false,
         mapped: ?*Store.FdCache.Entry = null,
-        /// Log position of a corrupt frame that may have a valid duplicate later in the log.
+        /// Log position of an unreadable frame that may have a valid duplicate later in the log.
         suspect_position: ?u64 = null,
-        /// In the last sealed index searched, all the stream's runs were below `next_offset`.
-        all_below: bool = false,
+        /// A read has waited for the disk, so the following ones probably would too.
+        is_uncached: bool = false,
         /// Searches of sealed indexes. Those for the first batch do not count, because the next
         /// request might have to repeat them.
         search_count: u32 = 0,
@@ -216,11 +216,7 @@ pub fn CursorType(comptime Store: type) type {
         fn on_corrupt_frame(cursor: *Cursor, offset: u32) ?Found {
             const chunk = &cursor.chunk.?;
             const frame_position = chunk.first_position + offset;
-            if (cursor.suspect_position != frame_position and cursor.may_have_duplicate(cursor.next_offset)) {
-                cursor.suspect_position = frame_position;
-                cursor.release_chunk();
-                return null;
-            }
+            if (cursor.retry_with_duplicate(frame_position)) return null;
             cursor.outcome = .corrupt;
             cursor.corruption = .{
                 .first = @min(cursor.base_next, cursor.next_offset),
@@ -240,6 +236,14 @@ pub fn CursorType(comptime Store: type) type {
             _ = cursor.store.counters.corrupt_frames.fetchAdd(1, .monotonic);
             cursor.store.report_corruption(cursor.query.stream, cursor.corruption);
             return null;
+        }
+
+        /// Returns true if the cursor will search again, for a later frame with the same batch.
+        fn retry_with_duplicate(cursor: *Cursor, frame_position: u64) bool {
+            if (cursor.suspect_position == frame_position or !cursor.may_have_duplicate(cursor.next_offset)) return false;
+            cursor.suspect_position = frame_position;
+            cursor.release_chunk();
+            return true;
         }
 
         /// Whether the batch at `offset` may be stored more than once.
@@ -302,6 +306,7 @@ pub fn CursorType(comptime Store: type) type {
 
         fn read_chunk(cursor: *Cursor) void {
             cursor.read_file() catch {
+                if (cursor.retry_with_duplicate(cursor.chunk.?.first_position + cursor.chunk.?.offset)) return;
                 cursor.outcome = .io_error;
                 cursor.corruption.end = cursor.chunk.?.end;
                 cursor.corruption.position = cursor.chunk.?.first_position + cursor.chunk.?.offset;
@@ -440,11 +445,14 @@ pub fn CursorType(comptime Store: type) type {
                 cursor.mapped = entry;
                 return cursor.start_mapped_chunk(mapping);
             }
-            const length = cursor.lookahead.read_bytes(chunk);
+            const length = cursor.lookahead.read_bytes() orelse chunk.length;
             const in_place = length == chunk.length and length <= cursor.output.len;
             const target = (if (in_place) cursor.output else cursor.scratch)[0..length];
             if (!in_place) cursor.scratch_used = @max(cursor.scratch_used, length);
+            if (cursor.is_uncached) cursor.lookahead.prefetch(store.io, entry.file.?);
+            const start_ns = store.io.now_ns();
             const done = try store.io.pread(entry.file.?, target, chunk.offset);
+            if (store.io.now_ns() - start_ns > lookahead.cached_read_ns_max(length)) cursor.is_uncached = true;
             @memset(target[done..], 0);
             if (!in_place) cursor.buffered = .{ .start = chunk.offset, .end = chunk.offset + length };
             cursor.start_chunk(target[0..chunk.length]);

@@ -1,15 +1,25 @@
 //! The runs that follow a cursor's chunk in the same segment. When partitions interleave small
 //! batches, each batch is its own run. Listing many at once saves an index search per batch, and
-//! lets one read cover neighboring runs.
+//! lets one read cover neighboring runs. If they are not cached, the disk reads several at a time.
 
-const Chunk = @import("cursor.zig").Chunk;
+const File = @import("../../os/io.zig").File;
 
 /// A chunk at least this large amortizes its own search and read.
-pub const chunk_bytes_min = 16 << 10;
+pub const chunk_bytes_min = 256 << 10;
 /// A smaller gap contains no whole page, so reading across it costs no extra disk I/O.
 const gap_bytes_max = 4096;
 const read_bytes_max = 256 << 10;
 const runs_max = 256;
+/// What one reader thread has in flight. A write that queues after it waits for about 5 ms on a
+/// volume of 3,000 IOPS and 125 MiB/s.
+pub const prefetch_reads_max = 16;
+const prefetch_bytes_max = 512 << 10;
+
+/// The page cache copies more than a byte per nanosecond. Mistaking it for the disk only costs a
+/// system call per read.
+pub fn cached_read_ns_max(bytes: u64) u64 {
+    return 50_000 + bytes;
+}
 
 /// File offset, size in bytes, and the record offset after the run.
 pub const Run = struct { offset: u32, length: u32, end: i64 };
@@ -18,6 +28,8 @@ pub const Lookahead = struct {
     runs: [runs_max]Run = undefined,
     count: u32 = 0,
     taken: u32 = 0,
+    /// The runs before this index have been prefetched.
+    prefetched: u32 = 0,
     /// The next run to add must start at `end` and end at or before `limit`.
     end: i64 = 0,
     limit: i64 = 0,
@@ -26,6 +38,7 @@ pub const Lookahead = struct {
     pub fn clear(lookahead: *Lookahead) void {
         lookahead.count = 0;
         lookahead.taken = 0;
+        lookahead.prefetched = 0;
     }
 
     /// Appends a run that starts at record offset `base`. Returns false if the list ends before it.
@@ -45,19 +58,43 @@ pub const Lookahead = struct {
         return lookahead.runs[lookahead.taken - 1];
     }
 
-    /// Returns the size of one read that covers `chunk` and the listed runs close after it.
-    pub fn read_bytes(lookahead: *const Lookahead, chunk: *const Chunk) u32 {
-        var end = chunk.offset + chunk.length;
-        for (lookahead.runs[lookahead.taken..lookahead.count]) |run| {
+    /// Returns the size of one read that covers the last run taken, if any, and those close after it.
+    pub fn read_bytes(lookahead: *const Lookahead) ?u32 {
+        return if (lookahead.taken == 0) null else lookahead.read_from(lookahead.taken - 1).bytes;
+    }
+
+    /// `next` is the index of the first run that the read does not cover.
+    fn read_from(lookahead: *const Lookahead, index: u32) struct { bytes: u32, next: u32 } {
+        const start = lookahead.runs[index].offset;
+        var end = start + lookahead.runs[index].length;
+        var next = index + 1;
+        for (lookahead.runs[next..lookahead.count]) |run| {
             if (run.offset < end or run.offset - end >= gap_bytes_max) break;
-            if (run.offset + run.length - chunk.offset > read_bytes_max) break;
+            if (run.offset + run.length - start > read_bytes_max) break;
             end = run.offset + run.length;
+            next += 1;
         }
-        return end - chunk.offset;
+        return .{ .bytes = end - start, .next = next };
+    }
+
+    /// Starts the read of the last run taken and the following reads, without waiting for them.
+    pub fn prefetch(lookahead: *Lookahead, io: anytype, file: File) void {
+        var index = lookahead.taken -| 1;
+        var bytes: u32 = 0;
+        for (0..prefetch_reads_max) |_| {
+            if (index == lookahead.count or bytes >= prefetch_bytes_max) return;
+            const read = lookahead.read_from(index);
+            if (index >= lookahead.prefetched) {
+                io.prefetch(file, lookahead.runs[index].offset, read.bytes);
+                lookahead.prefetched = read.next;
+            }
+            bytes += read.bytes;
+            index = read.next;
+        }
     }
 
     /// Lists the runs that continue the cursor's pinned chunk. It stops at a gap, another epoch or
-    /// a truncation, and lists nothing for an unordered stream. The search handles those cases.
+    /// a truncation, and needs an index file for an unordered stream. The search handles the rest.
     pub fn fill(lookahead: *Lookahead, comptime Store: type, cursor: *const Store.Reader.Cursor) void {
         const store = cursor.store;
         const chunk = &cursor.chunk.?;
@@ -69,11 +106,11 @@ pub const Lookahead = struct {
             defer store.lock.unlock();
 
             const stream = store.streams.get(cursor.query.stream) orelse return;
-            if (chunk.end < stream.log_start or !stream.is_ordered(chunk.end)) return;
+            if (chunk.end < stream.log_start or cursor.suspect_position != null) return;
             const limit = @min(cursor.query.limit, stream.end);
             lookahead.limit = store.truncations.visible_end(stream.truncations, limit, chunk.first_position);
             if (chunk.end >= lookahead.limit) return;
-            var at = store.active_index.floor(stream, chunk.end);
+            var at = if (stream.is_ordered(chunk.end)) store.active_index.floor(stream, chunk.end) else null;
             if (at != null) {
                 const written = store.written.load(.acquire);
                 while (at) |ref| : (at = store.active_index.next(ref)) {

@@ -204,7 +204,9 @@ pub fn ReaderType(comptime Store: type) type {
             var target = reader.slots[@as(usize, slot) * reader.slot_bytes ..][0..reader.slot_bytes];
             if (request.holds_big) target = reader.big;
             const scratch = reader.scratch[@as(usize, index) * reader.scratch_bytes ..];
+            const start_ns = store.io.now_ns();
             result.status = serve(store, request, target, scratch[0..reader.scratch_bytes], &result);
+            store.pacer.record(.{ .start_ns = start_ns, .end_ns = store.io.now_ns() });
 
             const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
             const is_done = !needs_big and result.status != .busy;
@@ -367,6 +369,7 @@ pub fn ReaderType(comptime Store: type) type {
                 end += batch.len;
                 const free = @min(target.len, std.mem.alignForward(usize, end, 8));
                 cursor.output = @alignCast(target[free..]);
+                cursor.query.bytes_max = @intCast(@min(remaining, cursor.output.len));
             }
             return .ok;
         }

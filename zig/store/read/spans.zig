@@ -2,12 +2,11 @@
 //! without a gap, with its size and its highest timestamp. Retention decides from these facts.
 //!
 //! The runs can be anywhere in the log, so a page keeps the lowest ones: whenever it must stop, it
-//! lowers its limit, and it still visits the remaining indexes for the runs below that.
+//! lowers its limit, and it still visits the indexes that may have runs below that.
 
 const std = @import("std");
 const limits = @import("../limits.zig");
 const sealed = @import("../index/sealed.zig");
-const segments = @import("../segments.zig");
 const ReadRequest = @import("tail.zig").ReadRequest;
 const Status = @import("../../abi/status.zig").Status;
 
@@ -130,29 +129,24 @@ pub fn SpansType(comptime Store: type) type {
             store.lock.lock();
             defer store.lock.unlock();
 
-            const merges = store.counters.merges.load(.monotonic);
-            const table = &store.segments;
-            var nth = table.live_from(0);
-            while (nth < table.live_count and !page.is_complete()) {
-                const file_id = table.live[nth];
-                const segment = &table.segments[file_id];
-                if (segment.state == .sealed and segment.table == segments.table_none) {
-                    segment.pins += 1;
-                    store.lock.unlock();
-                    const outcome = add_sealed(store, page, file_id);
-                    store.lock.lock();
-                    segment.pins -= 1;
-                    outcome catch |failure| {
-                        if (failure != error.Corrupt) return .io;
-                        segment.index_corrupt = true;
-                        store.maintenance_wakeup.notify();
-                        return .corrupt;
-                    };
-                }
-                nth = table.live_from(segment.generation + 1);
+            const version = store.summaries.version;
+            var walk: Store.Walk = .{ .store = store, .stream = page.query.stream, .offset = page.query.offset };
+            while (!page.is_complete()) {
+                const segment = walk.next(page.limit) orelse break;
+                segment.pins += 1;
+                store.lock.unlock();
+                const outcome = add_sealed(store, page, segment.file_id);
+                store.lock.lock();
+                segment.pins -= 1;
+                outcome catch |failure| {
+                    if (failure != error.Corrupt) return .io;
+                    segment.index_corrupt = true;
+                    store.maintenance_wakeup.notify();
+                    return .corrupt;
+                };
             }
             const status = add_active(store, page);
-            const has_moved = merges != store.counters.merges.load(.monotonic);
+            const has_moved = version != store.summaries.version;
             return if (has_moved and !page.is_complete()) .busy else status;
         }
 

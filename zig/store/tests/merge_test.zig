@@ -704,7 +704,7 @@ test "merge: the scrubber gets a turn although a merge never reaches its rate li
     node.enable_merges();
     while (store.merge.copy == null) try testing.expect(Store.Maintenance.step(store));
     store.options.scrub_bytes_per_s = 1 << 20;
-    store.scrub.next_ns = node.model.disk.clock_ns - limits.scrub_yield_ns_max;
+    store.scrub.next_ns = node.model.disk.clock_ns - limits.background_pause_ns_max;
     while (store.merge.copy != null) {
         node.model.disk.clock_ns += 10 * std.time.ns_per_ms;
         try testing.expect(Store.Maintenance.step(store));

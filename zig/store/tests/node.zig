@@ -217,6 +217,37 @@ pub const Node = struct {
         return status;
     }
 
+    /// Appends one record at any offset, and waits for space if necessary.
+    pub fn put(node: *Node, id: u32, batch: struct { epoch: u32 = 1, base: i64, timestamp: i64 = 1 }) !void {
+        var buffer: [128]u8 = undefined;
+        var appended: abi.AppendResult = undefined;
+        while (true) : (node.run_background()) {
+            const status = Store.Append.append(node.log(), .{
+                .stream = id,
+                .epoch = batch.epoch,
+                .needs_sync = true,
+                .count = 1,
+                .base = batch.base,
+                .high_watermark = 0,
+                .bytes = batches.batch(&buffer, .{ .max_timestamp = batch.timestamp }),
+            }, &appended);
+            if (status != .full) return testing.expectEqual(.ok, status);
+        }
+    }
+
+    /// Runs the writer and the maintenance thread until they have to wait.
+    pub fn settle(node: *Node) void {
+        while (Store.Writer.step(node.log()) == .worked or Store.Flusher.step(node.log()) or Store.Maintenance.step(node.log())) {}
+    }
+
+    pub fn roll(node: *Node) !void {
+        node.settle();
+        node.log().lock.lock();
+        defer node.log().lock.unlock();
+
+        try Store.Append.roll_now(node.log());
+    }
+
     pub fn run_background(node: *Node) void {
         for (0..30) |_| {
             _ = Store.Writer.step(node.log());

@@ -235,11 +235,22 @@ test "read cost: a request ends after a limited number of index searches (batche
     defer node.destroy();
 
     const count = limits.request_searches_max + 500;
-    const id = try append_backfilled(node, count, 1, 8);
+    const id = try node.open_stream(0);
+    // Each epoch takes a search.
+    for (0..count) |nth| try node.put(id, .{ .epoch = @intCast(nth + 1), .base = @intCast(nth) });
+    try node.append_all(try node.open_stream(1), 20, 15_000, 1);
+    try node.restart();
     for ([_]Kind{ .read, .headers, .digest }) |kind| {
         try node.submit(kind, id, count, .timestamp, 0);
         const served = try node.serve();
         try testing.expectEqual(served.batch_count, served.next_offset);
         try testing.expect(served.batch_count > count / 2 and served.batch_count <= limits.request_searches_max + 1);
     }
+}
+
+test "read cost: small batches of a backfilled stream share searches and reads" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    try testing.expect(try node.replay(try append_backfilled(node, 1000, 1, 8)) < 200);
 }

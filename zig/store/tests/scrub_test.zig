@@ -339,27 +339,14 @@ test "scrub: yields to foreground I/O for a bounded time" {
     const store = try build(&model, 3);
     defer model.deinit();
 
-    const stream = for (&model.streams) |*candidate| {
-        if (candidate.live and candidate.end > 0) break candidate;
-    } else unreachable;
-    try testing.expectEqual(.ok, Store.Reader.submit(store, .read, 9, .{
-        .stream = stream.id,
-        .offset = 0,
-        .limit = stream.end,
-        .bytes_max = 100,
-        .min_one_batch = true,
-    }, .timestamp, 0));
-    store.scrub.next_ns = 1;
-    for (0..20) |_| {
-        try testing.expect(!try Scrub.step(store));
-        model.disk.clock_ns += std.time.ns_per_s / 40;
+    store.scrub.next_ns = model.disk.clock_ns;
+    for (1..11) |nth| {
+        const start_ns = model.disk.clock_ns;
+        model.disk.clock_ns += limits.background_pause_ns_max / 10;
+        store.pacer.record(.{ .start_ns = start_ns, .end_ns = model.disk.clock_ns });
+        try testing.expectEqual(nth == 10, try Scrub.step(store));
     }
-    try testing.expectEqual(0, counter(store, "scrubbed_bytes"));
-    model.disk.clock_ns += limits.scrub_yield_ns_max;
-    try testing.expect(try Scrub.step(store));
-    // After one chunk, the rate limit applies.
     try testing.expect(!try Scrub.step(store));
-    try testing.expect(Store.Reader.step(store, 0));
 }
 
 test "scrub: is delayed after startup and disabled by a rate of 0" {

@@ -99,6 +99,7 @@ pub fn FlusherType(comptime Store: type) type {
             try store.io.sync_data(file);
             const spent_ns = store.io.now_ns() - start_ns;
             store.raise_durable(position);
+            store.pacer.record(.{ .start_ns = start_ns, .end_ns = start_ns + spent_ns });
             _ = flusher.syncs.fetchAdd(1, .monotonic);
             _ = flusher.sync_ns_total.fetchAdd(spent_ns, .monotonic);
             _ = flusher.sync_ns_max.fetchMax(spent_ns, .monotonic);

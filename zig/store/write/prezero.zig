@@ -86,7 +86,7 @@ pub fn PrezeroType(comptime Store: type) type {
             if (store.options.prezero_bytes_per_s == 0) return false;
             const now = store.io.now_ns();
             if (prezero.next_ns == 0) prezero.next_ns = now + initial_delay_ns;
-            if (now < prezero.next_ns) return false;
+            if (now < paced_time(store)) return false;
             prezero.group_sizes.update(.{
                 .count = store.writer.counters.groups.load(.monotonic),
                 .bytes = store.writer.counters.written_bytes.load(.monotonic),
@@ -136,7 +136,11 @@ pub fn PrezeroType(comptime Store: type) type {
             store.lock.lock();
             defer store.lock.unlock();
 
-            return if (next_chunk(store) != null) store.prezero.next_ns else null;
+            return if (next_chunk(store) != null) paced_time(store) else null;
+        }
+
+        fn paced_time(store: *const Store) u64 {
+            return store.pacer.next_time(.{ .due_ns = store.prezero.next_ns });
         }
 
         const Chunk = struct { file_id: u32, start: u32 };

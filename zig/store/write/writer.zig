@@ -12,6 +12,7 @@ const std = @import("std");
 const assert = std.debug.assert;
 const abi = @import("../../abi/abi_types.zig");
 const Aligner = @import("alignment.zig").Aligner;
+const Interval = @import("../background/pacer.zig").Interval;
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
@@ -180,6 +181,9 @@ pub fn WriterType(comptime Store: type) type {
                 try sync_if_due(store, group.sync, written_ns);
             }
             writer.idle_since_ns = store.io.now_ns();
+            const interval: Interval = .{ .start_ns = start_ns, .end_ns = writer.idle_since_ns };
+            if (group.sync) store.pacer.calibrate(interval);
+            store.pacer.record(interval);
             store.notify();
         }
 

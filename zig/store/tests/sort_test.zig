@@ -1,0 +1,140 @@
+//! Which segments are sorted and when, and how unsorted ones are read.
+
+const std = @import("std");
+const testing = std.testing;
+const lookahead = @import("../read/lookahead.zig");
+const Node = @import("node.zig").Node;
+const Store = @import("node.zig").Store;
+
+const ms = std.time.ns_per_ms;
+const settings = .{ .log_segment_bytes = 1 << 20, .log_ring_bytes = 256 << 10, .read_slot_bytes = 1 << 20 };
+
+/// Each round appends `count` adjacent batches with a body of `bytes` to a stream.
+const Piece = struct { count: u32 = 1, bytes: u32 };
+const small: []const Piece = &@as([4]Piece, @splat(.{ .bytes = 8000 }));
+
+/// Appends to the streams from 1 on, until `count` segments are sealed.
+fn fill(node: *Node, pieces: []const Piece, count: u32) !void {
+    try node.open_streams(4);
+    while (node.log().segments.count_in(.sealed) < count) for (pieces, 1..) |piece, id| {
+        node.settle();
+        for (0..piece.count) |_| try testing.expectEqual(.ok, node.append(@intCast(id), piece.bytes, 1_000_000));
+    };
+}
+
+fn run(node: *Node, duration_ms: u32) void {
+    for (0..duration_ms / 10) |_| {
+        node.disk.clock_ns += 10 * ms;
+        node.settle();
+    }
+}
+
+test "sort: small pieces are sorted without a usage pass, and large or expiring ones are written once" {
+    const Case = struct { pieces: []const Piece, retention_ms: i64 = -1, retention_bytes: i64 = -1, merges: f64 };
+    for ([_]Case{
+        .{ .pieces = small, .merges = 1 },
+        // A quiet stream beside a busy one.
+        .{ .pieces = &.{ .{ .bytes = 200 }, .{ .count = 3, .bytes = 15_000 } }, .merges = 1 },
+        .{ .pieces = &@as([3]Piece, @splat(.{ .count = 6, .bytes = 15_000 })), .merges = 0 },
+        .{ .pieces = small, .retention_ms = 600_000, .merges = 0 },
+        .{ .pieces = small, .retention_bytes = 2 << 20, .merges = 0 },
+    }) |case| {
+        errdefer std.debug.print("{any}\n", .{case});
+        const node = try Node.start(settings);
+        defer node.destroy();
+
+        const store = node.log();
+        store.options.merge_bytes_per_s = 1 << 30;
+        store.usage_scan.spent_ns = std.time.ns_per_hour;
+        try node.open_streams(4);
+        for (1..5) |id| try testing.expectEqual(.ok, store.stream_configure(@intCast(id), case.retention_ms, case.retention_bytes));
+        try fill(node, case.pieces, 1);
+        run(node, 2000);
+        const stats = try node.stats();
+        try testing.expectEqual(case.merges, stats.merges);
+        try testing.expectEqual(case.merges, stats.segments_recycled);
+        try testing.expectEqual(0, stats.unsorted_bytes);
+        if (case.merges == 0) continue;
+        try testing.expect(try node.replay(1) < 16);
+        // The log continues in the file of the input.
+        try fill(node, case.pieces, 3);
+        node.settle();
+        try node.restart();
+        _ = try node.replay(1);
+    }
+}
+
+/// Makes each I/O call take 20 ms, until `disk.before_io` is cleared.
+fn slow_down(node: *Node) void {
+    const Hook = struct {
+        fn wait(context: *anyopaque) void {
+            @as(*Node, @ptrCast(@alignCast(context))).disk.clock_ns += 20 * ms;
+        }
+    };
+    node.disk.before_io = .{ .context = node, .call = Hook.wait };
+}
+
+/// Keeps the writer waiting for three seconds, and returns the bytes that merges copy meanwhile.
+fn run_peak(node: *Node) !f64 {
+    const before = (try node.stats()).merge_written_bytes;
+    const end_ns = node.disk.clock_ns + 3000 * ms;
+    while (node.disk.clock_ns < end_ns) {
+        try testing.expectEqual(.ok, node.append(1, 8, 1));
+        slow_down(node);
+        _ = Store.Writer.step(node.log());
+        node.disk.before_io = null;
+        node.settle();
+    }
+    return (try node.stats()).merge_written_bytes - before;
+}
+
+test "sort: yields while writes wait, but does not hold up a merge that frees space" {
+    for ([_]bool{ false, true }) |deletes| {
+        const node = try Node.start(settings);
+        defer node.destroy();
+
+        try fill(node, small, 2);
+        const store = node.log();
+        store.options.merge_bytes_per_s = 1 << 30;
+        const copied = try run_peak(node);
+        try testing.expect(copied > 0 and copied < 300_000);
+        try testing.expect((try node.stats()).unsorted_bytes > 2_000_000);
+        // The newest segment goes first, and is read sequentially.
+        const input = store.merge.copy.?.last_input();
+        try testing.expectEqual(2, input.generation);
+        try testing.expectEqual(input.used, node.disk.prefetches.bytes);
+        if (deletes) {
+            for (2..5) |id| try node.delete_stream(@intCast(id));
+            _ = try run_peak(node);
+        } else run(node, 1500);
+        try testing.expectEqual(0, (try node.stats()).unsorted_bytes);
+        try testing.expectEqual(0, (try node.stats()).reclaimable_bytes);
+    }
+}
+
+test "sort: a reader prefetches a bounded number of unsorted pieces, and only if they are not cached" {
+    const node = try Node.start(settings);
+    defer node.destroy();
+
+    try fill(node, small, 1);
+    node.settle();
+    try node.restart();
+    _ = try node.replay(1);
+    try testing.expectEqual(0, node.disk.prefetches.calls);
+
+    slow_down(node);
+    var cursor: Store.Reader.Cursor = .init(node.log(), .{
+        .stream = 1,
+        .offset = 0,
+        .limit = 30,
+        .bytes_max = 1 << 20,
+        .min_one_batch = true,
+    }, node.log().reader.scratch);
+    defer cursor.deinit();
+
+    _ = cursor.next().?;
+    for (0..29) |nth| {
+        _ = cursor.next().?;
+        try testing.expectEqual(@min(29, nth + lookahead.prefetch_reads_max), node.disk.prefetches.calls);
+    }
+}
