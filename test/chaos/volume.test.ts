@@ -4,6 +4,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
+import { cloudLimits } from "../harness/disks/throttled_device.ts";
 import { Volume, type LossMode, type FileSystem } from "./volume.ts";
 
 const testMsMax = 60_000;
@@ -43,3 +44,27 @@ for (const fileSystem of ["ext4", "xfs"] satisfies FileSystem[]) {
     );
   }
 }
+
+test(
+  "volume: with limits, counts uncached reads and still loses unsynced bytes",
+  async () => {
+    const volume = new Volume("ext4", undefined, undefined, cloudLimits);
+    volumes.push(volume);
+    const [path, size] = [join(volume.path, "file"), 4 << 20];
+    write(path, "x".repeat(size), true);
+    expect(volume.traffic().writtenBytes).toBeGreaterThanOrEqual(size);
+    const readBytes = () => {
+      const before = volume.traffic().readBytes;
+      expect(readFileSync(path).length).toBe(size);
+      return volume.traffic().readBytes - before;
+    };
+    expect(readBytes()).toBeLessThan(size);
+    await volume.evict();
+    expect(readBytes()).toBeGreaterThanOrEqual(size);
+    write(path, "unsynced", false);
+    volume.cutPower("everything");
+    await volume.remount();
+    expect(readBytes()).toBeGreaterThanOrEqual(size);
+  },
+  testMsMax,
+);

@@ -14,6 +14,11 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import {
+  type DeviceLimits,
+  ThrottledDevice,
+  type Traffic,
+} from "../harness/disks/throttled_device.ts";
 import { output } from "../harness/process/child.ts";
 import { needRoot } from "../harness/tier.ts";
 import { needTool, run } from "../harness/tools/tools.ts";
@@ -47,13 +52,21 @@ export class Volume {
   readonly #image: string;
   /** Where the file system is mounted. */
   readonly path: string;
+  readonly #limits: DeviceLimits | undefined;
+  #device: ThrottledDevice | undefined;
   #isMounted = false;
   #isFrozen = false;
 
-  /** The image is stored in `parent`. */
-  constructor(fileSystem: FileSystem, size = imageSize[fileSystem], parent = tmpdir()) {
+  /** The image is stored in `parent`. With `limits`, the volume is as slow as a network volume. */
+  constructor(
+    fileSystem: FileSystem,
+    size = imageSize[fileSystem],
+    parent = tmpdir(),
+    limits?: DeviceLimits,
+  ) {
     needRoot("mount loop devices");
     this.fileSystem = fileSystem;
+    this.#limits = limits;
     this.#folder = mkdtempSync(join(parent, "pyralog-volume-"));
     this.#image = join(this.#folder, "image");
     this.path = join(this.#folder, "mount");
@@ -67,7 +80,9 @@ export class Volume {
   }
 
   mount(): void {
-    run(["mount", "-o", "loop", this.#image, this.path], this.#folder);
+    this.#device = this.#limits && new ThrottledDevice(this.#image, this.#limits);
+    const source = this.#device ? ["noatime", this.#device.path] : ["loop", this.#image];
+    run(["mount", "-o", ...source, this.path], this.#folder);
     this.#isMounted = true;
   }
 
@@ -75,6 +90,21 @@ export class Volume {
   unmount(): void {
     run(["umount", this.path], this.#folder);
     this.#isMounted = false;
+    this.#device?.detach();
+    this.#device = undefined;
+  }
+
+  /** The totals since the last mount. */
+  traffic(): Traffic {
+    if (this.#device === undefined) throw new Error("only a mounted volume with limits counts I/O");
+    return this.#device.traffic();
+  }
+
+  /** Removes the volume's files from the page cache. */
+  async evict(): Promise<void> {
+    await output(["sync", "--file-system", this.path]);
+    const drop = ["-exec", "dd", "if={}", "iflag=nocache", "count=0", "status=none", ";"];
+    await output(["find", this.path, "-ignore_readdir_race", "-type", "f", ...drop]);
   }
 
   /**
@@ -171,6 +201,7 @@ export class Volume {
   abandon(): void {
     mounted.delete(this);
     this.thaw();
+    this.#device?.detach();
     Bun.spawnSync(["umount", "-l", this.path], { stderr: "ignore" });
     // rmdir fails if the volume is still mounted, so it cannot delete its contents.
     Bun.spawnSync(["rmdir", this.path], { stderr: "ignore" });

@@ -1,0 +1,68 @@
+// A block device with the limits and the latency of a network volume, which stores its blocks in an
+// image file and counts its traffic. `Volume` in test/chaos/volume.ts puts a file system on it.
+
+import { existsSync, mkdirSync, readFileSync, renameSync, rmdirSync } from "node:fs";
+import { join } from "node:path";
+import { cacheDir, installPackages, needTool, root, run } from "../tools/tools.ts";
+
+/** Reads and writes share both limits. */
+export interface DeviceLimits {
+  readonly iops: number;
+  readonly bytesPerSecond: number;
+}
+
+/** The baseline of AWS gp3. */
+export const cloudLimits: DeviceLimits = { iops: 3000, bytesPerSecond: 125 * 2 ** 20 };
+
+/** An operation is up to 256 KiB, and adjacent requests count as one. */
+export type Traffic = Readonly<Record<"reads" | "readBytes" | "writes" | "writtenBytes", number>>;
+
+function compile(): string {
+  const source = join(import.meta.dir, "throttled_device.c");
+  const program = join(cacheDir, `throttled-device-${Bun.hash(readFileSync(source))}`);
+  if (existsSync(program)) return program;
+  if (!existsSync("/usr/include/fuse3/fuse.h")) installPackages("libfuse", "libfuse3-dev");
+  mkdirSync(cacheDir, { recursive: true });
+  const partial = `${program}.${process.pid}`;
+  run([needTool("gcc", "gcc libc6-dev"), "-O2", "-o", partial, source, "-lfuse3", "-lm"], root);
+  renameSync(partial, program);
+  return program;
+}
+
+export class ThrottledDevice {
+  /** The loop device, such as /dev/loop3. */
+  readonly path: string;
+  readonly #folder: string;
+
+  /** Requires root. */
+  constructor(image: string, { iops, bytesPerSecond }: DeviceLimits) {
+    const program = compile();
+    this.#folder = `${image}.fuse`;
+    mkdirSync(this.#folder);
+    run([program, image, this.#folder, `${iops}`, `${bytesPerSecond}`], root);
+    const disk = join(this.#folder, "disk");
+    const attached = Bun.spawnSync(["losetup", "--find", "--show", "--direct-io=on", disk]);
+    if (!attached.success) {
+      this.#unmount();
+      throw new Error(`losetup failed: ${attached.stderr.toString()}`);
+    }
+    this.path = attached.stdout.toString().trim();
+    // Linux's usual readahead of 128 KiB, in sectors.
+    run(["blockdev", "--setra", "256", this.path], root);
+  }
+
+  traffic(): Traffic {
+    return JSON.parse(readFileSync(join(this.#folder, "traffic"), "utf8")) as Traffic;
+  }
+
+  /** The device and its process go away once no file system is mounted on it. */
+  detach(): void {
+    run(["losetup", "--detach", this.path], root);
+    this.#unmount();
+  }
+
+  #unmount(): void {
+    run(["umount", "--lazy", this.#folder], root);
+    rmdirSync(this.#folder);
+  }
+}
