@@ -7,6 +7,7 @@ import { benchEtcd } from "./cases/etcd.ts";
 import { benchFailover } from "./cases/failover.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchPartitions } from "./cases/partitions.ts";
+import { benchReplay, replayWorkloads } from "./cases/replay.ts";
 import {
   benchSaturation,
   benchScale,
@@ -74,6 +75,12 @@ export const cases: Readonly<Record<string, Case>> = {
   distant: {
     description: "MB/s of that consumer with a round trip of 50 ms",
     runOn: benchDistant,
+    vs: brokers,
+  },
+  replay: {
+    description: "MB/s of a consumer of uncached records on a volume of 3,000 IOPS; needs root",
+    run: benchReplay,
+    workloads: Object.keys(replayWorkloads),
     vs: brokers,
   },
   failover: {

@@ -16,11 +16,11 @@ const [recordsPerBatch, recordBytes] = [16, 1000];
 const fetchOptions = { maxWaitMs: 500, minBytes: 1, partitionMaxBytes: 1 << 20 };
 
 /** Reads from `offsets` to the high watermarks, and returns the number of requests. */
-async function readAll(
+export async function readAll(
   connection: Connection,
   topic: string,
   offsets: Map<number, number>,
-  batchBytes: number,
+  batch: { readonly bytes: number; readonly records: number },
 ) {
   let fetches = 0;
   for (; offsets.size > 0; fetches += 1) {
@@ -31,7 +31,7 @@ async function readAll(
       fetchOptions,
     )) {
       if (result.error !== 0) throw new Error(`Fetch ${topic} returned error ${result.error}`);
-      const records = Math.floor(result.bytes.length / batchBytes) * recordsPerBatch;
+      const records = Math.floor(result.bytes.length / batch.bytes) * batch.records;
       if (records === 0) continue;
       const next = api.resultFor(offsets, index) + records;
       offsets.delete(index);
@@ -72,7 +72,10 @@ async function compareConsumers(
         let fetches = 0;
         for (let read = 0; read < reads; read += 1) {
           const offsets = new Map(Array.from({ length: partitions }, (_, index) => [index, start]));
-          fetches += await readAll(connection, topic, offsets, batch.length);
+          fetches += await readAll(connection, topic, offsets, {
+            bytes: batch.length,
+            records: recordsPerBatch,
+          });
         }
         const [ms, gigabytes] = [performance.now() - startMs, (reads * bytes) / 1e9];
         connection.close();

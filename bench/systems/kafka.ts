@@ -24,6 +24,8 @@ const serverFlags = [
 const clusterId = "cHlyYWxvZy1iZW5jaC0xMg";
 
 export interface KafkaOptions {
+  /** Where to create its folder. Defaults to the temporary directory. */
+  readonly parent?: string | undefined;
   /** Sync after every batch: the broker default becomes flush.messages=1. Default: page cache. */
   readonly flush?: boolean;
   /** Partitions of an auto-created topic. */
@@ -83,7 +85,7 @@ function properties(options: KafkaOptions, dataDir: string, port: number): strin
 export function prepare(options: KafkaOptions = {}): LaunchConfig {
   const libs = kafkaLibs();
   const java = needJava(17);
-  const folder = scratchDir("kafka");
+  const folder = scratchDir("kafka", options.parent);
   const dataDir = join(folder, "log");
   mkdirSync(dataDir);
   const port = options.node?.port ?? freePort();

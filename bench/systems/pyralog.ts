@@ -13,6 +13,8 @@ import {
 } from "./system.ts";
 
 export interface PyralogOptions {
+  /** Where to create its folder. Defaults to the temporary directory. */
+  readonly parent?: string | undefined;
   /** Path of another Pyralog build to run instead of this checkout. */
   readonly executable?: string | undefined;
   /** Default: fsync, as in the node itself. */
@@ -62,7 +64,7 @@ export function prepare(options: PyralogOptions = {}): LaunchConfig {
   const { executable } = options;
   const { command, version } =
     executable === undefined ? nodeCommand() : { command: [executable], version: executable };
-  const folder = scratchDir("node");
+  const folder = scratchDir("node", options.parent);
   const dataDir = join(folder, "log");
   const port = options.port ?? 0;
   const durability = options.durability ?? "fsync";

@@ -19,6 +19,8 @@ export interface SystemOptions {
   /** Further settings of one cluster member, for Pyralog and for Kafka. */
   readonly memberSettings?: (node: NodeConfig) => readonly string[];
   readonly kafkaMemberSettings?: (node: NodeConfig) => Readonly<Record<string, string>>;
+  /** The folder in which the node with this ID, from 1, keeps its files. */
+  readonly parentOf?: (id: number) => string;
   /** Defaults to 1. The replication factor is the same, up to 3. */
   readonly nodes?: number;
 }
@@ -42,7 +44,7 @@ function prepareMember(
   port: number,
   config?: NodeConfig,
 ): LaunchConfig {
-  const node = config === undefined ? {} : { node: config };
+  const node = { parent: options.parentOf?.(config?.id ?? 1), ...(config && { node: config }) };
   const { executable, baseline, memberSettings, kafkaMemberSettings } = options;
   const settings = [...options.settings, ...((config && memberSettings?.(config)) ?? [])];
   const extra = { ...kafkaExtra, ...(config && kafkaMemberSettings?.(config)) };

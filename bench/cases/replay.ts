@@ -1,0 +1,125 @@
+// Measures a consumer of old records on a throttled volume with an empty page cache, while a light
+// producer writes to the same node. The batches of 120 partitions are interleaved.
+
+import { Volume } from "../../test/chaos/volume.ts";
+import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
+import * as api from "../../test/harness/kafka/apis.ts";
+import { Connection } from "../../test/harness/kafka/connection.ts";
+import type { Options } from "../harness/options.ts";
+import { compare, type Figures } from "../harness/rounds.ts";
+import { type Server, withServers, withTopic } from "../harness/servers.ts";
+import { percentile } from "../harness/stats.ts";
+import { batchOf } from "../load/saturate.ts";
+import { readAll } from "./consume.ts";
+
+/** Records of 1 KB per batch. */
+export const replayWorkloads: Readonly<Record<string, number>> = { "1k": 1, "8k": 8, "32k": 32 };
+const partitionCounts = { one: 1, tenth: 12, all: 120 };
+const recordBytes = 1000;
+/** More than a segment, so that no replayed record is in the active one. */
+const newerRecordCount = 280_000;
+
+function partitionsUpTo(count: number): number[] {
+  return Array.from({ length: count }, (_, index) => index);
+}
+
+/** Like the Java producer, sends a batch for each partition in one request. */
+async function fill({ system }: Server, topic: string, batch: Uint8Array, rounds: number) {
+  const connection = await Connection.open(system.address);
+  for (let round = 0; round < rounds; round += 1) {
+    const body = api.produceBody(topic, partitionsUpTo(partitionCounts.all), batch, -1);
+    for (const { error } of (await api.sendProduce(connection, body)).values())
+      if (error !== 0) throw new Error(`Produce to ${topic} returned error ${error}`);
+  }
+  connection.close();
+}
+
+/** Waits up to five minutes for sorting and writeback to end. */
+async function waitForWrites(volume: Volume): Promise<void> {
+  for (let tries = 0; tries < 100; tries += 1) {
+    const before = volume.traffic().writtenBytes;
+    await Bun.sleep(3000);
+    if (volume.traffic().writtenBytes - before < 1e6) return;
+  }
+  throw new Error("the server is still writing to its volume after five minutes");
+}
+
+/** Sends a record every 20 ms. Returns the latencies in ms, from the time that each was due. */
+async function produceUntil(connection: Connection, signal: AbortSignal): Promise<number[]> {
+  const latencies: number[] = [];
+  for (let dueMs = performance.now(); !signal.aborted; dueMs += 20) {
+    await Bun.sleep(Math.max(0, dueMs - performance.now()));
+    const { error } = await api.produce(connection, "newer", 0, batchOf(1, 100));
+    if (error !== 0) throw new Error(`Produce returned error ${error}`);
+    latencies.push(performance.now() - dueMs);
+  }
+  return latencies;
+}
+
+async function measure(
+  { system }: Server,
+  volume: Volume,
+  load: { partitions: number; rounds: number; batch: { bytes: number; records: number } },
+): Promise<Figures> {
+  const consumer = await Connection.open(system.address);
+  const producer = await Connection.open(system.address);
+  const offsets = new Map(partitionsUpTo(load.partitions).map((index) => [index, 0]));
+  const [before, startMs, done] = [volume.traffic(), performance.now(), new AbortController()];
+  const [ms, latencies] = await Promise.all([
+    readAll(consumer, "old", offsets, load.batch)
+      .then(() => performance.now() - startMs)
+      .finally(() => done.abort()),
+    produceUntil(producer, done.signal),
+  ]);
+  for (const connection of [consumer, producer]) connection.close();
+  const megabytes = (load.partitions * load.rounds * load.batch.bytes) / 1e6;
+  const after = volume.traffic();
+  return {
+    mb_per_s: (1000 * megabytes) / ms,
+    reads_per_mb: (after.reads - before.reads) / megabytes,
+    read_mb_per_mb: (after.readBytes - before.readBytes) / 1e6 / megabytes,
+    produce_p99_ms: percentile(latencies, 0.99),
+  };
+}
+
+async function compareReplays(
+  servers: readonly Server[],
+  volume: Volume,
+  options: Options,
+  workload: string,
+): Promise<void> {
+  const records = replayWorkloads[workload] ?? 1;
+  const roundsOf = (count: number) => Math.ceil(count / records / partitionCounts.all);
+  const rounds = roundsOf(options.count ?? (options.quick ? 250_000 : 2_000_000));
+  const encoded = batchOf(records, recordBytes);
+  for (const server of servers) {
+    await fill(server, "old", encoded, rounds);
+    await fill(server, "newer", encoded, roundsOf(newerRecordCount));
+    await waitForWrites(volume);
+  }
+  const batch = { bytes: encoded.length, records };
+  for (const [name, partitions] of Object.entries(partitionCounts)) {
+    const sides = servers.map((server) => ({
+      name: server.name,
+      prepare: () => volume.evict(),
+      measure: () => measure(server, volume, { partitions, rounds, batch }),
+    }));
+    await compare(sides, options, `${workload}-${name}`);
+  }
+}
+
+export async function benchReplay(options: Options): Promise<void> {
+  // The systems share the volume, so the scrubber would also read during the others' runs.
+  const settings = ["storage.scrub_rate=0", ...options.settings];
+  for (const workload of options.workloads) {
+    const volume = new Volume("ext4", "32G", undefined, cloudLimits);
+    await withServers({ ...options, settings, parentOf: () => volume.path }, (ours, others) => {
+      const servers = [ours, ...others];
+      return withTopic(servers, "old", partitionCounts.all, () =>
+        withTopic(servers, "newer", partitionCounts.all, () =>
+          compareReplays(servers, volume, options, workload),
+        ),
+      );
+    }).finally(() => volume.dispose());
+  }
+}
