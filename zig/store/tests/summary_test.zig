@@ -37,6 +37,7 @@ fn list_spans(node: *Node, id: u32, offset: i64, count: u6) !u64 {
         .bytes_max = 0,
         .min_one_batch = true,
     }, no_limit, std.mem.asBytes(&spans), &result));
+    try testing.expectEqual(offset + count, result.next);
     var bits: u64 = 0;
     for (spans[0 .. result.bytes / @sizeOf(Span)]) |span| bits |= @as(u64, 1) << @intCast(@as(i64, @trunc(span.start)) - offset);
     return bits;
@@ -144,6 +145,8 @@ test "summary: lookups match a scan with any order of offsets and timestamps, an
         defer node.destroy();
 
         const store = node.log();
+        // This dates the batches without a timestamp, which would otherwise end a page of spans.
+        node.disk.modified_ms = 0;
         if (seed % 2 == 0) store.summaries.segments_each = 11;
         if (seed % 10 == 4) store.options.summary_bytes = 5000;
         try node.open_streams(3);
