@@ -142,8 +142,8 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/partition/producers/producer_loader.ts",
-        "const hasQuorum = isCovered(",
-        "const hasQuorum = members.some(isDone) || isCovered(",
+        "if (load.contiguousTo >= limit ||",
+        "if (members.some(isDone) || load.contiguousTo >= limit ||",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,

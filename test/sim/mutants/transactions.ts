@@ -107,8 +107,8 @@ export const transactionBugs: readonly PlantedBug[] = [
     edits: [
       [
         loader,
-        "const hasQuorum = isCovered(",
-        "const hasQuorum = (this.#env.image.isTransactional(slot) && members.some(isDone)) || isCovered(",
+        "if (load.contiguousTo >= limit ||",
+        "if ((isTransactional && members.some(isDone)) || load.contiguousTo >= limit ||",
       ],
     ],
     violation: /T[1-4]/,
