@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import type { Slot } from "../../src/base/ids.ts";
-import { reconfiguredPerTick } from "../../src/core/partition/partition.ts";
+import { reconfiguredPerTick } from "../../src/core/partition/roles.ts";
 import { batchOf, produceBatch, produceRequest } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 

@@ -285,7 +285,7 @@ export class Broker implements Environment, PartitionListener {
       if (record.kind === "moves") this.availability.onMoves(record);
       const keepsEpochs = record.kind === "configs" || record.kind === "placements";
       this.image.apply(record, position, (change) => this.#onMetadataChange(change, keepsEpochs));
-      if (record.kind === "snapshot-end") this.partitions.onSnapshotLoaded();
+      if (record.kind === "snapshot-end") this.partitions.roles.onSnapshotLoaded();
     });
     assert(error === null, "committed metadata can be decoded");
     this.partitions.reserveSlots();
@@ -295,7 +295,7 @@ export class Broker implements Environment, PartitionListener {
 
   #onMetadataChange(change: MetadataChange, keepsEpochs: boolean): void {
     this.fetches.onMetadataChange(change);
-    this.partitions.onMetadataChange(change, keepsEpochs);
+    this.partitions.roles.onMetadataChange(change, keepsEpochs);
     if (change.kind === "epochs-changed") this.availability.onEpochsChange(change.slot);
     else if (change.kind === "topic-deleted") {
       this.availability.onTopicDeleted(change.topic);

@@ -1,7 +1,7 @@
 // The partition logs of one node: the only data path, for one node or many (ADR 28). API handlers and
 // coordinators use `Partitions` and never see replicas, epoch recovery or the store.
 //
-//   open     metadata -> stream_states -> replicator (recover, seal) -> open for clients
+//   open     metadata -> stream_states -> replicator (recover, seal) -> open for clients (roles.ts)
 //   append   offsets -> replicator -> write quorum -> high watermark -> `CommitWaiter`
 //   read     local store -> recent batches -> other replicas (reads.ts)
 //   compact  tail -> chunk files -> metadata -> every replica (compaction/cleaner.ts)
@@ -20,8 +20,7 @@
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { RetentionLimits } from "../../contracts/host/commands.ts";
-import { hasMember, isSoleMember } from "../../contracts/log/copyset.ts";
-import { type Gap, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
+import type { Gap } from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   type LeaderEpoch,
@@ -30,15 +29,13 @@ import {
   offset,
   type PartitionIndex,
   type Slot,
-  slot as slotOf,
   toLogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import { diskStallMs, openWaitMsMax, repairBytesPerMs } from "../../limits/limits.ts";
-import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
+import { diskStallMs, repairBytesPerMs } from "../../limits/limits.ts";
+import type { PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime } from "../../wire/batch.ts";
-import type { MetadataChange } from "../metadata/metadata.ts";
-import { type Proposal, replicationLimitsOf, Replicator } from "../replication/replication.ts";
+import type { Proposal, Replicator } from "../replication/replication.ts";
 import { BatchBuffers } from "./batch_buffers.ts";
 import { type CommitWaiter, CommitWaiters } from "./commit_waiters.ts";
 import { ChunkReplicas } from "./compaction/chunk_replicas.ts";
@@ -48,13 +45,13 @@ import { ReadLease } from "./compaction/read_lease.ts";
 import { DeposedAppends } from "./deposed_appends.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
-import { type Environment, erasureIntervalOf, logPartition } from "./environment.ts";
+import type { Environment } from "./environment.ts";
 import { Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { LogOffsets } from "./log_offsets.ts";
-import { type AppendContext, type OpenPartition, PendingAppend } from "./pending_append.ts";
+import { type AppendContext, PendingAppend } from "./pending_append.ts";
 import { PeerChannel } from "./peer_channel.ts";
 import { type AnyMessage, isReplicationMessage, kindsWithoutReplica } from "./peer_messages.ts";
 import { ProducerLoader } from "./producers/producer_loader.ts";
@@ -80,6 +77,7 @@ import { RemoteIo } from "./tiered_storage/remote_io.ts";
 import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
 import { Uploader } from "./tiered_storage/uploader.ts";
 import { Conflicts } from "./conflicts.ts";
+import { type OnReady, Roles } from "./roles.ts";
 
 export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
@@ -105,16 +103,8 @@ export interface PartitionListener {
   onAppend(slot: Slot, records: number, bytes: number): void;
 }
 
-/** Receives a Kafka error code. */
-type OnReady = (code: number) => void;
-
 /** A listener charges its requests after it has submitted those of one socket read. */
 const unchargedRequestBytesMax = 1024 * 1024;
-/**
- * The `#reconfigured` partitions that a tick visits. Each may propose an epoch bump, which every node
- * has to apply, so there are fewer while the controller has yet to commit earlier proposals.
- */
-export const reconfiguredPerTick = { normal: 256, proposing: 8 } as const;
 
 export class Partitions {
   readonly disk = new DiskCredit();
@@ -123,6 +113,7 @@ export class Partitions {
   readonly peers: PeerChannel;
   readonly buffers: BatchBuffers;
   readonly streams: StreamStates;
+  readonly roles: Roles;
   readonly producers: ProducerStates;
   readonly transactions: PartitionTransactions;
   readonly reads: Reads;
@@ -137,35 +128,20 @@ export class Partitions {
   readonly blocks: BlockSizes;
   readonly spans: SpanReads;
   readonly clock: ClusterClock;
-  /** Times that this process has taken over a partition from a previous leader. */
-  electionCount = 0;
   /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
   hasServed = false;
   readonly #env: Environment;
   readonly #listener: PartitionListener;
-  readonly #deposed: DeposedAppends;
   readonly #offsets = new LogOffsets();
   readonly #appends: AppendContext;
   readonly #host: ReplicationHost;
   readonly #backlog: StoreBacklog;
   readonly #conflicts: Conflicts;
   readonly #loader: ProducerLoader;
-  /** Null until this boot is registered: earlier metadata describes the previous process. */
-  #replicator: Replicator | null = null;
   #reservedSlots = 0;
   /** The metadata index at which the throttles were last configured. */
   #throttlesIndex = 0;
   #progress = { written: toLogPosition(0), durable: toLogPosition(0) };
-  /** By slot. */
-  readonly #open: (OpenPartition | undefined)[] = [];
-  /** For a node in limbo: the epochs at registration of partitions whose stream is not open yet. */
-  readonly #epochsAtRegistration = new Map<Slot, PartitionEpochs>();
-  /**
-   * Idle partitions whose new durability or desired placement the replicator has not seen, because one
-   * config can change those of every partition. It sees them before any append or peer message.
-   */
-  readonly #reconfigured = new Set<Slot>();
-  readonly #openWaiters = new Map<Slot, { readonly since: number; readonly waiters: OnReady[] }>();
   readonly #retention: Retention;
   readonly #trims: TrimProposals;
 
@@ -210,15 +186,29 @@ export class Partitions {
     this.cleaner = features.register(new Cleaner(env, peers, this));
     this.followerFetch = features.register(new FollowerFetch(env, peers, this, listener));
     this.transactions = features.register(new PartitionTransactions(env, peers, this, wake));
-    this.#deposed = features.register(new DeposedAppends(env));
+    const deposed = features.register(new DeposedAppends(env));
     this.blocks = features.register(new BlockSizes(env, this));
     this.#retention = features.register(new Retention(env, this));
     this.#conflicts = features.register(new Conflicts(env, this.#host));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
-    const [offsets, buffers, deposed] = [this.#offsets, this.buffers, this.#deposed];
+    const [offsets, buffers, conflicts] = [this.#offsets, this.buffers, this.#conflicts];
     const { recent } = this.reads;
     this.#appends = { env, listener, offsets, features, buffers, recent, deposed };
+    const parts = {
+      offsets,
+      conflicts,
+      deposed,
+      wakeFetches: wake,
+      onStarted: () => this.#onStarted(),
+    };
+    this.roles = new Roles(env, this, this.#host, parts);
+  }
+
+  #onStarted(): void {
+    this.hasServed = true;
+    this.roles.started.onDiskProgress(this.#progress.written, this.#progress.durable, this.#host);
+    this.#configureThrottles();
   }
 
   /** Whether the metadata names this node as the leader. The partition may not be open yet. */
@@ -235,13 +225,13 @@ export class Partitions {
   isLocal(slot: Slot): boolean {
     return this.streams.isLocal(slot);
   }
-  /** Whether the local store has the partition's stream open, as leader or follower. */
+  /** Whether the local store has returned the partition's stream, as leader or follower. */
   isStored(slot: Slot): boolean {
-    return this.streams.isOpen(slot) && this.#env.image.slotTopic(slot) !== undefined;
+    return this.streams.isStored(slot) && this.#env.image.slotTopic(slot) !== undefined;
   }
   /** Whether the local replica may have lost batches. */
   isInLimbo(slot: Slot): boolean {
-    return this.#started.member.limboEpochOf(slot) !== 0;
+    return this.roles.started.member.limboEpochOf(slot) !== 0;
   }
   /** Whether this process has stored a batch of the partition from an idempotent producer. */
   hasStoredProducers(slot: Slot): boolean {
@@ -249,14 +239,14 @@ export class Partitions {
   }
   /** Whether the appends to an open partition are stored only on this node's disk. */
   isSoleReplica(slot: Slot): boolean {
-    return this.#open[slot]?.leader.isSoleReplica ?? true;
+    return this.roles.leaderOf(slot)?.isSoleReplica ?? true;
   }
   isLagging(slot: Slot, node: NodeId): boolean {
-    return this.#open[slot]?.leader.isLagging(node) === true;
+    return this.roles.leaderOf(slot)?.isLagging(node) === true;
   }
   /** Whether the partition's uncommitted batches can only wait for an offline replica. */
   isQuorumOffline(slot: Slot): boolean {
-    return this.#started.isQuorumOffline(slot);
+    return this.roles.started.isQuorumOffline(slot);
   }
   /** Whether ticks still have partitions to open, reconfigure or check, or producer state to replay. */
   get hasBacklog(): boolean {
@@ -264,7 +254,7 @@ export class Partitions {
       this.streams.hasBacklog ||
       this.#loader.hasBacklog ||
       this.#retention.hasBacklog ||
-      this.#reconfigured.size > 0
+      this.roles.hasBacklog
     );
   }
   /** The leader epoch of an open partition. */
@@ -281,7 +271,7 @@ export class Partitions {
   /** Exact for an open partition; on a follower, the highest value received so far. */
   highWatermarkOf(slot: Slot): Offset {
     if (this.isOpen(slot) || !this.isStored(slot)) return this.#offsets.highWatermarkOf(slot);
-    return this.#started.member.highWatermarkOf(slot);
+    return this.roles.started.member.highWatermarkOf(slot);
   }
 
   /** The size of the local replica, in segments and chunks. */
@@ -303,12 +293,7 @@ export class Partitions {
     Replicator,
     "repair" | "repairSource" | "windows" | "blockedSlots"
   > | null {
-    return this.#replicator;
-  }
-
-  get #started(): Replicator {
-    assert(this.#replicator !== null, "the node is registered");
-    return this.#replicator;
+    return this.roles.replicator;
   }
 
   /**
@@ -317,14 +302,7 @@ export class Partitions {
    * result when epoch recovery takes longer than `openWaitMsMax`.
    */
   whenOpen(slot: Slot, then: OnReady): void {
-    const { image, now } = this.#env;
-    if (image.slotTopic(slot) === undefined) return then(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
-    if (this.isOpen(slot)) return then(ErrorCode.NONE);
-    if (!this.isLeader(slot)) return then(ErrorCode.NOT_LEADER_OR_FOLLOWER);
-    const pending = this.#openWaiters.get(slot);
-    if (pending === undefined) this.#openWaiters.set(slot, { since: now, waiters: [then] });
-    else pending.waiters.push(then);
-    if (this.#replicator !== null) this.streams.open(slot);
+    this.roles.whenOpen(slot, then);
   }
 
   /**
@@ -335,7 +313,7 @@ export class Partitions {
     if (!this.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
     const hasSpace = (canWaitForCredit && this.canWaitForDisk) || this.disk.canStage(bytes);
     if (!hasSpace && this.isSoleReplica(slot)) return ErrorCode.KAFKA_STORAGE_ERROR;
-    return this.#started.isFull(slot, bytes) ? ErrorCode.NOT_ENOUGH_REPLICAS : ErrorCode.NONE;
+    return this.roles.started.isFull(slot, bytes) ? ErrorCode.NOT_ENOUGH_REPLICAS : ErrorCode.NONE;
   }
 
   /**
@@ -365,9 +343,9 @@ export class Partitions {
     recordCount = count,
     owner = nodeOwner,
   ): Offset {
-    const replicator = this.#started;
-    this.#applyConfigs(slot);
-    const partition = this.#openPartitionOf(slot);
+    const replicator = this.roles.started;
+    this.roles.applyConfigs(slot);
+    const partition = this.roles.leadershipOf(slot);
     const base = this.#offsets.assign(slot, count);
     const [end, bytes] = [offset(base + count), batch.byteLength];
     this.#listener.onAppend(slot, recordCount, bytes);
@@ -379,13 +357,6 @@ export class Partitions {
       assert(result === "accepted", "a checked append is accepted");
     }
     return base;
-  }
-
-  #openPartitionOf(slot: Slot): OpenPartition {
-    if (this.#open[slot] === undefined) this.#applyEpochs(slot);
-    const partition = this.#open[slot];
-    assert(partition !== undefined, "an open partition has a leader");
-    return partition;
   }
 
   #withAppendTime(batch: Uint8Array, time: number): Uint8Array {
@@ -402,14 +373,14 @@ export class Partitions {
    */
   whenCommitted(slot: Slot, end: Offset, waiter: CommitWaiter): void {
     assert(end > this.highWatermarkOf(slot) && end <= this.endOf(slot), "the offset is in flight");
-    (this.#openPartitionOf(slot).commitWaiters ??= new CommitWaiters()).add(end, waiter);
+    (this.roles.leadershipOf(slot).commitWaiters ??= new CommitWaiters()).add(end, waiter);
   }
 
   /** Starts the epoch bump that makes an open partition transactional. Repeat it until that happens. */
   makeTransactional(slot: Slot): void {
-    if (this.#open[slot] === undefined) this.#applyEpochs(slot);
+    this.roles.leadershipOf(slot);
     this.#host.transactional.add(slot);
-    this.#started.bump(slot, this.#host);
+    this.roles.started.bump(slot, this.#host);
   }
 
   /** Proposes a log start offset, a batch boundary, below which everything has expired under `limits`. */
@@ -423,7 +394,7 @@ export class Partitions {
         this.disk.credit = input.credit;
         this.disk.written = input.written;
         this.#progress = input;
-        this.#replicator?.onDiskProgress(input.written, input.durable, this.#host);
+        this.roles.replicator?.onDiskProgress(input.written, input.durable, this.#host);
         return this.#backlog.drain(this.#receive);
       case "disk-state":
         this.disk.isWritable = input.isWritable;
@@ -436,17 +407,17 @@ export class Partitions {
         this.disk.deletedStreamCount = input.count;
         return;
       case "opened":
-        return this.#onStreamOpened(input.slot, input.partition);
+        return this.roles.onStreamOpened(input.slot, input.partition);
       case "digest-read": {
         const { digest, isConclusive } = input.outcome;
-        return this.#started.onDigest(input.request, digest, isConclusive, this.#host);
+        return this.roles.started.onDigest(input.request, digest, isConclusive, this.#host);
       }
       case "batch-read":
-        return this.#started.onBatchRead(input.request, input.outcome, this.#host);
+        return this.roles.started.onBatchRead(input.request, input.outcome, this.#host);
       case "corrupt":
         // A local partition has no other replica to repair from.
         if (this.isLocal(input.slot)) return;
-        this.#replicator?.onCorruption(input.slot);
+        this.roles.replicator?.onCorruption(input.slot);
         return this.isr.report(input.slot, { node: this.#env.settings.nodeId, from: 0, epoch: 0 });
       case "peer":
         return this.peers.receive(input.from, input.message, this.#receiveOrDefer);
@@ -463,16 +434,16 @@ export class Partitions {
   };
 
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
-    this.#applyConfigs(message.slot);
+    this.roles.applyConfigs(message.slot);
     if (!this.isStored(message.slot)) {
       // The member keeps a batch until the stream is open. The senders of dropped messages retry.
       this.streams.openIfQueued(message.slot);
       if (!kindsWithoutReplica.has(message.kind)) return;
     }
     this.hasServed = true;
-    if (message.kind === "stored") return this.#started.receive(from, message, this.#host);
+    if (message.kind === "stored") return this.roles.started.receive(from, message, this.#host);
     if (message.kind === "store") {
-      this.#replicator?.receive(from, message, this.#host);
+      this.roles.replicator?.receive(from, message, this.#host);
       return this.followerFetch.onLeaderMessage(message.slot, message.batch.byteLength);
     }
     if (!isReplicationMessage(message) || message.kind === "read-response") {
@@ -483,26 +454,25 @@ export class Partitions {
     switch (message.kind) {
       case "release":
         if (this.followerFetch.respondToProbe(from, message))
-          return this.#open[message.slot]?.leader.addReader(from);
-        this.#replicator?.receive(from, message, this.#host);
+          return this.roles.leaderOf(message.slot)?.addReader(from);
+        this.roles.replicator?.receive(from, message, this.#host);
         return this.followerFetch.onLeaderMessage(message.slot, 0);
       case "window-probe":
       case "window-update":
-        return this.#replicator?.receive(from, message, this.#host);
+        return this.roles.replicator?.receive(from, message, this.#host);
       case "read":
-        this.#started.receive(from, message, this.#host);
+        this.roles.started.receive(from, message, this.#host);
         return this.followerFetch.wakeIfAdvanced(message.slot);
       default:
-        return this.#started.receive(from, message, this.#host);
+        return this.roles.started.receive(from, message, this.#host);
     }
   };
 
   tick(intervalMs: number | undefined): void {
     const { now, effects } = this.#env;
-    for (const [slot, { since }] of this.#openWaiters)
-      if (now - since >= openWaitMsMax) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    this.roles.expireWaiters();
     this.peers.requests.tick();
-    if (this.#replicator === null) return;
+    if (this.roles.replicator === null) return;
     this.diskWatch.tick(now, intervalMs ?? Infinity, {
       staged: this.#host.staged,
       progress: this.#progress,
@@ -512,16 +482,18 @@ export class Partitions {
     });
     if (!this.canWaitForDisk) this.#expireDiskReads();
     this.streams.tick();
-    if (this.#reconfigured.size > 0) {
-      const count = reconfiguredPerTick[this.#host.isProposing ? "proposing" : "normal"];
-      for (const slot of this.#reconfigured.values().take(count)) this.#applyConfigs(slot);
-    }
+    this.roles.reconfigureSome();
     this.buffers.tick(now);
     for (const feature of this.features.all) feature.tick?.();
     const { capacity, used } = this.#env.budgets.replication;
-    this.#replicator.tick(now, this.#host, intervalMs, Math.max(capacity / 2, capacity - used));
+    this.roles.replicator.tick(
+      now,
+      this.#host,
+      intervalMs,
+      Math.max(capacity / 2, capacity - used),
+    );
     this.isr.tick();
-    this.unclean.tick(this.#replicator);
+    this.unclean.tick(this.roles.replicator);
     this.#configureThrottles();
     effects.disk.sweep(this.#isNeeded);
   }
@@ -541,8 +513,10 @@ export class Partitions {
       configs.brokerValue(name) === null
         ? repairBytesPerMs
         : Math.max(1, configs.brokerNumber(name) / 1000);
-    this.#started.repair.throttle.bytesPerMs = rateOf("follower.replication.throttled.rate");
-    this.#started.repairSource.throttle.bytesPerMs = rateOf("leader.replication.throttled.rate");
+    this.roles.started.repair.throttle.bytesPerMs = rateOf("follower.replication.throttled.rate");
+    this.roles.started.repairSource.throttle.bytesPerMs = rateOf(
+      "leader.replication.throttled.rate",
+    );
   }
 
   #hasClosed(slot: Slot, gap: Gap): boolean {
@@ -552,18 +526,8 @@ export class Partitions {
         : this.streams.isAssigned(slot));
     const hasBatches = this.isLocal(slot)
       ? !this.isInLimbo(slot)
-      : this.#started.repair.hasClosed(slot, gap);
+      : this.roles.started.repair.hasClosed(slot, gap);
     return hasBatches && this.chunks.isComplete(slot);
-  }
-
-  #applyGap(slot: Slot): void {
-    const gap = this.#env.image.gaps.find(slot, this.#env.settings.nodeId);
-    if (gap !== undefined) this.#started.applyGap(slot, gap);
-  }
-
-  #prioritizeGap(slot: Slot): void {
-    const gap = this.#env.image.gaps.find(slot, this.#env.settings.nodeId);
-    if (gap !== undefined) this.#replicator?.repair.prioritize(slot, gap.from);
   }
 
   /** Whether the store must keep a stream that it has. */
@@ -584,8 +548,7 @@ export class Partitions {
   }
 
   readonly #canPropose = (proposal: Proposal): boolean => {
-    if (proposal.kind === "repaired")
-      return this.#epochsAtRegistration.size === 0 && this.chunks.isRepaired;
+    if (proposal.kind === "repaired") return !this.roles.hasPendingLimbo && this.chunks.isRepaired;
     if (proposal.kind !== "caught-up") return true;
     if (!this.chunks.isComplete(proposal.slot)) return false;
     return this.isStored(proposal.slot) && this.#loader.pullSnapshot(proposal.slot, proposal.since);
@@ -598,7 +561,7 @@ export class Partitions {
     this.#reservedSlots = slotCount;
     this.#offsets.reserve(slotCount);
     this.streams.reserve(slotCount);
-    while (this.#open.length < slotCount) this.#open.push(undefined);
+    this.roles.reserve(slotCount);
     for (const feature of this.features.all) feature.onSlotsAdded?.(slotCount);
   }
 
@@ -607,251 +570,18 @@ export class Partitions {
     const local = [this.reads, this.timeLookups, this.spans, this.chunks.io].map(
       (each) => each.local,
     );
-    return [...local, this.remote.io.tasks, this.#env.proposals, this.#started.member];
+    return [...local, this.remote.io.tasks, this.#env.proposals, this.roles.started.member];
   }
 
   /** Visits every pending acknowledgment, so call it once for many deleted partitions. */
   dropDeletedAcks(): void {
-    this.#started.member.dropAcks((slot) => this.#env.image.slotTopic(slot) === undefined);
+    this.roles.started.member.dropAcks((slot) => this.#env.image.slotTopic(slot) === undefined);
   }
 
   /** Clears the columns of a deleted partition. */
   resetSlot(slot: Slot): void {
     this.#offsets.reset(slot);
-    this.#replicator?.reset(slot);
+    this.roles.replicator?.reset(slot);
     this.isr.reset(slot);
-  }
-
-  /** `keepsEpochs` means that the record changes only configs or desired placements. */
-  onMetadataChange(change: MetadataChange, keepsEpochs: boolean): void {
-    this.reserveSlots();
-    if (change.kind === "node-changed") return this.#onNodeChanged(change.node);
-    if (change.kind === "isr-changed") {
-      this.isr.onIsrChange(change.slot);
-      if (this.isStored(change.slot)) this.#applyGap(change.slot);
-      return this.#prioritizeGap(change.slot);
-    }
-    if (keepsEpochs && "slot" in change && this.#isIdle(change.slot)) {
-      this.#reconfigured.add(change.slot);
-      return this.#reportChange(change.slot);
-    }
-    if ("slot" in change) return this.#reconcile(change.slot);
-    for (const each of change.slots) {
-      const slot = slotOf(each);
-      if (change.kind === "topic-deleted") this.#remove(slot, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
-      else if (this.isStored(slot)) this.#configureRetention(slot);
-      this.#reportChange(slot);
-    }
-  }
-
-  /** Starts replication if the snapshot includes this boot's registration. */
-  onSnapshotLoaded(): void {
-    this.reserveSlots();
-    if (this.#replicator === null) this.#onNodeChanged(this.#env.settings.nodeId);
-  }
-
-  #onNodeChanged(node: NodeId): void {
-    const { image, settings, now } = this.#env;
-    const record = image.nodeOf(node);
-    if (record === undefined) return this.#replicator?.removeNode(node);
-    if (this.#replicator !== null)
-      return this.#replicator.applyNode(record, this.#host, image.isLoadingSnapshot);
-    if (node !== settings.nodeId || record.bootId !== settings.bootId) return;
-    // A snapshot lists the nodes before the partitions, which must all be known to enter limbo.
-    if (image.isLoadingSnapshot) return;
-    const replicator = new Replicator(record, replicationLimitsOf(settings.memory), []);
-    this.#replicator = replicator;
-    this.hasServed = true;
-    replicator.onDiskProgress(this.#progress.written, this.#progress.durable, this.#host);
-    for (const each of image.nodes()) replicator.applyNode(each, this.#host);
-    for (let index = 0; index < image.slotCount; index += 1) {
-      const slot = slotOf(index);
-      if (record.isLimbo && this.streams.isAssigned(slot))
-        this.#epochsAtRegistration.set(slot, image.epochsOf(slot));
-      this.streams.openEventually(slot, Infinity);
-    }
-    for (const feature of this.features.all) feature.onNodeRegistered?.();
-    this.#configureThrottles();
-    replicator.tick(now, this.#host);
-  }
-
-  #onStreamOpened(slot: Slot, stored: OpenedPartition | null): void {
-    const { image, settings } = this.#env;
-    if (image.slotTopic(slot) === undefined) return;
-    this.streams.onOpened(slot, stored);
-    if (stored === null) return this.#finishOpen(slot, ErrorCode.KAFKA_STORAGE_ERROR);
-    const { member } = this.#started;
-    member.restore({
-      slot,
-      fence: stored.fence,
-      epoch: stored.epoch,
-      highWatermark: stored.highWatermark,
-    });
-    const epochs = image.epochsOf(slot);
-    if (this.#conflicts.detectStored(slot, epochs, stored)) return this.#hold(slot);
-    const last = unsealedEpoch(epochs);
-    assert(last !== undefined, "a partition has an unsealed epoch");
-    const wasSoleReplica =
-      last.leader === settings.nodeId && isSoleMember(last.placement.table, last.leader);
-    if (wasSoleReplica && last.epoch < epochs.current) {
-      // Batches of older epochs beyond `start` are orphans. A corrupt frame's epoch is unknown.
-      const hasBatches = stored.epoch >= last.epoch || stored.isCorrupt;
-      member.recoverSoleEpoch(slot, last.epoch, hasBatches ? stored.end : last.start);
-    } else if (stored.isCorrupt) member.onFenceLost(slot, epochs.current);
-    this.#applyGap(slot);
-    const registered = this.#epochsAtRegistration.get(slot);
-    if (registered !== undefined) this.#started.applyRegistration(slot, registered, this.#host);
-    this.#epochsAtRegistration.delete(slot);
-    this.#configureRetention(slot);
-    this.#reconcile(slot);
-  }
-
-  #isIdle(slot: Slot): boolean {
-    return this.isStored(slot) && this.#started.isIdle(slot);
-  }
-
-  #applyConfigs(slot: Slot): void {
-    if (this.#reconfigured.size > 0 && this.#reconfigured.has(slot)) this.#applyRole(slot);
-  }
-
-  #reconcile(slot: Slot): void {
-    this.#applyRole(slot);
-    this.#reportChange(slot);
-  }
-
-  #reportChange(slot: Slot): void {
-    for (const feature of this.features.all) feature.onChange?.(slot);
-  }
-
-  /** Brings this node's role in line with the metadata. */
-  #applyRole(slot: Slot): void {
-    this.#reconfigured.delete(slot);
-    this.#deposed.resolve(slot);
-    if (this.#replicator === null) return;
-    if (this.#conflicts.has(slot)) {
-      if (!this.#conflicts.release(slot)) return;
-      if (this.streams.isAssigned(slot)) return this.streams.reopen(slot);
-      return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
-    }
-    if (!this.isStored(slot)) {
-      if (this.#epochsAtRegistration.has(slot) && !this.streams.isAssigned(slot))
-        this.#epochsAtRegistration.delete(slot);
-      return this.streams.openEventually(slot);
-    }
-    // Before the assignment, which a seal ends if it leaves this node's epoch empty.
-    if (this.#conflicts.detectOpen(slot, this.#replicator)) return this.#hold(slot);
-    if (!this.streams.isAssigned(slot)) return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
-    this.#applyEpochs(slot);
-    // Until a local partition's first append in an epoch, its replication state follows from the
-    // metadata. Dropping it leaves an idle partition only its `Replica`.
-    const isUnwritten = this.endOf(slot) === this.#env.image.targetStartOf(slot);
-    if (isUnwritten && this.isLocal(slot) && this.#open[slot]?.leader.isOpen === true) {
-      this.#open[slot] = undefined;
-      this.#replicator.remove(slot);
-    }
-  }
-
-  #applyEpochs(slot: Slot): void {
-    const epochs = this.#env.image.epochsOf(slot);
-    const previous = this.#open[slot]?.leader;
-
-    this.#started.applyEpochs(slot, epochs, this.#host);
-    this.#prioritizeGap(slot);
-    const leader = this.#started.leaderOf(slot);
-    const isSame =
-      previous === undefined ? leader?.currentEpoch === this.epochOf(slot) : leader === previous;
-    if (!isSame) this.#stepDown(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
-    if (!this.isLeader(slot)) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
-    if (leader === undefined) return;
-    assert(this.logStartOf(slot) <= leader.committedTo, "only committed records are trimmed");
-    const partition = (this.#open[slot] ??= {
-      leader,
-      isStoredElsewhere: false,
-      commitWaiters: null,
-    });
-    assert(partition.leader === leader, "a partition closes when its leader ends");
-    const { table } = epochs.epochs.at(-1)?.placement ?? epochs.placement;
-    const isMember = hasMember(table, this.#env.settings.nodeId);
-    if (isMember && partition.isStoredElsewhere) this.reads.recent.drop(slot);
-    partition.isStoredElsewhere = !isMember;
-    if (isSame) this.#offsets.bump(slot, epochs.current);
-    else this.#becomeLeader(slot, epochs, leader.end);
-    assert(
-      this.highWatermarkOf(slot) === leader.committedTo,
-      "clients see the leader's high watermark",
-    );
-    assert(this.endOf(slot) >= leader.end, "every replicated offset was assigned");
-  }
-
-  #becomeLeader(slot: Slot, { current, epochs }: PartitionEpochs, end: Offset): void {
-    const sealed = epochs.at(-2);
-    if (sealed?.lossPossible === true) {
-      const because =
-        sealed.abandoned === undefined
-          ? "every replica that stored them lost its unsynced data"
-          : "of an unclean election";
-      const fields = { fromOffset: sealed.end, epoch: sealed.epoch, because };
-      logPartition(this.#env, slot, "error", "records-may-be-lost", fields);
-    }
-    this.#offsets.open(slot, current, end);
-    if (current > 1) this.electionCount += 1;
-    for (const feature of this.features.all) feature.onLeadershipGained?.(slot);
-    this.#finishOpen(slot, ErrorCode.NONE);
-    this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
-  }
-
-  #stepDown(slot: Slot, code: number): void {
-    if (!this.#offsets.isOpen(slot)) return;
-    this.#offsets.close(slot);
-    const commitWaiters = this.#open[slot]?.commitWaiters;
-    this.#open[slot] = undefined;
-    commitWaiters?.fail(slot);
-    for (const feature of this.features.all) feature.onLeadershipLost?.(slot, code);
-    this.#host.transactional.delete(slot);
-    this.#reportChange(slot);
-    this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
-  }
-
-  /** Deletes the local replica and fails waiting requests with `code`. */
-  #remove(slot: Slot, code: number): void {
-    this.#conflicts.remove(slot);
-    this.streams.remove(slot);
-    this.#closeReplica(slot, code);
-  }
-
-  /** Leaves a conflicting replica on disk as it is. */
-  #hold(slot: Slot): void {
-    this.streams.hold(slot);
-    this.#closeReplica(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
-  }
-
-  #closeReplica(slot: Slot, code: number): void {
-    this.#reconfigured.delete(slot);
-    this.#epochsAtRegistration.delete(slot);
-    this.#host.idempotent.delete(slot);
-    this.#replicator?.remove(slot);
-    this.#stepDown(slot, code);
-    for (const feature of this.features.all) feature.onRemoved?.(slot, code);
-    this.#finishOpen(slot, code);
-    this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
-  }
-
-  #finishOpen(slot: Slot, code: number): void {
-    const pending = this.#openWaiters.get(slot);
-    this.#openWaiters.delete(slot);
-    for (const then of pending?.waiters ?? []) then(code);
-  }
-
-  #configureRetention(slot: Slot): void {
-    const { image, effects } = this.#env;
-    const topic = image.slotTopic(slot);
-    assert(topic !== undefined, "a stored partition has a topic");
-    const { retentionMs, retentionBytes } = topic;
-    effects.disk.setRetention(
-      slot,
-      retentionMs,
-      retentionBytes,
-      erasureIntervalOf(this.#env, topic),
-    );
   }
 }

@@ -16,7 +16,7 @@ import type { FetchWaiters } from "./reads/follower_fetch.ts";
 import type { RecentBatches } from "./reads/recent_batches.ts";
 
 /** An open partition. A local one gets this at its first append, so that an idle one needs no object. */
-export interface OpenPartition {
+export interface Leadership {
   readonly leader: Leader;
   /** Whether its new batches are stored only on other nodes. */
   isStoredElsewhere: boolean;
@@ -40,7 +40,7 @@ export class PendingAppend implements AppendWaiter {
   /** From `BatchBuffers`. Null while the batch has not been copied, and once the cache owns it. */
   copy: Uint8Array | null = null;
   readonly #context: AppendContext;
-  readonly #partition: OpenPartition;
+  readonly #partition: Leadership;
   readonly #base: Offset;
   readonly #end: Offset;
   readonly #bytes: number;
@@ -50,7 +50,7 @@ export class PendingAppend implements AppendWaiter {
 
   constructor(
     context: AppendContext,
-    partition: OpenPartition,
+    partition: Leadership,
     base: Offset,
     end: Offset,
     bytes: number,

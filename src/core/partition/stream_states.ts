@@ -17,7 +17,7 @@ import { type Offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import type { OpenedPartition } from "../../contracts/host/node_contract.ts";
 import type { Environment } from "./environment.ts";
 
-const State = { closed: 0, opening: 1, open: 2, held: 3 } as const;
+const State = { closed: 0, opening: 1, stored: 2, held: 3 } as const;
 const opensPerTick = 64;
 const trimsPerTick = 64;
 
@@ -52,8 +52,8 @@ export class StreamStates {
     this.#logStart = ensureCapacity(this.#logStart, count);
   }
 
-  isOpen(slot: Slot): boolean {
-    return u8At(this.#state, slot) === State.open;
+  isStored(slot: Slot): boolean {
+    return u8At(this.#state, slot) === State.stored;
   }
 
   /** Whether this node is the leader and the only replica, in every retained and planned epoch. */
@@ -125,7 +125,7 @@ export class StreamStates {
   /** `stored` is null if the store could not open the stream. */
   onOpened(slot: Slot, stored: OpenedPartition | null): void {
     assert(u8At(this.#state, slot) === State.opening, "only an opening stream opens");
-    this.#state[slot] = stored === null ? State.closed : State.open;
+    this.#state[slot] = stored === null ? State.closed : State.stored;
     if (stored === null) this.#failed.add(slot);
     else this.#logStart[slot] = stored.logStart;
   }

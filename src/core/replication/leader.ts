@@ -153,7 +153,8 @@ export class Leader {
   get end(): Offset {
     return this.next;
   }
-  get isOpen(): boolean {
+  /** False while the epoch drains or is frozen for a bump. */
+  get isAppending(): boolean {
     return this.state === "open";
   }
   get isFrozen(): boolean {
@@ -176,7 +177,7 @@ export class Leader {
     const { shift } = this.placement;
     const blocks = blockOf(shift, this.next) - blockOf(shift, this.highWatermark);
     return (
-      this.isOpen &&
+      this.isAppending &&
       blocks <= blocksInFlightMax &&
       this.window.length - this.committedCount < batchesInFlightMax &&
       (this.bytesInFlight === 0 || this.bytesInFlight + bytes <= bytesInFlightMax)
@@ -197,7 +198,7 @@ export class Leader {
   ): void {
     const bytes = batch === null ? 0 : batch.byteLength;
     if (batch === null)
-      assert(this.isOpen && this.isSoleReplica, "only a sole replica skips sending");
+      assert(this.isAppending && this.isSoleReplica, "only a sole replica skips sending");
     else assert(this.canAppend(bytes), "an append fits in the window");
     assert(count > 0, "a batch has records");
     const { next: base, epoch, placement } = this;
@@ -386,7 +387,7 @@ export class Leader {
   isDue(now: number): boolean {
     const { probeMs, laggingMs, leaderResignAfterMs } = this.limits;
     if (this.hasRestartedMember) return true;
-    if (!this.isOpen || this.isReleaseUrgent || this.lagging.length > 0) return true;
+    if (!this.isAppending || this.isReleaseUrgent || this.lagging.length > 0) return true;
     const waitedMs = now - (this.window[0]?.firstSentAt ?? now);
     return waitedMs >= Math.min(probeMs, laggingMs, leaderResignAfterMs) || this.missed.size > 0;
   }
@@ -436,12 +437,12 @@ export class Leader {
   /** Whether ticks have no effect until the next input. */
   get isIdle(): boolean {
     if (this.isReleaseUrgent || this.hasRestartedMember) return false;
-    return this.window.length === 0 && this.missed.size === 0 && this.isOpen;
+    return this.window.length === 0 && this.missed.size === 0 && this.isAppending;
   }
 
   /** Whether commits have stalled for so long that another replica should try to lead. */
   isBelowQuorum(now: number): boolean {
-    if (this.next === this.highWatermark || !this.isOpen || this.isSoleReplica) return false;
+    if (this.next === this.highWatermark || !this.isAppending || this.isSoleReplica) return false;
     // Allow for sending the batch, the resend timeout, and sending it again.
     const { bytes, queueMs, placement, base, acks, marks } = elementAt(
       this.window,
@@ -489,7 +490,7 @@ export class Leader {
    * off, and repair would pull them again.
    */
   hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
-    if (!this.isOpen) return false;
+    if (!this.isAppending) return false;
     if (this.hasRestartedMember) return true;
     const isDue = now - this.openedAt >= this.gapEpochMs;
     const { gapRecoveredMs } = this.limits;
@@ -551,7 +552,7 @@ export class Leader {
    */
   freeze(now: number, effects: ReplicationEffects, drainMs = 0): void {
     if (this.isFrozen) return;
-    this.drainMs = this.isOpen ? drainMs : Math.min(this.drainMs, drainMs);
+    this.drainMs = this.isAppending ? drainMs : Math.min(this.drainMs, drainMs);
     const canWait = now - this.committedAt < this.drainMs;
     const mustWait =
       this.uncommitted().some(({ batch }) => canWait || batch === null) ||

@@ -148,7 +148,8 @@ export class Replicator {
   *blockedSlots(): Iterable<Slot> {
     for (const slot of this.busy) {
       const leader = this.leaderOf(slot);
-      if (leader !== undefined && (!leader.isOpen || leader.isBelowQuorum(this.now))) yield slot;
+      if (leader !== undefined && (!leader.isAppending || leader.isBelowQuorum(this.now)))
+        yield slot;
     }
   }
 
@@ -628,7 +629,7 @@ export class Replicator {
     effects: ReplicationEffects,
   ): boolean {
     const { leader, parked } = this.member.replicaOf(slot);
-    if (leader?.isOpen !== true || !leader.isSoleReplica || parked !== null) return false;
+    if (leader?.isAppending !== true || !leader.isSoleReplica || parked !== null) return false;
     const { currentEpoch: epoch, committedTo: highWatermark, end: base } = leader;
     const [kind, checksum] = ["store", 0] as const; // Only the wire needs a checksum.
     const store = { kind, slot, epoch, highWatermark, base, count, checksum, batch };

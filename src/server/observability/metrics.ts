@@ -373,7 +373,7 @@ function healthMetrics({ broker }: MetricSources): Metric[] {
     counter(
       "leader_elections_total",
       "Partitions that this node has taken over as leader.",
-      () => partitions.electionCount,
+      () => partitions.roles.electionCount,
     ),
     counter(
       "unclean_elections_total",

@@ -29,8 +29,8 @@ export const quorumBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/partition/partition.ts",
-        "this.#started; this.#applyConfigs(slot);",
-        "this.#started;",
+        "this.roles.started; this.roles.applyConfigs(slot);",
+        "this.roles.started;",
       ],
     ],
     test: [reconfigurationTests, "a sole replica syncs the next write"],
@@ -39,7 +39,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "store-with-old-configs",
     description: "an idle follower acknowledges with the durability from before a config change",
-    edits: [["src/core/partition/partition.ts", "this.#applyConfigs(message.slot);", ""]],
+    edits: [["src/core/partition/partition.ts", "this.roles.applyConfigs(message.slot);", ""]],
     test: [reconfigurationTests, "followers sync the next write"],
     violation,
   },
