@@ -19,6 +19,8 @@ export interface ClusterOptions {
   readonly settings: Partial<Settings>;
   /** Draws the milliseconds that one operation takes. */
   readonly latency: { network(): number; read(): number; disk(): DiskLatency };
+  /** The disk time of reading one batch that is not in the page cache. */
+  readonly cacheMissMs: number;
   readonly ringBytes: number;
   readonly rebuildDelayMs: number;
   readonly controlLimits: typeof controlLimits;
@@ -33,6 +35,7 @@ export interface ClusterOptions {
 const defaults: ClusterOptions = {
   settings: {},
   latency: { network: () => 0, read: () => 0, disk: () => ({ write: 0, sync: 0 }) },
+  cacheMissMs: 0,
   ringBytes: 64 * 1024 * 1024,
   rebuildDelayMs: 600_000,
   controlLimits,

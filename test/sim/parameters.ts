@@ -142,6 +142,8 @@ export function drawParameters(
     ...drawn,
     ...drawPools(seed, pools),
     diskMistakes: diskMistakes.map((name) => known("diskMistakes", name, names.diskMistakes)),
+    /** 1: a disk reads at most 3,000 uncached batches per second. */
+    slowReads: everyFourth("slowReads", 1),
     /** 1: a node opens one new partition per tick, unless a request or a peer needs another. */
     slowOpens: everyFourth("slowOpens", 2),
     /** 1: the cluster starts at the lowest feature level, and is upgraded during the faults. */
@@ -241,6 +243,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       read: () => upTo(diskMsMax),
       disk: () => ({ write: upTo(1), sync: upTo(diskMsMax) }),
     },
+    cacheMissMs: parameters.slowReads / 3,
     ringBytes: parameters.ringBytes,
     rebuildDelayMs: parameters.rebuildDelayMs,
     controlLimits: {

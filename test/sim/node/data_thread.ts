@@ -81,6 +81,7 @@ export class DataThread implements Effects {
   readonly #disk: Disk;
   #remoteTasks: RemoteTasks | null = null;
   #lastTickMs = 0;
+  #throttledUntil = 0;
   #requestCount = 0;
   #repairDigests = 0;
   #isTurnEndScheduled = false;
@@ -148,10 +149,21 @@ export class DataThread implements Effects {
     this.#disk.flush();
   }
 
-  /** Reads complete in any order, and see the store as it is at completion. */
+  /**
+   * Reads complete in any order, and see the store as it is at completion. Only then are their cache
+   * misses known, so those delay the reads that follow, as on a volume that has used up its IOPS.
+   */
   protected readLater(read: () => Input): void {
-    const delayMs = this.machine.cluster.options.latency.read() + this.machine.diskDelayMs;
-    this.machine.scheduleIo("read", this.loop, delayMs, () => this.step(read()));
+    const { clock, options } = this.machine.cluster;
+    const throttleMs = Math.max(0, this.#throttledUntil - clock.now);
+    const delayMs = options.latency.read() + this.machine.diskDelayMs + throttleMs;
+    this.machine.scheduleIo("read", this.loop, delayMs, () => {
+      const { missCount } = this.store.cache;
+      const input = read();
+      const costMs = options.cacheMissMs * (this.store.cache.missCount - missCount);
+      this.#throttledUntil = Math.max(this.#throttledUntil, clock.now) + costMs;
+      this.step(input);
+    });
   }
 
   createCall(name: ApiName, version: number, request: unknown, connection: number): Call {

@@ -35,6 +35,7 @@ import {
   batchMaxTimestamp,
   stampBatch,
 } from "../../../src/wire/batch.ts";
+import { PageCache } from "./page_cache.ts";
 import { Store } from "./store.ts";
 
 interface StoredBatch {
@@ -67,6 +68,7 @@ const ticksPerMerge = 5;
 
 export class LogStore extends Store {
   readonly streams = new Map<string, Stream>();
+  readonly cache = new PageCache();
   readonly #open = new Map<Slot, Stream>();
   /** Like the engine's, they are not stored. */
   readonly #rules = new Map<Slot, readonly UnownedRule[]>();
@@ -165,6 +167,7 @@ export class LogStore extends Store {
       const view = new DataView(bytes.buffer);
       stampBatch(view, 0, base, epoch);
       this.writtenBytes += bytes.byteLength;
+      this.cache.add(bytes);
       const index = batches.findLastIndex((each) => each.base <= base) + 1;
       position = this.stage(bytes.byteLength, () => batches.splice(index, 1));
       batches.splice(index, 0, {
@@ -278,19 +281,21 @@ export class LogStore extends Store {
     const stream = this.#open.get(slot);
     if (stream === undefined || this.failsDigests) return { digest: null, isConclusive: false };
     const limit = level === "os" ? this.written : this.durable;
-    const digest = stream.batches
-      .filter(
-        (each) =>
-          each.epoch === epoch && each.base >= from && each.base < to && each.position <= limit,
-      )
-      .flatMap(({ base, end, view }) => [base, end - base, batchCrc(view, 0)]);
+    const batches = stream.batches.filter(
+      (each) =>
+        each.epoch === epoch && each.base >= from && each.base < to && each.position <= limit,
+    );
+    this.#charge(batches);
+    const digest = batches.flatMap(({ base, end, view }) => [base, end - base, batchCrc(view, 0)]);
     return { digest: Float64Array.from(digest), isConclusive: true };
   }
 
   readBatch(slot: Slot, epoch: LeaderEpoch, base: Offset): BatchOutcome {
     if (!this.#open.has(slot)) return { kind: "failed" };
     const batch = this.#find(slot, epoch, base);
-    return batch === undefined ? { kind: "absent" } : found(this.#buffer([batch.bytes]), batch.end);
+    if (batch === undefined) return { kind: "absent" };
+    this.#charge([batch]);
+    return found(this.#buffer([batch.bytes]), batch.end);
   }
 
   readBatches(slot: Slot, from: Offset, limit: Offset, bytesMax: number): BatchOutcome {
@@ -329,6 +334,7 @@ export class LogStore extends Store {
       status = "ok";
       bytes += batch.bytes.byteLength;
       if (batch.end > part.limit || (bytes > bytesMax && !(isFirst && chunks.length === 0))) break;
+      this.#charge([batch]);
       chunks.push(batch.bytes);
       nextOffset = offset(batch.end);
     }
@@ -353,6 +359,7 @@ export class LogStore extends Store {
     const page = stream.batches
       .filter(({ base, end }) => base >= from && end <= limit)
       .slice(0, headersPerPage);
+    this.#charge(page);
     this.headersRead.push(...page.map(({ base }) => base));
     const headers = this.#buffer(
       page.map(({ bytes, view }) =>
@@ -401,7 +408,13 @@ export class LogStore extends Store {
     const timestamps = batches.map(({ view }) => batchMaxTimestamp(view, 0));
     const target = by === "timestamp" ? value : Math.max(...timestamps);
     const batch = batches[timestamps.findIndex((timestamp) => timestamp >= target)];
+    if (batch !== undefined) this.#charge([batch]);
     return { status: "ok", records: batch?.bytes ?? noBytes, nextOffset: offset(batch?.end ?? 0) };
+  }
+
+  /** For the batches of which the engine reads any part. What its indexes provide is free. */
+  #charge(batches: readonly StoredBatch[]): void {
+    for (const { bytes } of batches) this.cache.read(bytes);
   }
 
   #buffer(chunks: readonly Uint8Array[]): Uint8Array {

@@ -187,6 +187,7 @@ export class SimNode {
     this.process = null;
     this.hasPower = !isPowerCut;
     this.lostPageCache = isPowerCut;
+    if (isPowerCut) this.drive.log.cache.clear();
     for (const store of [this.drive.log, this.drive.metadata])
       store.recover(store.durable + survivingFraction * (store.written - store.durable));
     for (const channel of ["control", "data"] as const) {
