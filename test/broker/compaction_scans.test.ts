@@ -1,14 +1,14 @@
 // The reads that retention needs in one partition do not delay the cleaner's other work.
 
-import { expect, test } from "bun:test";
-import type { Slot } from "../../src/base/ids.ts";
+import { expect, spyOn, test } from "bun:test";
+import { offset, type Slot } from "../../src/base/ids.ts";
 import type { Steps } from "../../src/base/steps.ts";
-import type { ReadPart } from "../../src/contracts/host/node_contract.ts";
+import { failedSpanPage } from "../../src/contracts/log/spans.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { largeValue, never, settle, slot, Table } from "./compaction_fixture.ts";
 import { createTopic, produceRequest } from "./data_requests.ts";
 
-/** Returns a table whose retention reads 3 MB and then deletes a record, and what starts that. */
+/** Returns a table whose retention scans 3 MB and then deletes a record, and what starts that. */
 function tableToScan(place: "tail" | "chunk", kafka = {}) {
   const table = new Table({ "cleanup.policy": "compact,delete" }, 1, { kafka });
   const writeLarge = (): void => {
@@ -37,15 +37,16 @@ test.each([...places])("compaction: a slow scan of a %s does not delay other top
   ];
   createTopic(leader, "other", 1, configs);
   const { reads, ticked } = leader.node.broker.partitions.cleaner;
-  const readOne = reads.readOne.bind(reads);
+  const { spans } = leader.node.broker.partitions;
+  const readPage = spans.readPage.bind(spans);
   const readBatches = reads.prefix.readBatches.bind(reads.prefix);
-  function* delay(part: ReadPart): Steps {
+  function* delay(part: { readonly slot: Slot }): Steps {
     const until = table.cluster.wall + (part.slot === slot ? 1000 : 0);
     while (table.cluster.wall < until) yield* ticked.wait();
   }
-  reads.readOne = function* (part) {
-    yield* delay(part);
-    return yield* readOne(part);
+  spans.readPage = function* (node, query) {
+    yield* delay(query);
+    return yield* readPage(node, { ...query, limit: offset(query.from + 1) });
   };
   reads.prefix.readBatches = function* (part, options) {
     yield* delay(part);
@@ -67,11 +68,26 @@ test.each([...places])("compaction: a slow scan of a %s does not delay other top
   expect(table.logStart).toBe(place === "tail" ? 1 : 10);
 });
 
-test.each([...places])("compaction: the cleaner's throttle applies to a scan of a %s", (place) => {
-  const { table, start } = tableToScan(place, { "log.cleaner.io.max.bytes.per.second": "1000000" });
+test("compaction: the cleaner's throttle applies to a scan of a chunk", () => {
+  const { table, start } = tableToScan("chunk", {
+    "log.cleaner.io.max.bytes.per.second": "1000000",
+  });
   start();
   table.wait(1000);
   expect(table.logStart).toBe(0);
   table.wait(3000);
-  expect(table.logStart).toBe(place === "tail" ? 1 : 10);
+  expect(table.logStart).toBe(10);
+});
+
+test("compaction: a new leader measures the tail from its indexes, once they are readable", () => {
+  const { table, start } = tableToScan("tail");
+  const { store } = table.leader;
+  const { readBytes } = store;
+  const readSpans = spyOn(store, "readSpans").mockReturnValue(failedSpanPage);
+  start();
+  table.wait();
+  expect(table.logStart).toBe(0);
+  readSpans.mockRestore();
+  table.wait();
+  expect([table.logStart, store.readBytes - readBytes]).toEqual([1, 0]);
 });

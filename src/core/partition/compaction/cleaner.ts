@@ -112,8 +112,6 @@ const bytesPerAborted = 256;
 
 /** The pause between rounds while there is work. log.cleaner.backoff.ms applies when there is none. */
 const busyBackoffMs = 2_000;
-/** The size of each read when a whole tail is measured. */
-const measureBytes = 512 * 1024;
 /** Tombstone ages are committed this often, which bounds what a restart loses. */
 const ageCommitIntervalMs = 3_600_000;
 /** A failing partition backs off for up to 2^this visits. */
@@ -617,17 +615,16 @@ export class Cleaner implements PartitionFeature, PassHost {
     tail.correct(cleanable, active - activeBytes);
   }
 
-  /** Returns the size of the batches in [from, limit), or null if one cannot be read. */
+  /** Returns the size of [from, limit) in the replicas' indexes, or null if a part is unknown. */
   *#measure(led: Led, from: number, limit: number): Steps<number | null> {
-    const { slot } = led;
+    const range = { slot: led.slot, from: offset(from), limit: offset(limit), bytesMax: 2 ** 31 };
+    const cursor = this.#logs.spans.open({ ...range, stopTimestamp: Number.MAX_SAFE_INTEGER });
     let bytes = 0;
-    for (let next = offset(from); next < limit; ) {
-      const part = { slot, offset: next, limit: offset(limit), bytesMax: measureBytes };
-      const { records, nextOffset } = yield* this.reads.readOne(part);
-      if (records.byteLength === 0) return null;
-      bytes += records.byteLength;
-      next = nextOffset;
-      if (next < limit) yield* this.#paceScan(led, records.byteLength);
+    while (cursor.at < limit) {
+      const part = yield* cursor.next();
+      if (part.kind === "unknown") return null;
+      if (part.kind === "stored") bytes += part.bytes;
+      if (cursor.at < limit) yield* this.#paceScan(led, 0);
     }
     return bytes;
   }
