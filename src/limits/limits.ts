@@ -217,6 +217,11 @@ export const groupMetadataBytesMax = 4 * 1024 * 1024;
 export const coordinatorLoadBytes = 1024 * 1024;
 /** The `segment.bytes` of a coordinator's topic: how far a partition grows before it is compacted. */
 export const coordinatorSegmentBytes = 16 * 1024 * 1024;
+/**
+ * The longest `segment.ms` of such a topic. A new coordinator reads all uncompacted batches, and days
+ * of them would be scattered over the whole shared log.
+ */
+export const coordinatorSegmentMsMax = 600_000;
 
 assert(
   groupMetadataBytesMax + coordinatorBatchBytes < segmentBytesMin / 2,

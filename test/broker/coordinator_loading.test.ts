@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { coordinatorRequestsParkedMax } from "../../src/limits/limits.ts";
+import { coordinatorRequestsParkedMax, coordinatorSegmentMsMax } from "../../src/limits/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { heartbeatRequest } from "./consumer_group_requests.ts";
@@ -87,6 +87,16 @@ test.each(["recovers", "reads"])(
     expect(groupOffset(cluster)).toBe(1);
   },
 );
+
+test("coordinator loading: a load reads no old commit from the log", () => {
+  const cluster = startCluster();
+  for (let offset = 1; offset <= 100; offset += 1) commit(cluster.node(1), 9, offset);
+  cluster.tick(coordinatorSegmentMsMax + 60_000, 5000);
+  const { cache } = cluster.node(1).store;
+  cache.missCount = 0;
+  cluster.restart(1);
+  expect([groupOffset(cluster), cache.missCount]).toEqual([100, 0]);
+});
 
 test("coordinator loading: a load starts over if the log is compacted meanwhile", () => {
   const cluster = startCluster(1, { "log.roll.ms": "1", "log.cleaner.backoff.ms": "100" });

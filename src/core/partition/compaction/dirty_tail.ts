@@ -10,6 +10,7 @@
 // when to clean, so an error in them loses no record.
 
 import { assert } from "../../../base/assert.ts";
+import { coordinatorSegmentMsMax } from "../../../limits/limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 
 export class DirtyTail {
@@ -84,10 +85,10 @@ export class DirtyTail {
   }
 
   /** Rolls by segment.bytes, segment.ms and max.compaction.lag.ms (KIP-354). */
-  rollIfDue({ configs }: Topic, highWatermark: number, now: number): void {
+  rollIfDue({ configs, internal }: Topic, highWatermark: number, now: number): void {
     assert(this.rolledTo <= highWatermark, "only committed records are rolled");
-    const isOld =
-      now - this.#activeSince >= Math.min(configs.segmentMs, configs.maxCompactionLagMs);
+    const segmentMs = Math.min(configs.segmentMs, internal ? coordinatorSegmentMsMax : Infinity);
+    const isOld = now - this.#activeSince >= Math.min(segmentMs, configs.maxCompactionLagMs);
     if (!isOld && this.activeBytes < configs.segmentBytes) return;
     this.rolledTo = highWatermark;
     this.cleanableBytes += this.activeBytes;
