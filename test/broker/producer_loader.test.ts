@@ -7,10 +7,8 @@ import { producersPerPartitionMax } from "../../src/limits/limits.ts";
 import { waitFor } from "../../src/base/steps.ts";
 import { batchHeaderBytes } from "../../src/wire/batch.ts";
 import { epochsOf, placementOf } from "../../src/core/replication/fixture.ts";
-import {
-  headersPerStepMax,
-  ProducerLoader,
-} from "../../src/core/partition/producers/producer_loader.ts";
+import { headersPerStepMax } from "../../src/core/partition/producers/header_replay.ts";
+import { ProducerLoader } from "../../src/core/partition/producers/producer_loader.ts";
 import { ProducerTable } from "../../src/core/partition/producers/producers.ts";
 
 const wall = 1.8e12;
@@ -78,7 +76,7 @@ class Loads {
       slotPartition: () => 0,
     };
     const budgets = { state: { capacity: 64 * 100 * batchHeaderBytes } };
-    const effects = { disk: { bytesOf: () => 0 }, log: () => {} };
+    const effects = { log: () => {} };
     let count = 0;
     const peers = {
       send: (to: number, message: Omit<Request, "to">) =>
@@ -100,12 +98,15 @@ class Loads {
           this.finishPrefixRead = () => done({ status: "ok", bytes: state, searchedTo: end });
         }),
     };
-    this.#loader = new ProducerLoader(env as never, peers as never, null as never, prefix as never);
+    this.#loader = new ProducerLoader(env as never, peers as never, prefix as never);
   }
 
   start(slot: number, limit: number): void {
     this.#limit = limit;
-    this.#loader.load(slot as Slot, offset(limit), (table) => this.tables.set(slot, table));
+    this.#loader.load(slot as Slot, offset(limit), {
+      isNeeded: () => true,
+      done: (table) => this.tables.set(slot, table),
+    });
   }
 
   /** Responds to the outstanding requests, except those for headers that `isDelayed` selects. */
@@ -189,7 +190,8 @@ describe("producer loader", () => {
     (isTransactional) => {
       const loads = Object.assign(new Loads([[0, 1, 2]], 2), { gap: 15, isTransactional });
       loads.start(0, 2000);
-      loads.respond((node) => node === 2);
+      loads.run((node) => node === 2);
+      expect(loads.tables.size).toBe(0);
       loads.offline.add(2);
       loads.run((node) => node === 2);
       loads.expectLoaded(0);

@@ -64,6 +64,11 @@ function moveAll(name: string, nodes: typeof before, leader: number): void {
 
 beforeEach(() => {
   cluster = new ScriptedCluster(6);
+  // As if the snapshots had been lost, and the headers were no longer in memory.
+  for (const { node } of cluster.nodes.values()) {
+    node.broker.partitions.producers.schedule.onChange = () => {};
+    node.broker.partitions.recentHeaders.read = () => null;
+  }
   createTopic(cluster.node(1), "t", partitions);
   moveAll("t", before, 1);
   expect(new Set(produceAll("t", partitions, fromProducer(0))())).toEqual(new Set([0]));

@@ -3,10 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { offset } from "../../src/base/ids.ts";
 import { run, Signal } from "../../src/base/steps.ts";
-import {
-  headersPerStepMax,
-  replayRuns,
-} from "../../src/core/partition/producers/producer_loader.ts";
+import { headersPerStepMax, replayRuns } from "../../src/core/partition/producers/header_replay.ts";
 import { ProducerTable } from "../../src/core/partition/producers/producers.ts";
 import { Table } from "./compaction_fixture.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";

@@ -276,12 +276,15 @@ test.each([1, Infinity])(
       this: ProducerLoader,
       slot,
       limit,
-      done,
+      caller,
     ) {
       cluster.node(1).node.broker.budgets.state.capacity = 15 * 512;
-      load.call(this, slot, limit, (table) => {
-        if (table?.abortedCount) counts.push(table.abortedCount);
-        done(table);
+      load.call(this, slot, limit, {
+        ...caller,
+        done: (table) => {
+          if (table?.abortedCount) counts.push(table.abortedCount);
+          caller.done(table);
+        },
       });
     });
     try {

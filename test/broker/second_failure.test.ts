@@ -48,6 +48,7 @@ function failTwice(strategy: CopysetStrategy, { hasGap = false, isMixed = false 
   if (hasGap) {
     for (const { batches } of cluster.node(survivor).store.streams.values())
       batches.splice(count - 2, 1);
+    cluster.node(survivor).node.broker.partitions.recentHeaders.read = () => null;
   }
   expect(produce(count)?.errorCode).toBe(0);
   lose(second);

@@ -1,7 +1,7 @@
 // Delayed and repeated messages can describe truncated batches, deleted partitions or deposed
 // leaders. They must never cause a wrong produce response or a crash.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -219,6 +219,9 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
   const { cluster, leader: old } = fixture;
   produceBatch(old, batchOf(["a"]));
   const [next, replica] = fixture.others(old);
+  old.node.broker.partitions.producers.schedule.changedAt.clear();
+  next.node.broker.partitions.producers.schedule.onChange = () => {};
+  const started = spyOn(replica, "readProducerSnapshot");
   replica.heldReads = [];
   const send = (node: ScriptedNode, baseSequence: number): void => {
     fixture.transferLeadership(node);
@@ -227,6 +230,7 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
   };
   send(next, 0);
   send(old, 1);
+  expect(started).toHaveBeenCalledTimes(1);
   let reads = 0;
   replica.readProducerSnapshot = () => {
     reads += 1;
@@ -281,7 +285,10 @@ for (const [replicationFactor, writeQuorum] of [
     cluster.kill(old.settings.nodeId);
     cluster.restart(old.settings.nodeId);
     cluster.tick(3000);
-    for (const { store } of cluster.nodes.values()) store.headersStatus = "corrupt";
+    for (const { store, node } of cluster.nodes.values()) {
+      store.headersStatus = "corrupt";
+      node.broker.partitions.recentHeaders.skip(fixture.slot, 1);
+    }
     const { leader } = fixture;
     const call = leader.send("Produce", 9, produceRequest(batchOf(["x"], first)));
     cluster.tick(3000);

@@ -270,6 +270,9 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       const thread = new DataThread(node, settings);
       // Write a producer snapshot every few batches.
       thread.node.broker.partitions.producers.snapshotInterval = { bytes: 500, times: 1 };
+      thread.node.broker.partitions.producers.schedule.delayMs = 1000;
+      // Some loads find their headers in memory, and some on disk.
+      thread.node.broker.partitions.recentHeaders.limits = { ring: 16, page: 3 };
       const { blocks, cleaner, chunks, reads } = thread.node.broker.partitions;
       const { streams } = thread.node.broker.partitions;
       if (parameters.slowOpens === 1) streams.assignedPerTick = 1;

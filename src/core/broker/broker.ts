@@ -187,6 +187,7 @@ export class Broker implements Environment, PartitionListener {
         this.peerProbes.onQuorumChange(input.quorum);
         return this.clusterHealth.onQuorumChange(input.quorum);
       case "hand-over":
+        this.partitions.producers.writeSnapshots();
         return this.handover.start();
       case "stop":
         this.clientProposals.stop();

@@ -4,7 +4,7 @@
 
 import { assert } from "../../base/assert.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
-import type { PartitionInput } from "../../contracts/host/node_contract.ts";
+import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import type { AnyMessage, MessageOf } from "./peer_messages.ts";
 
 export type MessageHandlers = {
@@ -26,6 +26,8 @@ export interface PartitionFeature {
   tick?(): void;
   /** Slots below `count` may be used from now on. */
   onSlotsAdded?(count: number): void;
+  /** The store has returned the partition's stream. No batch has been added to it yet. */
+  onStored?(slot: Slot, stored: OpenedPartition): void;
   /** The metadata of any partition, or this node's role in it, has changed. */
   onChange?(slot: Slot): void;
   /** The partition is open. Its first append follows this call. */

@@ -57,6 +57,8 @@ import { type AnyMessage, isReplicationMessage, kindsWithoutReplica } from "./pe
 import { ProducerLoader } from "./producers/producer_loader.ts";
 import { ProducerStates } from "./producers/producer_state.ts";
 import { ProducerStateSource } from "./producers/producer_state_source.ts";
+import type { RecentHeaders } from "./producers/recent_headers.ts";
+import { SnapshotPulls } from "./producers/snapshot_pulls.ts";
 import { Reads } from "./reads/reads.ts";
 import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
@@ -115,6 +117,7 @@ export class Partitions {
   readonly streams: StreamStates;
   readonly roles: Roles;
   readonly producers: ProducerStates;
+  readonly recentHeaders: RecentHeaders;
   readonly transactions: PartitionTransactions;
   readonly reads: Reads;
   readonly timeLookups: TimeLookups;
@@ -138,6 +141,7 @@ export class Partitions {
   readonly #backlog: StoreBacklog;
   readonly #conflicts: Conflicts;
   readonly #loader: ProducerLoader;
+  readonly #pulls: SnapshotPulls;
   #reservedSlots = 0;
   /** The metadata index at which the throttles were last configured. */
   #throttlesIndex = 0;
@@ -177,8 +181,10 @@ export class Partitions {
       new Reads(env, peers, this.timeLookups, prefix, wake, committedTo),
     );
     this.spans = features.register(new SpanReads(env, peers, this.reads));
+    this.recentHeaders = features.register(this.#host.recentHeaders);
     const source = features.register(new ProducerStateSource(env, peers, this, prefix));
-    this.#loader = features.register(new ProducerLoader(env, peers, source, prefix));
+    this.#loader = features.register(new ProducerLoader(env, peers, prefix));
+    this.#pulls = features.register(new SnapshotPulls(env, peers, source));
     this.producers = features.register(new ProducerStates(env, this, this.#loader));
     const uploader = features.register(new Uploader(env, bucket, this));
     this.sizes = features.register(new ReplicaSizes(env, peers, this));
@@ -349,6 +355,7 @@ export class Partitions {
     const base = this.#offsets.assign(slot, count);
     const [end, bytes] = [offset(base + count), batch.byteLength];
     this.#listener.onAppend(slot, recordCount, bytes);
+    this.producers.schedule.onChange(slot, bytes, this.#env.now);
     const pending = new PendingAppend(this.#appends, partition, base, end, bytes, waiter, owner);
     if (logAppendTime !== -1) pending.copy = this.#withAppendTime(batch, logAppendTime);
     if (!replicator.produceInPlace(slot, count, pending.copy ?? batch, pending, this.#host)) {
@@ -551,7 +558,7 @@ export class Partitions {
     if (proposal.kind === "repaired") return !this.roles.hasPendingLimbo && this.chunks.isRepaired;
     if (proposal.kind !== "caught-up") return true;
     if (!this.chunks.isComplete(proposal.slot)) return false;
-    return this.isStored(proposal.slot) && this.#loader.pullSnapshot(proposal.slot, proposal.since);
+    return this.isStored(proposal.slot) && this.#pulls.pull(proposal.slot, proposal.since);
   };
 
   /** Makes every slot of the image addressable. A snapshot adds slots without reporting a change. */

@@ -26,6 +26,7 @@ import { type Environment, isSynced, logPartition } from "./environment.ts";
 import type { IsrReporter } from "./isr_reporter.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import type { StreamStates } from "./stream_states.ts";
+import { RecentHeaders } from "./producers/recent_headers.ts";
 
 const resignationLogIntervalMs = 5000;
 
@@ -34,6 +35,7 @@ export class ReplicationHost implements ReplicationEffects {
   readonly idempotent = new Set<Slot>();
   /** Partitions that their next epoch bump makes transactional. */
   readonly transactional = new Set<Slot>();
+  readonly recentHeaders: RecentHeaders;
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #disk: DiskCredit;
@@ -53,6 +55,7 @@ export class ReplicationHost implements ReplicationEffects {
     streams: StreamStates,
     isr: IsrReporter,
   ) {
+    this.recentHeaders = new RecentHeaders(env);
     this.#isr = isr;
     this.#env = env;
     this.#peers = peers;
@@ -88,6 +91,9 @@ export class ReplicationHost implements ReplicationEffects {
     if (hasProducer(batch)) this.idempotent.add(slot);
     const sync = isSynced(this.#env, slot) || this.#env.image.isTransactional(slot);
     const position = this.#env.effects.append(slot, epoch, base, count, highWatermark, sync, batch);
+    // A single node changes leaders only by restarting.
+    if (this.#env.image.nodeCount === 1) this.recentHeaders.skip(slot, base + count);
+    else if (position !== null) this.recentHeaders.add(slot, epoch, base, batch);
     // No progress report follows a rejected or already written batch to give its credit back.
     if (position !== null && position > this.#disk.written) this.#disk.take(batch.byteLength, 0);
     if (position !== null && position > this.staged.written) {

@@ -206,6 +206,7 @@ export class Roles {
     if (image.slotTopic(slot) === undefined) return;
     this.#logs.streams.onOpened(slot, stored);
     if (stored === null) return this.#notifyWaiters(slot, ErrorCode.KAFKA_STORAGE_ERROR);
+    for (const feature of this.#logs.features.all) feature.onStored?.(slot, stored);
     const { member } = this.started;
     member.restore({
       slot,

@@ -28,8 +28,8 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "loading producer state ignores the batch headers",
     edits: [
       [
-        "src/core/partition/producers/producer_loader.ts",
-        "replayHeader(load.table, header, this.#env.wall);",
+        "src/core/partition/producers/header_replay.ts",
+        "else left -= replayCounted(this.table, header, wall);",
         "",
       ],
     ],
@@ -42,8 +42,8 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/partition/producers/producer_loader.ts",
-        "load.replayedTo = at;",
-        "load.replayedTo = load.limit;",
+        "new HeaderReplay(table, at)",
+        "new HeaderReplay(table, limit)",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,
@@ -142,8 +142,8 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/partition/producers/producer_loader.ts",
-        "if (load.contiguousTo >= limit ||",
-        "if (members.some(isDone) || load.contiguousTo >= limit ||",
+        "if (load.replay.contiguousTo >= limit ||",
+        "if (members.some(isDone) || load.replay.contiguousTo >= limit ||",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,

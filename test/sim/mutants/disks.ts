@@ -10,7 +10,13 @@ export const diskBugs: readonly ScriptedBug[] = [
   {
     name: "producer-load-waits-for-disks",
     description: "a leader waits for the producer snapshots of nodes with stalled disks",
-    edits: [["src/core/partition/producers/producer_loader.ts", "? isResponsive", "? isOnline"]],
+    edits: [
+      [
+        "src/core/partition/producers/producer_loader.ts",
+        "canRespond: isResponsive",
+        "canRespond: isOnline",
+      ],
+    ],
     test: ["test/broker/second_failure.test.ts", "whose disks are stalled"],
     violation: /\(fail\) second failure/,
   },

@@ -215,9 +215,9 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     description: "a snapshot below the log start offset contributes its open transactions",
     edits: [
       [
-        "src/core/partition/producers/producer_loader.ts",
-        "load.table.transactions.open.clear();",
-        "",
+        "src/core/partition/producers/header_replay.ts",
+        "this.table.transactions.open.clear();",
+        "continue;",
       ],
     ],
     test: ["test/broker/read_committed.test.ts", "a snapshot does not reopen a transaction"],
@@ -234,10 +234,23 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     name: "producer-replay-skips-gap",
     description: "headers count as contiguous although a batch is missing",
     edits: [
-      ["src/core/partition/producers/producer_loader.ts", "if (base <= next) next =", "next ="],
+      ["src/core/partition/producers/header_replay.ts", "if (base <= next) next =", "next ="],
     ],
     test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],
     violation: /error: expect\(received\)/,
+  },
+  {
+    name: "overwritten-headers-prove-absence",
+    description: "a replica serves recent headers although the ring has lost some",
+    edits: [
+      [
+        "src/core/partition/producers/recent_headers.ts",
+        "this.#count - this.limits.ring > f64At(this.#staleTo, slot)",
+        "false",
+      ],
+    ],
+    test: ["test/broker/producer_failover.test.ts", "a ring of 4 headers"],
+    violation: /Received: 30/,
   },
   {
     name: "announcing-node-stays-active",

@@ -160,8 +160,8 @@ export const scriptedStripingBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/partition/producers/producer_loader.ts",
-        "needsHeaders && hasMoved(",
-        "false && hasMoved(",
+        "if (hasMoved(",
+        "if (false && hasMoved(",
       ],
     ],
     test: [tests, "producer state load does not count"],

@@ -107,8 +107,8 @@ export const transactionBugs: readonly PlantedBug[] = [
     edits: [
       [
         loader,
-        "if (load.contiguousTo >= limit ||",
-        "if ((isTransactional && members.some(isDone)) || load.contiguousTo >= limit ||",
+        "if (load.replay.contiguousTo >= limit ||",
+        "if ((isTransactional && members.some(isDone)) || load.replay.contiguousTo >= limit ||",
       ],
     ],
     violation: /T[1-4]/,

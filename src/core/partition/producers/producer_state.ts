@@ -1,5 +1,6 @@
 // Producer state of the partitions that this node leads. It is loaded for the first idempotent batch,
-// so startup reads no log, and saved in periodic snapshots, so a load reads little (ADR 14).
+// so startup reads no log, and saved in snapshots, so a load replays little (ADR 14). A partition
+// without idempotent producers gets snapshots too, or the first such producer would replay its log.
 //
 // A producer is charged to the client that wrote its first batch, and a loaded one to the node. A load
 // is never rejected for lack of memory.
@@ -28,15 +29,19 @@ import {
 } from "../../../limits/limits.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
+import type { PeerChannel } from "../peer_channel.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
 import { cellBytes, rowBytes } from "./producer_rows.ts";
 import { ProducerTable } from "./producers.ts";
 import { clientBackoffMsMax, RejectedBatches } from "./rejected_batches.ts";
+import { SnapshotSchedule } from "./snapshot_schedule.ts";
+import { copysetAt } from "../../../contracts/log/copyset.ts";
 
 interface PartitionLogs {
+  readonly peers: PeerChannel;
   readonly transactions: { onChange(slot: Slot): void };
   hasStoredProducers(slot: Slot): boolean;
-  isLeader(slot: Slot): boolean;
+  isStored(slot: Slot): boolean;
   isOpen(slot: Slot): boolean;
   epochOf(slot: Slot): LeaderEpoch;
   endOf(slot: Slot): Offset;
@@ -52,6 +57,8 @@ interface Waiter {
 
 interface Load {
   readonly waiters: Waiter[];
+  /** False while only the next snapshot waits for it. No client then notices a failure. */
+  isNeeded: boolean;
   /** Its place among the `producerLoadsMax` running loads. It starts once that is granted. */
   readonly place: Reservation;
 }
@@ -60,11 +67,8 @@ interface Load {
 const expiryIntervalMsMax = 600_000;
 /** Producers that the expiry visits per tick. A table counts as 100 more. */
 const expiriesPerTick = 50_000;
-/**
- * A load counts the producers of batches after the snapshot as active, so every batch gets a snapshot
- * within this part of producer.id.expiration.ms. Otherwise a restart would revive expired producers.
- */
-const snapshotDelayRatio = 1 / 24;
+/** The expiry runs after this part of producer.id.expiration.ms, if that is sooner. */
+const expiryIntervalRatio = 1 / 24;
 /**
  * A topic takes no new producers once a client's room is below this part of the topic's state. A job
  * that leaks producers then leaves room for the same client's other topics and groups.
@@ -78,7 +82,8 @@ const replayedProducersMin = 1000;
 const tableGrowthMax = 1.25;
 
 export class ProducerStates implements PartitionFeature {
-  /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
+  readonly schedule = new SnapshotSchedule();
+  /** A snapshot is also due after `bytes` of appends, and `times` its own size. Simulations lower both. */
   snapshotInterval = { bytes: producerSnapshotIntervalBytes, times: producerSnapshotIntervalRatio };
   /** Unexpired producers. Tests lower it. */
   limits = { partition: producersPerPartitionMax };
@@ -150,7 +155,7 @@ export class ProducerStates implements PartitionFeature {
 
   /** The partitions whose state is being loaded, or has just failed to load. */
   *blockedSlots(): Iterable<Slot> {
-    yield* this.#loads.keys();
+    for (const [slot, { isNeeded }] of this.#loads) if (isNeeded) yield slot;
     // A failed load blocks until its clients have had time to retry.
     for (const [slot, retryAt] of this.#retryAt)
       if (this.#env.now < retryAt + clientBackoffMsMax) yield slot;
@@ -222,15 +227,11 @@ export class ProducerStates implements PartitionFeature {
   admit(slot: Slot, producerId: number, owner: string): string | null {
     const table = this.tableOf(slot);
     if (table.has(producerId)) return null;
-    const { budgets, now, wall } = this.#env;
+    const { budgets, wall } = this.#env;
     const isFull = this.#isFullFor(owner, slot, table);
     const bytes = rowBytes + cellBytes + topicReserve * this.#topicBytesOf(slot);
     if (!isFull && budgets.state.canCharge(owner, bytes)) return null;
-    if (producerId >= keyedProducerIdMin && table.evictKey(wall)) {
-      // A load would restore every key since the last snapshot, including the evicted ones.
-      table.snapshotDueAt = Math.min(table.snapshotDueAt, now);
-      return null;
-    }
+    if (producerId >= keyedProducerIdMin && table.evictKey(wall)) return null;
     const remedy = "reuse producers or lower producer.id.expiration.ms";
     if (isFull)
       return `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`;
@@ -285,27 +286,49 @@ export class ProducerStates implements PartitionFeature {
       this.#writeSnapshot(slot, table);
   }
 
-  #writeSnapshot(slot: Slot, table: ProducerTable): void {
+  /** Sends the state at the log end to the copyset of that offset, once it is committed. Best effort. */
+  #writeSnapshot(slot: Slot, table = this.#tables.get(slot) ?? new ProducerTable()): void {
     table.bytesSinceSnapshot = 0;
-    table.snapshotDueAt = Infinity;
     const [at, state] = [this.#logs.endOf(slot), table.snapshot()];
-    const committed = (): void =>
-      this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state);
+    this.schedule.onSnapshot(slot, state.byteLength);
+    const committed = (): void => {
+      const epoch = this.#logs.epochOf(slot);
+      for (const to of copysetAt(this.#env.image.placementOf(slot), at))
+        this.#logs.peers.send(to, { kind: "producer-snapshot", slot, epoch, at, state });
+    };
     if (at === this.#logs.highWatermarkOf(slot)) committed();
-    else this.#logs.whenCommitted(slot, at, { committed, failed: () => {} });
+    else if (this.#logs.isOpen(slot))
+      this.#logs.whenCommitted(slot, at, { committed, failed: () => {} });
   }
 
-  /**
-   * If producer state is likely to be needed, the load runs while clients are still failing over.
-   * Preloads may wait for offline replicas, so they use at most half of the concurrent loads.
-   */
+  readonly #onSnapshotDue = (slot: Slot): void => {
+    if (this.isLoaded(slot)) return this.#writeSnapshot(slot);
+    this.schedule.onSnapshot(slot, 0);
+    if (this.#canPreload) this.#load(slot, false);
+  };
+
+  /** Call before a clean stop, so that the next load has nothing to replay. */
+  writeSnapshots(): void {
+    for (const slot of this.schedule.changedAt.keys())
+      if (this.isLoaded(slot)) this.#writeSnapshot(slot);
+  }
+
+  /** Preloads may wait for offline replicas, so they use at most half of the concurrent loads. */
+  get #canPreload(): boolean {
+    return this.#running.used < producerLoadsMax / 2;
+  }
+
+  /** If producer state is likely to be needed, the load runs while clients are still failing over. */
   onLeadershipGained(slot: Slot): void {
     const preload = this.#logs.hasStoredProducers(slot) || this.#env.image.isTransactional(slot);
     if (this.#logs.endOf(slot) === 0) this.#isLoaded[slot] = 1;
-    else if (preload && this.#running.used < producerLoadsMax / 2) this.#load(slot);
+    else if (preload && this.#canPreload) this.#load(slot);
   }
 
   onLeadershipLost(slot: Slot, code: number): void {
+    const hasChanged = this.schedule.changedAt.delete(slot);
+    // A replica in conflict is no longer stored, and its state describes another log.
+    if (hasChanged && this.isLoaded(slot) && this.#logs.isStored(slot)) this.#writeSnapshot(slot);
     this.#isLoaded[slot] = 0;
     this.#retryAt.delete(slot);
     this.#removeTable(slot);
@@ -324,9 +347,10 @@ export class ProducerStates implements PartitionFeature {
   tick(): void {
     const { now } = this.#env;
     this.#running.grantWaiting();
+    this.schedule.tick(now, this.#onSnapshotDue);
     if (this.#expiring === null) {
       if (now < this.#expireAt) return;
-      const intervalMs = Math.max(1000, this.#expirationMs * snapshotDelayRatio);
+      const intervalMs = Math.max(1000, this.#expirationMs * expiryIntervalRatio);
       this.#expireAt = now + Math.min(intervalMs, expiryIntervalMsMax);
       this.#expiring = this.#tables.entries();
       this.#rejected.expire(this.#env.wall - this.#expirationMs);
@@ -340,19 +364,8 @@ export class ProducerStates implements PartitionFeature {
       const [slot, table] = next.value;
       visited += table.count + 100;
       this.#expire(slot, table);
-      this.#snapshotIfDue(slot, table);
       if (table.isEmpty) this.#removeTable(slot);
     }
-  }
-
-  #snapshotIfDue(slot: Slot, table: ProducerTable): void {
-    if (table.bytesSinceSnapshot === 0 || !this.isLoaded(slot)) return;
-    const { now } = this.#env;
-    table.snapshotDueAt = Math.min(
-      table.snapshotDueAt,
-      now + this.#expirationMs * snapshotDelayRatio,
-    );
-    if (now >= table.snapshotDueAt || table.isEmpty) this.#writeSnapshot(slot, table);
   }
 
   #expire(slot: Slot, table: ProducerTable): void {
@@ -361,36 +374,48 @@ export class ProducerStates implements PartitionFeature {
   }
 
   /** Returns the partition's load, which it queues if there is none. */
-  #load(slot: Slot): Load {
+  #load(slot: Slot, isNeeded = true): Load {
     const known = this.#loads.get(slot);
-    if (known !== undefined) return known;
+    if (known !== undefined) {
+      known.isNeeded ||= isNeeded;
+      return known;
+    }
     const topic = this.#env.image.slotTopic(slot)?.id ?? "";
-    const load = { waiters: [], place: this.#running.reserve(topic, 1, () => this.#start(slot)) };
+    const place = this.#running.reserve(topic, 1, () => this.#start(slot));
+    const load = { waiters: [], isNeeded, place };
     this.#loads.set(slot, load);
-    this.#retryAt.delete(slot);
-    if (load.place.isGranted) this.#start(slot);
+    if (isNeeded) this.#retryAt.delete(slot);
+    if (place.isGranted) this.#start(slot);
     return load;
   }
 
   #start(slot: Slot): void {
     // The partitions of a deleted topic are closed one by one.
     if (this.#env.image.slotTopic(slot) === undefined) return;
-    this.#loader.load(slot, this.#logs.endOf(slot), (table) => {
-      this.#onLoaded(slot, table);
-      this.#logs.transactions.onChange(slot);
+    this.#loader.load(slot, this.#logs.endOf(slot), {
+      isNeeded: () => this.#isNeeded(slot),
+      done: (table) => {
+        this.#onLoaded(slot, table);
+        this.#logs.transactions.onChange(slot);
+      },
     });
+  }
+
+  #isNeeded(slot: Slot): boolean {
+    return this.#loads.get(slot)?.isNeeded === true;
   }
 
   #onLoaded(slot: Slot, table: ProducerTable | null): void {
     assert(this.#loads.get(slot)?.place.isGranted === true, "only a running load completes");
     assert(!this.isLoaded(slot), "producer state is loaded once per leadership");
     if (table === null) {
-      this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
+      if (this.#isNeeded(slot)) this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
       return this.#release(slot, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE);
     }
     this.#expire(slot, table);
-    // Frequent failovers must not postpone the snapshot forever.
-    if (table.bytesSinceSnapshot > 0) table.snapshotDueAt = this.#env.now;
+    this.#retryAt.delete(slot);
+    // The snapshot saves the next load this replay, and reaches replicas that missed the last one.
+    this.schedule.onChange(slot, 0, this.#env.now);
     this.#rejected.deleteIf(slot, (producerId) => table.hasBatches(producerId));
     if (!table.isEmpty) this.#addTable(slot, table);
     this.#isLoaded[slot] = 1;

@@ -98,8 +98,6 @@ export class ProducerTable {
 
   /** Bytes appended to the partition since the last snapshot, plus `evictedKeyBytes` per eviction. */
   bytesSinceSnapshot = 0;
-  /** The monotonic ms by which those bytes get a snapshot, however few they are. */
-  snapshotDueAt = Infinity;
 
   #transactions: TransactionIndex | null = null;
 

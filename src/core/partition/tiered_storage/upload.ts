@@ -21,7 +21,7 @@ import { chunkOverheadLevel } from "../../metadata/metadata.ts";
 import { checkTailRead } from "../deletion_checks.ts";
 import type { Environment } from "../environment.ts";
 import type { JobMemory } from "../job_memory.ts";
-import { replayRuns } from "../producers/producer_loader.ts";
+import { replayRuns } from "../producers/header_replay.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import { ProducerTable } from "../producers/producers.ts";
 import type { ClusterClock } from "../retention/cluster_clock.ts";

@@ -24,7 +24,7 @@ import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
-import { replayHeader } from "../producers/producer_loader.ts";
+import { replayHeader } from "../producers/header_replay.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import { AbortScans, type ScannedLogs } from "./abort_scans.ts";
 import { FollowerRanges } from "./follower_ranges.ts";
