@@ -210,7 +210,7 @@ export function leaderOf(message: Message): MemberId | null {
   return message.kind === "append" || message.kind === "heartbeat" ? message.from : null;
 }
 
-/** Steps down and returns false if the leader has lost its quorum or its disk has stalled. */
+/** Steps down and returns false if the leader has lost its quorum. */
 export function checkQuorum(raft: RaftState): boolean {
   const { leaderState } = raft;
   assert(leaderState !== null, "only a leader checks its quorum");

@@ -146,7 +146,7 @@ export class RaftState {
 
   /** A heartbeat has shown that this member acknowledged entries that it no longer has. */
   hasLostEntries = false;
-  /** An append has contradicted a committed entry. The member must not continue. */
+  /** An append or a snapshot has contradicted a committed entry. The member must not continue. */
   hasDiverged = false;
   effects: RaftEffects | null = null;
 

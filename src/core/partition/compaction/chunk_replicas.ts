@@ -172,7 +172,7 @@ export class ChunkReplicas implements PartitionFeature {
         this.#env,
         slot,
         `no replica has the chunk that ends at offset ${lost.end}, so this node keeps any older data that it replaced`,
-        'to read that data, stop this node, copy its data directory and run "pyralog recover --from COPY"; to give it up, run "pyralog topic trim" up to that offset',
+        'to read that data, stop this node, copy its data directory and run "pyralog recover --from COPY" with an empty data_dir; to give it up, run "pyralog topic trim" up to that offset',
       );
     file.isLossLogged = true;
     return true;
