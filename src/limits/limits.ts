@@ -427,8 +427,8 @@ export const recoveryOffsetBytesMax = 16 * 1024 * 1024;
 export const repairOffsetsMax = 2 ** 15;
 /** Digests and lists of missing batches that repair jobs keep while they are queued. */
 export const repairWaitingBytesMax = 16 * 1024 * 1024;
-/** Default repair throttle per node and direction: 64 MB/s. */
-export const repairBytesPerMs = 64_000;
+/** Default repair throttle per node and direction: 90 MB/s. */
+export const repairBytesPerMs = 90_000;
 /** A smaller batch counts as this many bytes toward the throttle, because it costs as much CPU. */
 export const repairBatchCostMin = 2048;
 /** The last offsets of an epoch, where a leader that failed may have left an unreported gap. */

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x506dac04;
+export const abiHash = 0x166023a7;
 
 export const Status = {
   ok: 0,
@@ -84,7 +84,10 @@ export const layouts = {
     max_timestamp: 40,
     fence: 48,
     flags: 52,
-    size: 56,
+    verified_to: 56,
+    verified_hash: 64,
+    unused: 68,
+    size: 72,
   },
   StreamName: {
     topic_id: 0,
@@ -299,6 +302,11 @@ export const symbols = {
     args: ["u32", "u32", "u32", "buffer"],
     returns: "i32",
   },
+  // pyralog_stream_set_verified(store, stream, epoch, offset, hash)
+  pyralog_stream_set_verified: {
+    args: ["u32", "u32", "u32", "f64", "u32"],
+    returns: "i32",
+  },
   // pyralog_read(store, stream, offset, limit, bytes_max, flags, destination, destination_length,
   //   out)
   pyralog_read: {
@@ -330,9 +338,9 @@ export const symbols = {
     args: ["u32", "u32", "u32", "u32", "f64", "f64", "u32"],
     returns: "i32",
   },
-  // pyralog_digest_async(store, request, stream, epoch, offset, limit, level)
+  // pyralog_digest_async(store, request, stream, epoch, offset, limit, level, block_shift)
   pyralog_digest_async: {
-    args: ["u32", "u32", "u32", "u32", "f64", "f64", "u32"],
+    args: ["u32", "u32", "u32", "u32", "f64", "f64", "u32", "u32"],
     returns: "i32",
   },
   // pyralog_spans_async(store, request, stream, offset, limit, stop_timestamp, bytes_max,

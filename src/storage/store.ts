@@ -48,6 +48,7 @@ export interface StreamEntry {
   readonly highWatermark: number;
   readonly maxTimestamp: number;
   readonly fence: number;
+  readonly verified: { readonly offset: number; readonly hash: number };
   /** Some of the stream's data is corrupt or lost. */
   readonly isCorrupt: boolean;
   /** A full disk has kept the deletion from being logged. The other fields are meaningless. */
@@ -246,6 +247,10 @@ export class Store {
       highWatermark: view.getFloat64(at.high_watermark, true),
       maxTimestamp: view.getFloat64(at.max_timestamp, true),
       fence: view.getUint32(at.fence, true),
+      verified: {
+        offset: view.getFloat64(at.verified_to, true),
+        hash: view.getUint32(at.verified_hash, true),
+      },
       isCorrupt: (view.getUint32(at.flags, true) & flagCorrupt) !== 0,
       isDeleted: view.getFloat64(at.log_start, true) === deletedLogStart,
     };
@@ -373,6 +378,12 @@ export class Store {
     return this.#stagedPosition(
       this.#library.pyralog_fence(this.handle, u32(stream), u32(epoch), this.#out),
     );
+  }
+
+  /** The next checkpoint stores it. */
+  setVerified(stream: number, epoch: LeaderEpoch, to: number, hash: number): void {
+    const values = [u32(stream), u32(epoch), safeInteger(to), u32(hash)] as const;
+    this.#assertWriteStatus(this.#library.pyralog_stream_set_verified(this.handle, ...values));
   }
 
   /** Discards batches up to `epoch` at or above `from`. Returns false if there is no space now. */
@@ -543,7 +554,7 @@ export class Store {
   }
 
   /**
-   * Reads one page of f64s: 1 if the page is conclusive, then each batch's base offset, count and CRC.
+   * Reads one page of f64s: 1 if the page is conclusive, then each entry's base offset, count and CRC.
    */
   digestAsync(
     request: number,
@@ -552,6 +563,7 @@ export class Store {
     from: Offset,
     limit: Offset,
     written: boolean,
+    blockShift: number,
   ): number {
     return this.#library.pyralog_digest_async(
       this.handle,
@@ -561,6 +573,7 @@ export class Store {
       safeInteger(from),
       safeInteger(limit),
       written ? 1 : 0,
+      u32(blockShift),
     );
   }
 

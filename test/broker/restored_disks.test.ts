@@ -27,10 +27,18 @@ function start(brokerIds: readonly number[]) {
     leader,
     produce,
     stored: (id: number) => stream(id)?.batches.map(({ base }) => base),
-    /** No batch is left. The metadata has not changed since, so Raft notices nothing. */
-    restore: (id: number): void => {
+    snapshot: (id: number) => ({ ...stream(id), batches: [...(stream(id)?.batches ?? [])] }),
+    /** By default no batch is left. The metadata has not changed since, so Raft notices nothing. */
+    restore: (
+      id: number,
+      snapshot: object = {
+        batches: [],
+        verified: { offset: 0, hash: 0 },
+        truncatedHighWatermark: 0,
+      },
+    ): void => {
       cluster.kill(id);
-      stream(id)?.batches.splice(0);
+      Object.assign(stream(id) ?? {}, snapshot);
       cluster.restart(id);
     },
     problems: () =>
@@ -55,6 +63,29 @@ test("a restored follower gets back the batches of an idle, open epoch", () => {
   restore(2);
   cluster.tick(1000);
   expect(stored(2)).toEqual(all);
+});
+
+test("a restored follower closes a gap again, and nothing before it is compared", () => {
+  const { cluster, restore, stored, produce, snapshot } = start([1, 2, 3]);
+  cluster.partition(1, 2);
+  cluster.partition(2, 3);
+  produce(5);
+  cluster.tick(3000);
+  cluster.heal();
+  produce(6);
+  const withGap = snapshot(2);
+  expect(stored(2)).toEqual([...all, 6]);
+  cluster.tick(5000);
+  expect([withGap.verified?.offset, snapshot(2).verified?.offset]).toEqual([5, 7]);
+  const listedAfter = (event: () => void): number[] => {
+    for (const { store } of cluster.nodes.values()) store.batchesListed = 0;
+    event();
+    cluster.tick(5000);
+    return [1, 2, 3].map((id) => cluster.node(id).store.batchesListed);
+  };
+  expect(listedAfter(() => cluster.restart(2))).toEqual([0, 0, 0]);
+  expect(listedAfter(() => restore(2, withGap))).toEqual([2, 1, 2]);
+  expect(stored(2)).toEqual([...all, 5, 6]);
 });
 
 test("a restored leader waits for the other replica before it ends the epoch", () => {

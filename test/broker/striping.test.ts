@@ -6,6 +6,7 @@ import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { copysetAt, nodesetOf } from "../../src/contracts/log/copyset.ts";
 import { buildImage, snapshotOf } from "../../src/core/metadata/fixture.ts";
 import { messageTables } from "../../src/core/partition/peer_messages.ts";
+import { restartWaitMs } from "../../src/limits/limits.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { delayMetadata } from "./coordinator_faults.ts";
@@ -66,6 +67,8 @@ class StripedCluster extends OperatedCluster {
   reassignExcept(id: number, start: () => void): void {
     this.node(id).heldReads = [];
     start();
+    // The others wait this long for its digest.
+    this.tick(restartWaitMs, 200);
     this.tick(2000, 50);
     expect(this.image.reassignmentOf(this.slot)?.caughtUp.length).toBeGreaterThan(0);
   }

@@ -369,6 +369,12 @@ fn fence(store: u32, stream: u32, epoch: u32, out: *AppendResult) callconv(.c) S
     return Store.Append.fence(target, stream, epoch, out);
 }
 
+fn stream_set_verified(store: u32, stream: u32, epoch: u32, offset: f64, hash: u32) callconv(.c) Status {
+    const target = store_of(store) orelse return .stale;
+    const to = to_unsigned(offset) orelse return .invalid;
+    return Store.Digest.set_verified(target, stream, .{ .epoch = epoch, .offset = to, .hash = hash });
+}
+
 fn read_request_of(
     stream: u32,
     offset: f64,
@@ -476,11 +482,13 @@ fn digest_async(
     offset: f64,
     limit: f64,
     level: u32,
+    block_shift: u32,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     if (epoch == 0 or level > 1) return .invalid;
     var query = read_request_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
     query.epoch = epoch;
+    query.block_shift = std.math.cast(u6, block_shift) orelse return .invalid;
     return Store.Reader.submit(target, .digest, request, query, .timestamp, level);
 }
 
@@ -718,6 +726,7 @@ pub const functions = .{
     .{ "trim", .{ "store", "stream", "offset", "out" }, &trim },
     .{ "truncate", .{ "store", "stream", "epoch", "offset", "out" }, &truncate },
     .{ "fence", .{ "store", "stream", "epoch", "out" }, &fence },
+    .{ "stream_set_verified", .{ "store", "stream", "epoch", "offset", "hash" }, &stream_set_verified },
     .{
         "read",
         .{
@@ -741,7 +750,7 @@ pub const functions = .{
     },
     .{
         "digest_async",
-        .{ "store", "request", "stream", "epoch", "offset", "limit", "level" },
+        .{ "store", "request", "stream", "epoch", "offset", "limit", "level", "block_shift" },
         &digest_async,
     },
     .{

@@ -70,6 +70,10 @@ pub const StreamEntry = extern struct {
     fence: u32,
     /// Bit 0: newly created. Bit 1: has corrupt data.
     flags: u32,
+    /// 0 if the stream may have corrupt data.
+    verified_to: f64,
+    verified_hash: u32,
+    unused: u32 = 0,
 };
 
 pub const AppendResult = extern struct {

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x506dac04u
+#define PYRALOG_ABI_HASH 0x166023a7u
 
 typedef int32_t pyralog_status;
 
@@ -131,6 +131,9 @@ struct pyralog_stream_entry {
   double max_timestamp;
   uint32_t fence;
   uint32_t flags;
+  double verified_to;
+  uint32_t verified_hash;
+  uint32_t unused;
 };
 
 static_assert(offsetof(struct pyralog_stream_entry, stream) == 0, "offset");
@@ -142,7 +145,10 @@ static_assert(offsetof(struct pyralog_stream_entry, bytes) == 32, "offset");
 static_assert(offsetof(struct pyralog_stream_entry, max_timestamp) == 40, "offset");
 static_assert(offsetof(struct pyralog_stream_entry, fence) == 48, "offset");
 static_assert(offsetof(struct pyralog_stream_entry, flags) == 52, "offset");
-static_assert(sizeof(struct pyralog_stream_entry) == 56, "size");
+static_assert(offsetof(struct pyralog_stream_entry, verified_to) == 56, "offset");
+static_assert(offsetof(struct pyralog_stream_entry, verified_hash) == 64, "offset");
+static_assert(offsetof(struct pyralog_stream_entry, unused) == 68, "offset");
+static_assert(sizeof(struct pyralog_stream_entry) == 72, "size");
 
 struct pyralog_stream_name {
   uint8_t topic_id[16];
@@ -447,6 +453,12 @@ pyralog_status pyralog_fence(
     uint32_t stream,
     uint32_t epoch,
     struct pyralog_append_result *out);
+pyralog_status pyralog_stream_set_verified(
+    uint32_t store,
+    uint32_t stream,
+    uint32_t epoch,
+    double offset,
+    uint32_t hash);
 pyralog_status pyralog_read(
     uint32_t store,
     uint32_t stream,
@@ -499,7 +511,8 @@ pyralog_status pyralog_digest_async(
     uint32_t epoch,
     double offset,
     double limit,
-    uint32_t level);
+    uint32_t level,
+    uint32_t block_shift);
 pyralog_status pyralog_spans_async(
     uint32_t store,
     uint32_t request,

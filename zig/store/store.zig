@@ -450,7 +450,7 @@ pub fn StoreType(comptime IO: type) type {
 
         /// Best effort: without this checkpoint, the next boot just replays more.
         fn write_final_checkpoint(store: *Store) void {
-            if (store.staged.load(.acquire) == store.checkpoint.position) return;
+            if (Checkpoint.is_current(store)) return;
             Checkpoint.write(store, store.maintenance.buffer) catch return;
             _ = Checkpoint.install(store) catch return;
         }

@@ -57,6 +57,11 @@ pub const Stream = extern struct {
     chain_generation: u32,
     bucket_next: u32,
     truncations: u32,
+    /// See `VerifiedOffset` in src/contracts/log/epochs.ts. Only checkpoints store it. They are never
+    /// ahead of the log, so the batches that it covers are durable.
+    verified_to: i64 = 0,
+    verified_hash: u32 = 0,
+    unused: u32 = 0,
 
     pub fn flag(stream: *const Stream) Flags {
         return @bitCast(stream.flags);
@@ -115,6 +120,7 @@ pub const Stream = extern struct {
 
     /// Discards the offsets at or above `offset`.
     pub fn apply_truncate(stream: *Stream, offset: i64) void {
+        if (offset < stream.verified_to) stream.verified_to = 0;
         if (offset >= stream.end) return;
         stream.end = @max(offset, stream.log_start);
         stream.set("bytes_stale", true);
@@ -133,7 +139,7 @@ pub const Stream = extern struct {
 };
 
 comptime {
-    assert(@sizeOf(Stream) == 144);
+    assert(@sizeOf(Stream) == 160);
 }
 
 pub const Table = struct {

@@ -291,15 +291,17 @@ pub const ReplicaWorkload = struct {
         model.unsynced = durable < model.log().staged.load(.seq_cst);
         var offset = @max(from, stream.log_start);
         var is_conclusive = true;
+        const shift = ([_]u6{ 0, 0, 1, 3, 63 })[@intCast(@mod(from +% to, 5))];
         while (offset < to) {
             var bytes: [20 << 10]u8 align(8) = undefined;
             const completion = try model.read_async(.digest, .{
                 .stream = stream.id,
                 .offset = offset,
                 .limit = to,
-                .bytes_max = 0,
+                .bytes_max = if (shift == 0) 0 else std.math.maxInt(u32),
                 .min_one_batch = true,
                 .epoch = epoch.number,
+                .block_shift = shift,
             }, .timestamp, 0, &bytes);
             try testing.expectEqual(0, completion.status);
             const numbers: []const f64 = @ptrCast(bytes[0..completion.bytes]);
@@ -310,9 +312,14 @@ pub const ReplicaWorkload = struct {
             while (triples.len > 0) : (triples = triples[3..]) {
                 const base: i64 = @trunc(triples[0]);
                 if (numbers[0] == 1) try expect_none(stream, epoch, offset, base, durable);
-                try expect_listed(stream, epoch, base, triples);
-                offset = base + epoch.count;
-                workload.listed += 1;
+                try testing.expect(base >= offset);
+                const end = base + @as(i64, @trunc(triples[1]));
+                offset = base;
+                while (offset < end) : (workload.listed += 1) {
+                    try testing.expect(offset < to and offset >> shift == base >> shift);
+                    offset += try expect_listed(stream, epoch, offset, if (shift == 0) triples[2] else null);
+                }
+                try testing.expectEqual(end, offset);
             }
             if (numbers[0] == 1) try expect_none(stream, epoch, offset, next, durable);
             offset = next;
@@ -320,14 +327,15 @@ pub const ReplicaWorkload = struct {
         return is_conclusive;
     }
 
-    fn expect_listed(stream: *model_zig.Stream, epoch: *const Epoch, base: i64, triple: []const f64) !void {
+    /// Returns the offset count of the batch.
+    fn expect_listed(stream: *model_zig.Stream, epoch: *const Epoch, base: i64, listed_crc: ?f64) !i64 {
         for (stream.frames.items) |*frame| {
             if (frame.truncated or frame.op.epoch != epoch.number or frame.op.base != base) continue;
             var buffer: [16 << 10]u8 = undefined;
             const bytes = Model.bytes_of(frame, &buffer);
             const crc = std.mem.readInt(u32, bytes[17..21], .big);
-            try testing.expectEqual(@as(f64, @floatFromInt(frame.op.count)), triple[1]);
-            return testing.expectEqual(@as(f64, @floatFromInt(crc)), triple[2]);
+            if (listed_crc) |listed| try testing.expectEqual(@as(f64, @floatFromInt(crc)), listed);
+            return frame.op.count;
         }
         return error.DigestListsMissingBatch;
     }

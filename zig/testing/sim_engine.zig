@@ -200,6 +200,7 @@ export fn sim_read(
         .bytes_max = 0,
         .min_one_batch = true,
         .epoch = epoch,
+        .block_shift = 0,
     };
     const submitted = Store.Reader.submit(log, if (level > 1) .replica_read else .digest, 1, request, .timestamp, level);
     if (submitted != .ok) return @backingInt(submitted);

@@ -5,6 +5,7 @@
 // performs or queues them, and never calls back into the node during a step.
 
 import { internalPrincipal } from "../../base/principals.ts";
+import type { VerifiedOffset } from "../log/epochs.ts";
 import type { RecentActivity } from "../operations/recent_activity.ts";
 import type { BatchRejection } from "../log/batch_summary.ts";
 import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
@@ -164,8 +165,9 @@ export interface OpenedPartition {
   readonly epoch: number;
   /** The highest stored fence epoch, or 0 if there is none. */
   readonly fence: number;
-  /** Highest high watermark stored with a batch; 0 when there is none. */
+  /** Highest high watermark stored with a batch or by `setVerified`; 0 when there is none. */
   readonly highWatermark: Offset;
+  readonly verified: VerifiedOffset;
   /** Some of its frames, batches or fences, are unreadable. */
   readonly isCorrupt: boolean;
   readonly maxTimestamp: number;
@@ -192,7 +194,7 @@ export interface HeadersOutcome {
 
 /** The stored batches of one epoch. */
 export interface DigestOutcome {
-  /** Base offset, record count and checksum of each batch, in offset order. Null if a read failed. */
+  /** Base offset, count and checksum of each batch or range, in offset order. Null if a read failed. */
   readonly digest: Float64Array | null;
   /** False if a read failed, or if corruption may have hidden batches. */
   readonly isConclusive: boolean;
@@ -362,7 +364,7 @@ export interface ReplicaEffects {
   fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
   /**
    * Lists the epoch's batches with base offsets in [from, to) that are written ("os") or synced
-   * ("fsync"). Completed by `digest-read`.
+   * ("fsync"), joined within blocks of 2^`shift` offsets. Completed by `digest-read`.
    */
   readDigest(
     request: number,
@@ -371,7 +373,10 @@ export interface ReplicaEffects {
     from: Offset,
     to: Offset,
     level: "os" | "fsync",
+    shift: number,
   ): void;
+  /** Durable with the next checkpoint. Also raises the high watermark, if `epoch` has the last batch. */
+  setVerified(slot: Slot, epoch: LeaderEpoch, verified: VerifiedOffset): void;
   /** Reads one batch. Completed by `batch-read`. */
   readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
   /**

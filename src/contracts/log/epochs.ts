@@ -93,6 +93,14 @@ export interface Gap {
   readonly conflictEpoch?: number;
 }
 
+/** A replica stores each of its committed batches that starts below `offset` (ADR 132). */
+export interface VerifiedOffset {
+  /** 0 if nothing is verified. */
+  readonly offset: number;
+  /** A uint32 of the placements under which that holds. */
+  readonly hash: number;
+}
+
 /** The `from` of a replica that lacks only chunk files. */
 export const chunksOnly = Number.MAX_SAFE_INTEGER;
 

@@ -1,7 +1,7 @@
 // Performs the replicator's effects: storage calls, peer messages and metadata proposals.
 
 import { viewOf } from "../../base/arrays.ts";
-import type { Gap } from "../../contracts/log/epochs.ts";
+import type { Gap, VerifiedOffset } from "../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -107,9 +107,20 @@ export class ReplicationHost implements ReplicationEffects {
     return this.#env.effects.disk.replicas.fence(slot, epoch);
   }
 
-  readDigest(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
+  readDigest(
+    request: number,
+    slot: Slot,
+    epoch: LeaderEpoch,
+    from: Offset,
+    to: Offset,
+    shift: number,
+  ): void {
     const level = isSynced(this.#env, slot) ? "fsync" : "os";
-    this.#env.effects.disk.replicas.readDigest(request, slot, epoch, from, to, level);
+    this.#env.effects.disk.replicas.readDigest(request, slot, epoch, from, to, level, shift);
+  }
+
+  setVerified(slot: Slot, epoch: LeaderEpoch, verified: VerifiedOffset): void {
+    this.#env.effects.disk.replicas.setVerified(slot, epoch, verified);
   }
 
   readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {

@@ -207,7 +207,8 @@ export class Roles {
     this.#logs.streams.onOpened(slot, stored);
     if (stored === null) return this.#notifyWaiters(slot, ErrorCode.KAFKA_STORAGE_ERROR);
     for (const feature of this.#logs.features.all) feature.onStored?.(slot, stored);
-    const { member } = this.started;
+    const { member, repair } = this.started;
+    repair.verified.restore(slot, stored.verified);
     member.restore({
       slot,
       fence: stored.fence,

@@ -6,7 +6,7 @@
 // A row:
 //
 //    0 topic ID, 16 bytes   16 partition u32   20 message type u32   24 epoch i32   28 batch bytes u32
-//   32 base f64   40 high watermark, or `lastBase` f64   48 offset count, or incarnation f64
+//   32 base or `storedTo` f64   40 high watermark or `lastBase` f64   48 offset count or incarnation f64
 //
 // A batch is protected by its own CRC. That omits its base offset and leader epoch, which the store
 // overwrites with those of the row.
@@ -61,7 +61,8 @@ export class RowFrameWriter {
     view.setInt32(at + 24, message.epoch, true);
     view.setUint32(at + 20, types[message.kind], true);
     view.setUint32(at + 28, message.kind === "store" ? message.batch.byteLength : 0, true);
-    if (message.kind === "release") return this.#fill(at, 0, message.highWatermark, 0);
+    if (message.kind === "release")
+      return this.#fill(at, message.storedTo, message.highWatermark, message.incarnation);
     if (message.kind === "stored")
       return this.#fill(at, message.base, message.lastBase, message.incarnation);
     const { batch, base, highWatermark, count } = message;
@@ -161,7 +162,14 @@ function readRow(
     case types.stored:
       return { kind: "stored", slot, epoch, base, lastBase: second, incarnation: third };
     case types.release:
-      return { kind: "release", slot, epoch, highWatermark: second };
+      return {
+        kind: "release",
+        slot,
+        epoch,
+        highWatermark: second,
+        storedTo: base,
+        incarnation: third,
+      };
     default:
       return null;
   }

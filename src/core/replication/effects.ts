@@ -1,7 +1,7 @@
 // The effects and metadata proposals of the replicator. The host performs or queues them, and never
 // calls back during the same step.
 
-import type { Gap } from "../../contracts/log/epochs.ts";
+import type { Gap, VerifiedOffset } from "../../contracts/log/epochs.ts";
 import type { ReplicaBatch, ReadPurpose } from "../../contracts/log/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
 import type { PeerMessage } from "./messages.ts";
@@ -81,9 +81,19 @@ export interface ReplicationEffects {
   fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
   /**
    * Lists the epoch's durable batches with base offsets in [from, to); completed by `onDigest`.
-   * Corrupt batches are omitted and make the digest uncertain.
+   * With a `shift` of 0 it verifies and lists each batch. Otherwise it joins those of a block of
+   * 2^shift offsets, from the indexes. Batches known to be corrupt are omitted and make it uncertain.
    */
-  readDigest(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void;
+  readDigest(
+    request: number,
+    slot: Slot,
+    epoch: LeaderEpoch,
+    from: Offset,
+    to: Offset,
+    shift: number,
+  ): void;
+  /** Stores the offset eventually, but not before the batches staged so far. `epoch` is unsealed. */
+  setVerified(slot: Slot, epoch: LeaderEpoch, verified: VerifiedOffset): void;
   /** Reads one batch; completed by `onBatchRead`. */
   readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
   /**

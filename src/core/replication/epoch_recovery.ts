@@ -576,10 +576,10 @@ export class EpochRecovery {
     const { base, storedOn } = batch;
     const end = offset(base + batch.count);
     batch.attempts += 1;
-    const { slot, by } = this;
+    const [slot, by] = [this.slot, leaderEpoch(this.by)];
     const { epoch } = this.target;
     for (const to of storedOn)
-      effects.send(to, { kind: "batch-request", slot, epoch, base, end, by: leaderEpoch(by) });
+      effects.send(to, { kind: "batch-request", slot, epoch, base, end, by, bytesMax: 0 });
   }
 
   private replicate(

@@ -2,7 +2,7 @@
 
 import { elementAt } from "../../base/arrays.ts";
 import type { Placement } from "../../contracts/log/copyset.ts";
-import type { EpochRecord, PartitionEpochs } from "../../contracts/log/epochs.ts";
+import type { EpochRecord, PartitionEpochs, VerifiedOffset } from "../../contracts/log/epochs.ts";
 import {
   leaderEpoch,
   type NodeId,
@@ -77,6 +77,7 @@ export class Fixture {
   readonly appended: number[] = [];
   /** Disk reads in flight, oldest first. */
   readonly reads: { readonly request: number; readonly from: number; readonly to: number }[] = [];
+  verified: VerifiedOffset = { offset: 0, hash: 0 };
   isDiskFull = false;
   sendBufferRoom = Infinity;
   metadataPulls = 0;
@@ -98,6 +99,7 @@ export class Fixture {
     readBatch: (request, _slot, _epoch, from) => this.reads.push({ request, from, to: from + 1 }),
     readBatches: (request, _slot, from, to) => this.reads.push({ request, from, to }),
     splitBatches: (run) => [run],
+    setVerified: (_slot, _epoch, verified) => (this.verified = verified),
     truncate: () => {},
     trim: () => {},
     propose: (proposal) => this.proposals.push(proposal),

@@ -67,6 +67,7 @@ interface InFlight {
 
 /** The committed batches of the open epoch that the leader dropped before a member acknowledged them. */
 interface Missed {
+  readonly from: Offset;
   readonly firstAt: number;
   readonly lastAt: number;
   /** The end of the member's send window at `lastAt`. */
@@ -81,6 +82,7 @@ export class Leader {
   private readonly slot: Slot;
   private readonly limits: ReplicationLimits;
   private readonly windows: SendWindows;
+  private readonly incarnations: ReadonlyMap<NodeId, number>;
   /** In offset order. The first `committedCount` are retained only for slower members. */
   private readonly window: InFlight[] = [];
   private committedCount = 0;
@@ -124,6 +126,7 @@ export class Leader {
     record: EpochRecord,
     limits: ReplicationLimits,
     windows: SendWindows,
+    incarnations: ReadonlyMap<NodeId, number>,
     now: number,
   ) {
     assert(record.state === "open" && record.leader === node, "a leader starts in its open epoch");
@@ -132,6 +135,7 @@ export class Leader {
     this.slot = slot;
     this.limits = limits;
     this.windows = windows;
+    this.incarnations = incarnations;
     this.epoch = record.epoch;
     this.placement = record.placement;
     this.isSoleReplica = isSoleMember(record.placement.table, node);
@@ -309,8 +313,13 @@ export class Leader {
           if (!this.missed.has(node))
             effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
           if (oldest.epoch !== this.epoch) continue;
-          const firstAt = this.missed.get(node)?.firstAt ?? now;
-          this.missed.set(node, { firstAt, lastAt: now, mark: this.windows.lastMarkOf(node) });
+          const { from = oldest.base, firstAt = now } = this.missed.get(node) ?? {};
+          this.missed.set(node, {
+            from,
+            firstAt,
+            lastAt: now,
+            mark: this.windows.lastMarkOf(node),
+          });
         }
       } else oldest.waiter?.replicated?.();
       dropFirst(this.window, 1);
@@ -517,7 +526,14 @@ export class Leader {
     const recipients = this.takeReleaseRecipients();
     this.releasedHighWatermark = highWatermark;
     this.releasedAt = now;
-    for (const to of recipients) effects.send(to, { kind: "release", slot, epoch, highWatermark });
+    const evictedTo = this.window[0]?.base ?? highWatermark;
+    for (const to of recipients) {
+      const storedTo = this.hasRestartedMember
+        ? this.start
+        : (this.missed.get(to)?.from ?? evictedTo);
+      const incarnation = this.incarnations.get(to) ?? 0;
+      effects.send(to, { kind: "release", slot, epoch, highWatermark, storedTo, incarnation });
+    }
   }
 
   /** The readers and the copysets of newly committed offsets. A nodeset can be the whole cluster. */

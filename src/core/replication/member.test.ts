@@ -16,6 +16,7 @@ const seal = { kind: "seal", slot, by: e2, target: e1 } as const;
 const recoveryStore = { ...seal, kind: "recovery-store", ...batchAt(0) } as const;
 const batchRequest = {
   kind: "batch-request",
+  bytesMax: 0,
   slot,
   epoch: e1,
   base: offset(0),
@@ -187,7 +188,14 @@ test("recovery: a member ignores retries while it reads and sends the batch", ()
 
 test("replication: a read stops at the requester's high watermark", () => {
   const node = new Fixture(epochsOf());
-  node.receive(1, { kind: "release", slot, epoch: e1, highWatermark: offset(9) });
+  node.receive(1, {
+    kind: "release",
+    storedTo: offset(0),
+    incarnation: 0,
+    slot,
+    epoch: e1,
+    highWatermark: offset(9),
+  });
   node.receive(1, read);
   expect(node.reads).toMatchObject([{ from: 2, to: 5 }]);
 });
@@ -230,7 +238,14 @@ test("member: a deposed leader cannot store or commit beyond the end of an uncle
   const fixture = new Fixture({ ...epochsOf({ ends: [2] }), divergedTo: 0 });
   const highWatermark = offset(5);
   fixture.receive(1, { kind: "store", slot, epoch: e1, highWatermark, ...batchAt(3) });
-  fixture.receive(1, { kind: "release", slot, epoch: e1, highWatermark });
+  fixture.receive(1, {
+    kind: "release",
+    storedTo: offset(0),
+    incarnation: 0,
+    slot,
+    epoch: e1,
+    highWatermark,
+  });
   expect(fixture.appended).toEqual([]);
   expect(fixture.replicator.member.highWatermarkOf(slot)).toBe(offset(2));
 });
@@ -240,7 +255,14 @@ test.each([
   { ...recoveryStore, by: e3, target: e2, ...batchAt(2) },
 ])("member: a $kind waits until the metadata has its truncated high watermark", (message) => {
   const node = new Fixture(epochsOf());
-  node.receive(1, { kind: "release", slot, epoch: e1, highWatermark: offset(5) });
+  node.receive(1, {
+    kind: "release",
+    storedTo: offset(0),
+    incarnation: 0,
+    slot,
+    epoch: e1,
+    highWatermark: offset(5),
+  });
   for (const divergedTo of [0, 5]) {
     expect(node.appended).toEqual([]);
     node.apply({ ...epochsOf({ ends: [2] }), divergedTo });
@@ -251,7 +273,14 @@ test.each([
 
 test("member: reports no high watermark for an epoch that it does not know", () => {
   const fixture = new Fixture(epochsOf());
-  fixture.receive(1, { kind: "release", slot, epoch: e1, highWatermark: offset(5) });
+  fixture.receive(1, {
+    kind: "release",
+    storedTo: offset(0),
+    incarnation: 0,
+    slot,
+    epoch: e1,
+    highWatermark: offset(5),
+  });
   fixture.receive(2, { kind: "seal", slot, by: e3, target: e2 });
   fixture.sync();
   fixture.finishDigest(digestOf());

@@ -447,13 +447,9 @@ export class Member {
     if (this.rejectIfFenced(from, slot, by, effects) || this.sealDigests.get(slot) === by) return;
     this.sealDigests.set(slot, by);
     const request = this.startRead({ kind: "seal", from, message });
-    effects.readDigest(
-      request,
-      slot,
-      target,
-      this.highWatermarkOf(slot),
-      offset(Number.MAX_SAFE_INTEGER),
-    );
+    const end = offset(Number.MAX_SAFE_INTEGER);
+    // Recovery counts these batches as replicas, so each is read and verified.
+    effects.readDigest(request, slot, target, this.highWatermarkOf(slot), end, 0);
   }
 
   /** Completes `readTailDigest`; see `MemberReads.onDigest`. */

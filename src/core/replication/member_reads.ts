@@ -20,7 +20,7 @@ import { epochRecord, epochContaining, type PartitionEpochs } from "../../contra
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
-import type { MessageOf, ReadResult } from "./messages.ts";
+import { type MessageOf, oneBlockShift, type ReadResult } from "./messages.ts";
 
 /** A read from disk returns at most about this much, unless its first batch is larger. */
 const expectedBytesMax = 1024 * 1024;
@@ -101,7 +101,14 @@ export class MemberReads {
     }
     if (this.transfers.has(transferKey(from, message))) return null;
     const request = this.member.startRead({ kind: "batch-request", from, message });
-    effects.readBatches(request, slot, base, end, bytesMax, "repair");
+    effects.readBatches(
+      request,
+      slot,
+      base,
+      end,
+      Math.min(bytesMax, message.bytesMax || Infinity),
+      "repair",
+    );
     return request;
   }
 
@@ -124,7 +131,8 @@ export class MemberReads {
     const request = this.member.startRead({ kind: "digest-request", from, message });
     const start = Math.max(record.start, epochs.logStart, message.from);
     const end = Math.min(record.end, message.to);
-    effects.readDigest(request, slot, epoch, offset(start), offset(Math.max(start, end)));
+    const shift = Math.min(message.shift, oneBlockShift);
+    effects.readDigest(request, slot, epoch, offset(start), offset(Math.max(start, end)), shift);
     return request;
   }
 

@@ -18,8 +18,13 @@ import {
   union,
 } from "../../contracts/peer_fields.ts";
 
-/** Numbers per batch in a digest: base offset, count, checksum. */
+/**
+ * Numbers per entry in a digest: base offset, count, checksum. An entry is one batch or, with a
+ * checksum of 0, a range of consecutive batches that start in the same block.
+ */
 export const digestStride = 3;
+/** The block shift that puts all offsets into one block. */
+export const oneBlockShift = 53;
 export const noDigest = new Float64Array(0);
 
 const epoch = epochAt(24);
@@ -79,9 +84,10 @@ export const replicationTables = {
   "in-limbo": { type: 4, fields: { epoch } },
   /**
    * Leader to member: the high watermark has advanced. Follower to leader: a probe for the current one
-   * (`FollowerFetch.respondToProbe`).
+   * (`FollowerFetch.respondToProbe`). The recipient's `incarnation` has acknowledged all its batches of
+   * the epoch below `storedTo`. Both are 0 if that is unknown, and from 0.4.0.
    */
-  release: { type: 5, fields: { epoch, highWatermark } },
+  release: { type: 5, fields: { epoch, highWatermark, storedTo: base, incarnation } },
   /** Leader to member, for all partitions; see `send_windows.ts`. `incarnation` is the leader's. */
   "window-probe": { type: 36, fields: { mark: numberAt(32), incarnation } },
   /** Returns the probe. Every batch that arrived before it has been acknowledged or dropped. */
@@ -102,12 +108,21 @@ export const replicationTables = {
   "recovery-store": { type: 9, fields: { by, target, ...batchFields } },
   "recovery-stored": { type: 10, fields: { by, target, base, incarnation } },
 
-  /** Requests the batches in [base, end), and may get only the first few. `by` is 0 for repair. */
-  "batch-request": { type: 11, fields: { by, epoch: target, base, end: offsetAt(40) } },
+  /**
+   * Requests the batches in [base, end), and may get only the first few. `by` is 0 for repair.
+   * `bytesMax` is a soft limit, or 0 for none.
+   */
+  "batch-request": {
+    type: 11,
+    fields: { by, epoch: target, base, end: offsetAt(40), bytesMax: count },
+  },
   /** `replica` is null if the member has lost the batch or cannot read it. */
   "batch-response": { type: 12, fields: { by, epoch: target, base, replica: replicaOrNull } },
-  /** Requests the digest of a sealed epoch's batches with base offsets in [from, to). */
-  "digest-request": { type: 13, fields: { epoch, ...range } },
+  /**
+   * Requests the digest of a sealed epoch's batches with base offsets in [from, to), in blocks of
+   * 2^`shift` offsets. 0.4.0 sends 0, and responds as if it had received 0: it lists every batch.
+   */
+  "digest-request": { type: 13, fields: { epoch, ...range, shift: count } },
   /** If `limbo`, the digest may be incomplete. */
   "digest-response": { type: 14, fields: { epoch, ...range, limbo: flag, digest: triples } },
 

@@ -23,12 +23,14 @@ function batchResponse(base: number) {
   } as const;
 }
 
-/** Node 0 has found that it lacks the whole epoch, and has requested node 1's digest. */
+/** Node 0 has found that it lacks the whole epoch, and has requested the others' digests. */
 function comparing(end: number): Fixture {
   const node = new Fixture(epochsOf({ ends: [end] }));
   node.tick();
   node.finishDigest(digestOf());
-  expect(node.takeSent()).toMatchObject([{ node: 1, kind: "digest-request", from: 0, to: end }]);
+  expect(node.takeSent()).toMatchObject(
+    [1, 2].map((peer) => ({ node: peer, kind: "digest-request", from: 0, to: end })),
+  );
   return node;
 }
 
@@ -37,7 +39,7 @@ test("replication: repair stops requesting batches once they are trimmed", () =>
   for (const peer of [1, 2]) node.receive(peer, digestResponse(3, digestOf(0, 1, 2)));
   expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 0, end: 3 }]);
   node.apply(epochsOf({ ends: [3], logStart: 2 }));
-  node.tick();
+  node.tick(1);
   expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 2, end: 3 }]);
   node.apply(epochsOf({ ends: [3], logStart: 3 }));
   node.tick();
@@ -86,9 +88,12 @@ test("repair: the digest of another window is ignored, and an uncertain one is n
   const node = comparing(2);
   node.receive(1, digestResponse(1, digestOf(0)));
   node.receive(1, digestResponse(2, digestOf(0), true));
-  expect(node.takeSent()).toMatchObject([{ node: 2, kind: "digest-request" }]);
+  expect(node.takeSent()).toEqual([]);
   node.receive(2, digestResponse(2, digestOf(0, 1)));
-  expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 0, end: 2 }]);
+  expect(node.takeSent()).toMatchObject([
+    { base: 0, end: 1 },
+    { node: 2, base: 1, end: 2 },
+  ]);
 });
 
 test("repair: a batch that its source has lost is pulled from another replica", () => {
@@ -102,14 +107,14 @@ test("repair: a batch that its source has lost is pulled from another replica", 
 });
 
 test.each([
-  ["has another checksum", 8, false],
-  ["does not fit on the disk", 7, true],
-])("repair: a batch that %s is requested again after the timeout", (_, checksum, isDiskFull) => {
+  ["exceeds its range", 2, false],
+  ["does not fit on the disk", 1, true],
+])("repair: a batch that %s is requested again after the timeout", (_, count, isDiskFull) => {
   const node = comparing(1);
   node.receive(1, digestResponse(1, digestOf(0)));
   node.takeSent();
   node.isDiskFull = isDiskFull;
-  node.receive(1, { ...batchResponse(0), replica: { ...batchAt(0), checksum } });
+  node.receive(1, { ...batchResponse(0), replica: { ...batchAt(0), count } });
   expect([node.appended, node.takeSent()]).toEqual([[], []]);
   node.isDiskFull = false;
   node.tick();
@@ -167,7 +172,7 @@ test("repair: an epoch that is reassigned before it was compared is compared wit
   node.apply(epochsOf({ ends: [1], placement }));
   node.tick();
   node.finishDigest(digestOf());
-  expect(node.takeSent()).toMatchObject([{ node: 3, kind: "digest-request" }]);
+  expect(node.takeSent()).toMatchObject([{ node: 3, kind: "digest-request" }, { node: 4 }]);
 });
 
 test("repair: a reassignment target has not caught up while it has a gap of lost batches", () => {
@@ -209,6 +214,7 @@ test("repair: after corruption, a striped replica waits for its whole copyset an
     [1, 2, 3],
   ]);
   const node = new Fixture(epochsOf({ ends: [2], placement }));
+  node.register(2, 1, "fenced");
   node.tick();
   node.finishDigest(digestOf(), false);
   node.receive(1, digestResponse(2, digestOf(1)));
@@ -224,7 +230,7 @@ test("repair: a pulled batch that extends into the next window is no hole in it"
   node.receive(1, { ...batchResponse(0), replica: { ...batchAt(0), count: 3 } });
   node.finishDigest(digestOf(3));
   node.sync();
-  expect(node.takeSent("digest-request")).toHaveLength(1);
+  expect(node.takeSent("digest-request")).toMatchObject([{ from: 0 }, { from: 0 }]);
   expect(node.replicator.repair.pendingCount).toBe(0);
 });
 
@@ -238,7 +244,7 @@ test("repair: one peer can serve several copysets, but only with batches that ar
   const node = new Fixture(epochsOf({ ends: [4], placement }));
   node.tick();
   node.finishDigest(digestOf(0, 1));
-  expect(node.takeSent()).toMatchObject([{ node: 1 }, { node: 5 }]);
+  expect(node.takeSent()).toHaveLength(5);
   node.receive(1, digestResponse(4, digestOf(0, 1, 2)));
   node.receive(5, digestResponse(4, digestOf(2, 3)));
   expect(node.takeSent()).toMatchObject([{ node: 5, kind: "batch-request", base: 2, end: 3 }]);
@@ -284,8 +290,8 @@ test("repair: a move of striped batches costs a node reads only for the blocks t
   node.apply(moveTo(epochs, blocks([0, 1, 2], [3, 4, 1])));
   node.tick();
   node.finishDigest(digestOf(0));
-  expect(queried()).toEqual([1]);
-  node.receive(1, digestResponse(2, digestOf(0)));
+  expect(queried()).toEqual([1, 2]);
+  for (const peer of [1, 2]) node.receive(peer, digestResponse(2, digestOf(0)));
   expect(node.replicator.repair.pendingCount).toBe(0);
 
   node.apply(moveTo(epochs, blocks([0, 1, 3], [3, 4, 2])));
@@ -294,7 +300,7 @@ test("repair: a move of striped batches costs a node reads only for the blocks t
   node.apply(moveTo(epochs, blocks([0, 1, 2], [3, 4, 0])));
   node.tick();
   node.finishDigest(digestOf(0));
-  expect(queried()).toEqual([1, 4, 5]);
+  expect(queried()).toEqual([1, 2, 3, 4, 5]);
 });
 
 test("repair: a node verifies its stripes before the replication factor is lowered", () => {
@@ -314,7 +320,7 @@ test("repair: a node verifies its stripes before the replication factor is lower
   );
   node.tick();
   node.finishDigest(digestOf(0));
-  node.receive(1, digestResponse(2, digestOf(0)));
+  for (const peer of [1, 2]) node.receive(peer, digestResponse(2, digestOf(0)));
   expect(node.replicator.repair.pendingCount).toBe(0);
   node.apply(
     moveTo(epochs, [
@@ -362,7 +368,7 @@ function held(node: Fixture): { digestBytes: number; missing: number } {
     for (const { localDigest, digests, missing } of jobs) {
       total.digestBytes += localDigest?.byteLength ?? 0;
       for (const { digest } of digests.values()) total.digestBytes += digest.byteLength;
-      total.missing += missing.size;
+      total.missing += missing.length;
     }
   return total;
 }
@@ -433,7 +439,8 @@ test("repair: jobs that become urgent keep few digests", () => {
     node.replicator.repair.prioritize(slotOf(index), 0);
     node.tick(0);
   }
-  expect(held(node).missing).toBe(3);
+  // One for each urgent queue, one within the limit, and the first that exceeds it.
+  expect(held(node).missing).toBe(6);
 });
 
 /**

@@ -2,25 +2,23 @@
 // lagged, lost data or is the target of a reassignment. It compares its own digest with those of
 // other replicas and requests the difference (ADR 41).
 //
-// Two queues run side by side. The urgent one has ranges in which batches are expected to be missing.
-// The routine one slowly verifies all others, so that a large log does not delay the urgent work.
+// It starts at the replica's verified offset (verified_offsets.ts). Several urgent queues run side by
+// side, for ranges in which batches are expected to be missing. A routine queue slowly compares the rest.
 // Within a queue, a job that takes long lets the others pass (`endTurn`).
 //
 // Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; a range is
 // complete only when the digests cover every committed batch and all pulled batches are durable; a
 // node that may have lost data gives up on an offset only with a digest from every other member of
-// its copyset; each queue has at most one local disk read in flight, which never times out; the
-// windows of all jobs but the two active ones and one more take at most `repairWaitingBytesMax`.
+// its copyset; each priority has at most one local disk read in flight, which never times out; the
+// windows of all jobs but the active ones and one more take at most `repairWaitingBytesMax`.
 
 import { elementAt } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
 import {
   hasMember,
   hasReplica,
   isSoleMember,
-  memberAt,
   type Placement,
-  positionOf,
-  copysetCount,
   samePlacement,
 } from "../../contracts/log/copyset.ts";
 import {
@@ -38,33 +36,42 @@ import { type MessageOf, noDigest } from "./messages.ts";
 import {
   addSource,
   closeWindow,
+  digestShift,
   findMissing,
   isFullyListed,
   type Job,
-  type MissingBatch,
+  type MissingRange,
   newJob,
   openWindow,
+  runBatchesMax,
   windowBytes,
 } from "./repair_job.ts";
+import { type Coverage, isCovered } from "./repair_coverage.ts";
+import { runBytesMax } from "./repair_source.ts";
+import { RepairPeers } from "./repair_peers.ts";
 import type { ReplicationLimits } from "./settings.ts";
 import { Throttle } from "./throttle.ts";
 import type { Restarts } from "./restarts.ts";
+import { VerifiedOffsets } from "./verified_offsets.ts";
 
 /** A stalled job moves to the back of the queue after this many retries. */
 const retriesBeforeYield = 4;
 /** The longest backoff, in retry intervals. */
 const backoffMax = 10;
-/** Batches per request. They are appended in one step. */
-const runBatchesMax = 512;
-/** A digest reads all batches of its window, so the queue then rests this many times as long. */
-const restRatio = { urgent: 1, routine: 4 } as const;
+/** The index of the routine queue. The urgent ones follow it. */
+const routine = 0;
+const urgentQueueCount = 4;
+/** A job requests this many of its first ranges at once. More would store its batches far out of order. */
+const requestsPerJob = 2;
+/** After a digest, the routine queue rests this many times as long as it took. */
+const restRatio = 4;
 const restMsMax = 1000;
 /** The length of a turn while an interrupted job waits to continue. */
 const shortTurnFraction = 1 / 4;
 
 interface Queue {
-  readonly priority: keyof typeof restRatio;
-  /** The first job is the active one. A job whose priority has changed is dropped when it is next. */
+  readonly index: number;
+  /** The first job is the active one. A job whose queue has changed is dropped when it is next. */
   readonly jobs: Job[];
   digestRead: {
     readonly request: number;
@@ -84,17 +91,10 @@ interface Queue {
   interrupted: Job | null;
 }
 
-/** The placements for which an epoch has been repaired or queued. */
-interface Coverage {
-  readonly source: Placement;
-  readonly target: Placement;
-  /** When an abandoned node returns, it may have batches that repair had given up on. */
-  readonly abandonedCount: number;
-}
-
 export class Repair {
   /** Incoming repair traffic. */
   readonly throttle: Throttle;
+  readonly verified: VerifiedOffsets;
   /** Requests that were repeated since this process started. */
   retryCount = 0;
   /** Increases whenever the repair of an epoch in limbo advances. */
@@ -103,9 +103,8 @@ export class Repair {
   private readonly limits: ReplicationLimits;
   private readonly member: Member;
   private readonly offline: ReadonlySet<NodeId>;
-  private readonly restarts: Restarts;
-  private readonly urgent = newQueue("urgent");
-  private readonly routine = newQueue("routine");
+  private readonly peers: RepairPeers;
+  private readonly queues = Array.from({ length: 1 + urgentQueueCount }, (_, at) => newQueue(at));
   /** The unfinished jobs of each partition that has any. */
   private readonly jobs = new Map<Slot, readonly Job[]>();
   /** Jobs that wait only for a sync. They leave their queue, so that one sync finishes many. */
@@ -114,9 +113,8 @@ export class Repair {
   /** Possibly still open epochs of which this node may have lost batches. */
   private readonly suspects = new Map<Slot, LeaderEpoch>();
   private bumpsRequestedAt = -Infinity;
-  private readonly registered = new Set<NodeId>();
-  /** Nodes that missed a request. They are still queried, but not counted on. */
-  private readonly unresponsive = new Set<NodeId>();
+  /** Finished jobs that lacked a peer's digest. They run again when their peers are back. */
+  private readonly unconfirmed = new Map<Slot, readonly Job[]>();
   /** The sum of `Job.waitingBytes`. */
   private waitingBytes = 0;
   /** Jobs that found no room for their window, oldest first. The first needs none, so none starves. */
@@ -132,7 +130,8 @@ export class Repair {
     offline: ReadonlySet<NodeId>,
     restarts: Restarts,
   ) {
-    this.restarts = restarts;
+    this.peers = new RepairPeers(node, member, offline, restarts);
+    this.verified = new VerifiedOffsets(member);
     this.offline = offline;
     this.node = node;
     this.limits = limits;
@@ -147,20 +146,38 @@ export class Repair {
 
   /** The urgent work that is left: partitions, and offsets to compare or pull. */
   backlog(): { readonly partitions: number; readonly offsets: number } {
-    const jobs = this.urgent.jobs.filter(({ priority }) => priority === "urgent");
+    const jobs = this.queues
+      .slice(1)
+      .flatMap((queue) => queue.jobs)
+      .filter(isUrgent);
     let offsets = 0;
-    for (const { from, end, missing } of jobs)
-      offsets += end - (missing.keys().next().value ?? from);
+    for (const { from, end, missing } of jobs) offsets += end - (missing[0]?.base ?? from);
     return { partitions: new Set(jobs.map(({ slot }) => slot)).size, offsets };
   }
 
-  /** Repair does not wait for an unregistered node. */
+  /** Call when a node changes state. Repair does not wait for an unregistered one. */
   setRegistered(node: NodeId, isRegistered: boolean): void {
-    if (isRegistered) this.registered.add(node);
-    else {
-      this.registered.delete(node);
-      this.unresponsive.delete(node);
-    }
+    if (isRegistered) this.peers.registered.add(node);
+    else this.peers.registered.delete(node);
+    this.peers.unresponsiveSince.delete(node);
+    const isReady = (job: Job): boolean =>
+      !this.peers.of(job).some((peer) => this.offline.has(peer));
+    for (const slot of this.unconfirmed.keys())
+      for (const job of this.takeUnconfirmed(slot, isReady))
+        this.add(newJob({ ...job, target: null, from: job.unconfirmedFrom }), routine);
+  }
+
+  private takeUnconfirmed(slot: Slot, isTaken: (job: Job) => boolean): readonly Job[] {
+    const jobs = this.unconfirmed.get(slot) ?? [];
+    const rest = jobs.filter((job) => !isTaken(job));
+    if (rest.length === 0) this.unconfirmed.delete(slot);
+    else this.unconfirmed.set(slot, rest);
+    return jobs.filter(isTaken);
+  }
+
+  private unverifiedFrom(slot: Slot): number {
+    const jobs = [...this.jobsOf(slot), ...(this.unconfirmed.get(slot) ?? [])];
+    return jobs.reduce((from, job) => Math.min(from, job.nextBase, job.unconfirmedFrom), Infinity);
   }
 
   /**
@@ -170,12 +187,15 @@ export class Repair {
   markSuspect(slot: Slot, epoch: LeaderEpoch): void {
     this.remove(slot);
     this.suspects.set(slot, epoch);
+    this.verified.markSuspect(slot, epoch);
   }
 
   remove(slot: Slot): void {
     this.suspects.delete(slot);
     this.coverage.delete(slot);
     for (const job of this.jobsOf(slot)) this.finish(job);
+    this.unconfirmed.delete(slot);
+    this.verified.remove(slot);
   }
 
   /** Queues every sealed epoch that is placed on this node and has not been compared yet. */
@@ -188,7 +208,15 @@ export class Repair {
     for (const job of this.jobsOf(slot)) if (job.end <= epochs.logStart) this.finish(job);
     const pendingByEpoch = Map.groupBy(this.jobsOf(slot), ({ epoch }) => epoch);
     const isSuspect = this.suspects.has(slot) || this.member.limboEpochOf(slot) > 0;
-    for (const { epoch, start, end, placement: source, abandoned } of epochs.epochs) {
+    const restored = this.verified.takeRestored(slot, epochs);
+    this.verified.markChanged(slot);
+    // A reassignment has compared the epoch again, and its former replicas have deleted it.
+    this.takeUnconfirmed(slot, ({ epoch, source }) => {
+      const record = epochRecord(epochs, epoch);
+      return record === undefined || !samePlacement(record.placement, source);
+    });
+    for (const record of epochs.epochs) {
+      const { epoch, start, end, placement: source, abandoned } = record;
       if (end < 0) continue;
       const target = reassignedPlacement(epochs, source) ?? source;
       const before = coverage.get(epoch);
@@ -201,10 +229,14 @@ export class Repair {
       for (const job of pending) this.finish(job);
       const isMember = this.isMemberOf(source) || this.isMemberOf(target);
       if (!isMember && !hasReplica(source, this.node)) continue;
-      const from = Math.max(start, epochs.logStart, isMember ? 0 : (source.spares?.from ?? 0));
-      if (from >= end || isSoleMember(source.table, this.node)) continue;
       const moveTo = samePlacement(source, target) ? null : target;
-      this.add(newJob({ slot, epoch, source, target: moveTo, from, end }), this.routine);
+      const isRoutine = before === undefined && moveTo === null;
+      const first = isRoutine
+        ? Math.max(restored, this.verified.acknowledgedTo(slot, record))
+        : start;
+      const from = Math.max(first, epochs.logStart, isMember ? 0 : (source.spares?.from ?? 0));
+      if (from >= end || isSoleMember(source.table, this.node)) continue;
+      this.add(newJob({ slot, epoch, source, target: moveTo, from, end }), routine);
       if (!isOpening) this.prioritize(slot, Math.max(from, end - this.limits.repairTailOffsets));
     }
     const isTarget = reassignmentNodes(epochs.reassignment, epochs.placement).includes(this.node);
@@ -214,28 +246,40 @@ export class Repair {
   /** Makes the partition's queued work from this offset on urgent. */
   prioritize(slot: Slot, from: number): void {
     for (const job of this.jobsOf(slot)) {
-      if (job.priority === "urgent" || job.end <= from) continue;
+      if (isUrgent(job) || job.end <= from) continue;
       if (from > job.to) {
-        this.add(newJob({ ...job, from }), this.urgent);
+        this.add(newJob({ ...job, from }), this.urgentQueueOf(slot));
         job.end = from;
       } else {
-        enqueue(job, this.urgent);
+        this.enqueue(job, this.urgentQueueOf(slot));
         this.limitWindow(job);
       }
     }
+  }
+
+  /** A partition's jobs share a queue, so that its batches are stored nearly in order. */
+  private urgentQueueOf(slot: Slot): number {
+    const shortest = this.queues.slice(1).reduce((a, b) => (b.jobs.length < a.jobs.length ? b : a));
+    return this.jobsOf(slot).find(isUrgent)?.queue ?? shortest.index;
   }
 
   private jobsOf(slot: Slot): readonly Job[] {
     return this.jobs.get(slot) ?? [];
   }
 
-  private add(job: Job, queue: Queue): void {
+  private add(job: Job, queue: number): void {
     this.jobs.set(job.slot, [...this.jobsOf(job.slot), job]);
-    enqueue(job, queue);
+    this.enqueue(job, queue);
+  }
+
+  private enqueue(job: Job, queue: number): void {
+    job.queue = queue;
+    this.queueOf(job).jobs.push(job);
   }
 
   private finish(job: Job): void {
-    job.priority = null;
+    job.queue = null;
+    this.verified.markChanged(job.slot);
     this.overflowed.delete(job);
     this.release(job);
     this.unsynced.delete(job);
@@ -298,7 +342,7 @@ export class Repair {
     const { jobs } = queue;
     const { repairTurnMs, repairWaitingBytesMax } = this.limits;
     if (jobs.length < 2 || jobs[0] !== job) return false;
-    const interrupted = queue.interrupted?.priority === queue.priority ? queue.interrupted : job;
+    const interrupted = queue.interrupted?.queue === queue.index ? queue.interrupted : job;
     const turnMs = interrupted === job ? repairTurnMs : repairTurnMs * shortTurnFraction;
     if (queue.turn?.job !== job) queue.turn = { job, endsAt: this.now + turnMs };
     if (this.now < queue.turn.endsAt) return false;
@@ -319,9 +363,9 @@ export class Repair {
    * disk again until this changes or an offline node responds.
    */
   private inputsOf(job: Job): string {
-    const peers = this.peersOf(job).map(
-      (node) => `${node}:${this.offline.has(node)}:${this.restarts.isAwaited(node)}`,
-    );
+    const peers = this.peers
+      .of(job)
+      .map((node) => `${node}:${this.offline.has(node)}:${this.peers.isAwaited(node)}`);
     const logStart = this.member.epochsOf(job.slot)?.logStart;
     return [logStart, job.end, this.member.limboEpochOf(job.slot), ...peers].join();
   }
@@ -336,40 +380,46 @@ export class Repair {
     this.now = now;
     if (this.suspects.size > 0 && now - this.bumpsRequestedAt >= this.limits.gapEpochMsMin)
       this.requestBumps(effects);
-    this.tickQueue(this.urgent, effects);
-    this.tickQueue(this.routine, effects);
+    for (const queue of this.queues) this.tickQueue(queue, effects);
+    this.verified.tick(now, (slot) => this.unverifiedFrom(slot), effects);
   }
 
   private tickQueue(queue: Queue, effects: ReplicationEffects): void {
     this.advance(queue, effects);
     const [job] = queue.jobs;
     if (job === undefined) return;
-    if (job.reportAt !== null && this.now >= job.reportAt && job.missing.size > 0) {
+    if (job.reportAt !== null && this.now >= job.reportAt && job.missing.length > 0) {
       job.reportAt = Infinity;
       effects.reportGap(job.slot, { node: this.node, from: job.from, epoch: 0 });
     }
     const wasBlocked = job.blockedInputs !== null;
-    const awaitsPeer = job.isCompared ? job.requested >= 0 : job.localDigest !== null || wasBlocked;
+    const awaitsPeer = job.isCompared
+      ? inFlightOf(job).length > 0
+      : job.localDigest !== null || wasBlocked;
     if (!awaitsPeer) queue.progressAt = this.now;
     if (this.now - queue.progressAt < this.limits.retryIntervalMs * queue.backoff) return;
     queue.progressAt = this.now;
     this.retryCount += 1;
     job.retries += 1;
-    job.requested = -1;
-    for (const node of job.queried) if (!job.digests.has(node)) this.unresponsive.add(node);
+    this.retryRanges(job, effects);
+    const { unresponsiveSince } = this.peers;
+    for (const node of job.queried)
+      if (!job.digests.has(node) && !unresponsiveSince.has(node))
+        unresponsiveSince.set(node, this.now);
     job.queried.clear();
     const awaited = job.isCompared
       ? []
-      : this.peersOf(job).filter((node) =>
-          wasBlocked ? this.offline.has(node) : !job.digests.has(node),
-        );
+      : this.peers
+          .of(job)
+          .filter((node) => (wasBlocked ? this.offline.has(node) : !job.digests.has(node)));
     // Backing off protects a slow node. Waiting for an offline one would only delay other jobs.
     const isBlocked = awaited.length > 0 && awaited.every((node) => this.offline.has(node));
     queue.backoff = isBlocked ? 1 : Math.min(queue.backoff + 1, backoffMax);
     // The nodes whose digests were compared may have failed since. Others may have the batches too.
     if (job.isCompared && job.retries % retriesBeforeYield === 0)
-      this.requestDigests(job, this.peersOf(job), effects);
-    if (!job.isCompared) this.requestDigests(job, isBlocked ? awaited : this.peersOf(job), effects);
+      this.requestDigests(job, this.peers.of(job), effects);
+    if (!job.isCompared)
+      this.requestDigests(job, isBlocked ? awaited : this.peers.of(job), effects);
     if (isBlocked || job.retries % retriesBeforeYield === 0) this.yieldTurn(job, queue, isBlocked);
     this.advance(queue, effects);
   }
@@ -388,8 +438,10 @@ export class Repair {
 
   private advance(queue: Queue, effects: ReplicationEffects): void {
     for (let job = queue.jobs[0]; job !== undefined; job = queue.jobs[0]) {
-      if (job.priority === queue.priority) {
+      if (job.queue === queue.index) {
         if (!this.runJob(job, queue, effects)) return;
+        if (job.unconfirmedFrom < Infinity && !this.unsynced.has(job))
+          this.unconfirmed.set(job.slot, [...(this.unconfirmed.get(job.slot) ?? []), job]);
         if (job.logPosition > this.durable) this.awaitSync(job);
         else this.finish(job);
       }
@@ -416,6 +468,7 @@ export class Repair {
     while (this.compare(job, queue, effects) && this.pull(job, logStart, effects)) {
       this.countProgress(job);
       if (job.to === job.end) return true;
+      this.verified.markChanged(job.slot);
       openWindow(job, job.to, this.limits.repairOffsetsMax);
       if (this.endTurn(job, queue)) break;
     }
@@ -429,36 +482,41 @@ export class Repair {
     if (job.blockedInputs !== null && job.blockedInputs === this.inputsOf(job)) return false;
     job.blockedInputs = null;
     if (job.localDigest === null) {
-      if (queue.digestRead !== null || this.now < queue.restUntil) return false;
+      const rivals = queue.index === routine ? [queue] : this.queues.slice(1);
+      if (rivals.some((each) => each.digestRead !== null) || this.now < queue.restUntil)
+        return false;
       // The digest would omit these batches, and they would be pulled again.
       if (this.member.isStoring(slot, epoch)) return false;
       this.lastRequestId -= 1; // Negative, to distinguish it from the member's request ids.
       queue.digestRead = { request: this.lastRequestId, job, from, to, startedAt: this.now };
-      effects.readDigest(this.lastRequestId, slot, epoch, offset(from), offset(to));
+      effects.readDigest(
+        this.lastRequestId,
+        slot,
+        epoch,
+        offset(from),
+        offset(to),
+        digestShift(job),
+      );
       return false;
     }
     const isLimbo = job.isCorrupt || this.member.limboEpochOf(slot) >= epoch;
-    if (!this.hasQuorum(job, isLimbo) && !isFullyListed(job, job.localDigest)) {
-      if (job.queried.size === 0)
-        this.requestDigests(
-          job,
-          isLimbo ? this.peersOf(job) : this.chooseDigestSources(job),
-          effects,
-        );
-      return false;
-    }
-    // The quorum may include a disk that went back in time, so the other peers can still fill a hole.
-    const awaited = this.peersOf(job).filter(
-      (node) => !job.digests.has(node) && this.restarts.isAwaited(node),
-    );
-    if (awaited.length > 0 && !isFullyListed(job, job.localDigest)) {
-      this.requestDigests(job, awaited, effects);
-      return false;
+    if (!isFullyListed(job, job.localDigest)) {
+      const peers = this.peers.of(job);
+      const pending = peers.filter((node) => !job.digests.has(node));
+      // The quorum may include a disk that went back in time, so the other peers can still fill a hole.
+      if (
+        !this.peers.hasQuorum(job, isLimbo) ||
+        pending.some((node) => this.peers.isAwaited(node))
+      ) {
+        if (job.queried.size === 0) this.requestDigests(job, peers, effects);
+        return false;
+      }
+      if (pending.length > 0) job.unconfirmedFrom = Math.min(job.unconfirmedFrom, job.nextBase);
     }
     job.isCompared = true;
     job.missing = findMissing(job, job.localDigest, this.node);
     // The target of a reassignment is not in the ISR yet, and a small gap closes in an instant.
-    if (job.missing.size > 0 && job.target === null)
+    if (job.missing.length > 0 && job.target === null)
       job.reportAt ??= this.now + this.limits.laggingMs;
     this.onProgress(job);
     return true;
@@ -466,16 +524,31 @@ export class Repair {
 
   /** Returns true once no batch of the window is missing. */
   private pull(job: Job, logStart: number, effects: ReplicationEffects): boolean {
-    for (const [base, batch] of job.missing) {
-      if (base >= logStart) {
-        if (job.requested < 0 && this.throttle.hasCredit)
-          this.requestRun(job, base, batch, effects);
-        return false;
-      }
-      job.missing.delete(base);
+    const { missing } = job;
+    if ((missing[0]?.base ?? logStart) < logStart) {
+      missing.splice(0, missing.findLastIndex(({ end }) => end <= logStart) + 1);
+      const [first] = missing;
+      if (first !== undefined && first.base < logStart)
+        [first.base, first.isRequested] = [logStart, false];
     }
-    job.requested = -1;
-    return true;
+    for (const range of missing.slice(0, requestsPerJob)) {
+      if (range.isRequested || !this.throttle.hasCredit) continue;
+      const inFlight = this.queues.flatMap(({ jobs }) => inFlightOf(jobs[0]));
+      this.requestRange(job, range, this.peers.chooseSource(job, range, inFlight), effects);
+    }
+    return missing.length === 0;
+  }
+
+  /** A request may only be queued at its source, and another node would read the same bytes again. */
+  private retryRanges(job: Job, effects: ReplicationEffects): void {
+    for (const range of inFlightOf(job)) {
+      const { source } = range;
+      assert(source !== null, "a request has a recipient");
+      range.isRequested = false;
+      if (job.retries % retriesBeforeYield === 0 || this.offline.has(source))
+        job.failedSources.add(source);
+      else this.requestRange(job, range, source, effects);
+    }
   }
 
   /** Skips nodes that have a request in flight or have already sent a complete digest. */
@@ -485,35 +558,36 @@ export class Repair {
     for (const node of nodes) {
       if (queried.has(node) || digests.get(node)?.limbo === false) continue;
       queried.add(node);
-      effects.send(node, { kind: "digest-request", slot, epoch, from, to });
+      effects.send(node, {
+        kind: "digest-request",
+        slot,
+        epoch,
+        from,
+        to,
+        shift: digestShift(job),
+      });
     }
   }
 
-  /** Requests `first` and the missing batches that directly follow it. */
-  private requestRun(
+  private requestRange(
     job: Job,
-    base: number,
-    first: MissingBatch,
+    range: MissingRange,
+    to: NodeId,
     effects: ReplicationEffects,
   ): void {
-    let { end } = first;
-    const countMax = Math.min(
-      runBatchesMax,
-      this.throttle.burstBytes / this.limits.repairBatchCostMin,
-    );
-    for (let count = 1; count < countMax; count += 1) {
-      const next = job.missing.get(end);
-      if (next === undefined) break;
-      end = next.end;
-    }
-    job.requested = base;
-    effects.send(elementAt(first.sources, job.retries % first.sources.length), {
+    // The throttle is charged afterward, so all requests in flight share one burst.
+    const credit = this.throttle.burstBytes / (urgentQueueCount * requestsPerJob);
+    const countMax = Math.min(runBatchesMax, credit / this.limits.repairBatchCostMin);
+    range.source = to;
+    range.isRequested = true;
+    effects.send(to, {
       kind: "batch-request",
       slot: job.slot,
       epoch: job.epoch,
-      base: offset(base),
-      end: offset(end),
+      base: offset(range.base),
+      end: offset(range.end),
       by: leaderEpoch(0),
+      bytesMax: Math.ceil(Math.min(credit, countMax * job.batchBytes, runBytesMax)),
     });
   }
 
@@ -524,12 +598,12 @@ export class Repair {
     isConclusive: boolean,
     effects: ReplicationEffects,
   ): boolean {
-    for (const queue of [this.urgent, this.routine]) {
+    for (const queue of this.queues) {
       if (queue.digestRead?.request !== request) continue;
       const { job, from, to, startedAt } = queue.digestRead;
       queue.digestRead = null;
-      queue.restUntil =
-        this.now + Math.min(restRatio[queue.priority] * (this.now - startedAt), restMsMax);
+      if (queue.index === routine)
+        queue.restUntil = this.now + Math.min(restRatio * (this.now - startedAt), restMsMax);
       queue.progressAt = this.now;
       if (job.from === from && job.to === to && job.localDigest === null) {
         // After a failed read, every batch of the window counts as possibly lost.
@@ -539,7 +613,10 @@ export class Repair {
           isConclusive && job.digests.size === 0 && isFullyListed(job, job.localDigest);
         this.limitWindow(job);
       }
-      this.advance(queue, effects);
+      // The urgent queues take turns at the disk.
+      const next = queue.index + 1;
+      for (const each of [...this.queues.slice(next), ...this.queues.slice(0, next)])
+        this.advance(each, effects);
     }
     return request < 0;
   }
@@ -555,8 +632,8 @@ export class Repair {
     if (epoch <= this.member.limboEpochOf(slot)) this.limboProgress += 1;
   }
 
-  private queueOf({ priority }: Job): Queue {
-    return priority === "urgent" ? this.urgent : this.routine;
+  private queueOf({ queue }: Job): Queue {
+    return elementAt(this.queues, queue ?? routine);
   }
 
   onDigestResponse(
@@ -565,7 +642,7 @@ export class Repair {
     effects: ReplicationEffects,
   ): void {
     const { slot, epoch, limbo, digest } = message;
-    this.unresponsive.delete(from);
+    this.peers.unresponsiveSince.delete(from);
     const job = this.jobsOf(slot).find(
       (each) => each.epoch === epoch && each.from === message.from,
     );
@@ -574,7 +651,6 @@ export class Repair {
     if (job.to !== message.to) return;
     if (job.isCompared && !job.digests.has(from)) addSource(job, from, digest);
     job.digests.set(from, { limbo, digest });
-    if (limbo && !job.isCompared) this.requestDigests(job, this.peersOf(job), effects);
     this.limitWindow(job);
     this.advance(this.queueOf(job), effects);
   }
@@ -585,33 +661,45 @@ export class Repair {
     effects: ReplicationEffects,
   ): void {
     const { slot, epoch, base, replica } = message;
-    const job = this.jobsOf(slot).find((each) => each.epoch === epoch && each.missing.has(base));
-    if (job === undefined) return;
+    const rangeOf = ({ missing }: Job) =>
+      missing.slice(0, requestsPerJob).find((each) => each.base === base);
+    const job = this.jobsOf(slot).find(
+      (each) => each.epoch === epoch && rangeOf(each) !== undefined,
+    );
+    const range = job === undefined ? undefined : rangeOf(job);
+    if (job === undefined || range === undefined) return;
     if (replica === null) {
       // That node's digest is out of date. The next retry requests a new one.
       job.digests.delete(from);
       job.queried.add(from);
       job.isCompared = false;
-      job.missing.clear();
-      job.requested = -1;
+      job.missing = [];
+      job.failedSources.add(from);
       return;
     }
     // A sealed epoch's end offset is a valid high watermark.
     const end = this.member.epochsOf(slot)?.epochs.find((each) => each.epoch === epoch)?.end ?? 0;
+    let [count, bytes] = [0, 0];
     for (const batch of effects.splitBatches(replica)) {
-      if (job.missing.get(batch.base)?.checksum !== batch.checksum) break;
+      if (batch.base !== range.base || batch.base + batch.count > range.end) break;
       const logPosition = effects.append(slot, epoch, offset(Math.max(end, 0)), batch);
       if (logPosition === null) break;
       this.throttle.take(batch.batch.byteLength, this.limits.repairBatchCostMin);
       // A batch that was already staged returns its earlier position.
       job.logPosition = Math.max(job.logPosition, logPosition);
-      job.missing.delete(batch.base);
+      range.base += batch.count;
+      count += 1;
+      bytes += batch.batch.byteLength;
     }
-    if (job.missing.has(base)) return;
-    job.requested = -1;
+    if (count === 0) return;
+    range.isRequested = false;
+    if (range.base === range.end) job.missing.splice(job.missing.indexOf(range), 1);
+    job.nextBase = job.missing[0]?.base ?? range.end;
+    job.batchBytes = bytes / count;
+    job.retries = 0;
     this.countProgress(job);
     this.onProgress(job);
-    if (job.missing.size > 0) this.endTurn(job, this.queueOf(job));
+    if (job.missing.length > 0) this.endTurn(job, this.queueOf(job));
     this.advance(this.queueOf(job), effects);
   }
 
@@ -643,131 +731,11 @@ export class Repair {
       ({ epoch, end, placement }) => end < 0 && epoch <= last && this.isMemberOf(placement),
     );
   }
-
-  /** The copysets whose batches this node needs, each with the epoch's spares. */
-  private copysetsOf({ source, target }: Job): readonly (readonly NodeId[])[] {
-    const { table, spares } = source;
-    const copysets: NodeId[][] = [];
-    for (let copyset = 0; copyset < copysetCount(table); copyset += 1) {
-      const nodes = Array.from({ length: table.width }, (_, at) => memberAt(table, copyset, at));
-      for (const node of spares?.nodes ?? []) if (!nodes.includes(node)) nodes.push(node);
-      const isReceiver =
-        target !== null &&
-        (!hasSameBlocks(source, target) || positionOf(target.table, copyset, this.node) >= 0);
-      if (isReceiver || nodes.includes(this.node)) copysets.push(nodes);
-    }
-    return copysets;
-  }
-
-  /** Nodes that may have batches that this node lacks. */
-  private peersOf(job: Job): readonly NodeId[] {
-    const nodes = new Set(this.copysetsOf(job).flat());
-    nodes.delete(this.node);
-    return [...nodes].filter((node) => !this.isGone(job, node));
-  }
-
-  /** Whether the node was removed, or abandoned by an unclean election. */
-  private isGone({ slot, epoch }: Job, node: NodeId): boolean {
-    const epochs = this.member.epochsOf(slot);
-    const abandoned = epochs === undefined ? undefined : epochRecord(epochs, epoch)?.abandoned;
-    return !this.registered.has(node) || abandoned?.includes(node) === true;
-  }
-
-  /**
-   * A small set of nodes that forms a quorum in every copyset, plus unresponsive ones that may be
-   * back.
-   */
-  private chooseDigestSources(job: Job): readonly NodeId[] {
-    const nodes = new Set<NodeId>();
-    for (const [index, copyset] of this.copysetsOf(job).entries()) {
-      const width = copyset.length;
-      let missing = responsesNeeded(copyset.includes(this.node), width, job.source.writeQuorum);
-      const candidates: NodeId[] = [];
-      for (let step = 0; step < width; step += 1) {
-        // Each node starts at a different member, to spread the load.
-        const node = elementAt(copyset, (index + this.node + step) % width);
-        if (node === this.node || this.unresponsive.has(node) || this.isGone(job, node)) continue;
-        if (nodes.has(node)) missing -= 1;
-        else candidates.push(node);
-      }
-      for (const node of candidates.slice(0, Math.max(0, missing))) nodes.add(node);
-    }
-    return [...nodes, ...this.peersOf(job).filter((node) => this.unresponsive.has(node))];
-  }
-
-  /**
-   * Whether the digests cover every committed batch, given that each is on W members of its
-   * copyset. A member that never had the batch needs width - W digests, a non-member one more, and
-   * a member that may have lost it needs all. Uncertain digests suffice only once every member has
-   * responded. A removed member is not awaited, but is no evidence either: it may have been one of
-   * the W.
-   */
-  private hasQuorum(job: Job, isLimbo: boolean): boolean {
-    const { source, digests } = job;
-    for (const copyset of this.copysetsOf(job)) {
-      const width = copyset.length;
-      const isMember = copyset.includes(this.node);
-      let responded = 0;
-      let trusted = 0;
-      for (const node of copyset) {
-        if (node === this.node) continue;
-        const response = digests.get(node);
-        const isGone = this.isGone(job, node);
-        if (isGone || response !== undefined) responded += 1;
-        if (response?.limbo === false) trusted += 1;
-      }
-      const peerCount = isMember ? width - 1 : width;
-      const needed = responsesNeeded(isMember, width, source.writeQuorum);
-      if (responded < peerCount && (trusted < needed || (isLimbo && isMember))) return false;
-    }
-    return true;
-  }
 }
 
-/** A pending job covers only its exact placements; a finished one covers either in any role. */
-function isCovered(
-  covered: Coverage,
-  isPending: boolean,
-  source: Placement,
-  target: Placement,
-  node: NodeId,
-): boolean {
-  if (isPending)
-    return samePlacement(covered.source, source) && samePlacement(covered.target, target);
-  const wasCompared = (each: Placement): boolean =>
-    addsNoBatches(covered.source, each, node) || addsNoBatches(covered.target, each, node);
-  return wasCompared(source) && wasCompared(target);
-}
-
-/**
- * Whether the node stores under `after` only batches that it stores under `before`. A drain changes few
- * members of a striped table, and the others must not read their whole log again for it.
- */
-function addsNoBatches(before: Placement, after: Placement, node: NodeId): boolean {
-  if (samePlacement(before, after)) return true;
-  // With fewer replicas, each must verify its own before the others are freed.
-  if (after.table.width < before.table.width) return false;
-  if (!hasSameBlocks(before, after) || after.spares !== undefined) return false;
-  for (let copyset = 0; copyset < copysetCount(after.table); copyset += 1)
-    if (positionOf(after.table, copyset, node) >= 0 && positionOf(before.table, copyset, node) < 0)
-      return false;
-  return true;
-}
-
-/** Whether both placements are striped, and give each offset the same copyset index. */
-function hasSameBlocks(a: Placement, b: Placement): boolean {
-  const count = copysetCount(a.table);
-  return count > 1 && count === copysetCount(b.table) && a.shift === b.shift && a.salt === b.salt;
-}
-
-/** How many other members' digests are sure to list every committed batch that this node lacks. */
-function responsesNeeded(isMember: boolean, width: number, writeQuorum: number): number {
-  return isMember ? Math.max(1, width - writeQuorum) : width - writeQuorum + 1;
-}
-
-function newQueue(priority: Queue["priority"]): Queue {
+function newQueue(index: number): Queue {
   return {
-    priority,
+    index,
     jobs: [],
     digestRead: null,
     restUntil: 0,
@@ -778,7 +746,10 @@ function newQueue(priority: Queue["priority"]): Queue {
   };
 }
 
-function enqueue(job: Job, queue: Queue): void {
-  job.priority = queue.priority;
-  queue.jobs.push(job);
+function isUrgent({ queue }: Job): boolean {
+  return queue !== null && queue !== routine;
+}
+
+function inFlightOf(job: Job | undefined): readonly MissingRange[] {
+  return job?.missing.slice(0, requestsPerJob).filter(({ isRequested }) => isRequested) ?? [];
 }

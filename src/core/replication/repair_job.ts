@@ -1,19 +1,25 @@
 // The state of one repair job: a range of a sealed epoch, compared one window of offsets at a time.
 
 import { f64At } from "../../base/arrays.ts";
-import { isReplicaAt, type Placement } from "../../contracts/log/copyset.ts";
+import { isReplicaAt, nodesetOf, type Placement } from "../../contracts/log/copyset.ts";
 import type { LeaderEpoch, NodeId, Slot } from "../../base/ids.ts";
-import { digestStride } from "./messages.ts";
+import { digestStride, oneBlockShift } from "./messages.ts";
 
-export interface MissingBatch {
-  readonly end: number;
-  readonly checksum: number;
-  /** The nodes that have it. */
+/** Consecutive batches. `base` advances as they arrive. */
+export interface MissingRange {
+  base: number;
+  end: number;
+  /** The nodes that have all of it. */
   readonly sources: NodeId[];
+  /** The node that got the last request. A retry goes there too, and joins the original. */
+  source: NodeId | null;
+  isRequested: boolean;
 }
 
-/** An estimate for a `MissingBatch` and its entry in the map. */
-const missingBatchBytes = 160;
+/** An estimate for a `MissingRange`. */
+const missingRangeBytes = 160;
+/** Batches that a response should have at most. They are appended in one step. */
+export const runBatchesMax = 512;
 
 interface JobRange {
   readonly slot: Slot;
@@ -28,11 +34,11 @@ interface JobRange {
 }
 
 export interface Job extends JobRange {
-  /** The queue that runs the job, or null once it has finished or been canceled. */
-  priority: "urgent" | "routine" | null;
+  /** The index of the queue that runs the job, or null once it has finished or been canceled. */
+  queue: number | null;
   /** The end of the window that starts at `from`. Equal to it while no window is open. */
   to: number;
-  /** No batch starts in [from, nextBase), because one from an earlier window extends that far. */
+  /** The batches that start below it are done. One from an earlier window can extend past `from`. */
   nextBase: number;
   localDigest: Float64Array | null;
   /** The local digest is uncertain because of corruption. */
@@ -41,12 +47,17 @@ export interface Job extends JobRange {
   /** Nodes sent a digest request since the last retry. */
   readonly queried: Set<NodeId>;
   isCompared: boolean;
-  /** By base offset, in ascending order. */
-  missing: Map<number, MissingBatch>;
-  /** The base offset of the batch request in flight, or -1. */
-  requested: number;
+  /** In ascending order. */
+  missing: MissingRange[];
+  /** Nodes that have failed to send batches. They are chosen last. */
+  readonly failedSources: Set<NodeId>;
+  /** The mean size of the batches in the last response, or a guess. */
+  batchBytes: number;
+  /** The first window that has a hole which a peer did not confirm, or Infinity. */
+  unconfirmedFrom: number;
   /** Log position after the last pulled batch. */
   logPosition: number;
+  /** Since the last batch arrived. */
   retries: number;
   /** When to report that this replica has a gap. Null until one is found. */
   reportAt: number | null;
@@ -66,7 +77,7 @@ export function newJob({ slot, epoch, source, target, from, end }: JobRange): Jo
     target,
     from,
     end,
-    priority: null,
+    queue: null,
     to: from,
     nextBase: from,
     localDigest: null,
@@ -74,8 +85,10 @@ export function newJob({ slot, epoch, source, target, from, end }: JobRange): Jo
     digests: new Map(),
     queried: new Set(),
     isCompared: false,
-    missing: new Map(),
-    requested: -1,
+    missing: [],
+    failedSources: new Set(),
+    batchBytes: 512,
+    unconfirmedFrom: Infinity,
     logPosition: 0,
     retries: 0,
     reportAt: null,
@@ -96,22 +109,24 @@ export function openWindow(job: Job, from: number, offsetsMax: number): void {
   closeWindow(job);
   // A mirrored batch can span two billion offsets.
   job.to = Math.min(job.end, Math.max(from + offsetsMax, job.nextBase));
+  // The batches of a range must all have the same replicas.
+  const sparesFrom = job.source.spares?.from ?? 0;
+  if (sparesFrom > from) job.to = Math.min(job.to, sparesFrom);
 }
 
-/** Discards what is known about the window. `nextBase` stays, so that it is compared again in full. */
+/** Discards what is known about the window. `nextBase` stays, and the comparison resumes there. */
 export function closeWindow(job: Job): void {
   job.to = job.from;
   job.isStalled = false;
   job.digests.clear();
   job.queried.clear();
-  job.missing.clear();
-  job.requested = -1;
+  job.missing = [];
   job.localDigest = null;
   job.isCompared = false;
 }
 
 export function windowBytes({ localDigest, digests, missing }: Job): number {
-  let bytes = (localDigest?.byteLength ?? 0) + missing.size * missingBatchBytes;
+  let bytes = (localDigest?.byteLength ?? 0) + missing.length * missingRangeBytes;
   for (const { digest } of digests.values()) bytes += digest.byteLength;
   return bytes;
 }
@@ -121,27 +136,72 @@ function endOf(digest: Float64Array): number {
   return last < 0 ? 0 : f64At(digest, last) + f64At(digest, last + 1);
 }
 
+/** The largest blocks in which all batches have the same replicas, before and after the job. */
+export function digestShift({ source, target }: Job): number {
+  const shiftOf = ({ table, shift }: Placement): number =>
+    nodesetOf(table).length === table.width ? oneBlockShift : shift;
+  return Math.min(shiftOf(source), shiftOf(target ?? source));
+}
+
+/** Visits a digest at ascending offsets. */
+class DigestCursor {
+  /** The entry that `seek` has found, or else the next one. Infinity after the last. */
+  base = -1;
+  end = -1;
+  isOneBatch = false;
+  readonly #digest: Float64Array;
+  #at = 0;
+
+  constructor(digest: Float64Array) {
+    this.#digest = digest;
+  }
+
+  /** Returns whether an entry contains the offset. */
+  seek(offset: number): boolean {
+    for (const digest = this.#digest; this.end <= offset; this.#at += digestStride) {
+      const isDone = this.#at === digest.length;
+      this.base = isDone ? Infinity : f64At(digest, this.#at);
+      this.end = isDone ? Infinity : this.base + f64At(digest, this.#at + 1);
+      this.isOneBatch = !isDone && f64At(digest, this.#at + 2) !== 0;
+    }
+    return this.base <= offset;
+  }
+}
+
+/**
+ * Splits the window at the bounds of all entries, which are also bounds of batches. Each piece is
+ * stored here or not, and has the peers that list it and are among its replicas.
+ */
+function* piecesOf(job: Job, localDigest: Float64Array) {
+  const local = new DigestCursor(localDigest);
+  const peers = Array.from(
+    job.digests,
+    ([node, { digest }]) => [node, new DigestCursor(digest)] as const,
+  );
+  for (let base = job.nextBase; base < job.to; ) {
+    const isStored = local.seek(base);
+    const sources: NodeId[] = [];
+    let end = isStored ? local.end : local.base;
+    let isOneBatch = false;
+    for (const [node, cursor] of isStored ? [] : peers) {
+      const isListed = cursor.seek(base);
+      end = Math.min(end, isListed ? cursor.end : cursor.base);
+      isOneBatch ||= isListed && cursor.isOneBatch;
+      if (isListed && isPlacedOn(node, job.source, base)) sources.push(node);
+    }
+    yield { base, end, isStored, isOneBatch, sources };
+    base = end;
+  }
+}
+
 /**
  * Whether the digests together list a batch for every offset of the window, so that further ones could
  * add nothing. This lets repair proceed without a read quorum (ADR 60).
  */
 export function isFullyListed(job: Job, localDigest: Float64Array): boolean {
-  const cursors = Array.from(job.digests, ([node, { digest }]) => ({ node, digest, at: 0 }));
-  const local = { digest: localDigest, at: 0 };
-  for (let next = job.nextBase; next < job.to; ) {
-    const found = seek(local, next)
-      ? local
-      : cursors.find((each) => seek(each, next) && isPlacedOn(each.node, job.source, next));
-    if (found === undefined) return false;
-    next += f64At(found.digest, found.at + 1);
-  }
-  return true;
-}
-
-/** Advances the cursor, and returns whether the digest has a batch that starts at `base`. */
-function seek(cursor: { readonly digest: Float64Array; at: number }, base: number): boolean {
-  while ((cursor.digest[cursor.at] ?? base) < base) cursor.at += digestStride;
-  return cursor.digest[cursor.at] === base;
+  return piecesOf(job, localDigest).every(
+    ({ isStored, sources }) => isStored || sources.length > 0,
+  );
 }
 
 function isPlacedOn(node: NodeId, placement: Placement | null, base: number): boolean {
@@ -149,29 +209,30 @@ function isPlacedOn(node: NodeId, placement: Placement | null, base: number): bo
 }
 
 /** Returns the batches of the window that `self` should store and that only other nodes list. */
-export function findMissing(job: Job, localDigest: Float64Array, self: NodeId): Job["missing"] {
-  const { source, target } = job;
-  const stored = new Set<number>();
-  for (let at = 0; at < localDigest.length; at += digestStride) stored.add(f64At(localDigest, at));
-  const missing = new Map<number, MissingBatch>();
-  for (const [node, { digest }] of job.digests)
-    for (let at = 0; at < digest.length; at += digestStride) {
-      const base = f64At(digest, at);
-      if (base < job.from || stored.has(base)) continue;
-      if (!isPlacedOn(node, source, base)) continue;
-      if (!isPlacedOn(self, source, base) && !isPlacedOn(self, target, base)) continue;
-      const known = missing.get(base);
-      if (known !== undefined) known.sources.push(node);
-      else {
-        const end = base + f64At(digest, at + 1);
-        missing.set(base, { end, checksum: f64At(digest, at + 2), sources: [node] });
-      }
+export function findMissing(job: Job, localDigest: Float64Array, self: NodeId): MissingRange[] {
+  const missing: MissingRange[] = [];
+  let count = 0;
+  for (const { base, end, isOneBatch, sources } of piecesOf(job, localDigest)) {
+    if (sources.length === 0) continue;
+    if (!isPlacedOn(self, job.source, base) && !isPlacedOn(self, job.target, base)) continue;
+    const last = missing.at(-1);
+    const canJoin = isOneBatch && count < runBatchesMax && last?.end === base;
+    if (canJoin && last.sources.join() === sources.join()) last.end = end;
+    else {
+      missing.push({ base, end, sources, source: null, isRequested: false });
+      count = 0;
     }
-  return job.digests.size === 1 ? missing : new Map([...missing].sort(([a], [b]) => a - b));
+    count += 1;
+  }
+  return missing;
 }
 
 /** Takes note of a digest that arrived after the comparison. */
 export function addSource(job: Job, node: NodeId, digest: Float64Array): void {
-  for (let at = 0; at < digest.length; at += digestStride)
-    job.missing.get(f64At(digest, at))?.sources.push(node);
+  const cursor = new DigestCursor(digest);
+  for (const range of job.missing) {
+    let { base } = range;
+    while (base < range.end && cursor.seek(base)) base = cursor.end;
+    if (base >= range.end) range.sources.push(node);
+  }
 }

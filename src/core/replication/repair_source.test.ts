@@ -7,6 +7,7 @@ import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./f
 
 const digestRequest = {
   kind: "digest-request",
+  shift: 0,
   slot,
   epoch: e1,
   from: offset(0),
@@ -14,6 +15,7 @@ const digestRequest = {
 } as const;
 const batchRequest = {
   kind: "batch-request",
+  bytesMax: 0,
   slot,
   epoch: e1,
   base: offset(0),

@@ -19,7 +19,7 @@ interface Waiting {
 
 /** A node that still needs the response repeats its request more often than this. */
 const waitMsMax = 3000;
-const runBytesMax = 1024 * 1024;
+export const runBytesMax = 1024 * 1024;
 
 export class RepairSource {
   /** Outgoing repair traffic. */

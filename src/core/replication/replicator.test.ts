@@ -71,6 +71,7 @@ class Cluster {
     const store = this.stores[node];
     if (store === undefined) throw new Error("unknown node");
     return {
+      setVerified: () => {},
       machineOf: (node) => node,
       canSend: () => true,
       send: (to, message) => this.waiting.push({ from: nodeId(node), to, message }),

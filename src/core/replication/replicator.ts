@@ -307,7 +307,8 @@ export class Replicator {
     }
     if (current.state === "open" && current.epoch > replica.ledEpoch) {
       replica.ledEpoch = current.epoch;
-      replica.leader = new Leader(this.node, slot, current, this.limits, this.windows, this.now);
+      const { node, limits, windows, incarnations, now } = this;
+      replica.leader = new Leader(node, slot, current, limits, windows, incarnations, now);
       replica.leader.applyEpochs(epochs, this.now, effects);
     }
     if (current.state === "recovering" && current.epoch > replica.recoveredEpoch) {
@@ -389,6 +390,10 @@ export class Replicator {
         return this.windows.onUpdate(from, message, this.now, (slot) =>
           this.leaderOf(slot)?.sendWaiting(from, this.now, effects),
         );
+      case "release":
+        if (message.incarnation === this.incarnation)
+          this.repair.verified.acknowledge(message.slot, message.epoch, message.storedTo);
+        return this.member.receive(from, message, effects);
       case "fenced-off":
       case "in-limbo":
         this.markBusy(this.member.replicaOf(message.slot));

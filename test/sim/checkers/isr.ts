@@ -1,9 +1,10 @@
 // The ISR tells the truth: a replica that misses a committed batch leaves it promptly, and returns only
-// once the batch is on its disk.
+// once the batch is on its disk. Its verified offset never passes that batch.
 
 import { copysetAt } from "../../../src/contracts/log/copyset.ts";
 import { type Gap, epochContaining } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
+import { placementsHash } from "../../../src/core/replication/verified_offsets.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
@@ -25,10 +26,12 @@ export function checkIsr(scenario: Scenario): Checker {
   const { image, clock } = cluster;
   let gaps = new Map<Slot, readonly Gap[]>();
   let unreported = new Map<string, number>();
+  const checked = new WeakSet<object>();
   // A node that loses data enters limbo instead.
   const isLossless = (): boolean => scenario.lossyFaults === 0;
   const sample = (): void => {
     if (!isLossless()) return;
+    checkVerified(cluster, checked);
     const before = unreported;
     unreported = new Map();
     for (const { description } of findUnreported(cluster)) {
@@ -52,6 +55,22 @@ export function checkIsr(scenario: Scenario): Checker {
       gaps = new Map(image.gaps.slots().map((slot) => [slot, image.gaps.of(slot)]));
     },
   };
+}
+
+/** Checks each verified offset on a disk once, if a restart would use it. */
+function checkVerified(cluster: Cluster, checked: WeakSet<object>): void {
+  const { image, nodes } = cluster;
+  for (const topic of image.topics())
+    for (const [index, each] of topic.slots.entries())
+      for (const { id, drive } of nodes) {
+        const slot = each as Slot;
+        const verified = drive.log.streams.get(`${topic.id}/${index}`)?.verified;
+        if (verified === undefined || checked.has(verified)) continue;
+        if (verified.hash !== placementsHash(image.epochsOf(slot), verified.offset)) continue;
+        checked.add(verified);
+        for (const { node, description } of missingBatches(cluster, slot, verified.offset))
+          if (node === id) fail(`repair: ${description}, below its verified offset`);
+      }
 }
 
 /** Covers the batches of current leaders that are running and have no proposal outstanding. */

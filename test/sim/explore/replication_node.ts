@@ -93,6 +93,8 @@ export class Recorder implements ReplicationEffects {
     });
   }
 
+  setVerified(): void {}
+
   readBatch(request: number, of: Slot, epoch: LeaderEpoch, base: Offset): void {
     this.#readLater(request, () => this.#machine.store.readBatch(of, epoch, base));
   }

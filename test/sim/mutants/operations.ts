@@ -52,13 +52,35 @@ export const operationsBugs: readonly PlantedBug[] = [
     overrides: { ...crashes, faults: "crash,diskFull" },
   },
   {
+    name: "verified-past-missed-batch",
+    description: "a leader reports batches as stored that a replica has missed",
+    edits: [
+      ["src/core/replication/leader.ts", "this.missed.get(to)?.from ?? evictedTo", "evictedTo"],
+    ],
+    violation: /below its verified offset/,
+    overrides: { ...crashes, faults: "crash,diskFull" },
+  },
+  {
+    name: "verified-before-repair",
+    description: "the verified offset passes epochs that repair has yet to compare",
+    edits: [
+      [
+        "src/core/replication/verified_offsets.ts",
+        "Math.min(unverifiedFrom(slot),",
+        "Math.min(Infinity,",
+      ],
+    ],
+    violation: /below its verified offset/,
+    overrides: { ...crashes, faults: "crash,diskFull" },
+  },
+  {
     name: "slow-digest-restarted",
     description: "repair starts a digest again when the disk is slower than the retry interval",
     edits: [
       [
         `${replication}/repair.ts`,
-        "queue.digestRead !== null ||",
-        "(queue.digestRead !== null && this.now < queue.digestRead.startedAt + 100) ||",
+        "each.digestRead !== null",
+        "each.digestRead !== null && this.now < each.digestRead.startedAt + 100",
       ],
     ],
     violation: /digests at once/,

@@ -66,7 +66,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "repair-ignores-spares",
     description: "repair neither asks spares nor runs on them",
-    edits: [["src/core/replication/repair.ts", "of spares?.nodes ?? [])", "of [])"]],
+    edits: [["src/core/replication/repair_peers.ts", "of spares?.nodes ?? [])", "of [])"]],
     test: [quorumTests, "members repair from the spare"],
     violation,
   },

@@ -617,8 +617,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/repair_job.ts",
-        "if (base < job.from || stored.has(base)) continue;",
-        "if (base <= job.from || stored.has(base)) continue;",
+        "if (sources.length === 0) continue;",
+        "if (base <= job.from || sources.length === 0) continue;",
       ],
     ],
     violation: /I14|I20/,
@@ -629,9 +629,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "for (const [base, batch] of job.missing) {",
-        `job.missing.clear();
-    for (const [base, batch] of job.missing) {`,
+        "const { missing } = job;",
+        "const missing = (job.missing = []);",
       ],
     ],
     violation: /I14|I20/,
@@ -661,7 +660,7 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "reassigned-from-too-few",
     description: "a new replica takes one replica's digest as complete",
-    edits: [["src/core/replication/repair.ts", ": width - writeQuorum + 1;", ": 1;"]],
+    edits: [["src/core/replication/repair_peers.ts", ": width - writeQuorum + 1;", ": 1;"]],
     violation: /I14|I2|I20/,
   },
   {
@@ -824,7 +823,7 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
     description: "a node that is reassigned twice treats unchecked epochs as complete",
     edits: [
       [
-        "src/core/replication/repair.ts",
+        "src/core/replication/repair_coverage.ts",
         "if (isPending) return samePlacement(covered.source, source) && samePlacement(covered.target, target);",
         "void isPending;",
       ],

@@ -178,10 +178,14 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     name: "removed-node-counts-as-digest",
     description: "repair counts a removed node toward the digests that it needs",
     edits: [
-      ["src/core/replication/repair.ts", "if (response?.limbo", "if (isGone || response?.limbo"],
+      [
+        "src/core/replication/repair_peers.ts",
+        "if (response?.limbo",
+        "if (isGone || response?.limbo",
+      ],
     ],
-    test: ["test/broker/replication.test.ts", "another one is removed by force"],
-    violation: /error: the missed batch/,
+    test: ["src/core/replication/repair_peers.test.ts", "the third is removed"],
+    violation: /error: expect\(received\)/,
   },
   {
     name: "markers-before-prepare-commits",
@@ -275,13 +279,42 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /timed out waiting for the node to register/,
   },
   {
+    name: "verified-by-last-process",
+    description: "a restored disk relies on what the previous process acknowledged",
+    edits: [
+      ["src/core/replication/replicator.ts", "message.incarnation === this.incarnation", "true"],
+    ],
+    test: ["src/core/replication/verified_offsets.test.ts", "its last process"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "verified-outlives-placement",
+    description: "a restored disk relies on an offset from before a reassignment",
+    edits: [
+      [
+        "src/core/replication/verified_offsets.ts",
+        "stored.hash !== placementsHash(epochs, stored.offset)",
+        "false",
+      ],
+    ],
+    test: ["src/core/replication/verified_offsets.test.ts", "after a reassignment"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "unconfirmed-hole-verified",
+    description: "a hole is never compared with a replica that was unreachable",
+    edits: [["src/core/replication/repair.ts", "if (pending.length > 0)", "if (false)"]],
+    test: ["src/core/replication/repair_peers.test.ts", "stays unverified"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "repair-skips-gap",
     description: "digests count as complete although an offset is not listed",
     edits: [
       [
         "src/core/replication/repair_job.ts",
-        "if (found === undefined) return false;",
-        "if (found === undefined) return next > job.nextBase;",
+        "({ isStored, sources }) => isStored ||",
+        "({ isStored, sources, base }) => base > job.nextBase || isStored ||",
       ],
     ],
     test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],

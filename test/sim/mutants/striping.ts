@@ -70,9 +70,9 @@ export const stripingBugs: readonly PlantedBug[] = [
     description: "a node that has compared its own blocks skips those that a move adds",
     edits: [
       [
-        "src/core/replication/repair.ts",
+        "src/core/replication/repair_coverage.ts",
         "positionOf(before.table, copyset, node) < 0",
-        "!hasMember(before.table, node)",
+        "!before.table.members.includes(node)",
       ],
     ],
     violation: /N4/,

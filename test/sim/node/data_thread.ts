@@ -48,7 +48,7 @@ import { RemoteTasks } from "../../../src/server/background/tiered_storage/remot
 
 /** How often data is synced when no topic asks for it. */
 const backgroundSyncMs = 500;
-/** Digests scan the log and delay client reads. Allowed: one per repair queue, and one for peers. */
+/** Digests delay client reads. Allowed: one per repair priority, and one for peers. */
 const repairDigestsMax = 3;
 
 export interface ClientConnection {
@@ -209,6 +209,10 @@ export class DataThread implements Effects {
     const position = this.store.append(...args);
     this.flush();
     return position;
+  }
+
+  setVerified(...args: Parameters<LogStore["setVerified"]>): void {
+    this.store.setVerified(...args);
   }
 
   fence(...args: Parameters<LogStore["fence"]>): LogPosition {

@@ -36,6 +36,9 @@ import {
   stampBatch,
 } from "../../../src/wire/batch.ts";
 import { PageCache } from "./page_cache.ts";
+import { blockOf } from "../../../src/contracts/log/copyset.ts";
+import type { VerifiedOffset } from "../../../src/contracts/log/epochs.ts";
+import { joinRanges } from "../digest_ranges.ts";
 import { Store } from "./store.ts";
 
 interface StoredBatch {
@@ -55,6 +58,7 @@ interface Stream {
   batches: StoredBatch[];
   producerSnapshot: { readonly at: Offset; readonly state: Uint8Array } | null;
   fence: number;
+  verified: VerifiedOffset;
   logStart: number;
   /** As in the engine, truncation does not lower it. */
   truncatedHighWatermark: number;
@@ -64,6 +68,8 @@ const noBytes = new Uint8Array(0);
 /** Small, so that loading producer state takes several pages. */
 const headersPerPage = 3;
 const spansPerPage = 8;
+const batchesPerRange = 200;
+const unverified = { offset: 0, hash: 0 };
 const ticksPerMerge = 5;
 
 export class LogStore extends Store {
@@ -72,6 +78,13 @@ export class LogStore extends Store {
   readonly #open = new Map<Slot, Stream>();
   /** Like the engine's, they are not stored. */
   readonly #rules = new Map<Slot, readonly UnownedRule[]>();
+  /** Changes that a checkpoint stores once the log is durable up to their position. */
+  readonly #unlogged = new Map<
+    Stream,
+    { position: number; verified: VerifiedOffset; highWatermark: number }
+  >();
+  /** The batches that digests have listed, from the indexes or not. */
+  batchesListed = 0;
   #ticks = 0;
   readonly #readBuffers: Uint8Array[] = [];
   /** The base offset of every header that `readHeaders` has returned. */
@@ -99,6 +112,7 @@ export class LogStore extends Store {
     super.recover(position);
     this.#open.clear();
     this.#rules.clear();
+    this.#unlogged.clear();
     this.headersRead.length = 0;
   }
 
@@ -132,6 +146,7 @@ export class LogStore extends Store {
       batches: [],
       producerSnapshot: null,
       fence: 0,
+      verified: unverified,
       logStart: 0,
       truncatedHighWatermark: 0,
     };
@@ -144,6 +159,7 @@ export class LogStore extends Store {
       maxTimestamp: Math.max(-1, ...batches.map(({ view }) => batchMaxTimestamp(view, 0))),
       epoch: Math.max(-1, ...batches.map((batch) => batch.epoch)),
       fence,
+      verified: this.isCorrupt ? unverified : stream.verified,
       isCorrupt: this.isCorrupt,
       highWatermark: offset(highWatermarkOf(stream)),
     };
@@ -195,6 +211,21 @@ export class LogStore extends Store {
     const position = this.#update(stream, { fence: Math.max(stream.fence, epoch) });
     this.requestSync();
     return position;
+  }
+
+  setVerified(slot: Slot, epoch: LeaderEpoch, verified: VerifiedOffset): void {
+    const stream = this.streamOf(slot);
+    const highWatermark = stream.batches.at(-1)?.epoch === epoch ? verified.offset : 0;
+    this.#unlogged.set(stream, { position: this.staged, verified, highWatermark });
+  }
+
+  #checkpoint(): void {
+    for (const [stream, { position, verified, highWatermark }] of this.#unlogged) {
+      if (position > this.durable) continue;
+      stream.verified = verified;
+      stream.truncatedHighWatermark = Math.max(stream.truncatedHighWatermark, highWatermark);
+      this.#unlogged.delete(stream);
+    }
   }
 
   writeProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
@@ -254,6 +285,7 @@ export class LogStore extends Store {
   /** Runs in every tick. */
   sweep(isAssigned: (key: string) => boolean): void {
     this.#ticks += 1;
+    this.#checkpoint();
     if (this.#ticks % ticksPerMerge === 0) this.#merge();
     if (this.streams.size === this.#open.size) return;
     for (const stream of this.streams.values()) if (!isAssigned(stream.key)) this.#delete(stream);
@@ -277,6 +309,7 @@ export class LogStore extends Store {
     from: Offset,
     to: Offset,
     level: "os" | "fsync",
+    shift: number,
   ): DigestOutcome {
     const stream = this.#open.get(slot);
     if (stream === undefined || this.failsDigests) return { digest: null, isConclusive: false };
@@ -285,9 +318,19 @@ export class LogStore extends Store {
       (each) =>
         each.epoch === epoch && each.base >= from && each.base < to && each.position <= limit,
     );
-    this.#charge(batches);
+    this.batchesListed += batches.length;
+    // The engine reads a run that crosses the end of a block or of the range.
+    this.#charge(
+      batches.filter(
+        ({ base, end }) =>
+          shift === 0 || end > to || blockOf(shift, base) !== blockOf(shift, end - 1),
+      ),
+    );
     const digest = batches.flatMap(({ base, end, view }) => [base, end - base, batchCrc(view, 0)]);
-    return { digest: Float64Array.from(digest), isConclusive: true };
+    return {
+      digest: joinRanges(Float64Array.from(digest), shift, batchesPerRange),
+      isConclusive: true,
+    };
   }
 
   readBatch(slot: Slot, epoch: LeaderEpoch, base: Offset): BatchOutcome {

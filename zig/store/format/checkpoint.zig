@@ -48,14 +48,15 @@ const StreamRecord = extern struct {
     flags: u32,
     epoch: u32,
     fence: u32,
-    unused_a: u32 = 0,
+    verified_hash: u32,
     log_start: i64,
     end: i64,
     high_watermark: i64,
     bytes: u64,
     max_timestamp: i64,
     max_timestamp_base: i64,
-    unused_b: i64 = 0,
+    /// 0.4.0 ignores this and `verified_hash`, and writes zeros.
+    verified_to: i64,
     retention_ms: i64,
     retention_bytes: i64,
     log_position: u64,
@@ -124,6 +125,13 @@ pub fn CheckpointType(comptime Store: type) type {
         required_position: u64 = 0,
         /// Requested early, so that dead segments can be recycled.
         requested: bool = false,
+        /// A stream has changed without a frame. Written under the store's lock, which orders it.
+        has_unlogged_changes: std.atomic.Value(bool) = .init(false),
+
+        pub fn is_current(store: *Store) bool {
+            const checkpoint = &store.checkpoint;
+            return store.staged.load(.acquire) == checkpoint.position and !checkpoint.has_unlogged_changes.load(.monotonic);
+        }
 
         pub fn is_due(store: *Store) bool {
             const checkpoint = &store.checkpoint;
@@ -133,7 +141,7 @@ pub fn CheckpointType(comptime Store: type) type {
             if (checkpoint.requested) {
                 return store.out_of_space or age_ns >= limits.checkpoint_interval_min_ns;
             }
-            if (store.staged.load(.acquire) == checkpoint.position) return false;
+            if (is_current(store)) return false;
             return age_ns >= limits.checkpoint_interval_ns;
         }
 
@@ -148,6 +156,7 @@ pub fn CheckpointType(comptime Store: type) type {
 
             store.lock.lock();
             const position = store.staged.load(.acquire);
+            checkpoint.has_unlogged_changes.store(false, .monotonic);
             const counts: Counts = .{
                 .streams = store.streams.count,
                 .truncations = store.truncations.count,
@@ -251,6 +260,8 @@ pub fn CheckpointType(comptime Store: type) type {
                 .flags = stream.flags,
                 .epoch = stream.epoch,
                 .fence = stream.fence,
+                .verified_to = stream.verified_to,
+                .verified_hash = stream.verified_hash,
                 .log_start = stream.log_start,
                 .end = stream.end,
                 .high_watermark = stream.high_watermark,
@@ -440,6 +451,8 @@ pub fn CheckpointType(comptime Store: type) type {
             stream.flags = @bitCast(flags);
             stream.epoch = record.epoch;
             stream.fence = record.fence;
+            stream.verified_to = record.verified_to;
+            stream.verified_hash = record.verified_hash;
             stream.log_start = record.log_start;
             stream.end = record.end;
             stream.high_watermark = record.high_watermark;

@@ -57,6 +57,8 @@ pub fn CursorType(comptime Store: type) type {
         corruption: corruption.Report = .{},
         /// Skips runs whose maximum timestamp is lower.
         minimum_timestamp: i64 = std.math.minInt(i64),
+        /// `load` selects one run at a time, and leaves `read_chunk` to the caller (digest.zig).
+        defers_reads: bool = false,
         scratch: []align(8) u8,
         /// The most bytes that `scratch` has held.
         scratch_used: u32 = 0,
@@ -101,6 +103,7 @@ pub fn CursorType(comptime Store: type) type {
 
         /// The size up to which adjacent runs are joined into one chunk. A single run can be larger.
         pub fn joined_bytes_max(cursor: *const Cursor) u32 {
+            if (cursor.defers_reads) return 0;
             return @min(cursor.scratch.len, cursor.query.bytes_max, cursor.store.reader.slot_bytes);
         }
 
@@ -161,7 +164,7 @@ pub fn CursorType(comptime Store: type) type {
             cursor.at = 0;
         }
 
-        fn next_frame(cursor: *Cursor) ?Found {
+        pub fn next_frame(cursor: *Cursor) ?Found {
             const chunk = &cursor.chunk.?;
             const rest = cursor.bytes[cursor.at..];
             const offset = chunk.offset + cursor.at;
@@ -255,7 +258,7 @@ pub fn CursorType(comptime Store: type) type {
             return !stream.is_ordered(offset);
         }
 
-        fn load(cursor: *Cursor) void {
+        pub fn load(cursor: *Cursor) void {
             const store = cursor.store;
             // The index promised offsets that the chunk did not contain. Stop instead of looping.
             if (cursor.chunk) |chunk| {
@@ -263,7 +266,7 @@ pub fn CursorType(comptime Store: type) type {
                     return cursor.finish(.absent);
                 }
             }
-            if (cursor.select_following()) return cursor.read_chunk();
+            if (cursor.select_following()) return if (!cursor.defers_reads) cursor.read_chunk();
             cursor.release_chunk();
             store.lock.lock();
             const planned = Search.plan(cursor);
@@ -279,7 +282,7 @@ pub fn CursorType(comptime Store: type) type {
                 .finished => return,
                 .search => if (!Search.run(cursor)) return,
             }
-            cursor.read_chunk();
+            if (!cursor.defers_reads) cursor.read_chunk();
         }
 
         /// Moves to the next run in the pinned segment without a search, if possible.
@@ -304,7 +307,7 @@ pub fn CursorType(comptime Store: type) type {
             return true;
         }
 
-        fn read_chunk(cursor: *Cursor) void {
+        pub fn read_chunk(cursor: *Cursor) void {
             cursor.read_file() catch {
                 if (cursor.retry_with_duplicate(cursor.chunk.?.first_position + cursor.chunk.?.offset)) return;
                 cursor.outcome = .io_error;

@@ -1,6 +1,10 @@
 //! Duplicate detection and digests for replication. A stream may have gaps, several leader epochs
 //! and out-of-order batches. The epoch and base offset identify a batch.
 //!
+//! With a `block_shift` of 0, a digest reads and verifies every batch. Otherwise it lists ranges of
+//! batches from the indexes, and reads only where it needs the boundaries inside a run or where
+//! corruption is known (ADR 41).
+//!
 //! A digest never reports an unreadable batch as absent. It is marked inconclusive instead.
 
 const std = @import("std");
@@ -13,11 +17,44 @@ const Status = @import("../../abi/status.zig").Status;
 /// When a batch counts as stored: once synced, or once written to the operating system.
 pub const Level = enum(u32) { fsync = 0, os = 1 };
 
-/// Base offset, offset count and CRC of one batch.
+/// Base offset, offset count and CRC of one batch. A range of consecutive batches that start in one
+/// block has 0 for the CRC.
 pub const Entry = [3]f64;
+
+/// A range ends at this size, so that repair can request its neighbors from other nodes.
+const range_bytes_max = 4 << 20;
+
+/// One batch that has been read, or one run of an index.
+const Piece = struct {
+    base: i64,
+    end: i64,
+    bytes: u32,
+    /// The log position after it.
+    position: u64,
+    /// Null if it has not been read.
+    crc: ?u32,
+};
 
 pub fn DigestType(comptime Store: type) type {
     return struct {
+        const Cursor = Store.Reader.Cursor;
+
+        /// Sets the stream's verified offset (ADR 132), which the next checkpoint stores. The offset is
+        /// committed in `epoch`, so it is also a high watermark for that epoch's batches.
+        pub fn set_verified(store: *Store, id: u32, verified: struct { epoch: u32, offset: i64, hash: u32 }) Status {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            if (!store.open) return .closed;
+            const stream = store.streams.get(id) orelse return .stale;
+            if (stream.verified_to == verified.offset and stream.verified_hash == verified.hash) return .ok;
+            stream.verified_to = verified.offset;
+            stream.verified_hash = verified.hash;
+            if (stream.epoch == verified.epoch) stream.high_watermark = @max(stream.high_watermark, verified.offset);
+            store.checkpoint.has_unlogged_changes.store(true, .monotonic);
+            return .ok;
+        }
+
         /// Returns a log position after the batch if it is in the active index and not known to be
         /// corrupt. A duplicate of an older batch is harmlessly stored again. Requires the lock.
         pub fn find_duplicate(store: *Store, stream: *const streams.Stream, epoch: u32, base: i64) ?u64 {
@@ -29,10 +66,10 @@ pub fn DigestType(comptime Store: type) type {
         }
 
         /// Writes one page: an f64 that is 1 if the page is conclusive and 0 if batches may be missing
-        /// from it, then an `Entry` for each stored batch that starts in the range. Fails with
+        /// from it, then the entries for the stored batches that start in the range. Fails with
         /// `io` if a file cannot be read.
         pub fn serve_digest(
-            cursor: *Store.Reader.Cursor,
+            cursor: *Cursor,
             level: Level,
             target: []u8,
             result: *Store.Reader.Result,
@@ -45,12 +82,16 @@ pub fn DigestType(comptime Store: type) type {
                 .os => store.written.load(.seq_cst),
             };
             var is_conclusive = true;
-            var rest = target[@sizeOf(f64)..];
+            const capacity = (target.len - @sizeOf(f64)) / @sizeOf(Entry);
+            const entries = std.mem.bytesAsSlice(Entry, target[@sizeOf(f64)..][0 .. capacity * @sizeOf(Entry)]);
+            const shift = query.block_shift;
+            cursor.defers_reads = shift > 0;
+            var range: Piece = undefined;
             var scanned_bytes: u64 = 0;
             result.first = query.offset;
-            while (rest.len >= @sizeOf(Entry) and scanned_bytes < limits.headers_page_bytes) {
+            while (result.batches < capacity and scanned_bytes < limits.headers_page_bytes) {
                 if (cursor.is_turn_over()) break;
-                const found = cursor.next() orelse switch (cursor.outcome) {
+                const found = next_piece(cursor, to, stored) orelse switch (cursor.outcome) {
                     // The batches may be intact. If the page skipped them, a reassignment would too.
                     .io_error => return .io,
                     .corrupt => {
@@ -79,30 +120,97 @@ pub fn DigestType(comptime Store: type) type {
                         break;
                     },
                 };
-                if (found.header.base >= to) {
+                if (found.base >= to) {
                     result.next = to;
                     break;
                 }
-                scanned_bytes += found.header.frame_bytes();
-                result.next = found.header.end();
-                if (found.header.base < query.offset) continue;
-                if (cursor.position() > stored) {
+                scanned_bytes += if (found.crc == null) frame.header_bytes else found.bytes;
+                result.next = found.end;
+                if (found.base < query.offset) continue;
+                if (found.position > stored) {
                     // An earlier duplicate of this batch may already count as stored.
-                    if (cursor.may_have_duplicate(found.header.base)) is_conclusive = false;
+                    if (cursor.may_have_duplicate(found.base)) is_conclusive = false;
                     continue;
                 }
-                const entry: Entry = .{
-                    @floatFromInt(found.header.base),
-                    @floatFromInt(found.header.count),
-                    @floatFromInt(frame.Batch.crc(found.payload)),
+                const is_adjacent = result.batches > 0 and range.end == found.base;
+                if (is_adjacent and range.base >> shift == found.base >> shift and range.bytes < range_bytes_max) {
+                    range.end = found.end;
+                    range.bytes += found.bytes;
+                } else {
+                    range = found;
+                    result.batches += 1;
+                }
+                entries[result.batches - 1] = .{
+                    @floatFromInt(range.base),
+                    @floatFromInt(range.end - range.base),
+                    @floatFromInt(if (shift == 0) range.crc.? else 0),
                 };
-                rest = stdx.copy_prefix(rest, std.mem.asBytes(&entry));
-                result.batches += 1;
             }
             const flag: f64 = @floatFromInt(@intFromBool(is_conclusive));
             stdx.copy(target[0..@sizeOf(f64)], std.mem.asBytes(&flag));
             result.bytes = @sizeOf(f64) + result.batches * @sizeOf(Entry);
             return .ok;
+        }
+
+        /// Like `Cursor.next`, but does not read a run whose index entry is enough.
+        fn next_piece(cursor: *Cursor, to: i64, stored: u64) ?Piece {
+            while (cursor.outcome == .running) {
+                if (!cursor.is_at_chunk_end()) {
+                    const found = cursor.next_frame() orelse continue;
+                    return .{
+                        .base = found.header.base,
+                        .end = found.header.end(),
+                        .bytes = found.header.frame_bytes(),
+                        .position = cursor.position(),
+                        .crc = frame.Batch.crc(found.payload),
+                    };
+                }
+                cursor.load();
+                if (!cursor.defers_reads or !cursor.pinned or cursor.outcome != .running) continue;
+                const run = &cursor.chunk.?;
+                const position = run.first_position + run.offset + run.length;
+                if (run.base >= to or (position <= stored and is_index_enough(cursor, to))) {
+                    cursor.next_offset = run.end;
+                    return .{ .base = run.base, .end = run.end, .bytes = run.length, .position = position, .crc = null };
+                }
+                // The following runs will probably not be read.
+                cursor.lookahead.clear();
+                cursor.read_chunk();
+            }
+            return null;
+        }
+
+        fn is_index_enough(cursor: *Cursor, to: i64) bool {
+            const run = &cursor.chunk.?;
+            if (run.visible_end < run.end or is_suspect(cursor)) return false;
+            const shift = cursor.query.block_shift;
+            const is_inside = run.base >= cursor.next_offset and run.end <= to;
+            return (is_inside and run.base >> shift == (run.end - 1) >> shift) or is_one_batch(cursor);
+        }
+
+        /// The positions of corrupt frames are bounded and lost in a restart, but the flag is not.
+        fn is_suspect(cursor: *Cursor) bool {
+            const store = cursor.store;
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            const stream = store.streams.get(cursor.query.stream) orelse return true;
+            const start = cursor.chunk.?.first_position + cursor.chunk.?.offset;
+            return stream.flag().corrupt or store.corrupt_frames.within(start, start + cursor.chunk.?.length);
+        }
+
+        /// Reads only the run's first header. After an error, the read of the whole run reports it.
+        fn is_one_batch(cursor: *Cursor) bool {
+            const store = cursor.store;
+            const run = &cursor.chunk.?;
+            if (run.length <= store.active_index.interval) return false;
+            const cached = Store.FdCache.acquire(store, .segment, run.file_id, run.generation) catch return false;
+            defer Store.FdCache.release(store, cached);
+
+            var header: frame.Header = undefined;
+            const done = store.io.pread(cached.file.?, std.mem.asBytes(&header), run.offset) catch return false;
+            return done == frame.header_bytes and header.is_valid(store.seed, run.generation, run.offset) and
+                header.end() == run.end;
         }
     };
 }

@@ -20,7 +20,7 @@ pub const ReadRequest = struct {
     min_one_batch: bool,
     /// Only batches of this leader epoch, or of any epoch if 0.
     epoch: u32 = 0,
-    /// For spans: each block of 2^this offsets starts a new one.
+    /// For spans and digests: each block of 2^this offsets starts a new entry.
     block_shift: u6 = 63,
 };
 

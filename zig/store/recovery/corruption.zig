@@ -58,6 +58,7 @@ pub const CorruptFrames = struct {
     }
 
     pub fn within(frames: *const CorruptFrames, start: u64, end: u64) bool {
+        if (frames.next == 0 and frames.positions[0] == 0) return false;
         for (frames.positions) |position| {
             if (position >= start and position < end) return true;
         }

@@ -243,8 +243,8 @@ test "read cost: a request ends after a limited number of index searches (batche
     for ([_]Kind{ .read, .headers, .digest }) |kind| {
         try node.submit(kind, id, count, .timestamp, 0);
         const served = try node.serve();
-        try testing.expectEqual(served.batch_count, served.next_offset);
-        try testing.expect(served.batch_count > count / 2 and served.batch_count <= limits.request_searches_max + 1);
+        try testing.expectEqual(if (kind == .digest) 1 else served.next_offset, served.batch_count);
+        try testing.expect(served.next_offset > count / 2 and served.next_offset <= limits.request_searches_max + 1);
     }
 }
 

@@ -174,6 +174,7 @@ pub fn AppendType(comptime Store: type) type {
 
         pub fn describe(store: *Store, id: u32, created: bool, out: *abi.StreamEntry) void {
             const stream = &store.streams.streams[id];
+            const is_intact = !stream.flag().corrupt and store.corruption.covers(id, stream.log_start) == null;
             out.* = .{
                 .stream = id,
                 .epoch = stream.epoch,
@@ -183,6 +184,8 @@ pub fn AppendType(comptime Store: type) type {
                 .bytes = @floatFromInt(stream.bytes),
                 .max_timestamp = @floatFromInt(stream.max_timestamp),
                 .fence = stream.fence,
+                .verified_to = @floatFromInt(if (is_intact) stream.verified_to else 0),
+                .verified_hash = stream.verified_hash,
                 .flags = @as(u32, @intFromBool(created)) |
                     @as(u32, @intFromBool(stream.flag().corrupt)) << 1,
             };

@@ -517,14 +517,14 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     "long",
     null,
     atLeast(0),
-    "Bytes per second that a node receives for repairs and reassignments. 64 MB/s if not set.",
+    "Bytes per second that a node receives for repairs and reassignments. 90 MB/s if not set.",
   ),
   dynamic(
     "leader.replication.throttled.rate",
     "long",
     null,
     atLeast(0),
-    "Bytes per second that a node sends for repairs and reassignments. 64 MB/s if not set.",
+    "Bytes per second that a node sends for repairs and reassignments. 90 MB/s if not set.",
   ),
   dynamic("replica.alter.log.dirs.io.max.bytes.per.second", "long", null, atLeast(0)),
 ];

@@ -16,6 +16,7 @@ import {
   type None,
   type Offset,
   type Slot,
+  offset,
 } from "../../../base/ids.ts";
 import {
   retryIntervalMs,
@@ -57,6 +58,8 @@ interface Followed {
   /** When the oldest outstanding probe times out; infinite if there is none. */
   deadline: number;
 }
+
+const release = { kind: "release", storedTo: offset(0), incarnation: 0 } as const;
 
 export class FollowerFetch implements PartitionFeature {
   readonly inputs: InputHandlers = {
@@ -151,7 +154,7 @@ export class FollowerFetch implements PartitionFeature {
     followed.deadline = Math.min(followed.deadline, now + leaderContactTimeoutMs);
     this.#probing.set(slot, followed);
     const [epoch, highWatermark] = [image.epochOf(slot), followed.highWatermark];
-    this.#peers.send(image.leaderOf(slot), { kind: "release", slot, epoch, highWatermark });
+    this.#peers.send(image.leaderOf(slot), { ...release, slot, epoch, highWatermark });
   }
 
   /** Returns false if the message is not a probe from one of this node's followers. */
@@ -161,7 +164,7 @@ export class FollowerFetch implements PartitionFeature {
     const epoch = this.#partitions.epochOf(slot);
     if (message.epoch > epoch) return false;
     const highWatermark = this.#partitions.highWatermarkOf(slot);
-    this.#peers.send(from, { kind: "release", slot, epoch, highWatermark });
+    this.#peers.send(from, { ...release, slot, epoch, highWatermark });
     return true;
   }
 

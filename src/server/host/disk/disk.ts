@@ -205,7 +205,7 @@ export class Disk {
       return;
     }
     this.#streams.bind(slot, entry.stream);
-    const { epoch, fence, maxTimestamp } = entry;
+    const { epoch, fence, maxTimestamp, verified } = entry;
     this.#input({
       kind: "opened",
       slot,
@@ -214,6 +214,7 @@ export class Disk {
         end: offset(entry.end),
         epoch,
         fence,
+        verified,
         highWatermark: offset(entry.highWatermark),
         isCorrupt: entry.isCorrupt,
         maxTimestamp,

@@ -139,10 +139,10 @@ function store(
   return position;
 }
 
-async function digestOf(epoch: LeaderEpoch, from = 0, to = 1000): Promise<Digest> {
+async function digestOf(epoch: LeaderEpoch, from = 0, to = 1000, shift = 0): Promise<Digest> {
   request += 1;
   const id = request;
-  replicas.readDigest(id, slot, epoch, offset(from), offset(to), "fsync");
+  replicas.readDigest(id, slot, epoch, offset(from), offset(to), "fsync", shift);
   await until(() => digests.has(id));
   return digests.get(id) ?? { digest: [], isConclusive: false, isFailed: false };
 }
@@ -269,6 +269,23 @@ test("replica store: the highest fence, epoch and high watermark survive a resta
   expect(stored).toMatchObject(expected);
 });
 
+test("replica store: a checkpoint stores the verified offset, and a truncation below it clears it", () => {
+  const reopen = (): void => {
+    directory.close(true);
+    start();
+  };
+  for (const base of [0, 1, 2]) store(e1, base);
+  reopen();
+  const verified = { offset: 3, hash: 0xfffffffe };
+  replicas.setVerified(slot, e1, verified);
+  reopen();
+  expect(stored).toMatchObject({ verified, highWatermark: 3 });
+  replicas.setVerified(slot, e2, { ...verified, offset: 9 });
+  replicas.truncate(slot, e1, offset(2));
+  reopen();
+  expect(stored).toMatchObject({ verified: { offset: 0 }, highWatermark: 3 });
+});
+
 test("replica store: a digest that spans several pages is complete", async () => {
   const count = 50_000;
   const batch = batchOf("x", 1);
@@ -303,6 +320,11 @@ test("replica store: a digest fails instead of omitting the batches of an unread
   const [oldest = ""] = [...new Bun.Glob("*.seg").scanSync(log)].sort();
   renameSync(join(log, oldest), join(folder, oldest));
   expect(await digestOf(e1)).toMatchObject({ isFailed: true });
+  // Ranges need only the index.
+  expect(await digestOf(e1, 0, 8, 2)).toMatchObject({
+    digest: [0, 4, 0, 4, 4, 0],
+    isConclusive: true,
+  });
   renameSync(join(folder, oldest), join(log, oldest));
   expect(await basesOf(e1)).toEqual(bases);
 });
@@ -337,7 +359,7 @@ test("replica store: a seal, repair and other partitions do not wait for a backl
     for (let at = 0; at < 100; at += 1)
       replicas.readBatches(++request, slot, offset(at), end, 1, "fetch");
     replicas.readBatches(++request, other, offset(500), end, 1, "fetch");
-    replicas.readDigest(++request, slot, e1, offset(0), end, "fsync");
+    replicas.readDigest(++request, slot, e1, offset(0), end, "fsync", 0);
     replicas.readBatch(++request, slot, e1, offset(600));
     replicas.readBatches(++request, slot, offset(700), end, 1, "repair");
   });
@@ -392,7 +414,7 @@ test("replica store: queued requests for a deleted partition fail if another one
   disk.readProducerSnapshot(slot);
   replicas.readBatch(3, slot, e1, from);
   replicas.readBatches(4, slot, from, limit, 1000, "fetch");
-  replicas.readDigest(5, slot, e1, from, limit, "os");
+  replicas.readDigest(5, slot, e1, from, limit, "os", 0);
 
   // The store reuses an id once the segments with its batches and its deletion are gone.
   const [filler, successor] = [slotOf(1), slotOf(2)];

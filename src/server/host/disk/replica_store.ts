@@ -8,6 +8,7 @@
 // A node that reads for a client tries several replicas and cancels none of those reads, so its window
 // does not limit them. They have their own queue, in which they expire.
 
+import type { VerifiedOffset } from "../../../contracts/log/epochs.ts";
 import type {
   ReplicaBatch,
   BatchOutcome,
@@ -41,6 +42,7 @@ interface DigestQuery {
   readonly epoch: LeaderEpoch;
   readonly to: Offset;
   readonly level: Durability;
+  readonly shift: number;
   from: Offset;
   isConclusive: boolean;
   readonly pages: Float64Array[];
@@ -128,6 +130,10 @@ export class ReplicaStore {
     this.#truncations.push({ slot, epoch, from });
   }
 
+  setVerified(slot: Slot, epoch: LeaderEpoch, verified: VerifiedOffset): void {
+    this.#store.setVerified(this.#streams.of(slot), epoch, verified.offset, verified.hash);
+  }
+
   cancelTruncations(slot: Slot): void {
     this.#truncations = this.#truncations.filter((each) => each.slot !== slot);
   }
@@ -148,9 +154,10 @@ export class ReplicaStore {
     from: Offset,
     to: Offset,
     level: Durability,
+    shift: number,
   ): void {
     const stream = this.#streams.of(slot);
-    const initial = { isConclusive: true, pages: [] };
+    const initial = { shift, isConclusive: true, pages: [] };
     this.#enqueue({ kind: "digest", request, slot, stream, epoch, from, to, level, ...initial });
   }
 
@@ -278,8 +285,8 @@ export class ReplicaStore {
   #submit(query: Query, id: number): number {
     const { stream } = query;
     if (query.kind === "digest") {
-      const { epoch, from, to, level } = query;
-      return this.#store.digestAsync(id, stream, epoch, from, to, level === "os");
+      const { epoch, from, to, level, shift } = query;
+      return this.#store.digestAsync(id, stream, epoch, from, to, level === "os", shift);
     }
     const { epoch, at, limit, bytesMax } = query;
     return this.#store.replicaReadAsync(id, stream, epoch, at, limit, bytesMax);

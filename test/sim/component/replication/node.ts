@@ -9,6 +9,7 @@ import type { StoredStream } from "../../../../src/core/replication/member.ts";
 import type { PeerMessage } from "../../../../src/core/replication/messages.ts";
 import { type NodeRecord, Replicator } from "../../../../src/core/replication/replicator.ts";
 import type { ReplicationLimits } from "../../../../src/core/replication/settings.ts";
+import { joinRanges } from "../../digest_ranges.ts";
 import { Disk, type DiskLatency } from "../../disk.ts";
 import type { ModelStore } from "./store.ts";
 import type { Change } from "./metadata.ts";
@@ -148,14 +149,26 @@ export class Host implements ReplicationEffects {
   }
 
   /** The digest reflects the disk either at the request or at the response. */
-  readDigest(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
+  readDigest(
+    request: number,
+    slot: Slot,
+    epoch: LeaderEpoch,
+    from: Offset,
+    to: Offset,
+    shift: number,
+  ): void {
     const level = this.replicator?.member.epochsOf(slot)?.durability ?? "fsync";
     const scan = (): ReturnType<ModelStore["readDigest"]> =>
       this.store.readDigest(slot, epoch, from, to, level);
     const early = this.#environment.coin() ? scan() : null;
     this.#environment.schedule(this, this.#environment.readDelay(), () => {
       const { digest, isConclusive } = early ?? scan();
-      this.replicator?.onDigest(request, digest, isConclusive, this);
+      this.replicator?.onDigest(
+        request,
+        joinRanges(digest, shift, 2 + this.node),
+        isConclusive,
+        this,
+      );
     });
   }
 
@@ -192,6 +205,9 @@ export class Host implements ReplicationEffects {
 
   /** The protocol does not depend on the ISR, which the cluster simulator checks. */
   reportGap(): void {}
+
+  /** The cluster simulator stores it. Here a restart compares everything. */
+  setVerified(): void {}
 
   isGapRecorded(): boolean {
     return true;

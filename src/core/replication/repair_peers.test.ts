@@ -1,0 +1,124 @@
+// Node 0 lacks all of sealed epoch 1, and its peers list ranges of batches.
+
+import { expect, test } from "bun:test";
+import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
+import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
+import { replicationLimits } from "./settings.ts";
+
+const sealed = epochsOf({ ends: [30] });
+const response = { kind: "batch-response", slot, epoch: e1, by: leaderEpoch(0) } as const;
+
+/** Lists a range from each bound to the next. */
+function listing(...bounds: number[]) {
+  const digest = Float64Array.from(
+    bounds.slice(1).flatMap((end, at) => [bounds[at], end - Number(bounds[at]), 0]),
+  );
+  return {
+    kind: "digest-response",
+    slot,
+    epoch: e1,
+    from: offset(0),
+    to: offset(30),
+    limbo: false,
+    digest,
+  } as const;
+}
+
+function comparing(epochs = sealed): Fixture {
+  const node = new Fixture(epochs);
+  node.tick();
+  node.finishDigest(digestOf());
+  node.takeSent();
+  return node;
+}
+
+function send(node: Fixture, peer: number, base: number, count: number): void {
+  node.receive(peer, { ...response, base: offset(base), replica: { ...batchAt(base), count } });
+}
+
+function requests(node: Fixture): string[] {
+  return node
+    .takeSent()
+    .flatMap((each) =>
+      each.kind === "batch-request" ? [`${each.node}: ${each.base}-${each.end}`] : [],
+    );
+}
+
+test("repair: two ranges are in flight, on different peers, and each continues where it ended", () => {
+  const node = comparing();
+  node.receive(1, listing(0, 10, 20, 30));
+  node.receive(2, listing(0, 15, 30));
+  expect(requests(node)).toEqual(["1: 0-10", "1: 10-20"]);
+  send(node, 1, 10, 4);
+  send(node, 1, 0, 10);
+  expect(requests(node)).toEqual(["1: 14-20", "2: 20-30"]);
+});
+
+test("repair: retries go to the same peer, until it has missed four requests", () => {
+  const node = comparing();
+  for (const peer of [1, 2]) node.receive(peer, listing(0, 30));
+  for (let retry = 0; retry < 4; retry += 1) node.tick(1000);
+  expect(requests(node)).toEqual([...Array(4).fill("1: 0-30"), "2: 0-30"]);
+});
+
+test("repair: if a peer cannot read a batch that its index lists, another continues from there", () => {
+  const node = comparing();
+  for (const peer of [1, 2]) node.receive(peer, listing(0, 30));
+  send(node, 1, 0, 12);
+  node.receive(1, { ...response, base: offset(12), replica: null });
+  node.receive(1, listing(0, 30));
+  expect(requests(node)).toEqual(["1: 0-30", "1: 12-30", "2: 12-30"]);
+});
+
+test("repair: four partitions with gaps are pulled at once, and compared one at a time", () => {
+  const node = new Fixture(null);
+  const slots = [0, 1, 2, 3, 4].map(slotOf);
+  for (const each of slots) {
+    node.apply(sealed, each);
+    node.replicator.repair.prioritize(each, 0);
+  }
+  node.tick();
+  for (const each of slots.slice(0, 4)) {
+    expect(node.reads).toHaveLength(1);
+    node.finishDigest(digestOf());
+    node.receive(1, { ...listing(0, 30), slot: each });
+  }
+  expect([requests(node).length, node.reads]).toEqual([4, []]);
+});
+
+test("repair: a hole waits a bounded time for an online peer, and stays unverified without it", () => {
+  const node = comparing();
+  const { repair } = node.replicator;
+  node.receive(1, listing());
+  node.tick();
+  node.tick(replicationLimits.restartWaitMs - 1);
+  expect(repair.pendingCount).toBe(1);
+  node.tick(1000);
+  node.register(2, 1, "fenced");
+  node.apply(sealed);
+  node.tick(1000);
+  expect([repair.pendingCount, node.verified.offset]).toEqual([0, 0]);
+  node.register(2, 2);
+  node.tick();
+  node.finishDigest(digestOf());
+  node.receive(2, listing(0, 30));
+  send(node, 2, 0, 30);
+  node.sync();
+  node.tick(1000);
+  expect([node.appended, node.verified.offset]).toEqual([[0], 30]);
+});
+
+test.each(["offline", "removed"])(
+  "repair: a new replica needs a read quorum (the third is %s)",
+  (state) => {
+    const node = comparing({
+      ...epochsOf({ ends: [30], placement: placementOf([[1, 2, 3]]) }),
+      placement: sealed.placement,
+      reassignment: { since: 1, caughtUp: [] },
+    });
+    for (const peer of [2, 3]) node.register(peer, 1, "fenced");
+    if (state === "removed") node.replicator.removeNode(nodeId(3));
+    node.receive(1, listing());
+    expect(node.replicator.repair.pendingCount).toBe(1);
+  },
+);
