@@ -34,6 +34,7 @@ test {
     _ = @import("store/tests/bit_rot_test.zig");
     _ = @import("store/tests/scrub_test.zig");
     _ = @import("store/segments.zig");
+    _ = @import("store/tests/producer_load_test.zig");
     _ = @import("store/tests/producer_snapshot_test.zig");
     _ = @import("store/format/segment_file.zig");
     _ = @import("codec/snappy.zig");

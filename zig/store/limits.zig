@@ -98,6 +98,9 @@ pub const background_pause_ns_max: u64 = std.time.ns_per_s;
 pub const merge_pause_ns_max: u64 = 50 * std.time.ns_per_ms;
 /// Reads of this size use a volume's bandwidth before its IOPS: 3,000 of them are 188 MiB.
 pub const efficient_read_bytes: u32 = 64 << 10;
+/// The tail of the log that is read ahead after an unclean stop. It takes 2 s at 125 MiB/s, and holds
+/// the batches since the last producer snapshots at up to 25 MiB/s of writes.
+pub const readahead_bytes: u32 = 256 << 20;
 /// A segment is sorted if that saves one read for this many bytes copied, and this many in all.
 pub const sort_bytes_per_read: u32 = 512 << 10;
 pub const sort_reads_min: u32 = 16;

@@ -102,6 +102,8 @@ pub const Segment = struct {
     /// That header's stream and end offset, cached to recheck liveness without I/O.
     witness_stream: u32,
     witness_end: i64,
+    /// Once its batches are dead, the lowest stream id whose producer snapshot may keep it. Else 0.
+    snapshot_witness: u32 = 0,
     /// The index file failed a checksum and must be rebuilt.
     index_corrupt: bool,
     /// For the output of a merge, the `span` of its last input. Otherwise 0.
@@ -188,6 +190,10 @@ pub const Segment = struct {
     pub fn is_last_possible(segment: *const Segment) bool {
         return segment.first_position + segment.bytes > limits.position_max or
             segment.generation >= limits.generation_max;
+    }
+
+    pub fn has_frame_at(segment: *const Segment, position: u64) bool {
+        return position > segment.first_position and position < segment.end_position();
     }
 
     pub fn end_position(segment: *const Segment) u64 {

@@ -117,6 +117,7 @@ pub const Disk = struct {
     counts: std.EnumArray(Site, Count) = .initFill(.{}),
     has_power: bool = true,
     power_failures: u32 = 0,
+    read_bytes: u64 = 0,
     prefetches: struct { calls: u64 = 0, bytes: u64 = 0 } = .{},
     /// Called before each read, write and sync, so that tests can interleave other threads' work.
     before_io: ?IoHook = null,
@@ -358,6 +359,7 @@ pub const Faulty = struct {
         const fault = try disk.begin_call(.pread, inode.name);
         if (inode.has_bad_block(position, buffer.len)) return error.Io;
         const count = inode.read(.current, buffer, position);
+        disk.read_bytes += count;
         if (fault) |kind| switch (kind) {
             .stale => {
                 const count_stale = inode.read(.durable, buffer[0..count], position);

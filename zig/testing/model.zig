@@ -76,8 +76,12 @@ pub const Stream = struct {
     /// The highest epoch of any appended batch.
     epoch_max: u32 = 0,
     frames: std.ArrayList(Frame) = .empty,
-    /// Producer snapshots since the last truncation, oldest first.
+    /// Producer snapshots since the last truncation below the high watermark, oldest first. In the
+    /// model, the high watermark equals `log_start`.
     producer_snapshots: std.ArrayList(Op) = .empty,
+    /// Since the latest snapshot: the lowest truncation, and whether the stream was ever empty.
+    truncated_from: i64 = std.math.maxInt(i64),
+    was_empty: bool = false,
 };
 
 pub const streams_max = 6;
@@ -108,6 +112,8 @@ pub const Model = struct {
     scrub_enabled: bool = false,
     /// 0 disables segment merges.
     merge_bytes_per_s: u32 = 0,
+    /// Merges never fail and the disk never fills, so recycling must not lose a needed snapshot.
+    keeps_snapshots: bool = false,
     ring_bytes: f64 = options.log_ring_bytes,
     /// Limits the active index, so that segments roll early. 0 means no limit.
     index_bytes: f64 = 0,
@@ -268,10 +274,17 @@ pub const Model = struct {
                 stream.log_start = op.base;
                 stream.end = @max(stream.end, op.base);
             },
-            .producer_snapshot => try stream.producer_snapshots.append(testing.allocator, op),
+            .producer_snapshot => {
+                try stream.producer_snapshots.append(testing.allocator, op);
+                stream.truncated_from = std.math.maxInt(i64);
+                stream.was_empty = false;
+            },
             .truncate => {
                 // A truncation that removes nothing writes no frame, so snapshots stay valid.
-                if (op.count > 0) stream.producer_snapshots.clearRetainingCapacity();
+                if (op.count > 0) {
+                    if (op.base < stream.log_start) stream.producer_snapshots.clearRetainingCapacity();
+                    stream.truncated_from = @min(stream.truncated_from, op.base);
+                }
                 for (stream.frames.items) |*frame| {
                     if (frame.op.epoch <= op.epoch and frame.op.base >= op.base) frame.truncated = true;
                 }
@@ -282,6 +295,7 @@ pub const Model = struct {
             .fence => stream.fence = @max(stream.fence, op.epoch),
             .delete => stream.live = false,
         }
+        if (stream.end <= stream.log_start) stream.was_empty = true;
     }
 
     pub fn record(model: *Model, op: Op) !void {
@@ -541,7 +555,7 @@ pub const Model = struct {
         return buffer[0..op.body];
     }
 
-    /// Checks that the latest producer snapshot reads back intact, unless its segment was recycled.
+    /// Checks that the latest producer snapshot reads back intact, unless the store may drop it.
     pub fn check_producer_snapshot(model: *Model, stream: *Stream) !void {
         var bytes: [20 << 10]u8 = undefined;
         const completion = try model.read_producer_snapshot(stream, &bytes);
@@ -549,6 +563,9 @@ pub const Model = struct {
         if (model.allow_read_errors and (status == .io or status == .corrupt)) return;
         const newest = stream.producer_snapshots.getLastOrNull() orelse
             return testing.expectEqual(.absent, status);
+        // A replay may compare a truncation with a later high watermark.
+        if (status == .absent and stream.truncated_from < stream.log_start) return;
+        if (model.keeps_snapshots and !stream.was_empty) try testing.expectEqual(.ok, status);
         var buffer: [4096]u8 = undefined;
         const expected = state_of(newest, &buffer);
         const position = newest.log_position - 64 - std.mem.alignForward(u64, 16 + expected.len, 8);

@@ -1,7 +1,7 @@
 //! A store's maintenance thread. Each step does one bounded unit of work, in priority order:
-//! metadata snapshots, sealing, preparing the next segment, checkpoints, recycling, trims,
-//! summaries, erasure, merging, prezeroing and scrubbing. An error is retried later and does not fail
-//! the store. Recycling takes at most half of the steps while later tasks have work.
+//! metadata snapshots, sealing, preparing the next segment, checkpoints, readahead, recycling,
+//! trims, summaries, erasure, merging, prezeroing and scrubbing. An error is retried later and does
+//! not fail the store. Recycling takes at most half of the steps while later tasks have work.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -136,6 +136,7 @@ pub fn MaintenanceType(comptime Store: type) type {
                 try Store.Checkpoint.write(store, store.maintenance.buffer);
                 return true;
             }
+            if (Store.Readahead.step(store)) return true;
             if (is_out_of_space) store.recycle.yield_count = 0;
             if (try Store.Recycle.step(store)) return true;
             if (Store.TrimScan.step(store)) return true;
@@ -342,6 +343,8 @@ pub fn MaintenanceType(comptime Store: type) type {
                 store.checkpoint.requested = true;
             }
             store.lock.unlock();
+            // Producer snapshots no longer keep their segments.
+            if (changed) Store.Recycle.request_pass(store);
             if (changed) store.notify();
             return false;
         }

@@ -1,5 +1,5 @@
 //! Writes the output of a segment merge: the inputs' live batches ordered by stream, epoch and
-//! offset, then their streams' latest producer snapshots, then a padding frame. The checkpoint that
+//! offset, then each producer snapshot that is still the latest, then padding. The checkpoint that
 //! commits the merge replaces all other state frames. Unowned batches are left out (unowned.zig).
 //!
 //! Every frame is verified. A live batch that cannot be read fails the merge, because leaving it
@@ -223,18 +223,11 @@ pub fn CopyType(comptime Store: type) type {
             errdefer copy.preload = .{};
 
             const store = copy.store;
-            const input = copy.last_input();
-            const file = try Store.FdCache.acquire(store, .segment, input.file_id, input.generation);
-            defer Store.FdCache.release(store, file);
-
             const end_ns = store.io.now_ns() + preload_step_ns;
             while (copy.preload.start < copy.preload.end) {
                 const bytes = @min(step_bytes_max, copy.preload.end - copy.preload.start);
-                store.io.prefetch(file.file.?, copy.preload.start, bytes);
+                try Store.Readahead.load(store, copy.last_input(), .{ .offset = copy.preload.start, .bytes = bytes });
                 copy.preload.start += bytes;
-                // Reading the last byte waits for the range without copying it.
-                var last: [1]u8 = undefined;
-                _ = try store.io.pread(file.file.?, &last, copy.preload.start - 1);
                 if (store.io.now_ns() >= end_ns) return;
             }
         }
@@ -315,7 +308,7 @@ pub fn CopyType(comptime Store: type) type {
         fn copy_snapshot(copy: *Copy, id: u32) Error!void {
             const position = (copy.store.copy_stream(id) orelse return).producer_snapshot;
             const input = for (copy.inputs()) |input| {
-                if (position > input.first_position and position < input.end_position()) break input;
+                if (input.has_frame_at(position)) break input;
             } else return;
             const relocation = copy.relocations.addOneAssumeCapacity();
             relocation.* = .{ .stream = id, .from = position, .to = 0 };

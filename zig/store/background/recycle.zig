@@ -2,6 +2,9 @@
 //! deleted. Each segment caches one live range as a witness, and its index is read again only when
 //! that range dies.
 //!
+//! The latest producer snapshot of a stream with live batches also keeps its segment. The usage scan
+//! counts only batches, so a merge soon replaces that segment with a file of just the snapshots.
+//!
 //! Recycling takes these steps:
 //! 1. Deduct the segment's bytes from its streams.
 //! 2. Wait for a checkpoint. It replaces the segment's state frames and persists the deduction,
@@ -172,7 +175,8 @@ pub fn RecycleType(comptime Store: type) type {
                 if (segment.witness_stream != 0 and
                     is_range_live(store, segment.witness_stream, segment.witness_end)) return false;
             }
-            return advance_witness(store, file_id) catch |failure| switch (failure) {
+            if (segment.snapshot_witness != 0 and is_kept_by_snapshot(store, segment)) return false;
+            const are_batches_dead = advance_witness(store, file_id) catch |failure| switch (failure) {
                 error.Corrupt => {
                     store.lock.lock();
                     defer store.lock.unlock();
@@ -182,6 +186,22 @@ pub fn RecycleType(comptime Store: type) type {
                 },
                 else => |other| return other,
             };
+            return are_batches_dead and !is_kept_by_snapshot(store, segment);
+        }
+
+        /// Advances `snapshot_witness`. A snapshot is only a cache, so it is given up if the disk is
+        /// full, or if no merge can free and erase the rest of the segment.
+        fn is_kept_by_snapshot(store: *Store, segment: *segments.Segment) bool {
+            if (segment.deducted or store.out_of_space) return false;
+            if (store.options.merge_bytes_per_s == 0 or store.io.now_ns() < segment.merge_retry_ns) return false;
+            while (true) : (segment.snapshot_witness += 1) {
+                store.lock.lock();
+                defer store.lock.unlock();
+
+                if (segment.snapshot_witness > store.streams.count) return false;
+                const stream = store.streams.get(segment.snapshot_witness) orelse continue;
+                if (stream.end > stream.log_start and segment.has_frame_at(stream.producer_snapshot)) return true;
+            }
         }
 
         fn is_range_live(store: *Store, id: u32, end: i64) bool {

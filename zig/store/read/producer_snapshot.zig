@@ -1,7 +1,7 @@
 //! Reads a stream's latest producer snapshot, so that only later batches have to be replayed.
 //!
-//! A snapshot does not keep its segment from being recycled. Log positions are never reused, so a
-//! position in a recycled segment simply finds nothing. A merge moves the snapshot.
+//! A merge moves the snapshot, and recycle.zig says how long it keeps its segment. Log positions are
+//! never reused, so a position in a recycled segment simply finds nothing.
 
 const std = @import("std");
 const crc32c = @import("../../codec/crc32c.zig").crc32c;

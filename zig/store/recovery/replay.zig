@@ -256,10 +256,12 @@ pub fn ReplayType(comptime Store: type) type {
         /// if the order of its frames matters.
         pub fn run_sealed(replay: *Replay, iterator: *Store.SealedIndex.HeaderIterator) !void {
             const segment = replay.current_segment();
-            var position: u32 = 0;
-            while (position < iterator.file.states_count) : (position += 1) {
-                const header = replay.scan.header_at(try iterator.state(position)) orelse
-                    return replay.run();
+            // Producer snapshots are spread over the whole segment.
+            replay.scan.expect_seeks();
+            for (0..iterator.file.states_count) |nth| {
+                const offset = try iterator.state(@intCast(nth));
+                if (segment.first_position + offset < replay.from) continue;
+                const header = replay.scan.header_at(offset) orelse return replay.run();
                 // A truncation affects only the batches before it.
                 if (header.kind == .truncate) return replay.run();
             }
@@ -277,7 +279,9 @@ pub fn ReplayType(comptime Store: type) type {
             which: enum { names, others },
         ) !void {
             for (0..iterator.file.states_count) |nth| {
-                const header = replay.scan.header_at(try iterator.state(@intCast(nth))).?.*;
+                const offset = try iterator.state(@intCast(nth));
+                if (replay.current_segment().first_position + offset < replay.from) continue;
+                const header = (replay.scan.header_at(offset) orelse return error.Io).*;
                 const names = header.kind == .stream or header.kind == .delete;
                 if (names == (which == .names)) try replay.apply_state(&header);
             }

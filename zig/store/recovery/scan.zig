@@ -57,6 +57,11 @@ pub fn ScanType(comptime IO: type) type {
         const chunk_bytes_sparse = 4096;
         const frame_bytes_large = 32 << 10;
 
+        /// Reads ahead as little as after a large frame, until the next call of `next`.
+        pub fn expect_seeks(scan: *Scan) void {
+            scan.frame_bytes = frame_bytes_large;
+        }
+
         pub fn next(scan: *Scan) Step {
             if (scan.finished or scan.offset + frame.header_bytes > scan.bytes) return .end;
             if (scan.header_at(scan.offset) orelse scan.repair_at(scan.offset)) |header| {

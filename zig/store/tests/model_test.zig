@@ -25,6 +25,7 @@ fn run(seed: u64, boots: u32, steps: u32) !History {
     if (seed % 5 % 2 == 1) model.index_bytes = 3 * 20 * 72;
     model.interleaved = true;
     if (seed >= merge_seed_first) model.merge_bytes_per_s = 1 << 30;
+    model.keeps_snapshots = seed >= merge_seed_first;
     var history: History = .{};
     for (0..boots) |_| {
         try model.start_and_check();

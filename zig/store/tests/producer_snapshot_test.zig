@@ -37,6 +37,7 @@ const Node = struct {
     dir: *DataDir,
     id: u32 = 0,
     end: i64 = 0,
+    high_watermark: i64 = 0,
     open_options: abi.OpenOptions = options,
 
     fn init(node: *Node) !void {
@@ -103,7 +104,7 @@ const Node = struct {
                 .needs_sync = sync,
                 .count = 1,
                 .base = node.end,
-                .high_watermark = 0,
+                .high_watermark = node.high_watermark,
                 .bytes = batches.batch(&buffer, .{ .body = body, .producer_id = producer_id }),
             }, &appended);
             if (status == .ok) break;
@@ -219,7 +220,7 @@ test "producer snapshot: losing an unsynced snapshot falls back to the previous 
     try node.expect(3, "kept");
 }
 
-test "producer snapshot: does not pin its segment and is dropped when that is recycled" {
+test "producer snapshot: is dropped with its segment if merges are disabled" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
@@ -248,14 +249,22 @@ test "producer snapshot: does not pin its segment and is dropped when that is re
     try node.expect(node.end, "new");
 }
 
-test "producer snapshot: is invalidated by truncation and by stream deletion" {
+test "producer snapshot: is invalidated only by a truncation below the high watermark or a deletion" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
 
-    for (0..10) |_| try node.append(7, 100, true);
-    try node.write_snapshot("truncated");
+    for (0..7) |_| try node.append(7, 100, true);
+    try node.write_snapshot("committed");
+    node.high_watermark = 7;
+    for (0..3) |_| try node.append(7, 100, true);
     var appended: abi.AppendResult = undefined;
+    try testing.expectEqual(.ok, Store.Append.truncate(node.log(), node.id, 1, 7, &appended));
+    try node.expect(7, "committed");
+    node.run_background();
+    try node.kill();
+    try testing.expectEqual(7, node.end);
+    try node.expect(7, "committed");
     try testing.expectEqual(.ok, Store.Append.truncate(node.log(), node.id, 1, 6, &appended));
     node.end = 6;
     try node.expect_none(.absent);

@@ -337,8 +337,10 @@ pub fn AppendType(comptime Store: type) type {
                         .next = link_none,
                     });
                     assert(added); // the caller checked the capacity
-                    // The snapshot may cover truncated batches.
-                    stream.producer_snapshot = 0;
+                    // A snapshot covers only committed batches. The stored high watermark lags, so the
+                    // loader must still check the snapshot against the end of its epoch. A replay may
+                    // see a later high watermark in a segment index, and then drops a valid snapshot.
+                    if (header.base < stream.high_watermark) stream.producer_snapshot = 0;
                     store.active_index.truncate(stream, header.base);
                     stream.apply_truncate(header.base);
                 },
