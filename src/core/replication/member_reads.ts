@@ -101,14 +101,7 @@ export class MemberReads {
     }
     if (this.transfers.has(transferKey(from, message))) return null;
     const request = this.member.startRead({ kind: "batch-request", from, message });
-    effects.readBatches(
-      request,
-      slot,
-      base,
-      end,
-      Math.min(bytesMax, message.bytesMax || Infinity),
-      "repair",
-    );
+    effects.readBatches(request, slot, base, end, bytesMax, "repair");
     return request;
   }
 

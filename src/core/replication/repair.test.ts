@@ -332,11 +332,11 @@ test("repair: a node verifies its stripes before the replication factor is lower
   expect(node.reads).toHaveLength(1);
 });
 
-/** Node 0 lacks the second batch of ten partitions. The limit has room for one compared window. */
-function crowded(): Fixture {
+/** Node 0 lacks the second batch of each partition. The limit has room for one compared window. */
+function crowded(count = 10): Fixture {
   const node = new Fixture(null, { repairWaitingBytesMax: 320 });
   const epochs = epochsOf({ ends: [2], placement: placementOf([[0, 1]]) });
-  for (let index = 0; index < 10; index += 1) node.apply(epochs, slotOf(index));
+  for (let index = 0; index < count; index += 1) node.apply(epochs, slotOf(index));
   return node;
 }
 
@@ -431,16 +431,16 @@ test("repair: jobs that wait for a sync keep no digests", () => {
 });
 
 test("repair: jobs that become urgent keep few digests", () => {
-  const node = crowded();
+  const node = crowded(30);
   node.tick();
-  for (let index = 0; index < 10; index += 1) {
+  for (let index = 0; index < 30; index += 1) {
     node.finishDigest(digestOf(0));
     node.receive(1, { ...digestResponse(2, digestOf(0, 1)), slot: slotOf(index) });
     node.replicator.repair.prioritize(slotOf(index), 0);
     node.tick(0);
   }
   // One for each urgent queue, one within the limit, and the first that exceeds it.
-  expect(held(node).missing).toBe(6);
+  expect(held(node).missing).toBe(18);
 });
 
 /**

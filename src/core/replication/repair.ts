@@ -9,7 +9,7 @@
 // Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; a range is
 // complete only when the digests cover every committed batch and all pulled batches are durable; a
 // node that may have lost data gives up on an offset only with a digest from every other member of
-// its copyset; each priority has at most one local disk read in flight, which never times out; the
+// its copyset; at most `readsInFlightMax` local digests are in flight, and none times out; the
 // windows of all jobs but the active ones and one more take at most `repairWaitingBytesMax`.
 
 import { elementAt } from "../../base/arrays.ts";
@@ -47,7 +47,7 @@ import {
   windowBytes,
 } from "./repair_job.ts";
 import { type Coverage, isCovered } from "./repair_coverage.ts";
-import { runBytesMax } from "./repair_source.ts";
+import { readsInFlightMax, runBytesMax } from "./repair_source.ts";
 import { RepairPeers } from "./repair_peers.ts";
 import type { ReplicationLimits } from "./settings.ts";
 import { Throttle } from "./throttle.ts";
@@ -60,7 +60,10 @@ const retriesBeforeYield = 4;
 const backoffMax = 10;
 /** The index of the routine queue. The urgent ones follow it. */
 const routine = 0;
-const urgentQueueCount = 4;
+/** A small gap takes three round trips, and a node that was away has one in every partition. */
+const urgentQueueCount = 16;
+/** A job starts a second request only while the node has fewer than this many in flight. */
+const requestsInFlightTarget = 8;
 /** A job requests this many of its first ranges at once. More would store its batches far out of order. */
 const requestsPerJob = 2;
 /** After a digest, the routine queue rests this many times as long as it took. */
@@ -380,7 +383,7 @@ export class Repair {
     this.now = now;
     if (this.suspects.size > 0 && now - this.bumpsRequestedAt >= this.limits.gapEpochMsMin)
       this.requestBumps(effects);
-    for (const queue of this.queues) this.tickQueue(queue, effects);
+    for (const queue of this.queues) if (queue.jobs.length > 0) this.tickQueue(queue, effects);
     this.verified.tick(now, (slot) => this.unverifiedFrom(slot), effects);
   }
 
@@ -482,8 +485,8 @@ export class Repair {
     if (job.blockedInputs !== null && job.blockedInputs === this.inputsOf(job)) return false;
     job.blockedInputs = null;
     if (job.localDigest === null) {
-      const rivals = queue.index === routine ? [queue] : this.queues.slice(1);
-      if (rivals.some((each) => each.digestRead !== null) || this.now < queue.restUntil)
+      if (queue.digestRead !== null || this.now < queue.restUntil) return false;
+      if (this.queues.filter((each) => each.digestRead !== null).length >= readsInFlightMax)
         return false;
       // The digest would omit these batches, and they would be pulled again.
       if (this.member.isStoring(slot, epoch)) return false;
@@ -533,10 +536,15 @@ export class Repair {
     }
     for (const range of missing.slice(0, requestsPerJob)) {
       if (range.isRequested || !this.throttle.hasCredit) continue;
-      const inFlight = this.queues.flatMap(({ jobs }) => inFlightOf(jobs[0]));
+      const inFlight = this.inFlight();
+      if (range !== missing[0] && inFlight.length >= requestsInFlightTarget) break;
       this.requestRange(job, range, this.peers.chooseSource(job, range, inFlight), effects);
     }
     return missing.length === 0;
+  }
+
+  private inFlight(): readonly MissingRange[] {
+    return this.queues.flatMap(({ jobs }) => inFlightOf(jobs[0]));
   }
 
   /** A request may only be queued at its source, and another node would read the same bytes again. */
@@ -576,7 +584,8 @@ export class Repair {
     effects: ReplicationEffects,
   ): void {
     // The throttle is charged afterward, so all requests in flight share one burst.
-    const credit = this.throttle.burstBytes / (urgentQueueCount * requestsPerJob);
+    const credit =
+      this.throttle.burstBytes / Math.max(requestsInFlightTarget, this.inFlight().length + 1);
     const countMax = Math.min(runBatchesMax, credit / this.limits.repairBatchCostMin);
     range.source = to;
     range.isRequested = true;
@@ -613,7 +622,7 @@ export class Repair {
           isConclusive && job.digests.size === 0 && isFullyListed(job, job.localDigest);
         this.limitWindow(job);
       }
-      // The urgent queues take turns at the disk.
+      // The queues take turns at the disk.
       const next = queue.index + 1;
       for (const each of [...this.queues.slice(next), ...this.queues.slice(0, next)])
         this.advance(each, effects);

@@ -70,20 +70,26 @@ test("repair: if a peer cannot read a batch that its index lists, another contin
   expect(requests(node)).toEqual(["1: 0-30", "1: 12-30", "2: 12-30"]);
 });
 
-test("repair: four partitions with gaps are pulled at once, and compared one at a time", () => {
+test("repair: sixteen partitions with gaps are pulled at once, and compared four at a time", () => {
   const node = new Fixture(null);
-  const slots = [0, 1, 2, 3, 4].map(slotOf);
+  const slots = Array.from({ length: 17 }, (_, index) => slotOf(index));
   for (const each of slots) {
     node.apply(sealed, each);
     node.replicator.repair.prioritize(each, 0);
   }
   node.tick();
-  for (const each of slots.slice(0, 4)) {
-    expect(node.reads).toHaveLength(1);
+  for (const each of slots.slice(0, 16)) {
+    expect(node.reads).toHaveLength(Math.min(4, 16 - each));
     node.finishDigest(digestOf());
     node.receive(1, { ...listing(0, 30), slot: each });
   }
-  expect([requests(node).length, node.reads]).toEqual([4, []]);
+  expect([requests(node).length, node.reads]).toEqual([16, []]);
+});
+
+test("repair: a slow local digest is not read again", () => {
+  const node = new Fixture(sealed);
+  for (let tick = 0; tick < 5; tick += 1) node.tick(1000);
+  expect(node.reads).toHaveLength(1);
 });
 
 test("repair: a hole waits a bounded time for an online peer, and stays unverified without it", () => {

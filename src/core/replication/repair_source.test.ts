@@ -68,3 +68,12 @@ test("repair source: a retry does not read a large batch again while it is being
   node.finishBatch({ kind: "ok", replica: batchAt(0, 10 * transferBytesPerMs) });
   expect([readsAfter(9), readsAfter(1)]).toEqual([0, 1]);
 });
+
+test("repair source: four small reads of each kind run at once, but do not pass a large one", () => {
+  const node = new Fixture(sealed);
+  for (const peer of [1, 1, 2, 3, 4, 5]) node.receive(peer, { ...digestRequest, shift: 4 });
+  expect(node.reads).toHaveLength(4);
+  for (const [peer, bytesMax] of [1, 1, 0, 1].entries())
+    node.receive(peer + 1, { ...batchRequest, bytesMax });
+  expect(node.reads).toHaveLength(6);
+});

@@ -1,7 +1,8 @@
 // Admits other nodes' repair requests to the disk, which they share with consumers.
 //
-// Invariant: at most one digest and one run of batches are being read for repair, however many nodes
-// request them and however often they retry. A slow disk therefore causes no extra work.
+// Invariant: at most one large digest and one large run of batches, or `readsInFlightMax` small ones of
+// each, are being read for repair, however many nodes request them and however often they retry. A slow
+// disk therefore causes no extra work.
 
 import type { NodeId } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
@@ -20,6 +21,14 @@ interface Waiting {
 /** A node that still needs the response repeats its request more often than this. */
 const waitMsMax = 3000;
 export const runBytesMax = 1024 * 1024;
+export const readsInFlightMax = 4;
+
+interface Read {
+  readonly key: string;
+  readonly kind: Request["kind"];
+  /** The weights of each kind add up to at most 1. */
+  readonly weight: number;
+}
 
 export class RepairSource {
   /** Outgoing repair traffic. */
@@ -27,11 +36,8 @@ export class RepairSource {
   private readonly member: MemberReads;
   /** In order of first arrival. */
   private readonly waiting = new Map<string, Waiting>();
-  /** The member's disk read for each kind of request. */
-  private readonly reads = new Map<
-    Request["kind"],
-    { readonly id: number; readonly key: string }
-  >();
+  /** By the id of the member's disk read. */
+  private readonly reads = new Map<number, Read>();
 
   constructor(member: MemberReads, bytesPerMs: number) {
     this.member = member;
@@ -41,19 +47,16 @@ export class RepairSource {
   receive(from: NodeId, message: Request, effects: ReplicationEffects): void {
     const start = message.kind === "digest-request" ? message.from : message.base;
     const key = `${from}/${message.kind}/${message.slot}/${start}`;
-    if (this.reads.get(message.kind)?.key === key) return;
+    if (this.reads.values().some((read) => read.key === key)) return;
     this.waiting.set(key, { from, message, leftMs: waitMsMax });
     this.admit(effects);
   }
 
   /** Call after the member has handled any disk read, with the size of the batches in it. */
   onRead(request: number, bytes: number, effects: ReplicationEffects): void {
-    for (const [kind, { id }] of this.reads) {
-      if (id !== request) continue;
-      this.reads.delete(kind);
-      this.throttle.take(bytes);
-      return this.admit(effects);
-    }
+    if (!this.reads.delete(request)) return;
+    this.throttle.take(bytes);
+    this.admit(effects);
   }
 
   tick(elapsedMs: number, effects: ReplicationEffects): void {
@@ -66,16 +69,26 @@ export class RepairSource {
   }
 
   private admit(effects: ReplicationEffects): void {
+    if (this.waiting.size === 0) return;
+    const room = { "digest-request": 1, "batch-request": Number(this.throttle.hasCredit) };
+    for (const { kind, weight } of this.reads.values()) room[kind] -= weight;
+    const bytesLimit = Math.min(runBytesMax, this.throttle.burstBytes);
     for (const [key, { from, message }] of this.waiting) {
-      if (this.reads.has(message.kind)) continue;
-      if (message.kind === "batch-request" && !this.throttle.hasCredit) continue;
+      const { kind } = message;
+      const bytesMax =
+        kind === "batch-request" ? Math.min(bytesLimit, message.bytesMax || Infinity) : 0;
+      const readsEveryBatch = kind === "digest-request" && message.shift === 0;
+      const weight = readsEveryBatch ? 1 : Math.max(1 / readsInFlightMax, bytesMax / bytesLimit);
+      // Also if it does not fit, so that smaller requests cannot starve it.
+      room[kind] -= weight;
+      if (room[kind] < 0) continue;
       this.waiting.delete(key);
-      const bytesMax = Math.min(runBytesMax, this.throttle.burstBytes);
       const id =
         message.kind === "digest-request"
           ? this.member.serveDigest(from, message, effects)
           : this.member.serveRun(from, message, bytesMax, effects);
-      if (id !== null) this.reads.set(message.kind, { id, key });
+      if (id !== null) this.reads.set(id, { key, kind, weight });
+      else room[kind] += weight;
     }
   }
 }

@@ -17,7 +17,6 @@ const quiet = {
   workloads: "",
 };
 const crashes = { ...quiet, faults: "crash", faultIntervalMs: 1000, durationMs: 8000 };
-const slowDisks = { ...quiet, faults: "slowDisk", faultIntervalMs: 250, workloads: "admin" };
 const growth = {
   ...quiet,
   faults: "addNode",
@@ -72,26 +71,6 @@ export const operationsBugs: readonly PlantedBug[] = [
     ],
     violation: /below its verified offset/,
     overrides: { ...crashes, faults: "crash,diskFull" },
-  },
-  {
-    name: "slow-digest-restarted",
-    description: "repair starts a digest again when the disk is slower than the retry interval",
-    edits: [
-      [
-        `${replication}/repair.ts`,
-        "each.digestRead !== null",
-        "each.digestRead !== null && this.now < each.digestRead.startedAt + 100",
-      ],
-    ],
-    violation: /digests at once/,
-    overrides: slowDisks,
-  },
-  {
-    name: "repair-retries-reach-disk",
-    description: "every repeated repair request starts another disk read",
-    edits: [[`${replication}/repair_source.ts`, "if (id !== null)", "if (false)"]],
-    violation: /digests at once/,
-    overrides: { ...slowDisks, nodes: 5 },
   },
   {
     name: "rebalance-oscillates",

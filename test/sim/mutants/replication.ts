@@ -658,12 +658,6 @@ export const replicationBugs: readonly PlantedBug[] = [
     violation: /I14|I2|I20/,
   },
   {
-    name: "reassigned-from-too-few",
-    description: "a new replica takes one replica's digest as complete",
-    edits: [["src/core/replication/repair_peers.ts", ": width - writeQuorum + 1;", ": 1;"]],
-    violation: /I14|I2|I20/,
-  },
-  {
     name: "reassignment-keeps-progress",
     description: "a reassignment keeps its progress when its target changes",
     edits: [

@@ -308,6 +308,33 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "slow-digest-restarted",
+    description: "repair starts a digest again when the disk is slower than the retry interval",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "queue.digestRead !== null ||",
+        "(queue.digestRead !== null && this.now < queue.digestRead.startedAt + 100) ||",
+      ],
+    ],
+    test: ["src/core/replication/repair_peers.test.ts", "is not read again"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "repair-retries-reach-disk",
+    description: "every repeated repair request starts another disk read",
+    edits: [["src/core/replication/repair_source.ts", "if (id !== null)", "if (false)"]],
+    test: ["src/core/replication/repair_source.test.ts", "four small reads"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "reassigned-from-too-few",
+    description: "a new replica takes one replica's digest as complete",
+    edits: [["src/core/replication/repair_peers.ts", ": width - writeQuorum + 1;", ": 1;"]],
+    test: ["src/core/replication/repair_peers.test.ts", "the third is offline"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "repair-skips-gap",
     description: "digests count as complete although an offset is not listed",
     edits: [

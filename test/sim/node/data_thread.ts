@@ -48,8 +48,8 @@ import { RemoteTasks } from "../../../src/server/background/tiered_storage/remot
 
 /** How often data is synced when no topic asks for it. */
 const backgroundSyncMs = 500;
-/** Digests delay client reads. Allowed: one per repair priority, and one for peers. */
-const repairDigestsMax = 3;
+/** Digests delay client reads. Allowed: four for this node's repair, and four for peers. */
+const repairDigestsMax = 8;
 
 export interface ClientConnection {
   /** Absent if the reads of this connection never shrink. */
