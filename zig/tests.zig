@@ -14,6 +14,7 @@ test {
     _ = @import("store/background/unowned.zig");
     _ = @import("store/background/pacer.zig");
     _ = @import("store/tests/summary_test.zig");
+    _ = @import("store/tests/usage_test.zig");
     _ = @import("store/tests/sort_test.zig");
     _ = @import("store/recovery/corruption.zig");
     _ = @import("store/write/alignment.zig");

@@ -126,6 +126,12 @@ const bugs: readonly PlantedBug[] = [
     original: "if (series.is_time_ordered)",
     replacement: "if (BUG or series.is_time_ordered)",
   },
+  {
+    name: "skips truncated segments in a usage pass",
+    file: "zig/store/write/append.zig",
+    original: "store.usage_scan.invalidate(header.stream, .{ .start = header.base });",
+    replacement: "if (!BUG) store.usage_scan.invalidate(header.stream, .{ .start = header.base });",
+  },
 ];
 
 const seeds = 100;
@@ -154,6 +160,7 @@ async function compile(): Promise<void> {
     "merge: a read",
     "merge: an unsynced",
     "summary: lookups match",
+    "usage: a pass matches",
   ].flatMap((name) => ["--test-filter", name]);
   await output([await findZig(), "test", "zig/tests.zig", ...flags, ...filter, ...paths], {
     cwd: copy,

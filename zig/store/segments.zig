@@ -60,6 +60,18 @@ pub const Usage = struct {
     has_obsolete: bool = false,
     /// The earliest erasure deadline of its dead batches, if they had died now.
     erase_at_ms: i64 = never_ms,
+    /// The wall-clock times for which `expiring` and `extra_reads` hold.
+    valid_from_ms: i64 = std.math.minInt(i64),
+    valid_through_ms: i64 = never_ms,
+
+    /// Returns whether the limit has passed, and keeps the usage valid only while that stays so.
+    pub fn observe_time(usage: *Usage, time: struct { now_ms: i64, limit_ms: i64 }) bool {
+        const has_passed = time.now_ms > time.limit_ms;
+        if (has_passed) {
+            usage.valid_from_ms = @max(usage.valid_from_ms, time.limit_ms + 1);
+        } else usage.valid_through_ms = @min(usage.valid_through_ms, time.limit_ms);
+        return has_passed;
+    }
 
     /// Whether sorting is worth a second write. If most of the segment is about to expire, the merge
     /// that frees that space sorts the rest.
@@ -112,6 +124,8 @@ pub const Segment = struct {
     deletions: u32 = 0,
     /// Null until the segment is sealed and scanned.
     usage: ?Usage = null,
+    /// The usage scan must measure it again.
+    is_usage_stale: bool = false,
     /// No truncation or deletion up to this log position applies to any of its batches.
     clean_through: u64 = 0,
     /// The rules up to this serial number select none of its runs.

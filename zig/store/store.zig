@@ -365,6 +365,9 @@ pub fn StoreType(comptime IO: type) type {
             try store.trim_scan.init(options.streams_max);
             errdefer store.trim_scan.deinit();
 
+            try store.usage_scan.init(options.streams_max);
+            errdefer store.usage_scan.deinit();
+
             try store.erasure.init(options.streams_max);
             errdefer store.erasure.deinit();
 
@@ -396,6 +399,7 @@ pub fn StoreType(comptime IO: type) type {
             store.prezero.deinit();
             store.erasure.deinit();
             store.trim_scan.deinit();
+            store.usage_scan.deinit();
             store.maintenance.deinit();
             store.reader.deinit();
             store.active_index.deinit();
@@ -653,6 +657,7 @@ pub fn StoreType(comptime IO: type) type {
 
             if (!store.open) return .closed;
             const stream = store.streams.get(id) orelse return .stale;
+            if (stream.retention_ms != retention_ms or stream.retention_bytes != retention_bytes) store.usage_scan.invalidate(id, .all);
             stream.retention_ms = retention_ms;
             stream.retention_bytes = retention_bytes;
             return .ok;
@@ -665,8 +670,10 @@ pub fn StoreType(comptime IO: type) type {
 
             if (!store.open) return .closed;
             if (store.streams.get(id) == null) return .stale;
+            if (store.erasure.intervals[id] == interval_s) return .ok;
             // The stream may already have dead batches, which now have an earlier deadline.
-            if (store.erasure.intervals[id] != interval_s) _ = store.changes.fetchAdd(1, .release);
+            store.usage_scan.invalidate(id, .all);
+            _ = store.changes.fetchAdd(1, .release);
             store.erasure.intervals[id] = interval_s;
             return .ok;
         }
@@ -679,6 +686,7 @@ pub fn StoreType(comptime IO: type) type {
             if (!store.open) return .closed;
             const stream = store.streams.get(id) orelse return .stale;
             if (!store.unowned.add(id, rule, stream.log_start)) return .full;
+            store.usage_scan.invalidate(id, .{ .start = rule.start, .end = rule.end });
             _ = store.changes.fetchAdd(1, .release);
             return .ok;
         }
@@ -690,7 +698,7 @@ pub fn StoreType(comptime IO: type) type {
 
             if (!store.open) return .closed;
             if (store.streams.get(id) == null) return .stale;
-            store.unowned.revoke(id);
+            if (store.unowned.revoke(id)) store.usage_scan.invalidate(id, .all);
             _ = store.changes.fetchAdd(1, .release);
             return .ok;
         }

@@ -223,6 +223,7 @@ pub fn ErasureType(comptime Store: type) type {
                 try store.io.truncate(file, size);
                 store.lock.lock();
                 segment.set_file_size(size);
+                segment.is_usage_stale = true;
                 segment.filled = @min(segment.filled, size);
                 store.lock.unlock();
                 try store.io.sync(file);

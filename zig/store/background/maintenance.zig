@@ -143,7 +143,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             // Report this only now, because the steps above can free space.
             if (is_out_of_space) return if (Store.Merge.step(store)) true else error.NoSpace;
             if (Store.Summaries.step(store)) return true;
-            // A usage pass takes one step for each segment, and the tasks below visit all of them.
+            // A usage pass can take one step for each segment, and the tasks below visit all of them.
             if (store.usage_scan.generation != 0) return Store.UsageScan.step(store);
             if (try rebuild_index(store)) return true;
             if (try Store.Recycle.shrink(store, try Store.Allocation.spares_max(store))) return true;
@@ -222,6 +222,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             defer store.lock.unlock();
 
             segment.index_corrupt = false;
+            segment.is_usage_stale = true;
             segment.witness = 0;
             return true;
         }

@@ -148,6 +148,8 @@ pub fn CopyType(comptime Store: type) type {
             defer copy.store.lock.unlock();
 
             input.merge_retry_ns = retry_ns;
+            // If the cause is a corrupt index, the usage scan has it rebuilt.
+            input.is_usage_stale = true;
             return error.Blocked;
         }
 

@@ -90,10 +90,7 @@ pub fn TrimScanType(comptime Store: type) type {
             var trimmed = summary.unknown;
             for (scan.accounts[1 .. scan.streams_count + 1], 1..) |*account, id| {
                 if (account.deducted_to >= account.log_start) continue;
-                var at = summary.first_series(id);
-                while (at) |series| : (at = summary.follow(series.next)) {
-                    if (series.first < account.log_start and series.end > account.deducted_to) trimmed.setUnion(series.segments);
-                }
+                trimmed.setUnion(summary.segments_with(id, .{ .start = account.deducted_to, .end = account.log_start }));
             }
             const next = trimmed.intersectWith(summary.segments_from(scan.generation)).findFirstSet();
             scan.generation = if (next) |index| summary.generations[index] else summary.last_generation() + 1;
@@ -199,6 +196,7 @@ pub fn TrimScanType(comptime Store: type) type {
 
                 const stream = store.streams.get(@intCast(id)) orelse continue;
                 stream.bytes -|= account.removed;
+                store.usage_scan.invalidate(id, .{ .start = account.deducted_to, .end = account.log_start });
                 account.deducted_to = account.log_start;
                 if (stream.log_start == account.log_start) stream.set("bytes_stale", false);
             }

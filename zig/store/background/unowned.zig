@@ -81,9 +81,12 @@ pub const Table = struct {
         return true;
     }
 
-    pub fn revoke(table: *Table, id: u32) void {
-        if (table.heads[id] != 0) table.revocations += 1;
+    /// Returns whether the stream had rules.
+    pub fn revoke(table: *Table, id: u32) bool {
+        if (table.heads[id] == 0) return false;
+        table.revocations += 1;
         table.free_below(id, std.math.maxInt(i64));
+        return true;
     }
 
     /// For offsets that are trimmed or deleted. They never return, so a merge in progress stays valid.
@@ -138,8 +141,7 @@ test "unowned: a full table takes rules again after a trim or a revocation" {
     try testing.expect(!table.add(1, new, 9));
     try testing.expect(table.add(1, new, 10));
     try testing.expect(table.find(1, 0, 10) == null and table.find(1, 19, 30) != null);
-    table.revoke(2);
-    table.revoke(2);
+    try testing.expect(table.revoke(2) and !table.revoke(2));
     try testing.expectEqual(1, table.revocations);
     try testing.expect(table.find(2, 0, 10) == null and table.add(2, new, 0));
 }

@@ -1,15 +1,23 @@
-//! The usage scan reads the index of every sealed segment and records how much of the segment is
-//! live. The results are estimates for metrics and for merge_policy.zig. A merge decides for itself
-//! what to copy.
+//! The usage scan reads the indexes of sealed segments and records how much of each segment is live.
+//! The results are estimates for metrics and for merge_policy.zig. A merge decides for itself what to
+//! copy.
+//!
+//! Only the first pass reads every index. Later ones use the summaries to select the segments that
+//! may have offsets which were passed to `invalidate`.
+//!
+//! Invariant: a pass skips a segment only if no change before the pass has affected its usage.
+//! Otherwise `clean_through` would release a truncation or a stream id that still applies.
 
 const std = @import("std");
 const limits = @import("../limits.zig");
+const memory = @import("../../os/memory.zig");
 const sealed = @import("../index/sealed.zig");
 const segments = @import("../segments.zig");
+const Offsets = @import("../index/summary.zig").Offsets;
 
 /// The pause between passes is at least this many times the duration of a pass.
 const pause_factor = 50;
-/// How often a log that does not change is scanned. Retention settings and the time still change.
+/// How often a log that does not change is scanned. Its batches still approach their expiry.
 const idle_interval_ns: u64 = std.time.ns_per_min;
 /// Data that retention deletes within this time is not worth copying.
 const expiry_horizon_ms: i64 = std.time.ms_per_hour;
@@ -21,6 +29,7 @@ const sampled_runs_max = 64;
 
 pub fn UsageScanType(comptime Store: type) type {
     return struct {
+        const UsageScan = @This();
         const Iterator = Store.SealedIndex.HeaderIterator;
         const Error = Store.SealedIndex.Reader.Error;
 
@@ -30,6 +39,29 @@ pub fn UsageScanType(comptime Store: type) type {
         finished_ns: u64 = 0,
         /// The log tail when the last pass began. Cleared to request another pass.
         tail_seen: u64 = 0,
+        /// The same, but never cleared. The pass covers all state frames before it.
+        pass_tail: u64 = 0,
+        /// By stream id, the offsets that have changed since then, and whether there are any.
+        /// Guarded by the store's lock.
+        changed: []Offsets = &.{},
+        has_changes: bool = false,
+
+        pub fn init(scan: *UsageScan, streams_max: u32) error{OutOfMemory}!void {
+            scan.* = .{ .changed = try memory.reserve(Offsets, streams_max + 1) };
+        }
+
+        pub fn deinit(scan: *UsageScan) void {
+            memory.release(Offsets, scan.changed);
+        }
+
+        /// Makes the next pass measure the segments that have these offsets. Requires the lock.
+        pub fn invalidate(scan: *UsageScan, id: usize, offsets: Offsets) void {
+            if (offsets.is_empty()) return;
+            const old = if (scan.changed[id].is_empty()) offsets else scan.changed[id];
+            // A run that ends exactly at a truncation is affected too (see `add_stream`).
+            scan.changed[id] = .{ .start = @min(old.start, offsets.start -| 1), .end = @max(old.end, offsets.end) };
+            scan.has_changes = true;
+        }
 
         /// Scans one segment. Returns false if no pass is due.
         pub fn step(store: *Store) bool {
@@ -42,9 +74,13 @@ pub fn UsageScanType(comptime Store: type) type {
                 else
                     @min(store.options.retention_check_ns, limits.usage_scan_interval_ns);
                 if (now < scan.finished_ns + @max(interval_ns, pause_factor * scan.spent_ns)) return false;
-                scan.* = .{ .generation = 1, .tail_seen = tail };
+                scan.generation = 1;
+                scan.spent_ns = 0;
+                scan.tail_seen = tail;
+                scan.pass_tail = tail;
+                mark_stale(store);
             }
-            const segment = next_sealed(store) orelse {
+            const segment = next_stale(store) orelse {
                 scan.generation = 0;
                 scan.finished_ns = now;
                 store.merge.may_have_work = true;
@@ -52,7 +88,6 @@ pub fn UsageScanType(comptime Store: type) type {
                 Store.Recycle.release_obsolete(store);
                 return true;
             };
-            scan.generation = segment.generation + 1;
             update(store, segment);
             scan.spent_ns += store.io.now_ns() - now;
             return true;
@@ -65,15 +100,65 @@ pub fn UsageScanType(comptime Store: type) type {
             return scan.finished_ns == 0 and scan.generation <= segment.generation;
         }
 
-        fn next_sealed(store: *Store) ?*segments.Segment {
+        /// Turns the changed offsets into stale segments.
+        fn mark_stale(store: *Store) void {
+            const scan = &store.usage_scan;
             store.lock.lock();
             defer store.lock.unlock();
 
+            if (!scan.has_changes) return;
+            scan.has_changes = false;
+            const summaries = store.summaries.list.items;
+            for (summaries) |*summary| summary.changed = summary.unknown;
+            for (scan.changed[0 .. store.streams.count + 1], 0..) |*changed, id| {
+                const offsets = changed.*;
+                if (offsets.is_empty()) continue;
+                changed.* = .none;
+                store.lock.unlock();
+                defer store.lock.lock();
+
+                for (summaries) |*summary| summary.changed.setUnion(summary.segments_with(id, offsets));
+            }
             const table = &store.segments;
-            for (table.live[table.live_from(store.usage_scan.generation)..table.live_count]) |file_id| {
-                if (table.segments[file_id].state == .sealed) return &table.segments[file_id];
+            for (summaries) |*summary| {
+                var indexes = summary.changed.iterator(.{});
+                while (indexes.next()) |index| {
+                    table.segments[table.by_generation(summary.generations[index]) orelse continue].is_usage_stale = true;
+                }
+            }
+            for (table.live[table.live_from(store.summaries.end_generation)..table.live_count]) |file_id| {
+                table.segments[file_id].is_usage_stale = true;
+            }
+        }
+
+        /// Continues the pass up to a segment that must be measured.
+        fn next_stale(store: *Store) ?*segments.Segment {
+            const scan = &store.usage_scan;
+            const table = &store.segments;
+            const now_ms = store.wall_ms();
+            // Other threads only append to the live list.
+            store.lock.lock();
+            const remaining = table.live[table.live_from(scan.generation)..table.live_count];
+            store.lock.unlock();
+            for (remaining) |file_id| {
+                store.lock.lock();
+                defer store.lock.unlock();
+
+                const segment = &table.segments[file_id];
+                if (segment.state != .sealed) continue;
+                scan.generation = segment.generation + 1;
+                const usage = segment.usage orelse return segment;
+                if (segment.is_usage_stale or now_ms < usage.valid_from_ms or now_ms > usage.valid_through_ms) return segment;
+                advance_clean(store, segment, scan.pass_tail);
             }
             return null;
+        }
+
+        /// The segment's usage must reflect the state frames before `tail`. Requires the lock.
+        fn advance_clean(store: *const Store, segment: *segments.Segment, tail: u64) void {
+            // A corrupt range may contain frames that the index does not list.
+            const is_intact = store.corruption.count_within(segment.first_position, segment.end_position()) == 0;
+            if (is_intact and !segment.usage.?.has_obsolete) segment.clean_through = @max(segment.clean_through, tail -| 1);
         }
 
         /// Measures a sealed segment. If its index is unreadable, its usage becomes unknown.
@@ -92,14 +177,13 @@ pub fn UsageScanType(comptime Store: type) type {
                 return;
             };
             segment.usage = usage;
+            segment.is_usage_stale = false;
             if (usage.unowned == 0) segment.owned_through = serial;
             segment.erase_at_ms = @min(segment.erase_at_ms, usage.erase_at_ms);
-            // A corrupt range may contain frames that the index does not list.
-            const is_intact = store.corruption.count_within(segment.first_position, segment.end_position()) == 0;
-            if (is_intact and !usage.has_obsolete) segment.clean_through = tail - 1;
+            advance_clean(store, segment, tail);
         }
 
-        fn measure(store: *Store, segment: *const segments.Segment) Error!segments.Usage {
+        pub fn measure(store: *Store, segment: *const segments.Segment) Error!segments.Usage {
             const file = try Store.FdCache.acquire(store, .index, segment.file_id, segment.generation);
             defer Store.FdCache.release(store, file);
 
@@ -160,7 +244,7 @@ pub fn UsageScanType(comptime Store: type) type {
 
             const has_limit = stream.retention_ms >= 0 or stream.retention_bytes >= 0;
             const expires_soon = stream.retention_ms >= 0 and header.max_timestamp >= 0 and
-                header.max_timestamp +| stream.retention_ms < store.wall_ms() + expiry_horizon_ms;
+                usage.observe_time(.{ .now_ms = store.wall_ms(), .limit_ms = (header.max_timestamp +| stream.retention_ms) - expiry_horizon_ms });
             const is_short = stream.retention_bytes >= 0 and stream.retention_bytes < @as(i64, live) * expiry_horizon_segments;
             if (expires_soon or (has_limit and is_trimmed)) {
                 usage.expiring += live;

@@ -30,6 +30,19 @@ const pause_factor = 20;
 /// Indexes into `Summary.generations`.
 pub const SegmentSet = std.bit_set.ArrayBitSet(u64, segments_max);
 
+/// The offsets [start, end) of a stream.
+pub const Offsets = extern struct {
+    start: i64,
+    end: i64 = std.math.maxInt(i64),
+
+    pub const none: Offsets = .{ .start = 0, .end = 0 };
+    pub const all: Offsets = .{ .start = 0 };
+
+    pub fn is_empty(offsets: Offsets) bool {
+        return offsets.start >= offsets.end;
+    }
+};
+
 pub const Series = struct {
     segments: SegmentSet = .empty,
     /// The offsets [first, end), and the highest timestamp and epoch.
@@ -74,6 +87,8 @@ pub const Summary = struct {
     /// Segments whose index was unreadable or has been replaced. Every lookup searches them.
     unknown: SegmentSet = .empty,
     replaced_count: u32 = 0,
+    /// Scratch space of the usage scan, which no other thread reads.
+    changed: SegmentSet = .empty,
     /// By stream id, the start of its list in `series`.
     heads: std.ArrayList(u32) = .empty,
     series: std.ArrayList(Series) = .empty,
@@ -93,6 +108,16 @@ pub const Summary = struct {
 
     pub fn follow(summary: *const Summary, link: u32) ?*Series {
         return if (link == link_none) null else &summary.series.items[link];
+    }
+
+    /// Returns the segments that may have any of the offsets, apart from the `unknown` ones.
+    pub fn segments_with(summary: *const Summary, stream: usize, offsets: Offsets) SegmentSet {
+        var set: SegmentSet = .empty;
+        var at = summary.first_series(stream);
+        while (at) |series| : (at = summary.follow(series.next)) {
+            if (series.first < offsets.end and series.end > offsets.start) set.setUnion(series.segments);
+        }
+        return set;
     }
 
     /// Returns the segments at or above `generation`.

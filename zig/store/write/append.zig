@@ -146,7 +146,7 @@ pub fn AppendType(comptime Store: type) type {
             if (!store.open) return .closed;
             if (store.streams.find(topic_id, partition)) |id| {
                 // The rules may be those of a replica that a full disk kept from being deleted.
-                store.unowned.revoke(id);
+                if (store.unowned.revoke(id)) store.usage_scan.invalidate(id, .all);
                 describe(store, id, false, out);
                 return .ok;
             }
@@ -238,8 +238,7 @@ pub fn AppendType(comptime Store: type) type {
             }
             if (!can_use_reserve(store, request.kind)) {
                 if (request.kind != .trim) return .disk_full;
-                stream.apply_trim(request.base);
-                store.unowned.free_below(request.stream, request.base);
+                apply_trim(store, request.stream, request.base);
                 _ = store.changes.fetchAdd(1, .release);
                 out.* = result_of(store, store.staged.load(.monotonic));
                 return .ok;
@@ -324,10 +323,7 @@ pub fn AppendType(comptime Store: type) type {
                 .fence => if (store.streams.get(header.stream)) |stream| {
                     stream.fence = @max(stream.fence, header.epoch);
                 },
-                .trim => if (store.streams.get(header.stream)) |stream| {
-                    stream.apply_trim(header.base);
-                    store.unowned.free_below(header.stream, header.base);
-                },
+                .trim => apply_trim(store, header.stream, header.base),
                 .truncate => if (store.streams.get(header.stream)) |stream| {
                     const added = store.truncations.add(&stream.truncations, .{
                         .stream = header.stream,
@@ -343,16 +339,25 @@ pub fn AppendType(comptime Store: type) type {
                     if (header.base < stream.high_watermark) stream.producer_snapshot = 0;
                     store.active_index.truncate(stream, header.base);
                     stream.apply_truncate(header.base);
+                    store.usage_scan.invalidate(header.stream, .{ .start = header.base });
                 },
                 .delete => {
                     if (store.streams.get(header.stream)) |stream| {
                         store.truncations.forget(&stream.truncations, std.math.maxInt(u64));
                         store.unowned.free_below(header.stream, std.math.maxInt(i64));
+                        store.usage_scan.invalidate(header.stream, .all);
                     }
                     store.streams.delete(header.stream, position);
                 },
                 else => {},
             }
+        }
+
+        fn apply_trim(store: *Store, id: u32, offset: i64) void {
+            const stream = store.streams.get(id) orelse return;
+            store.usage_scan.invalidate(id, .{ .start = stream.log_start, .end = offset });
+            stream.apply_trim(offset);
+            store.unowned.free_below(id, offset);
         }
 
         fn publish(store: *Store, claim: Claim, out: *abi.AppendResult) void {
