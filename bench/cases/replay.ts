@@ -17,7 +17,7 @@ export const replayWorkloads: Readonly<Record<string, number>> = { "1k": 1, "8k"
 const partitionCounts = { one: 1, tenth: 12, all: 120 };
 const recordBytes = 1000;
 /** More than a segment, so that no replayed record is in the active one. */
-const newerRecordCount = 280_000;
+const newer = { recordsPerBatch: 100, rounds: 23 };
 
 function partitionsUpTo(count: number): number[] {
   return Array.from({ length: count }, (_, index) => index);
@@ -44,16 +44,12 @@ async function waitForWrites(volume: Volume): Promise<void> {
   throw new Error("the server is still writing to its volume after five minutes");
 }
 
-/** Sends a record every 20 ms. Returns the latencies in ms, from the time that each was due. */
-async function produceUntil(connection: Connection, signal: AbortSignal): Promise<number[]> {
-  const latencies: number[] = [];
-  for (let dueMs = performance.now(); !signal.aborted; dueMs += 20) {
-    await Bun.sleep(Math.max(0, dueMs - performance.now()));
-    const { error } = await api.produce(connection, "newer", 0, batchOf(1, 100));
-    if (error !== 0) throw new Error(`Produce returned error ${error}`);
-    latencies.push(performance.now() - dueMs);
-  }
-  return latencies;
+function exchange(producer: Worker, message: unknown): Promise<number[]> {
+  return new Promise((resolve, reject) => {
+    producer.onmessage = ({ data }: MessageEvent<number[]>) => resolve(data);
+    producer.onerror = (event) => reject(new Error(`the producer failed: ${event.message}`));
+    producer.postMessage(message);
+  });
 }
 
 async function measure(
@@ -62,16 +58,15 @@ async function measure(
   load: { partitions: number; rounds: number; batch: { bytes: number; records: number } },
 ): Promise<Figures> {
   const consumer = await Connection.open(system.address);
-  const producer = await Connection.open(system.address);
+  const producer = new Worker(new URL("../load/light_producer.ts", import.meta.url));
+  await exchange(producer, { address: system.address, topic: "newer", batch: batchOf(1, 100) });
   const offsets = new Map(partitionsUpTo(load.partitions).map((index) => [index, 0]));
-  const [before, startMs, done] = [volume.traffic(), performance.now(), new AbortController()];
-  const [ms, latencies] = await Promise.all([
-    readAll(consumer, "old", offsets, load.batch)
-      .then(() => performance.now() - startMs)
-      .finally(() => done.abort()),
-    produceUntil(producer, done.signal),
-  ]);
-  for (const connection of [consumer, producer]) connection.close();
+  const [before, startMs] = [volume.traffic(), performance.now()];
+  await readAll(consumer, "old", offsets, load.batch);
+  const ms = performance.now() - startMs;
+  const latencies = await exchange(producer, "stop");
+  producer.terminate();
+  consumer.close();
   const megabytes = (load.partitions * load.rounds * load.batch.bytes) / 1e6;
   const after = volume.traffic();
   return {
@@ -89,18 +84,19 @@ async function compareReplays(
   workload: string,
 ): Promise<void> {
   const records = replayWorkloads[workload] ?? 1;
-  const roundsOf = (count: number) => Math.ceil(count / records / partitionCounts.all);
-  const rounds = roundsOf(options.count ?? (options.quick ? 250_000 : 2_000_000));
+  const count = options.count ?? (options.quick ? 250_000 : 1_000_000);
+  const rounds = Math.ceil(count / records / partitionCounts.all);
   const encoded = batchOf(records, recordBytes);
   for (const server of servers) {
     await fill(server, "old", encoded, rounds);
-    await fill(server, "newer", encoded, roundsOf(newerRecordCount));
+    await fill(server, "newer", batchOf(newer.recordsPerBatch, recordBytes), newer.rounds);
     await waitForWrites(volume);
   }
   const batch = { bytes: encoded.length, records };
   for (const [name, partitions] of Object.entries(partitionCounts)) {
     const sides = servers.map((server) => ({
       name: server.name,
+      fillsBytes: partitions * rounds * batch.bytes,
       prepare: () => volume.evict(),
       measure: () => measure(server, volume, { partitions, rounds, batch }),
     }));
@@ -112,7 +108,8 @@ export async function benchReplay(options: Options): Promise<void> {
   // The systems share the volume, so the scrubber would also read during the others' runs.
   const settings = ["storage.scrub_rate=0", ...options.settings];
   for (const workload of options.workloads) {
-    const volume = new Volume("ext4", "32G", undefined, cloudLimits);
+    // An image on a disk would add the delays of that disk.
+    const volume = new Volume("ext4", "12G", "/dev/shm", cloudLimits);
     await withServers({ ...options, settings, parentOf: () => volume.path }, (ours, others) => {
       const servers = [ours, ...others];
       return withTopic(servers, "old", partitionCounts.all, () =>

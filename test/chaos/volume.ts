@@ -75,7 +75,9 @@ export class Volume {
     run(["truncate", "-s", size, this.#image], this.#folder);
     const tool =
       fileSystem === "ext4" ? needTool("mkfs.ext4", "e2fsprogs") : needTool("mkfs.xfs", "xfsprogs");
-    run([tool, "-q", this.#image], this.#folder);
+    // Otherwise ext4 zeroes its inode tables in the background, which uses up the limits.
+    const options = limits && fileSystem === "ext4" ? ["-E", "assume_storage_prezeroed=1"] : [];
+    run([tool, "-q", ...options, this.#image], this.#folder);
     this.mount();
   }
 
