@@ -69,16 +69,15 @@ export class Writer {
     this.holeBytes = 0;
   }
 
-  /** Inserts the holes' bytes, growing at most once. Those before `skipTo` in the result are not copied. */
-  fillHoles(skipTo = 0): void {
+  /** Inserts the holes' bytes, growing at most once. */
+  fillHoles(): void {
     let [end, shift] = [this.position, this.holeBytes];
     this.reserve(end, shift);
     this.position += shift;
     for (const { position, source } of this.holes?.toReversed() ?? []) {
       this.bytes.copyWithin(position + shift, position, end);
       shift -= source.length;
-      const skipped = Math.min(source.length, Math.max(0, skipTo - position - shift));
-      this.bytes.set(source.subarray(skipped), position + shift + skipped);
+      this.bytes.set(source, position + shift);
       end = position;
     }
     this.dropHoles();

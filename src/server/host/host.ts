@@ -121,6 +121,7 @@ export interface PeerNetwork {
 
 /** The disk operations that effects use. Tests provide an in-memory implementation. */
 export type HostDisk = DiskEffects &
+  Partial<Pick<Disk, "held">> &
   Pick<Disk, "open" | "read"> & { readonly replicas: Pick<ReplicaStore, "append" | "truncate"> };
 
 interface QueuedRead {

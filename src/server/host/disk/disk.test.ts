@@ -27,6 +27,7 @@ import { buildBatch, readBatch } from "../../../wire/records.ts";
 import { executeTask } from "../../validation/batch_tasks.ts";
 import * as scheduler from "../../validation/task_scheduler.ts";
 import { Disk, type Reader } from "./disk.ts";
+import { type Retained, retainedMsMax } from "./held_records.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "pyralog-disk-"));
 let directory: Directory;
@@ -34,6 +35,7 @@ let disk: Disk;
 let inputs: Input[] = [];
 let isStepping = true;
 let onProgress: () => void = () => {};
+let onRecords: (records: Uint8Array) => void = () => {};
 
 beforeAll(() => {
   const library = resolveLibrary(folder);
@@ -76,6 +78,7 @@ afterAll(() => {
 /** Outside a step, the records of a read are valid only during the call. */
 function consume(input: Input): Input {
   if (input.kind !== "read-done") return input;
+  for (const { records } of input.parts) onRecords(records);
   return {
     ...input,
     parts: input.parts.map((part) => ({ ...part, records: part.records.slice() })),
@@ -263,10 +266,10 @@ const coldCount = 100;
 const reads = () => inputs.filter((input) => input.kind === "read-done");
 
 /** The batches after the first `coldCount` push those out of the staging ring. */
-async function writeColdPartition(index: number) {
+async function writeColdPartition(index: number, coldBytes = 100) {
   const slot = openPartition(index);
   const batches = Array.from({ length: coldCount + 40 }, (_, at) => {
-    const value = new Uint8Array(at === 0 || at >= coldCount ? 1_200_000 : 100).fill(at);
+    const value = new Uint8Array(at === 0 || at >= coldCount ? 1_200_000 : coldBytes).fill(at);
     return buildBatch([{ key: null, value, timestamp: at }]);
   });
   for (const [at, batch] of batches.entries())
@@ -366,4 +369,43 @@ test("server: records that wait for a cold part are charged, and without room a 
     [coldBytes, 0],
   ]);
   expect(responses.used).toBe(0);
+}, 60_000);
+
+test("server: retained records survive later reads, and a slow client gives their slots back", async () => {
+  const { batches, partAt } = await writeColdPartition(9, 150_000);
+  const parts = Array.from({ length: coldCount - 1 }, (_, at) => partAt(at + 1, 200_000));
+  const hashOf = (batch: Uint8Array) => Bun.hash(batch.subarray(batchHeaderBytes));
+  const read = (requested: ReadPart[], consumer: typeof onRecords) => {
+    [inputs, isStepping, onRecords] = [[], false, consumer];
+    disk.read(1, requested, 50_000_000);
+    while (reads().length === 0) disk.poll();
+    [isStepping, onRecords] = [true, () => {}];
+  };
+  using released = spyOn(directory.log, "takeSlot");
+  jest.useFakeTimers();
+  using _ = { [Symbol.dispose]: () => void jest.useRealTimers() };
+  for (const waitMs of [0, retainedMsMax, 0]) {
+    const retained = new Map<Retained, bigint>();
+    released.mockClear();
+    read(parts, (records) => {
+      // A second connection that is done at once must not free the slot.
+      disk.held.retain(records)?.release();
+      const result = disk.held.retain(records);
+      if (result !== null) retained.set(result, hashOf(records));
+    });
+    // The last part was beyond the limit on slots.
+    expect(retained.size).toBe(parts.length - 1);
+    jest.advanceTimersByTime(waitMs);
+    expect(released).toHaveBeenCalledTimes(parts.length - (waitMs === 0 ? 52 : 0));
+    read(parts.toReversed(), () => {});
+    for (const [records, hash] of retained) {
+      expect(hashOf(records.bytes)).toBe(hash);
+      records.release();
+    }
+    jest.advanceTimersByTime(retainedMsMax);
+    expect(released).toHaveBeenCalledTimes(2 * parts.length);
+  }
+  // The next read reuses the buffers of oversized batches and of the ring.
+  for (const at of [0, batches.length - 1])
+    read([partAt(at)], (records) => expect(disk.held.retain(records)).toBeNull());
 }, 60_000);

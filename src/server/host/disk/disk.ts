@@ -36,6 +36,7 @@ import {
   Status,
   type Store,
 } from "../../../storage/storage.ts";
+import { HeldRecords, type Retained } from "./held_records.ts";
 import { ReplicaStore } from "./replica_store.ts";
 import type { LookupTask } from "../../validation/batch_tasks.ts";
 import { runOnWorker, tryInline } from "../../validation/task_scheduler.ts";
@@ -46,8 +47,6 @@ const firstStream = 1;
 const readBufferBytes = 2 * 1024 * 1024;
 /** The buffer is in no pool, so it returns to that size this long after the last larger result. */
 const largeBufferMs = 10_000;
-/** The other slots are released at once, so that a read with many parts always makes progress. */
-const heldSlotsFraction = 13 / 16;
 /** A lookup can keep its slot for many steps, so an owner leaves half of them to the others. */
 const lookupsPerOwnerMax = concurrentLookupsMax / 2;
 /** A lookup counts once for this much of its batch, up to `lookupsPerOwnerMax`. */
@@ -66,7 +65,7 @@ class ReadJob {
   readonly request: number;
   readonly outcomes: (ReadOutcome | null)[] = [];
   /** The read slots that `outcomes` point into. */
-  readonly heldSlots: number[] = [];
+  readonly heldSlots: Retained[] = [];
   /** Undefined for the node's own reads. */
   readonly reader: Reader | undefined;
   pendingParts = 0;
@@ -145,7 +144,7 @@ export class Disk {
   /** Which of the two queues, or that of the replicas, gets the next free reader slot. */
   #nextQueue = 0;
   readonly #lookupsInFlight = new Budget(concurrentLookupsMax);
-  #heldSlotCount = 0;
+  readonly held: HeldRecords;
   /** Trims that the store had no space to log. They are retried here, because they free space. */
   readonly #pendingTrims = new Map<Slot, Offset>();
   /** The next stream to sweep, or 0 if no sweep is running. */
@@ -160,6 +159,7 @@ export class Disk {
 
   constructor(store: Store) {
     this.#store = store;
+    this.held = new HeldRecords(store);
     this.replicas = new ReplicaStore(store, this.#streams, (input) => this.#input(input));
   }
 
@@ -431,7 +431,7 @@ export class Disk {
   #copyParts(job: ReadJob): void {
     for (const [at, outcome] of job.outcomes.entries()) {
       if (outcome === null || outcome.records.byteLength === 0) continue;
-      job.outcomes[at] = { ...outcome, records: outcome.records.slice() };
+      job.outcomes[at] = { ...outcome, records: this.held.addCopy(outcome.records.slice()) };
     }
   }
 
@@ -446,8 +446,7 @@ export class Disk {
     });
     job.charge(-job.chargedBytes);
     this.#input({ kind: "read-done", request: job.request, parts });
-    for (const slot of job.heldSlots) this.#store.takeSlot(slot, 0);
-    this.#heldSlotCount -= job.heldSlots.length;
+    for (const held of job.heldSlots) held.release();
   }
 
   #submit(pending: PendingRequest, submit: (request: number) => number): void {
@@ -564,17 +563,15 @@ export class Disk {
       if (status === "ok" && completion.bytes > 0) return this.#onBatchFound(pending, completion);
     }
     // Records stay in their slot until the whole read is consumed, which saves a copy.
-    const canHold =
-      this.#heldSlotCount < this.#store.readSlots * heldSlotsFraction &&
-      !this.#store.isOversized(completion);
+    const canHold = this.held.canHold(completion);
     if (pending.kind === "read" && status === "ok" && (canHold || pending.job.pendingParts === 1)) {
-      pending.job.heldSlots.push(completion.slot);
-      this.#heldSlotCount += 1;
-      return this.#finish(pending, status, this.#store.slotBytes(completion), completion);
+      const held = this.held.hold(completion);
+      pending.job.heldSlots.push(held);
+      return this.#finish(pending, status, held.bytes, completion);
     }
     const data = this.#store.takeSlot(completion.slot, completion.bytes);
     const bytes = status === "ok" ? data : noBytes;
-    if (pending.kind === "read") pending.job.charge(bytes.byteLength);
+    if (pending.kind === "read") pending.job.charge(this.held.addCopy(bytes).byteLength);
     this.#finish(pending, status, bytes, completion);
   }
 

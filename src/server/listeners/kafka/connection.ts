@@ -556,7 +556,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     )
       return this.close("response larger than the limit");
     if (isNext) {
-      this.#output.fillHoles();
+      this.#output.fillHoles(this.#host.disk.held);
       this.#completeRequest();
       this.#releaseOutOfOrder();
     } else {

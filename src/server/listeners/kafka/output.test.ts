@@ -15,6 +15,21 @@ if (library.kind !== "found") throw new Error(library.tried.join("\n"));
 Store.of(library.path, 0); // Loads the native library.
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
+/** Retains the records that are filled with an even number, and overwrites them at their release. */
+const held = {
+  count: 0,
+  retain(source: Uint8Array) {
+    if (Number(source[0]) % 2 === 1) return null;
+    const bytes = source.slice();
+    held.count += 1;
+    const release = () => {
+      bytes.fill(0xee);
+      held.count -= 1;
+    };
+    return { bytes, release };
+  },
+};
+
 /** Writes responses with records of these sizes. Returns whether a late reader gets them intact. */
 async function isDeliveredIntact(
   sizes: readonly number[],
@@ -45,7 +60,7 @@ async function isDeliveredIntact(
             Uint8Array.of(0, 0, 0, 1, i),
           );
           if (isOneResponse && i < sizes.length - 1) continue;
-          output.fillHoles();
+          output.fillHoles(held);
           // The caller may reuse this memory now.
           records.fill(0xee);
         }
@@ -72,6 +87,7 @@ async function isDeliveredIntact(
   client.end();
   listener.stop(true);
   expect(output?.pendingBytes).toBe(0);
+  expect(held.count).toBe(0);
   expect(output?.sentBytes).toBe(total);
   return Buffer.concat(chunks).equals(Buffer.concat(expected));
 }
@@ -79,8 +95,14 @@ async function isDeliveredIntact(
 test("output: large and small records arrive intact at a slow reader", async () => {
   const large = 3_000_000;
   for (const plain of [true, false]) {
-    for (const sizes of [[100_000], [10, 40_000, 10], [large, large, 5, large, large]])
-      expect(await isDeliveredIntact(sizes, plain)).toBe(true);
+    for (const sizes of [
+      [100_000],
+      [10, 40_000, 10],
+      [large, large, 5, large, large],
+      [5, 9e6, 9e3],
+    ])
+      for (const isOneResponse of [false, true])
+        expect(await isDeliveredIntact(sizes, plain, isOneResponse)).toBe(true);
   }
 });
 
@@ -117,6 +139,20 @@ test("output: the buffer of a closed connection is freed at once", () => {
   const { bytes } = output.writer();
   output.release();
   expect(bytes.byteLength).toBe(0);
+});
+
+test("output: retained records are charged but not copied, and closing releases them", () => {
+  const socket = { write: () => 4 } as unknown as Socket<unknown>;
+  const output = new Output(socket, false);
+  const writer = output.writer();
+  writer.holes = [];
+  writer.position = writer.sizedRecords(0, new Uint8Array(1e6));
+  output.fillHoles(held);
+  output.flush();
+  expect([writer.position, output.pendingBytes, held.count]).toEqual([4, 1e6 - 4, 1]);
+  expect(output.heldBytes).toBeGreaterThan(1e6);
+  output.release();
+  expect(held.count).toBe(0);
 });
 
 test("output: a small budget keeps few unused buffers", () => {

@@ -4,7 +4,8 @@
 import type { Socket } from "bun";
 import { freeBuffer } from "../../../base/arrays.ts";
 import { sendTo } from "../../../storage/storage.ts";
-import { Writer } from "../../../wire/writer.ts";
+import { type Hole, Writer } from "../../../wire/writer.ts";
+import type { HeldRecords, Retained } from "../../host/disk/held_records.ts";
 import { closeAfterFailedWrite } from "../../runtime/close_socket.ts";
 import { descriptorOf } from "../../runtime/descriptor.ts";
 
@@ -16,7 +17,7 @@ let poolBytes = 0;
 const pool: Writer[] = [];
 
 /**
- * The last buffer that was too large for the pool. A replaying consumer needs one per fetch, and the
+ * The last buffer that was too large for the pool. A consumer may need one per fetch, and the
  * page faults of a new one cost more than all other work on the response. The reference is weak, so
  * that an idle node gives the memory back.
  */
@@ -37,6 +38,11 @@ export class Output {
   #writer: Writer | null = null;
   /** Bytes of the current writer that have been sent. */
   #sent = 0;
+  /** Records that belong at these positions of the writer, in order, and their total size. */
+  readonly #retained: { readonly position: number; readonly records: Retained }[] = [];
+  #retainedBytes = 0;
+  /** Bytes of the first of them that have been sent. */
+  #retainedSent = 0;
   /** Memory that unsent responses hold. */
   heldBytes = 0;
   /** Bytes sent since the connection opened. */
@@ -51,7 +57,8 @@ export class Output {
 
   /** Unsent bytes. */
   get pendingBytes(): number {
-    return this.#writer === null ? 0 : this.#writer.position - this.#sent;
+    if (this.#writer === null) return 0;
+    return this.#writer.position - this.#sent + this.#retainedBytes - this.#retainedSent;
   }
 
   /** Returns the writer for the next response. */
@@ -68,12 +75,34 @@ export class Output {
   /**
    * Completes the response just encoded, which left holes for large records. Their memory is valid
    * only during this call, so they are sent directly, and whatever the socket does not accept is
-   * copied into the holes.
+   * retained in `held` or else copied into the holes.
    */
-  fillHoles(): void {
+  fillHoles(held?: Pick<HeldRecords, "retain">): void {
     const writer = this.writer();
     const { holes } = writer;
-    if (holes === null || holes.length === 0) return writer.dropHoles();
+    writer.dropHoles();
+    if (holes === null || holes.length === 0) return;
+    if (this.#isPlaintext && this.#retained.length === 0) this.#sent += this.#send(writer, holes);
+    for (const { position, source } of holes) {
+      // What the socket took of a hole never enters the writer.
+      const sentBytes = Math.min(source.length, Math.max(0, this.#sent - position));
+      this.#sent -= sentBytes;
+      if (sentBytes === source.length) continue;
+      const rest = source.subarray(sentBytes);
+      const records = held?.retain(rest);
+      if (records) {
+        this.#retained.push({ position: position + writer.holeBytes, records });
+        this.#retainedBytes += rest.length;
+      } else {
+        (writer.holes ??= []).push({ position, source: rest });
+        writer.holeBytes += rest.length;
+      }
+    }
+    writer.fillHoles();
+  }
+
+  /** Returns the number of bytes that the socket accepted, including those of holes. */
+  #send(writer: Writer, holes: readonly Hole[]): number {
     const parts: Uint8Array[] = [];
     let from = this.#sent;
     for (const { position, source } of holes) {
@@ -81,12 +110,9 @@ export class Output {
       from = position;
     }
     parts.push(writer.written(from));
-    const count = this.#isPlaintext ? sendTo(descriptorOf(this.#socket), parts) : 0;
-    this.#sent += count;
+    const count = sendTo(descriptorOf(this.#socket), parts);
     this.sentBytes += count;
-    if (this.#sent < writer.position + writer.holeBytes) return writer.fillHoles(this.#sent);
-    writer.dropHoles();
-    this.#sent = writer.position;
+    return count;
   }
 
   append(bytes: Uint8Array): void {
@@ -99,16 +125,17 @@ export class Output {
   flush(): void {
     const writer = this.#writer;
     if (writer === null) return;
-    const left = writer.position - this.#sent;
-    if (left > 0) {
-      const count = this.#socket.write(writer.bytes, this.#sent, left);
-      if (count < 0) closeAfterFailedWrite(this.#socket);
-      else {
-        this.#sent += count;
-        this.sentBytes += count;
-      }
+    for (;;) {
+      const next = this.#retained[0];
+      const end = next?.position ?? writer.position;
+      this.#sent += this.#write(writer.bytes, this.#sent, end);
+      if (this.#sent < end) return this.#hold(writer);
+      if (next === undefined) break;
+      const { bytes } = next.records;
+      this.#retainedSent += this.#write(bytes, this.#retainedSent, bytes.length);
+      if (this.#retainedSent < bytes.length) return this.#hold(writer);
+      this.#releaseRetained(1);
     }
-    if (this.#sent < writer.position) return this.#hold(writer);
     this.heldBytes = 0;
     this.#writer = null;
     if (writer.bytes.byteLength > pooledBytesMax) spare = new WeakRef(writer.bytes);
@@ -118,18 +145,37 @@ export class Output {
     }
   }
 
+  /** Returns the number of bytes that the socket accepted. */
+  #write(bytes: Uint8Array, start: number, end: number): number {
+    const count = start === end ? 0 : this.#socket.write(bytes, start, end - start);
+    if (count < 0) closeAfterFailedWrite(this.#socket);
+    else this.sentBytes += count;
+    return Math.max(0, count);
+  }
+
+  #releaseRetained(count: number): void {
+    for (const { records } of this.#retained.splice(0, count)) {
+      this.#retainedBytes -= records.bytes.length;
+      records.release();
+    }
+    this.#retainedSent = 0;
+  }
+
   /** Keeps unsent output. A slow client must not pin a spare buffer that is much larger than its response. */
   #hold(writer: Writer): void {
     if (writer.bytes.length > Math.max(writerBytesMin, 4 * writer.position)) {
       if (writer.bytes.length > pooledBytesMax) spare = new WeakRef(writer.bytes);
       writer.shrink();
     }
-    this.heldBytes = Math.max(writer.position, Math.min(writer.bytes.length, pooledBytesMax));
+    this.heldBytes =
+      this.#retainedBytes +
+      Math.max(writer.position, Math.min(writer.bytes.length, pooledBytesMax));
   }
 
   /** Discards unsent output after the connection has closed. */
   release(): void {
     if (this.#writer !== null) freeBuffer(this.#writer.bytes);
+    this.#releaseRetained(Infinity);
     this.heldBytes = 0;
     this.#writer = null;
   }
