@@ -104,7 +104,10 @@ pub fn CursorType(comptime Store: type) type {
         /// The size up to which adjacent runs are joined into one chunk. A single run can be larger.
         pub fn joined_bytes_max(cursor: *const Cursor) u32 {
             if (cursor.defers_reads) return 0;
-            return @min(cursor.scratch.len, cursor.query.bytes_max, cursor.store.reader.slot_bytes);
+            // Where the lookahead continues the chunk, it makes better reads.
+            const has_lookahead = cursor.minimum_timestamp == std.math.minInt(i64);
+            const bytes_max = @min(cursor.scratch.len, cursor.query.bytes_max, cursor.store.reader.slot_bytes);
+            return if (has_lookahead) @min(bytes_max, limits.efficient_read_bytes) else bytes_max;
         }
 
         pub fn is_at_chunk_end(cursor: *const Cursor) bool {

@@ -1,6 +1,9 @@
 //! The runs that follow a cursor's chunk in the same segment. When partitions interleave small
 //! batches, each batch is its own run. Listing many at once saves an index search per batch, and
 //! lets one read cover neighboring runs. If they are not cached, the disk reads several at a time.
+//!
+//! Sorted runs are read this way too. After one large read, the kernel would read as much ahead, into
+//! other streams' batches, and writes would wait behind both.
 
 const File = @import("../../os/io.zig").File;
 

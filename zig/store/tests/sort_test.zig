@@ -138,3 +138,17 @@ test "sort: a reader prefetches a bounded number of unsorted pieces, and only if
         try testing.expectEqual(@min(29, nth + lookahead.prefetch_reads_max), node.disk.prefetches.calls);
     }
 }
+
+test "sort: adjacent runs are prefetched too, up to the end of the request" {
+    const node = try Node.start(settings);
+    defer node.destroy();
+
+    try fill(node, &.{.{ .count = 20, .bytes = 8000 }}, 1);
+    node.settle();
+    try node.restart();
+    slow_down(node);
+    try node.submit(.read, 1, 100, .timestamp, 0);
+    const served = try node.serve();
+    try testing.expectEqual(100, served.batch_count);
+    try testing.expect(node.disk.prefetches.bytes > served.bytes / 10 * 9 and node.disk.prefetches.bytes < served.bytes);
+}
