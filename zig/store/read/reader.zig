@@ -11,6 +11,7 @@ const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
 const stdx = @import("../../os/stdx.zig");
 const Bisection = @import("max_timestamp.zig").Bisection;
+const Continuations = @import("continuations.zig").Continuations;
 const ReadRequest = @import("tail.zig").ReadRequest;
 const Status = @import("../../abi/status.zig").Status;
 
@@ -42,6 +43,7 @@ pub fn ReaderType(comptime Store: type) type {
         /// One chunk buffer per thread.
         scratch: []u8,
         scratch_bytes: u32,
+        continuations: Continuations,
 
         const Request = struct {
             state: enum { free, queued, running, done },
@@ -84,6 +86,7 @@ pub fn ReaderType(comptime Store: type) type {
             reader.big_in_use = false;
             reader.big_shrink_ns = limits.never_ns;
             reader.free_first = 0;
+            reader.continuations = .{};
             for (reader.requests, 1..) |*request, next| {
                 request.state = .free;
                 request.next = if (next == reader.requests.len) none else @intCast(next);
@@ -184,13 +187,14 @@ pub fn ReaderType(comptime Store: type) type {
             return false;
         }
 
-        /// Serves one request, or one step of a lookup; false when there is none.
+        /// Serves one request, or one step of a lookup, or else reads ahead. Returns false if idle.
         pub fn step(store: *Store, index: u32) bool {
             const reader = &store.reader;
+            const scratch = reader.scratch[@as(usize, index) * reader.scratch_bytes ..][0..reader.scratch_bytes];
             store.lock.lock();
             const slot = pop(reader) orelse {
                 store.lock.unlock();
-                return false;
+                return Continuations.step(Store, store, scratch);
             };
             const request = &reader.requests[slot];
             request.state = .running;
@@ -203,10 +207,10 @@ pub fn ReaderType(comptime Store: type) type {
             var result: Result = .{ .next = request.query.offset };
             var target = reader.slots[@as(usize, slot) * reader.slot_bytes ..][0..reader.slot_bytes];
             if (request.holds_big) target = reader.big;
-            const scratch = reader.scratch[@as(usize, index) * reader.scratch_bytes ..];
             const start_ns = store.io.now_ns();
-            result.status = serve(store, request, target, scratch[0..reader.scratch_bytes], &result);
-            store.pacer.record(.{ .start_ns = start_ns, .end_ns = store.io.now_ns() });
+            result.status = serve(store, request, target, scratch, &result);
+            const end_ns = store.io.now_ns();
+            store.pacer.record(.{ .start_ns = start_ns, .end_ns = end_ns });
 
             const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
             const is_done = !needs_big and result.status != .busy;
@@ -226,6 +230,9 @@ pub fn ReaderType(comptime Store: type) type {
             request.start = @as(u32, @intCast(target_offset)) + result.start;
             request.bytes = if (result.status == .ok) result.bytes else 0;
             request.state = .done;
+            if (request.kind == .read) {
+                reader.continuations.record(request.query, .{ .next = result.next, .bytes = request.bytes, .spent_ns = end_ns - start_ns });
+            }
             store.complete(.{
                 .kind = @backingInt(@as(abi.CompletionKind, switch (request.kind) {
                     .read => .read,

@@ -4,6 +4,7 @@ const std = @import("std");
 const testing = std.testing;
 const lookahead = @import("../read/lookahead.zig");
 const Node = @import("node.zig").Node;
+const Continuations = @import("../read/continuations.zig").Continuations;
 const Store = @import("node.zig").Store;
 
 const ms = std.time.ns_per_ms;
@@ -151,4 +152,26 @@ test "sort: adjacent runs are prefetched too, up to the end of the request" {
     const served = try node.serve();
     try testing.expectEqual(100, served.batch_count);
     try testing.expect(node.disk.prefetches.bytes > served.bytes / 10 * 9 and node.disk.prefetches.bytes < served.bytes);
+}
+
+test "sort: an idle reader continues a slow read once, and stops for a request" {
+    for (std.enums.values(enum { cached, slow, interrupted })) |case| {
+        const node = try Node.start(settings);
+        defer node.destroy();
+
+        try fill(node, &.{.{ .count = 20, .bytes = 8000 }}, 4);
+        node.settle();
+        try node.restart();
+        const store = node.log();
+        if (case != .cached) slow_down(node);
+        try node.submit(.read, 1, node.next[1], .timestamp, 0);
+        try testing.expect(Store.Reader.step(store, 0));
+        if (case == .interrupted) {
+            try node.submit(.read, 2, 1, .timestamp, 0);
+            try testing.expect(Continuations.step(Store, store, store.reader.scratch));
+        }
+        while (Store.Reader.step(store, 0)) {}
+        const mebibytes = (try node.stats()).cold_bytes / (1 << 20);
+        try testing.expectApproxEqAbs(@as(f64, if (case == .slow) 2 else 1), mebibytes, 0.1);
+    }
 }
