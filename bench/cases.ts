@@ -1,6 +1,7 @@
 // The benchmark cases.
 
 import { elementAt } from "../src/base/arrays.ts";
+import { benchCold, coldWorkloads } from "./cases/cold.ts";
 import { benchConsume, benchDistant } from "./cases/consume.ts";
 import { benchCoordinator } from "./cases/coordinator.ts";
 import { benchEtcd } from "./cases/etcd.ts";
@@ -87,6 +88,13 @@ export const cases: Readonly<Record<string, Case>> = {
     description: "the longest gap between acknowledgments when one of three nodes fails",
     run: benchFailover,
     workloads: ["kill-leader", "kill-controller", "freeze-leader", "freeze-controller"],
+    nodes: [3],
+    vs: brokers,
+  },
+  cold: {
+    description: "failover, rejoin and rebuild with 3 GB per node at 3,000 IOPS; needs root",
+    run: benchCold,
+    workloads: coldWorkloads,
     nodes: [3],
     vs: brokers,
   },

@@ -29,3 +29,13 @@ test(
   },
   limitMs,
 );
+
+test(
+  "[long] bench: cold counts the reads of a rebuild",
+  async () => {
+    const text = await bench("cold", "--vs", "none", "--workload", "per_partition,rebuild");
+    const { sides } = JSON.parse(text.trim().split("\n").at(-1) ?? "");
+    expect(sides.pyralog.read_mb[0]).toBeGreaterThan(0);
+  },
+  limitMs,
+);

@@ -35,7 +35,7 @@ async function fill({ system }: Server, topic: string, batch: Uint8Array, rounds
 }
 
 /** Waits up to five minutes for sorting and writeback to end. */
-async function waitForWrites(volume: Volume): Promise<void> {
+export async function waitForWrites(volume: Volume): Promise<void> {
   for (let tries = 0; tries < 100; tries += 1) {
     const before = volume.traffic().writtenBytes;
     await Bun.sleep(3000);

@@ -52,6 +52,9 @@ export interface Member {
   readonly dataDir: string;
   readonly pid: number;
   kill(signal: NodeJS.Signals): void;
+  isRunning(): boolean;
+  /** Starts an exited cluster member again, with more environment variables, and waits until it is ready. */
+  restart(env?: LaunchConfig["env"]): Promise<void>;
   cpuSeconds(): number;
   /** Returns its stdout and stderr. */
   log(): string;
@@ -82,8 +85,8 @@ async function whenReady(
   launchConfig: LaunchConfig,
   child: Child,
   deadlineMs: number,
-): Promise<Member> {
-  const { name, addressIn, dataDir } = launchConfig;
+): Promise<string> {
+  const { name, addressIn } = launchConfig;
   const address =
     launchConfig.address ??
     (await waitUntil(`${name} logs its address`, child, deadlineMs, () =>
@@ -91,11 +94,30 @@ async function whenReady(
     ));
   const ready = launchConfig.ready ?? probeBroker;
   await waitUntil(`${name} is ready at ${address}`, child, deadlineMs, () => ready(address));
+  return address;
+}
+
+/** Adds each process that it starts to `children`. */
+async function startMember(
+  config: LaunchConfig,
+  children: Child[],
+  deadlineMs: number,
+): Promise<Member> {
+  let child = launch(config);
+  children.push(child);
   return {
-    address,
-    dataDir,
-    pid: child.pid,
+    address: await whenReady(config, child, deadlineMs),
+    dataDir: config.dataDir,
+    get pid() {
+      return child.pid;
+    },
     kill: (signal) => child.kill(signal),
+    isRunning: () => child.running,
+    async restart(env) {
+      child = launch({ ...config, env: { ...config.env, ...env } });
+      children.push(child);
+      await whenReady(config, child, deadlineMs);
+    },
     cpuSeconds: () => treeCpuSeconds(child.pid),
     log: () => child.log(),
   };
@@ -108,7 +130,7 @@ export async function startCluster(
   readyDeadlineMs: number,
 ): Promise<System> {
   const all = [first, ...others];
-  const children = all.map(launch);
+  const children: Child[] = [];
   const stop = async (): Promise<void> => {
     // The data is discarded, and a clean shutdown of Kafka takes many seconds.
     for (const child of children) child.kill("SIGKILL");
@@ -116,9 +138,7 @@ export async function startCluster(
     for (const { folder } of all) removeScratchDir(folder);
   };
   try {
-    const started = children.map((child, index) =>
-      whenReady(all[index] ?? first, child, readyDeadlineMs),
-    );
+    const started = all.map((config) => startMember(config, children, readyDeadlineMs));
     const members = await Promise.all(started);
     const [{ address, pid } = { address: "", pid: 0 }] = members;
     const sum = (of: (member: Member) => number): number =>

@@ -40,6 +40,16 @@ const dropFlags: Readonly<Record<LossMode, number>> = { everything: 2, "data-onl
 /** XFS needs at least 300 MiB, and its log takes half of a small image. */
 const imageSize: Readonly<Record<FileSystem, string>> = { ext4: "512M", xfs: "1G" };
 
+const cachedBytesMax = 512e6;
+/** In another process, so that it does not delay the clients in this one. */
+const evictScript = `
+import contextlib, os, sys
+for folder, _, names in os.walk(sys.argv[1]):
+    for name in names:
+        with contextlib.suppress(FileNotFoundError), open(os.path.join(folder, name)) as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+`;
+
 const mounted = new Set<Volume>();
 
 process.on("exit", () => {
@@ -56,6 +66,7 @@ export class Volume {
   #device: ThrottledDevice | undefined;
   #isMounted = false;
   #isFrozen = false;
+  #evictedAtBytes = 0;
 
   /** The image is stored in `parent`. With `limits`, the volume is as slow as a network volume. */
   constructor(
@@ -86,6 +97,7 @@ export class Volume {
     const source = this.#device ? ["noatime", this.#device.path] : ["loop", this.#image];
     run(["mount", "-o", ...source, this.path], this.#folder);
     this.#isMounted = true;
+    this.#evictedAtBytes = 0;
   }
 
   /** Fails if any process still has a file open. */
@@ -105,8 +117,23 @@ export class Volume {
   /** Removes the volume's files from the page cache. */
   async evict(): Promise<void> {
     await output(["sync", "--file-system", this.path]);
-    const drop = ["-exec", "dd", "if={}", "iflag=nocache", "count=0", "status=none", ";"];
-    await output(["find", this.path, "-ignore_readdir_race", "-type", "f", ...drop]);
+    await this.#dropCleanPages();
+  }
+
+  /** Call this often to keep the page cache far smaller than the data. It syncs nothing. */
+  async limitCache(): Promise<void> {
+    if (this.#transferredBytes - this.#evictedAtBytes > cachedBytesMax)
+      await this.#dropCleanPages();
+  }
+
+  get #transferredBytes(): number {
+    const { readBytes = 0, writtenBytes = 0 } = this.#device?.traffic() ?? {};
+    return readBytes + writtenBytes;
+  }
+
+  async #dropCleanPages(): Promise<void> {
+    this.#evictedAtBytes = this.#transferredBytes;
+    await output([needTool("python3", "python3"), "-c", evictScript, this.path]);
   }
 
   /**
