@@ -121,3 +121,9 @@ test("e2e: a running node passes the liveness and readiness checks", async () =>
   const ready = await fetch(`${base}/readyz`);
   expect([ready.status, await ready.json()]).toEqual([200, { status: "ready" }]);
 });
+
+test("e2e: the metrics port rejects a host name that a web page has pointed at loopback", async () => {
+  const statusOf = async (host: string) =>
+    (await fetch(`${base}/metrics`, { headers: { host } })).status;
+  expect([await statusOf("rebound.example"), await statusOf("localhost")]).toEqual([403, 200]);
+});

@@ -131,7 +131,7 @@ export class Listeners {
 
   /** Starts the HTTP and gRPC listeners. */
   async startGateway(gateway: Gateway, monitoring: Monitoring): Promise<void> {
-    const { kafka, certificates, clientListeners } = this.#config;
+    const { kafka, certificates } = this.#config;
     const optionsOf = (listener: ListenerConfig) => ({
       hostname: parseAddress(listener.address).host,
       port: parseAddress(listener.address).port,
@@ -140,16 +140,12 @@ export class Listeners {
       tls: tlsOptions(certificates, listener.tls),
       sasl: this.#saslOf(listener),
     });
-    const names = clientListeners.flatMap(({ advertised }) =>
-      advertised === null ? [] : parseAddress(advertised).host.toLowerCase(),
-    );
     await this.#bindAll("http", async (listener) => {
       const { HttpListener } = await import("./http/listener.ts");
       const options = optionsOf(listener);
-      const allowedHosts = isLoopback(options.hostname) ? names : null;
       const http = new HttpListener({
         ...options,
-        allowedHosts,
+        allowedHosts: this.#allowedHostsOf(listener),
         http2: this.#hasHttp2(listener),
         monitoring,
         isRegistry: listener.name === "registry",
@@ -165,6 +161,14 @@ export class Listeners {
     });
   }
 
+  /** See `OriginCheck`. */
+  #allowedHostsOf({ address }: ListenerConfig): readonly string[] | null {
+    if (!isLoopback(parseAddress(address).host)) return null;
+    return this.#config.clientListeners.flatMap(({ advertised }) =>
+      advertised === null ? [] : parseAddress(advertised).host.toLowerCase(),
+    );
+  }
+
   startMetrics(monitoring: Monitoring, loadGateway: () => Promise<Gateway>): Promise<void> {
     return this.#bindAll("metrics", async (listener) => {
       const { startMetricsListener } = await import("./http/metrics_listener.ts");
@@ -176,6 +180,7 @@ export class Listeners {
         tls,
         await loadGateway(),
         sasl,
+        this.#allowedHostsOf(listener),
       );
       return this.#metrics;
     });

@@ -8,6 +8,7 @@ import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { authentication } from "./authentication.ts";
 import { listen } from "./listen.ts";
+import { OriginCheck } from "./origin_check.ts";
 import { trackRequests } from "./responses.ts";
 import { metricsGuard } from "./route_group.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
@@ -26,12 +27,17 @@ export function startMetricsListener(
   initialTls: ServerTls | null,
   gateway: Gateway,
   sasl: SaslOptions | null,
+  allowedHosts: readonly string[] | null,
 ): MetricsListener {
+  const origins = new OriginCheck(allowedHosts);
   const start = (port: number, tls: ServerTls | null) => {
     const routes = monitoringRoutes(monitoring, gateway.budgets.logins);
     // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
     // a certificate reload needs it.
     const app = new Elysia()
+      .onRequest(({ request }) => {
+        origins.check(request);
+      })
       .use(authentication(sasl))
       .onError(({ error, path }) => (error instanceof Problem ? error.response(path) : undefined))
       .use(metricsGuard(gateway, sasl !== null).use(routes));
