@@ -48,6 +48,10 @@ const node = int32.as<NodeId>();
 const epoch = int32.as<LeaderEpoch>();
 const offset = int64.as<Offset>();
 const partition = { topic: uuid, partition: partitionIndex };
+const requester = struct({ principal: string, clientAddress: string, credentialsId: string })
+  .nullable()
+  .tag(0)
+  .default(null);
 const noFields = {};
 const incarnationFields = { node, incarnation: int64 };
 const drainFields = { node, isMachine: bool.tag(0) };
@@ -254,7 +258,7 @@ export const commandTables = {
       minCompactionLagMs: int64.tag(1).default(-1),
     }),
   },
-  "create-acls": { type: 60, table: singleVersion("CreateAcls", { acls: array(acl) }) },
+  "create-acls": { type: 60, table: singleVersion("CreateAcls", { acls: array(acl), requester }) },
   "delete-acls": {
     type: 61,
     table: singleVersion("DeleteAcls", {
@@ -267,6 +271,7 @@ export const commandTables = {
         operation: acl.operation.nullable(),
         permission: acl.permission.nullable(),
       }),
+      requester,
     }),
   },
   "alter-quotas": {
@@ -275,7 +280,10 @@ export const commandTables = {
   },
   "alter-users": {
     type: 40,
-    table: singleVersion("AlterUsers", { users: array({ ...scramUser, deletions: array(int8) }) }),
+    table: singleVersion("AlterUsers", {
+      users: array({ ...scramUser, deletions: array(int8) }),
+      requester,
+    }),
   },
   "commit-upload": {
     type: 70,

@@ -20,6 +20,25 @@ import type { ScramUser } from "../access/sasl.ts";
 import type { RemoteLogChange } from "../log/remote_log.ts";
 import type { BucketClaim } from "../log/bucket_claim.ts";
 
+/** The client behind a command, as its node knew it. */
+export interface Requester {
+  readonly principal: string;
+  readonly clientAddress: string;
+  /** Identifies the credentials of the principal's SCRAM user. Empty if there is no such user. */
+  readonly credentialsId: string;
+}
+
+/** A change that could give access back. A node of version 0.4.0 sends no requester. */
+export type AccessCommand = { readonly requester?: Requester | null } & (
+  | { readonly kind: "create-acls"; readonly acls: readonly Acl[] }
+  | { readonly kind: "delete-acls"; readonly filters: readonly AclFilter[] }
+  | { readonly kind: "alter-users"; readonly users: readonly UserChange[] }
+);
+
+export function isAccessCommand(command: Command): command is AccessCommand {
+  return ["create-acls", "delete-acls", "alter-users"].includes(command.kind);
+}
+
 /**
  * - `fenced`: unreachable, or not yet stable after returning.
  * - `draining`: an operator is moving its partitions away.
@@ -198,14 +217,12 @@ export type PlannedCommand =
   | { readonly kind: "delete-topics"; readonly topics: readonly TopicId[] }
   /** Only in a test cluster, whose nodes all run one executable, so it needs no feature level. */
   | { readonly kind: "reset" }
-  | { readonly kind: "create-acls"; readonly acls: readonly Acl[] }
-  | { readonly kind: "delete-acls"; readonly filters: readonly AclFilter[] }
+  | AccessCommand
   | {
       readonly kind: "alter-quotas";
       readonly changes: readonly QuotaChange[];
       readonly validateOnly: boolean;
     }
-  | { readonly kind: "alter-users"; readonly users: readonly UserChange[] }
   | {
       readonly kind: "create-partitions";
       readonly topics: readonly {

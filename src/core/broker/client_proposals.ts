@@ -12,7 +12,14 @@
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type Action, clusterResource } from "../../contracts/access/acls.ts";
-import type { Command, CommandResult, Outcome, OutcomeOf } from "../../contracts/host/commands.ts";
+import {
+  type AccessCommand,
+  type Command,
+  type CommandResult,
+  isAccessCommand,
+  type Outcome,
+  type OutcomeOf,
+} from "../../contracts/host/commands.ts";
 import { type Call, type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import { Budget } from "../../limits/budget.ts";
 import {
@@ -27,9 +34,12 @@ import { apis } from "../../wire/apis.ts";
 import {
   type BulkCommand,
   type ClusterImage,
+  hasOtherCredentials,
   isBulk,
   joinOutcomes,
+  loggedOut,
   requestedPartitions,
+  requesterOf,
   splitCommand,
   validateAddedPartitions,
   validateResourceSizes,
@@ -52,11 +62,6 @@ const outOfStreams: CommandResult = {
   code: ErrorCode.POLICY_VIOLATION,
   message:
     "deleted partitions still hold too many of a node's stream IDs; add fewer partitions, or wait until segment merges have freed them (storage.merge_rate must not be 0)",
-};
-
-const loggedOut: CommandResult = {
-  code: ErrorCode.SASL_AUTHENTICATION_FAILED,
-  message: "the login ended before this change was made",
 };
 
 const unfinished: CommandResult = {
@@ -116,6 +121,7 @@ export class ClientProposals {
     const finish = this.#admit(ownerOf(call), call, bytes, respond);
     if (finish === null) return;
     if (isBulk(command)) this.#submitInParts(call, command, finish);
+    else if (isAccessCommand(command)) this.#submitAs(call, command, finish);
     else this.#submit(command, finish);
   }
 
@@ -187,6 +193,22 @@ export class ClientProposals {
       effects.log("warn", "metadata-change-rejected", { owner, because: result.message ?? "" });
     }
     done({ kind: "rejected", result });
+  }
+
+  /**
+   * The controller cannot tell a new password from a new user of the same name, and rejects both. This
+   * node can, because it has applied that change when the outcome arrives.
+   */
+  #submitAs(call: Call, command: AccessCommand, done: OnOutcome): void {
+    const { access, image } = this.#env;
+    const requester = requesterOf(image, call);
+    const isLoggedIn = access.watchLogin(call);
+    this.#submit({ ...command, requester }, (outcome) => {
+      const isStale = outcome.kind === "rejected" && outcome.result.code === loggedOut.code;
+      if (isStale && isLoggedIn() && hasOtherCredentials(image, requester))
+        this.#submitAs(call, command, done);
+      else done(outcome);
+    });
   }
 
   #submitInParts(call: Call, command: BulkCommand, done: OnOutcome): void {

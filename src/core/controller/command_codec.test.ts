@@ -26,6 +26,7 @@ const done = { code: 0, message: null };
 
 const commands: ByKind<Command> = {
   "alter-users": {
+    requester: { principal: "User:job", clientAddress: "::1", credentialsId: "1,2" },
     users: [
       {
         name: "alice",
@@ -80,8 +81,8 @@ const commands: ByKind<Command> = {
     ],
     validateOnly: true,
   },
-  "create-acls": { acls: [acl] },
-  "delete-acls": { filters: [{ ...acl, host: null, patternType: "Match" }] },
+  "create-acls": { acls: [acl], requester: null },
+  "delete-acls": { filters: [{ ...acl, host: null, patternType: "Match" }], requester: null },
   "alter-quotas": {
     changes: [
       {

@@ -1,6 +1,11 @@
 // Encodes and decodes the commands and outcomes that nodes exchange with the controller.
 
-import type { Command, Outcome, CommandResult } from "../../contracts/host/commands.ts";
+import {
+  type Command,
+  type CommandResult,
+  isAccessCommand,
+  type Outcome,
+} from "../../contracts/host/commands.ts";
 import { truncateMessage } from "../../base/error_code.ts";
 import { none, noTopicId } from "../../base/ids.ts";
 import {
@@ -20,6 +25,7 @@ export function encodeCommand(command: Command): Uint8Array {
     const trims = command.trims.map((each) => ({ retentionMs: -1, retentionBytes: -1, ...each }));
     return commands.encode({ ...command, trims });
   }
+  if (isAccessCommand(command)) return commands.encode({ requester: null, ...command });
   if (command.kind !== "transfer") return commands.encode(command);
   const partitions = command.partitions.map((each) => ({ ...each, leader: each.leader ?? none }));
   return commands.encode({ ...command, partitions });

@@ -120,3 +120,4 @@ export {
   previewUncleanElection,
   type UncleanPreview,
 } from "./plan/plan_unclean.ts";
+export { hasOtherCredentials, loggedOut, requesterOf } from "./plan/requester.ts";

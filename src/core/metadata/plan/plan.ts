@@ -40,8 +40,12 @@ import { planUncleanElections } from "./plan_unclean.ts";
 import { planTrims } from "./plan_trims.ts";
 import { planUsers } from "./plan_users.ts";
 import { planBucket, planClaim, planUpload } from "./plan_remote.ts";
+import { validateRequester } from "./requester.ts";
 
 export function plan(image: ClusterImage, command: PlannedCommand, random: Random): Plan {
+  const requester = "requester" in command ? command.requester : null;
+  const denial = requester && validateRequester(image, requester);
+  if (denial) return { records: [], outcome: { kind: "rejected", result: denial } };
   switch (command.kind) {
     case "register":
       return planRegister(image, command);
