@@ -1,11 +1,15 @@
-// The largest ordinary loads of one user, each on a new node with SCRAM and ACLs. A load fails on any
-// error or closed connection, or if the node's resident memory exceeds its limit.
+// The largest ordinary loads of one user, each on a new cluster with SCRAM and ACLs. Every node is a
+// replica, and node 1 leads the topics. A load fails on any error or closed connection, or if a node's
+// resident memory exceeds its limit. `--throttled` puts the nodes on cloud volumes, and needs root.
 //
-//   bun test/load/ordinary.ts [--limit-mib 1536] [--tls] [LOAD...]
+//   bun test/load/ordinary.ts [--nodes 1] [--limit 1536MiB] [--tls] [--throttled] [LOAD...]
 
 import { deepStrictEqual, ok, strictEqual } from "node:assert";
 import { readFileSync } from "node:fs";
 import { parseArgs } from "node:util";
+import { elementAt } from "../../src/base/arrays.ts";
+import { Volume } from "../chaos/volume.ts";
+import { cloudLimits } from "../harness/disks/throttled_device.ts";
 import * as apis from "../harness/kafka/apis.ts";
 import { readBatches, singleRecordBatch } from "../harness/kafka/batch.ts";
 import { BodyWriter, Connection, ConnectionLost } from "../harness/kafka/connection.ts";
@@ -13,16 +17,20 @@ import { offsetCommit, standaloneCommitter } from "../harness/kafka/groups.ts";
 import { exitOnSignals, scratchDir } from "../harness/process/child.ts";
 import { peakRssBytes } from "../harness/process/proc.ts";
 import { admin, basic, login, saslSettings } from "../harness/servers/secured.ts";
-import { Server } from "../harness/servers/server.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 import { createCertificate } from "../harness/tools/certificates.ts";
 import { until } from "../harness/until.ts";
+import { coordinatorOf, rebalance, transact } from "./coordinator_clients.ts";
 
 const user = { username: "fleet", password: "password-of-fleet" };
 const megabyte = 1_000_000;
 
 interface Node {
-  /** Returns a connection that is logged in as `user`. */
-  open(): Promise<Connection>;
+  readonly ids: readonly number[];
+  /** Returns a connection that is logged in as `user`, by default to node 1. */
+  open(id?: number): Promise<Connection>;
+  /** Stops the last node with SIGSTOP until the load ends. */
+  pauseFollower(): void;
   http(path: string, body: unknown): Promise<void>;
 }
 
@@ -39,36 +47,45 @@ async function openMany(node: Node, count: number): Promise<Connection[]> {
   return connections;
 }
 
-/** Sends `count` requests on 50 connections. `send` returns their error codes. */
+/** Sends a request for each of `count` keys to its coordinator, 50 at a time. `send` returns error codes. */
 async function spread(
   node: Node,
+  type: 0 | 1,
   count: number,
-  send: (connection: Connection, index: number) => Promise<Iterable<number>>,
+  send: (connection: Connection, key: string) => Promise<Iterable<number>>,
 ): Promise<void> {
+  const connect = async () => {
+    const connections = await Promise.all(node.ids.map((id) => node.open(id)));
+    return async (index: number) => {
+      const key = `service-${index}-${"x".repeat(32)}`;
+      const id =
+        connections.length === 1 && index > 0
+          ? 1
+          : await coordinatorOf(elementAt(connections, 0), key, type);
+      return [...(await send(elementAt(connections, id - 1), key))].filter((error) => error !== 0);
+    };
+  };
+  // Every client waits until the coordinators of all 50 partitions have loaded.
+  const probe = await connect();
+  for (let index = 0; index < 500; index += 1)
+    await until("the coordinator loads", async () => (await probe(index)).length === 0);
   let next = 0;
   await times(50, async () => {
-    const connection = await node.open();
+    const errorsOf = await connect();
     for (let index = next++; index < count; index = next++)
-      for (const error of await send(connection, index)) strictEqual(error, 0, `request ${index}`);
+      deepStrictEqual(await errorsOf(index), []);
   });
 }
 
-/** Waits until the coordinators of all 50 partitions have loaded, which every client does. */
-async function awaitCoordinators(
-  connection: Connection,
-  type: 0 | 1,
-  probe: (index: number) => Promise<Iterable<number>>,
-): Promise<void> {
-  await connection.request(10, 1, new BodyWriter().string("any").int8(type));
-  for (let index = 0; index < 500; index += 1)
-    await until("the coordinator loads", async () =>
-      [...(await probe(index))].every((e) => e === 0),
-    );
-}
-
-async function createTopic(node: Node, partitions: number, configs = {}): Promise<Connection> {
+async function createTopic(
+  node: Node,
+  name: string,
+  length: number,
+  configs = {},
+): Promise<Connection> {
   const connection = await node.open();
-  strictEqual((await apis.createTopic(connection, "t", { partitions, configs })).error, 0);
+  const assignment = Array.from({ length }, () => node.ids);
+  strictEqual((await apis.createTopic(connection, name, { assignment, configs })).error, 0);
   return connection;
 }
 
@@ -76,31 +93,104 @@ function batchOf(bytes: number): Buffer {
   return singleRecordBatch(Buffer.alloc(bytes, "x"), Date.now());
 }
 
+/** Another client of the same user keeps sending small requests. */
+async function producers(node: Node, onStart = () => {}): Promise<void> {
+  const other = await createTopic(node, "t", 10);
+  const [batch, offsets] = [batchOf(megabyte), new Set<string>()];
+  const bodies = Array.from({ length: 10 }, (_, i) => apis.produceBody("t", i, batch, -1, 60_000));
+  const frames = bodies.map((body) => body.done());
+  const connections = await openMany(node, 300);
+  onStart();
+  const done = Promise.all(
+    connections.map((connection, i) =>
+      times(5, async () => {
+        // All connections send the same bytes, so that this process stays small.
+        const body = Object.assign(new BodyWriter(), { done: () => frames[i % 10] });
+        const result = apis.resultFor(await apis.sendProduce(connection, body), i % 10);
+        strictEqual(result.error, 0);
+        offsets.add(`${i % 10}/${result.baseOffset}`);
+      }),
+    ),
+  );
+  let waitMsMax = 0;
+  while (!(await Promise.race([done, Bun.sleep(50)]))) {
+    const start = performance.now();
+    await apis.apiVersions(other);
+    waitMsMax = Math.max(waitMsMax, performance.now() - start);
+  }
+  console.log(`  a small request waited at most ${Math.round(waitMsMax)} ms`);
+  const ends = await apis.listOffsets(other, "t", [...bodies.keys()], apis.latest);
+  const stored = [...ends.values()].reduce((sum, { offset }) => sum + offset, 0);
+  deepStrictEqual({ stored, acknowledged: offsets.size }, { stored: 1500, acknowledged: 1500 });
+}
+
+/** Writes a backlog and connects its consumers. The result runs them. */
+async function prepareStalledConsumers(node: Node): Promise<() => Promise<unknown>> {
+  const [partitions, batchesEach] = [10, 1];
+  const producer = await createTopic(node, "backlog", partitions);
+  for (let i = 0; i < partitions * batchesEach; i += 1)
+    strictEqual(
+      (await apis.produce(producer, "backlog", i % partitions, batchOf(megabyte))).error,
+      0,
+    );
+  const consume = async (connection: Connection): Promise<void> => {
+    const next = new Map(Array.from({ length: partitions }, (_, partition) => [partition, 0]));
+    connection.stall(5000);
+    while (next.size > 0) {
+      const options = { maxWaitMs: 500, minBytes: 1, partitionMaxBytes: 2 ** 20 };
+      for (const [partition, part] of await apis.fetchPartitions(
+        connection,
+        "backlog",
+        next,
+        options,
+      )) {
+        strictEqual(part.error, 0);
+        const offset = (next.get(partition) ?? 0) + Math.floor(part.bytes.length / megabyte);
+        if (offset < batchesEach) next.set(partition, offset);
+        else next.delete(partition);
+      }
+    }
+  };
+  const connections = await openMany(node, 200);
+  return () => Promise.all(connections.map(consume));
+}
+
+/** The producers and stalled consumers, while a group rebalances and transactions commit. */
+async function combined(node: Node, onStart: () => void): Promise<void> {
+  await createTopic(node, "orders", 100);
+  const clients = [
+    await prepareStalledConsumers(node),
+    await rebalance(await openMany(node, 10), "orders", 100),
+    await transact(await openMany(node, 5), "orders"),
+  ];
+  const [started, finished] = [Promise.withResolvers<void>(), new AbortController()];
+  await Promise.all([
+    producers(node, started.resolve).then(() => finished.abort()),
+    started.promise.then(onStart),
+    ...clients.map((run) => started.promise.then(() => run(finished.signal))),
+  ]);
+}
+
 const loads: Readonly<Record<string, (node: Node) => Promise<void>>> = {
   async "transactional-ids"(node) {
-    const init = async (connection: Connection, index: number) => {
-      const body = new BodyWriter().string(`job-${index}-${"x".repeat(36)}`).int32(60_000);
+    await spread(node, 1, 200_000, async (connection, id) => {
+      const body = new BodyWriter().string(id).int32(60_000);
       const response = await connection.request(22, 0, body);
       response.int32();
       return [response.int16()];
-    };
-    const connection = await node.open();
-    await awaitCoordinators(connection, 1, (index) => init(connection, index));
-    await spread(node, 200_000, init);
+    });
   },
 
   async groups(node) {
-    const connection = await createTopic(node, 100);
+    await createTopic(node, "t", 100);
     const offsets = Array.from({ length: 100 }, (_, partition) => ({
       partition,
       offset: 1,
       metadata: "",
     }));
-    const nameOf = (index: number) => `service-${index}-${"x".repeat(36)}`;
-    const commit = async (each: Connection, index: number) =>
-      (await offsetCommit(each, standaloneCommitter(nameOf(index)), "t", offsets)).values();
-    await awaitCoordinators(connection, 0, (index) => commit(connection, index));
-    await spread(node, 5000, commit);
+    await spread(node, 0, 5000, async (connection, group) =>
+      (await offsetCommit(connection, standaloneCommitter(group), "t", offsets)).values(),
+    );
   },
 
   async schemas(node) {
@@ -140,65 +230,15 @@ const loads: Readonly<Record<string, (node: Node) => Promise<void>>> = {
     await Promise.all(connections.map((connection) => apis.apiVersions(connection)));
   },
 
-  /** Another client of the same user keeps sending small requests. */
-  async producers(node) {
-    const other = await createTopic(node, 10);
-    const [batch, offsets] = [batchOf(megabyte), new Set<string>()];
-    const bodies = Array.from({ length: 10 }, (_, i) =>
-      apis.produceBody("t", i, batch, -1, 60_000),
-    );
-    const frames = bodies.map((body) => body.done());
-    const done = Promise.all(
-      (await openMany(node, 300)).map((connection, i) =>
-        times(5, async () => {
-          // All connections send the same bytes, so that this process stays small.
-          const body = Object.assign(new BodyWriter(), { done: () => frames[i % 10] });
-          const result = apis.resultFor(await apis.sendProduce(connection, body), i % 10);
-          strictEqual(result.error, 0);
-          offsets.add(`${i % 10}/${result.baseOffset}`);
-        }),
-      ),
-    );
-    let waitMsMax = 0;
-    while (!(await Promise.race([done, Bun.sleep(50)]))) {
-      const start = performance.now();
-      await apis.apiVersions(other);
-      waitMsMax = Math.max(waitMsMax, performance.now() - start);
-    }
-    console.log(`  a small request waited at most ${Math.round(waitMsMax)} ms`);
-    const ends = await apis.listOffsets(other, "t", [...bodies.keys()], apis.latest);
-    const stored = [...ends.values()].reduce((sum, { offset }) => sum + offset, 0);
-    deepStrictEqual({ stored, acknowledged: offsets.size }, { stored: 1500, acknowledged: 1500 });
-  },
-
+  producers,
   async "stalled-consumers"(node) {
-    const [partitions, batchesEach] = [10, 1];
-    const producer = await createTopic(node, partitions);
-    for (let i = 0; i < partitions * batchesEach; i += 1)
-      strictEqual((await apis.produce(producer, "t", i % partitions, batchOf(megabyte))).error, 0);
-    const consume = async (connection: Connection): Promise<void> => {
-      const next = new Map(Array.from({ length: partitions }, (_, partition) => [partition, 0]));
-      connection.stall(5000);
-      while (next.size > 0) {
-        const options = { maxWaitMs: 500, minBytes: 1, partitionMaxBytes: 2 ** 20 };
-        for (const [partition, part] of await apis.fetchPartitions(
-          connection,
-          "t",
-          next,
-          options,
-        )) {
-          strictEqual(part.error, 0);
-          const offset = (next.get(partition) ?? 0) + Math.floor(part.bytes.length / megabyte);
-          if (offset < batchesEach) next.set(partition, offset);
-          else next.delete(partition);
-        }
-      }
-    };
-    await Promise.all((await openMany(node, 200)).map(consume));
+    await (await prepareStalledConsumers(node))();
   },
+  combined: (node) => combined(node, () => {}),
+  "paused-follower": (node) => combined(node, () => node.pauseFollower()),
 
   async "large-record"(node) {
-    const connection = await createTopic(node, 1, { "max.message.bytes": `${26 * megabyte}` });
+    const connection = await createTopic(node, "t", 1, { "max.message.bytes": `${26 * megabyte}` });
     const batch = batchOf(25 * megabyte);
     strictEqual((await apis.produce(connection, "t", 0, batch)).error, 0);
     const { error, bytes } = await apis.fetchPartition(connection, "t", 0, 0);
@@ -208,25 +248,42 @@ const loads: Readonly<Record<string, (node: Node) => Promise<void>>> = {
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { "limit-mib": { type: "string", default: "1536" }, tls: { type: "boolean" } },
+  options: {
+    nodes: { type: "string", default: "1" },
+    limit: { type: "string", default: "1536MiB" },
+    throttled: { type: "boolean" },
+    tls: { type: "boolean" },
+  },
 });
-const limitMiB = Number(values["limit-mib"]);
+ok(/^\d+Mi?B$/.test(values.limit), "--limit must be in MB or MiB");
+const limitMiB = Math.floor(
+  Number.parseInt(values.limit, 10) * (values.limit.endsWith("MiB") ? 1 : megabyte / 2 ** 20),
+);
+const ids = Array.from({ length: Number(values.nodes) }, (_, index) => index + 1);
 const certificate = createCertificate(scratchDir("ordinary"), "node");
 
 async function run(name: string, load: (node: Node) => Promise<void>): Promise<void> {
   const usesTls = values.tls === true || name === "tls-connections";
   const ca = usesTls ? readFileSync(certificate.cert, "utf8") : undefined;
-  const server = await Server.start({
+  const volumes = values.throttled
+    ? ids.map(() => new Volume("ext4", "8G", undefined, cloudLimits))
+    : [];
+  const cluster = await Cluster.start(ids.length, {
+    ...(values.throttled && {
+      dataDirOf: (id: number) => `${elementAt(volumes, id - 1).path}/data`,
+    }),
     node: {
+      "storage.segment_max_size": 256 * 2 ** 20,
       ...saslSettings,
       ...(usesTls && {
         "security.tls.cert": certificate.cert,
         "security.tls.key": certificate.key,
       }),
-      "server.memory_limit": `${limitMiB}MiB`,
+      "server.memory_limit": values.limit,
       "server.http_addr": "127.0.0.1:0",
     },
   });
+  const [server, follower] = [cluster.server(1), cluster.server(ids.length)];
   const connections: Connection[] = [];
   try {
     const url = /HTTP +(\S+)/.exec(server.log())?.[1];
@@ -251,31 +308,38 @@ async function run(name: string, load: (node: Node) => Promise<void>): Promise<v
     await send("POST", "/v1/acls", { acls }, admin);
     const start = performance.now();
     await load({
-      async open() {
-        const connection = await Connection.open(server.address, ca);
+      ids,
+      pauseFollower: () => process.kill(follower.pid, "SIGSTOP"),
+      async open(id = 1) {
+        const connection = await Connection.open(cluster.server(id).address, ca);
         await login(connection, user);
         connections.push(connection);
         return connection;
       },
       http: (path, body) => send("POST", path, body),
     });
-    const peakMiB = Math.ceil(peakRssBytes(server.pid) / 2 ** 20);
+    const peakMiB = Math.ceil(
+      Math.max(...ids.map((id) => peakRssBytes(cluster.server(id).pid))) / 2 ** 20,
+    );
     const seconds = Math.round((performance.now() - start) / 1000);
     console.log(`${name}: ${seconds} s, at most ${peakMiB} of ${limitMiB} MiB`);
-    ok(peakMiB <= limitMiB, "the node exceeded its memory limit");
+    ok(peakMiB <= limitMiB, "a node exceeded its memory limit");
     ok(!connections.some(({ isClosed }) => isClosed), "the node closed a connection");
   } catch (error) {
     console.error(server.logTail());
     throw error;
   } finally {
     for (const connection of connections) connection.close();
-    await server.dispose();
+    if (follower.running) process.kill(follower.pid, "SIGCONT");
+    await cluster.dispose();
+    for (const volume of volumes) await volume.dispose();
   }
 }
 
 exitOnSignals();
-for (const name of positionals.length > 0 ? positionals : Object.keys(loads)) {
+const names = Object.keys(loads).filter((name) => name !== "paused-follower" || ids.length >= 3);
+for (const name of positionals.length > 0 ? positionals : names) {
   const load = loads[name];
-  ok(load, `unknown load "${name}"; choose from ${Object.keys(loads).join(", ")}`);
+  ok(load && names.includes(name), `unknown load "${name}"; choose from ${names.join(", ")}`);
   await run(name, load);
 }

@@ -307,6 +307,18 @@ export const suites: readonly Suite[] = [
   long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),
   long.command("long-replay", "replay from MinIO", "bun test/load/remote_replay.ts", machine),
   long.command("long-ordinary", "the largest ordinary loads", "bun test/load/ordinary.ts", machine),
+  long.command(
+    "long-ordinary-replicated",
+    "those loads on three nodes",
+    "bun test/load/ordinary.ts --nodes 3",
+    machine,
+  ),
+  long.command(
+    "long-overload",
+    "several loads on small, slow nodes",
+    "bun test/load/ordinary.ts --nodes 3 --limit 512MB --throttled combined paused-follower",
+    machine,
+  ),
   long.command("long-metadata", "metadata of 1 PB", "bun test/load/large_metadata.ts", machine),
   long.command("long-soak", "15 minutes of steady load", "bun bench/endurance/soak.ts", machine),
   long.command(

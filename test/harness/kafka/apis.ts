@@ -41,6 +41,8 @@ export interface TopicOptions {
   readonly partitions?: number;
   /** -1 selects the broker's default. Defaults to 1. */
   readonly replicationFactor?: number;
+  /** The replicas of each partition, with the leader first. Replaces the two options above. */
+  readonly assignment?: readonly (readonly number[])[];
   readonly configs?: Readonly<Record<string, string>>;
 }
 
@@ -53,10 +55,15 @@ export async function createTopic(
   const body = new BodyWriter()
     .int32(1)
     .string(name)
-    .int32(options.partitions ?? 1)
-    .int16(options.replicationFactor ?? 1);
+    .int32(options.assignment ? -1 : (options.partitions ?? 1))
+    .int16(options.assignment ? -1 : (options.replicationFactor ?? 1))
+    .int32(options.assignment?.length ?? 0);
+  for (const [index, replicas] of options.assignment?.entries() ?? []) {
+    body.int32(index).int32(replicas.length);
+    for (const id of replicas) body.int32(id);
+  }
   const configs = Object.entries(options.configs ?? {});
-  body.int32(0).int32(configs.length);
+  body.int32(configs.length);
   for (const [key, value] of configs) body.string(key).string(value);
   const response = await connection.request(19, 2, body.int32(timeoutMs).int8(0));
   response.int32();
