@@ -87,3 +87,28 @@ test("pools: state lends half of what it does not use, and never takes another p
   fill(state, "admin");
   expect([state.used, requests.roomFor("admin")]).toEqual([state.capacity, requests.capacity]);
 });
+
+test("budget: parked reservations stay charged, hold up no others, and are bounded", () => {
+  const budget = new Budget(1600);
+  budget.charge("a", 5000);
+  const [first, second] = [budget.reserve("a", 800, () => {}), budget.reserve("a", 800, () => {})];
+  expect([first.park(), budget.used]).toEqual([true, 5800]);
+  budget.grantWaiting();
+  expect([second.isGranted, second.park()]).toEqual([true, false]);
+  first.release();
+  expect([second.park(), budget.used]).toEqual([true, 5800]);
+});
+
+test("budget: an owner can reserve an eighth of a pool that is full of other charges", () => {
+  const budget = new Budget(1600);
+  budget.charge("b", 5000);
+  const granted = [100, 100, 1].map((amount) => budget.reserve("a", amount, () => {}).isGranted);
+  expect(granted).toEqual([true, true, false]);
+});
+
+test("pools: a burst of requests leaves room for new connections and new state", () => {
+  const { state, requests, connections } = createBudgets({ memory: planMemory(512e6) });
+  const room = connections.roomFor("b");
+  requests.charge("a", 2 * requests.limit);
+  expect([connections.roomFor("b"), state.limit]).toEqual([room, state.capacity / 2]);
+});

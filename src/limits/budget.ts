@@ -10,6 +10,10 @@ import { FairQueue } from "./fair_queue.ts";
 const freeMultiple = 4;
 /** The fraction of a pool that only privileged owners may use. */
 export const privilegedFraction = 1 / 16;
+/** What reservations may take of a pool that is full of other charges: each owner's, and all together. */
+const guaranteedFraction = { owner: 1 / 8, total: 1 / 2 } as const;
+/** What parked reservations may take. */
+const parkedFraction = 1 / 2;
 
 /** A charge whose size changes. */
 export interface Holding {
@@ -21,8 +25,14 @@ export interface Holding {
 /** A place in the queue of a pool, and then the amount itself. */
 export interface Reservation {
   readonly isGranted: boolean;
+  readonly amount: number;
   /** Adds to a granted amount without waiting, for memory that could not be known in advance. */
   grow(amount: number): void;
+  /**
+   * For work that starts to wait for other work. The amount stays charged, but no longer keeps other
+   * reservations from being granted. Returns false, and changes nothing, if too much is parked.
+   */
+  park(): boolean;
   /** Leaves the queue, or returns the amount. Further calls do nothing. */
   release(): void;
 }
@@ -38,6 +48,7 @@ class OpenReservation implements Reservation {
   readonly onGranted: () => void;
   amount: number;
   isGranted = false;
+  #isParked = false;
   readonly #pool: Budget;
 
   constructor(pool: Budget, owner: string, amount: number, onGranted: () => void) {
@@ -50,13 +61,27 @@ class OpenReservation implements Reservation {
   grow(amount: number): void {
     if (!this.isGranted) return;
     this.amount += amount;
-    this.#pool.chargeReserved(this.owner, amount);
+    this.#charge(amount);
+  }
+
+  park(): boolean {
+    if (!this.isGranted || this.#isParked) return true;
+    if (!this.#pool.canPark(this.amount)) return false;
+    this.#isParked = true;
+    this.#pool.chargeParked(this.owner, this.amount);
+    this.#pool.chargeReserved(this.owner, -this.amount);
+    return true;
   }
 
   release(): void {
     if (!this.isGranted) return this.#pool.leaveQueue(this);
     this.isGranted = false;
-    this.#pool.chargeReserved(this.owner, -this.amount);
+    this.#charge(-this.amount);
+  }
+
+  #charge(amount: number): void {
+    if (this.#isParked) this.#pool.chargeParked(this.owner, amount);
+    else this.#pool.chargeReserved(this.owner, amount);
   }
 }
 
@@ -79,6 +104,7 @@ export class Budget {
   #emptyCount = 0;
   #used = 0;
   #reserved = 0;
+  #parked = 0;
 
   /** `loan` returns how much the pool may exceed its capacity now. It is negative for a lender. */
   constructor(
@@ -223,16 +249,30 @@ export class Budget {
 
   /**
    * Work that waits can itself hold memory, such as the first bytes of a request. An owner's first
-   * reservation therefore competes only with the other reservations. One of them may exceed the limit,
+   * reservations therefore compete only with the other reservations. One of them may exceed the limit,
    * or another owner's small ones would never leave room for a large one.
    */
   #canReserve(owner: string, amount: number): boolean {
     if (this.canCharge(owner, amount)) return true;
-    if ((this.#accounts.get(owner)?.reserved ?? 0) > 0) return false;
-    return this.#reserved === 0 || this.#reserved < this.limit;
+    const reserved = this.#accounts.get(owner)?.reserved ?? 0;
+    if (reserved === 0) return this.#reserved === 0 || this.#reserved < this.limit;
+    return (
+      reserved + amount <= guaranteedFraction.owner * this.capacity &&
+      this.#reserved + amount <= guaranteedFraction.total * this.capacity
+    );
   }
 
-  /** Only for a `Reservation`. */
+  /** Only for a `Reservation`, like `chargeParked`. */
+  canPark(amount: number): boolean {
+    return this.#parked + amount <= parkedFraction * this.limit;
+  }
+
+  chargeParked(owner: string, amount: number): void {
+    this.#parked += amount;
+    this.charge(owner, amount);
+  }
+
+  /** Like `charge`, for memory that the owner's further reservations must wait for. */
   chargeReserved(owner: string, amount: number): void {
     if (amount > 0) this.charge(owner, amount);
     this.#reserved += amount;

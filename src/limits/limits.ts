@@ -207,7 +207,7 @@ export const frameOverheadBytes = 64 + 8;
 /** Characters of the client id or instance id that prefix a member id. */
 export const memberIdPrefixMax = 1024;
 assert((memberIdPrefixMax + 64) * 3 <= stringBytesMax, "a member id fits in a string");
-/** Requests waiting for a coordinator shard to load. Further ones get a retriable error. */
+/** Requests waiting for a coordinator shard to load or commit. Further ones get a retriable error. */
 export const coordinatorRequestsParkedMax = 10_000;
 /** Target size of a batch in a coordinator's topic. */
 export const coordinatorBatchBytes = 256 * 1024;
@@ -254,13 +254,13 @@ export const producerSnapshotHeaderBytes = 16;
 
 /** Largest protocol message: its length is an int32. */
 export const messageBytesMax = 2 ** 31 - 1;
-/** Largest response. A request that needs a larger one closes its connection. */
+/** Largest Fetch response, and the largest response that the Bun client accepts. */
 export const responseBytesMax = 128 * 1024 * 1024;
 assert(Math.max(fetchBytesMax, batchBytesMax) < responseBytesMax, "a Fetch response must fit");
 assert(partitionsMax * 100 < responseBytesMax, "a response must be able to list every partition");
 /** The log end offset that Produce may reach. The rest is for markers and the store's own use. */
 export const partitionEndMax = 2 ** 53 - 2 ** 40;
-/** Config entries, synonyms or copyset ranges in one response. Each is an object until encoded. */
+/** Config entries and synonyms in one response, besides those of topics. */
 export const responseEntriesMax = 500_000;
 /** Reads and lookups queued for a reader thread. Further ones fail with a retriable error. */
 export const diskRequestsQueuedMax = 100_000;
@@ -405,9 +405,6 @@ export const leaderResignAfterMs = 1000;
  * Produce timeout on a node without a controller, whose partitions may have new leaders.
  */
 export const isolatedProduceMsMax = 5_000;
-/** Batches, and their bytes, queued while a partition has no open epoch or its window is full. */
-export const parkedBatchesMax = 4096;
-export const parkedBytesMax = 128 * 1024 * 1024;
 /** Buffered messages for epochs that this node's metadata does not contain yet. */
 export const earlyMessagesMax = 1024;
 /** Batch bytes in those messages. */
@@ -435,8 +432,6 @@ export const repairBatchCostMin = 2048;
 export const repairTailOffsets = 4096;
 /** The longest time that a repair job runs while others wait. */
 export const repairTurnMs = 1000;
-
-assert(batchBytesMax <= parkedBytesMax, "the largest batch can be parked");
 
 /** Idempotency keys that a partition remembers however old they are, unless memory is short. */
 export const keyedProducersPerPartitionMax = 10_000;

@@ -3,12 +3,14 @@
 //
 // Each pool has a size of its own. Most nodes hold little state, so `state` lends what it does not use
 // to the others, but never more than half of it: state can always grow while a loan is repaid.
+// Connections and stalled batches cannot wait, so their loans come before those of the other pools.
 
 import { anonymous, internalPrincipal } from "../base/principals.ts";
 import { AddressBudget } from "./address_budget.ts";
 import { Budget } from "./budget.ts";
 import {
   decompressedBatchBytesMax,
+  messageBytesMax,
   requestElementBytes,
   responseEntriesMax,
   stagingBytes,
@@ -28,7 +30,7 @@ const percentages = {
   responses: 14,
   /** Producers, groups, transactional IDs, schemas and sessions. A new entry is rejected. */
   state: 36,
-  /** Batches and frames in flight between nodes. A producer waits or retries. */
+  /** Frames between nodes, and the coordinators' uncommitted batches and markers. The work waits. */
   replication: 8,
   /** Compaction, uploads and searches. The work waits, or takes more steps. */
   background: 8,
@@ -139,9 +141,14 @@ export function trackedKeysMaxOf(memory: MemoryPlan | undefined): number {
   return scaleToLimit(trackedKeysMax, memory);
 }
 
-/** Entries that a handler may build for a response that is not bounded by its request. */
+/** Entries that a handler may build for a response that is not bounded by what exists. */
 export function responseEntriesMaxOf({ responses }: Budgets): number {
   return Math.min(responseEntriesMax, Math.floor(responses.capacity / requestElementBytes));
+}
+
+/** The largest response other than a fetch's. It can describe all metadata, or all state. */
+export function responseBytesMaxOf({ responses, state }: Budgets): number {
+  return Math.min(messageBytesMax, Math.max(responses.capacity, state.used));
 }
 
 /** The owner of what the node holds for itself, or has inherited in a failover. */
@@ -155,9 +162,12 @@ export function ownerOf(caller: {
   return caller.principal === anonymous ? caller.clientAddress : caller.principal;
 }
 
-/** `descriptors` counts client connections. The server sets its capacity. */
+/**
+ * `descriptors` counts client connections, and the server sets its capacity. `stalled` has the batches
+ * and markers that wait for a quorum. It can take over all of `requests`, and has no memory of its own.
+ */
 export type Budgets = Readonly<
-  Record<PoolName | "descriptors", Budget> & { logins: AddressBudget }
+  Record<PoolName | "descriptors" | "stalled", Budget> & { logins: AddressBudget }
 >;
 
 /** The node and the super users may use each pool's reserve. */
@@ -171,18 +181,22 @@ export function createBudgets({
   const privileged = new Set([nodeOwner, ...(authorization?.superUsers ?? [])]);
   const isPrivileged = (owner: string): boolean => privileged.has(owner);
   const { pools } = memory;
-  /** The pools that borrow from `state`. */
+  /** The pools that compete for what is left of the loan. */
   const borrowing: Budget[] = [];
   const lent = (): number => {
-    let bytes = 0;
+    let bytes = connections.borrowed;
     for (const pool of borrowing) bytes += pool.borrowed;
     return bytes;
   };
+  const loanMax = (): number => Math.max(0, Math.floor((state.capacity - state.used) / 2));
   const create = (name: PoolName): Budget => new Budget(pools[name], isPrivileged);
-  const state = new Budget(pools.state, isPrivileged, () => -lent());
+  // A burst can take a pool over its limit for a moment, which must not get new state rejected.
+  const state: Budget = new Budget(pools.state, isPrivileged, () => -Math.min(lent(), loanMax()));
+  const connections = new Budget(pools.connections, isPrivileged, loanMax);
+  const stalled = new Budget(pools.requests, isPrivileged, loanMax);
   const createBorrower = (name: PoolName): Budget => {
     const pool: Budget = new Budget(pools[name], isPrivileged, () =>
-      Math.max(0, Math.floor((state.capacity - state.used) / 2) - lent() + pool.borrowed),
+      Math.max(0, loanMax() - stalled.used - lent() + pool.borrowed),
     );
     borrowing.push(pool);
     return pool;
@@ -193,10 +207,11 @@ export function createBudgets({
     state,
     replication: createBorrower("replication"),
     background: createBorrower("background"),
-    connections: createBorrower("connections"),
+    connections,
     logins: new AddressBudget(pools.logins),
     workers: create("workers"),
     remoteCache: create("remoteCache"),
     descriptors: new Budget(2 ** 20, isPrivileged),
+    stalled,
   };
 }

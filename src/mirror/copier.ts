@@ -17,7 +17,7 @@ const mebibyte = 1024 * 1024;
 const fetchBytesMax = 8 * mebibyte;
 /** With many source leaders, each fetch gets its share of this, but at least 1 MiB. */
 const allFetchesBytesMax = 64 * mebibyte;
-/** Fewer than a leader queues for one partition (`parkedBatchesMax`). */
+/** As many as a leader has in flight for one partition (`replicationBatchesMax`). */
 const requestBatchesMax = 2048;
 /** A larger batch may exceed the destination's request limit, which clients cannot look up. */
 const sharedBatchBytesMax = 2 * mebibyte;

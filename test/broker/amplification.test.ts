@@ -170,6 +170,16 @@ describe("amplification: response limits", () => {
     );
   });
 
+  test("DescribeConfigs describes every topic, however many entries that takes", () => {
+    const node = startCoordinator();
+    node.node.broker.budgets.responses.capacity = 1000;
+    const resources = [{ resourceType: 2, resourceName: "t", configurationKeys: null }];
+    const request = { resources, includeSynonyms: true, includeDocumentation: false };
+    expect(node.request("DescribeConfigs", 4, request)).toMatchObject({
+      results: [{ errorCode: 0 }],
+    });
+  });
+
   test("a cluster of 100,000 partitions fits in one Metadata", () => {
     const node = startCoordinator();
     for (let i = 0; i < 10; i += 1) {

@@ -47,11 +47,8 @@ test("group memory: small requests that rewrite a large record fill only their o
   shrinkReplication(node);
   node.autoSync = false;
   const calls = Array.from({ length: 20 }, () => sendAs(node, "mallory", "JoinGroup", 9, rejoin));
-  const queued = calls.filter((call) => node.responseTo(call) === undefined);
-  expect(queued.length).toBeWithin(2, poolBytes / assignment.length);
-  expect(node.responseTo(elementAt(calls, 19))).toMatchObject({
-    errorCode: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-  });
+  const { replication } = node.node.broker.budgets;
+  expect(replication.used).toBeWithin(2 * assignment.length, poolBytes);
   const commit = sendAs(
     node,
     "alice",
@@ -59,12 +56,13 @@ test("group memory: small requests that rewrite a large record fill only their o
     9,
     commitRequest(node, 9, 1, { groupId: "a" }),
   );
-  const { replication } = node.node.broker.budgets;
+  expect(replication.heldBy("User:alice")).toBeGreaterThan(0);
   expect(replication.used).toBe(
     replication.heldBy("User:mallory") + replication.heldBy("User:alice"),
   );
   node.autoSync = true;
-  node.cluster.tick(100);
+  node.cluster.tick(200, 10);
+  expect(node.responseTo(elementAt(calls, 19))).toMatchObject({ errorCode: 0 });
   expect([codeOf(node.responseTo(commit)), replication.used]).toEqual([0, 0]);
   expect(node.responseTo(sendAs(node, "mallory", "JoinGroup", 9, rejoin))).toMatchObject({
     errorCode: 0,
@@ -92,21 +90,19 @@ test.each(["OffsetFetch", "DescribeGroups", "SyncGroup"] as const)(
       SyncGroup: { groupId: "g", ...member },
     }[api];
     const request = complete(apis[api].request.root.spec, 3, fields);
-    const waits = (user: string) =>
-      node.responseTo(sendAs(node, user, api, 3, request)) === undefined;
+    const { replication } = node.node.broker.budgets;
     shrinkReplication(node);
     for (const offset of [1, 2]) {
       node.autoSync = false;
       sendAs(node, "alice", "OffsetCommit", 9, commitRequest(node, 9, offset, { groupId: "a" }));
-      const waiting = Array.from({ length: 200 }, () => waits("mallory")).filter(Boolean);
-      expect(waiting.length).toBeWithin(50, poolBytes / assignment.length);
-      expect(waits("alice")).toBe(true);
-      if (api === "SyncGroup")
-        expect(node.responseTo(sendAs(node, "mallory", api, 3, request))).toMatchObject({
-          errorCode: ErrorCode.REBALANCE_IN_PROGRESS,
-        });
+      const calls = Array.from({ length: 200 }, () => sendAs(node, "mallory", api, 3, request));
+      const { used } = replication;
+      expect(used).toBeWithin(50 * assignment.length, poolBytes);
+      sendAs(node, "alice", api, 3, request);
+      expect(replication.used).toBeGreaterThan(used);
       node.autoSync = true;
-      node.cluster.tick(100);
+      node.cluster.tick(100, 10);
+      expect(node.responseTo(elementAt(calls, 199))).toEqual(node.responseTo(elementAt(calls, 0)));
     }
   },
 );

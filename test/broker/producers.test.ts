@@ -9,6 +9,7 @@ import {
   keyedProducersPerPartitionMax,
   producerLoadRetryMs,
   producerLoadsMax,
+  diskStallMs,
 } from "../../src/limits/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
@@ -352,8 +353,27 @@ describe("batches rejected for lack of space", () => {
     return node;
   }
 
-  test("must be retried before their producer's later batches", () => {
+  test("wait instead, in order, while the disk makes progress", () => {
     const node = withNearlyFullRing();
+    const calls = [send(node, batchOf(7, 0, large), {}), send(node, batchOf(7, 1), {})];
+    node.runUntilIdle();
+    node.autoSync = true;
+    node.cluster.tick(500, 10);
+    const [first, second] = calls.map((call) => responseTo(node, call));
+    expect([first, second]).toMatchObject([
+      { errorCode: 0 },
+      { baseOffset: Number(first?.baseOffset) + 1 },
+    ]);
+  });
+
+  function withStalledDisk(): ScriptedNode {
+    const node = withNearlyFullRing();
+    node.cluster.tick(2 * diskStallMs, 50);
+    return node;
+  }
+
+  test("must be retried before their producer's later batches", () => {
+    const node = withStalledDisk();
     const first = send(node, batchOf(7, 0, large), {});
     const second = send(node, batchOf(7, 1), {});
     const other = send(node, batchOf(8, 1), {});
@@ -371,7 +391,7 @@ describe("batches rejected for lack of space", () => {
   });
 
   test("stop blocking when the producer bumps its epoch", () => {
-    const node = withNearlyFullRing();
+    const node = withStalledDisk();
     const first = send(node, batchOf(7, 0, large), {});
     node.runUntilIdle();
     expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);

@@ -131,8 +131,8 @@ test.each([
   const leader = cluster.node(cluster.image.leaderOf(slot));
   const producer = { producerId: 7, producerEpoch: 0 };
   produceBatch(leader, batchOf(["a"], { ...producer, baseSequence: 0 }));
-  const { replication, state } = leader.node.broker.budgets;
-  [replication.capacity, state.capacity] = [2_000_000, 10_000];
+  const { requests, stalled, state } = leader.node.broker.budgets;
+  [stalled.capacity, state.capacity] = [2_000_000, 10_000];
   const peers = [1, 2, 3].filter((id) => cluster.node(id) !== leader);
   for (const peer of peers) cluster.partition(cluster.image.leaderOf(slot), peer);
   const release = holdProposals(leader);
@@ -146,14 +146,15 @@ test.each([
   };
   expect([flood("flood", 2000), flood("flood", 2000), flood("other", 10)]).toEqual([
     ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.NOT_ENOUGH_REPLICAS,
+    ErrorCode.REQUEST_TIMED_OUT,
     ErrorCode.REQUEST_TIMED_OUT,
   ]);
-  expect(replication.used).toBeWithin(1_000_000, replication.capacity);
+  for (const held of [stalled.used, requests.heldBy("User:flood")])
+    expect(held).toBeWithin(1_000_000, stalled.capacity);
   cluster.heal();
   release();
   cluster.tick(1000);
-  expect(replication.used).toBe(0);
+  expect(stalled.used + requests.used).toBe(0);
 });
 
 test.each([1, 3])(

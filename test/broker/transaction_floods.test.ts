@@ -2,6 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { ShardLog } from "../../src/core/coordinator/runtime/shard_log.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf } from "./data_requests.ts";
@@ -35,17 +36,14 @@ test("transaction floods: batches behind a failed verification share its result"
   const verify = spyOn(transactions, "verify");
   expect(flood(producer, 11, 20_000)).toEqual([ErrorCode.TRANSACTION_ABORTABLE]);
   expect(verify).toHaveBeenCalledTimes(2);
-  expect(budgets.replication.used).toBe(0);
+  expect(budgets.requests.used).toBe(0);
 });
 
 test("transaction floods: batches that wait for a verification are charged", () => {
   const producer = new TestProducer(startCluster(), 1);
-  const { replication, state } = producer.coordinator.node.broker.budgets;
-  [replication.capacity, state.capacity] = [100_000, 10_000];
-  expect(flood(producer, 11, 5000)).toEqual([
-    ErrorCode.TRANSACTION_ABORTABLE,
-    ErrorCode.NOT_ENOUGH_REPLICAS,
-  ]);
+  const charge = spyOn(producer.coordinator.node.broker.budgets.requests, "chargeReserved");
+  expect(flood(producer, 11, 5000)).toEqual([ErrorCode.TRANSACTION_ABORTABLE]);
+  expect(charge.mock.calls.filter(([, bytes]) => bytes > 0)).toHaveLength(5000);
 });
 
 test.each([1, 2] as const)(
@@ -206,6 +204,9 @@ test("transaction floods: markers for an offline leader do not hold back the oth
   });
   cluster.tick(300, 10);
   expect(markedCount(cluster, node)).toBeWithin(666, 668);
+  cluster.tick(1500, 100);
+  const { replication, stalled } = node.node.broker.budgets;
+  expect([replication.used, stalled.used > 0]).toEqual([0, true]);
 });
 
 test("transaction floods: an offset commit needs the memory for its producer", () => {
@@ -213,4 +214,15 @@ test("transaction floods: an offset commit needs the memory for its producer", (
   const { producers } = producer.coordinator.node.broker.partitions;
   spyOn(producers, "admit").mockReturnValue("no memory");
   expect(producer.commitOffset(1)).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
+});
+
+test("transaction floods: an offset commit waits while its shard has no room", () => {
+  const producer = new TestProducer(startCluster(), 2);
+  using canRun = spyOn(ShardLog.prototype, "canRun");
+  expect(producer.commitOffset(1)).toBe(ErrorCode.NONE);
+  using postpone = spyOn(producer.coordinator.node.broker, "postpone");
+  // The first call is that of the transaction's shard.
+  canRun.mockReturnValueOnce(true).mockReturnValueOnce(false);
+  expect(producer.commitOffset(2)).toBe(ErrorCode.NONE);
+  expect(postpone).toHaveBeenCalledTimes(1);
 });

@@ -131,7 +131,7 @@ test("verification: an offset commit cannot join the transaction of another tran
   expect(other.commitOffset(3)).toBe(ErrorCode.INVALID_PRODUCER_ID_MAPPING);
 });
 
-test("verification: an offset commit is rejected if its shard was unloaded meanwhile", () => {
+test("verification: an offset commit starts again if its shard was unloaded meanwhile", () => {
   const cluster = startCluster();
   const producer = new TestProducer(cluster, 2);
   producer.commitOffset(1);
@@ -149,9 +149,11 @@ test("verification: an offset commit is rejected if its shard was unloaded meanw
   node.autoSync = true;
   node.runUntilIdle();
   expect([response().topics[0]?.partitions[0]?.errorCode, groupOffset(cluster)]).toEqual([
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-    1,
+    ErrorCode.NONE,
+    `error ${ErrorCode.UNSTABLE_OFFSET_COMMIT}`,
   ]);
+  producer.end("abort");
+  expect(groupOffset(cluster)).toBe(1);
 });
 
 test("verification: a classic member may commit in a transaction before SyncGroup (KIP-447)", () => {

@@ -238,16 +238,16 @@ test.each(["restart", "lower", "depose"])(
   "no spare: a batch and its retries fail early, and it is stored once (%s)",
   (remedy) => {
     const { cluster, node, leader, follower, batch, send, codesOf } = produceWithoutFollower();
-    const { replication } = node.node.broker.budgets;
+    const { stalled } = node.node.broker.budgets;
     const waiting = [send(batch(1)), send(batch(1))];
     cluster.fence(follower);
     cluster.tick(1500, 50);
     expect(waiting.map(codesOf)).toEqual([[afterAppend], [afterAppend]]);
-    const { used } = replication;
+    const { used } = stalled;
     expect(used).toBeGreaterThan(0);
     expect(codesOf(send(batch(1)))).toEqual([afterAppend]);
     expect(codesOf(send(batch(2)))).toEqual([ErrorCode.NOT_ENOUGH_REPLICAS]);
-    expect(replication.used).toBe(used);
+    expect(stalled.used).toBe(used);
 
     if (remedy === "depose") cluster.fence(leader);
     if (remedy === "lower") cluster.configure("topic", "min.insync.replicas", "2");
@@ -258,7 +258,7 @@ test.each(["restart", "lower", "depose"])(
     expect<unknown>(offsets).toEqual([2, 3]);
     expect(cluster.readAll()).toEqual([4]);
     expect(node.responses.filter(({ call }) => waiting.includes(call))).toHaveLength(2);
-    expect(replication.used).toBe(0);
+    expect(stalled.used).toBe(0);
   },
 );
 

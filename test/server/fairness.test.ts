@@ -2,13 +2,14 @@
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, spyOn, test } from "bun:test";
-import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
+import { none, noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import {
   namedElementWeight,
   pipelinedRequestsPerSecondMax,
   requestElementBytes,
 } from "../../src/limits/limits.ts";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
+import { PauseLog } from "../../src/server/listeners/kafka/pause_log.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
@@ -119,6 +120,25 @@ test("server: unfinished requests delay neither small requests nor other owners"
   node.receive(node.connect(other), request);
   node.runUntilIdle();
   expect([responseIds(small), responseIds(other)]).toEqual([[0], [7]]);
+});
+
+test("server: a long pause is logged with its cause, and a small request does not wait for it", () => {
+  const node = nodeWithLittleMemory();
+  const producers = Array.from({ length: 10 }, () => node.connect(new MemorySocket()));
+  for (const each of producers) node.receive(each, produceRequest(7, 100_000).subarray(0, 100));
+  const log = new PauseLog();
+  const lines = [1000, 3000, 4000].map((ms) => log.take(node.host.now() + ms, producers));
+  expect(lines).toMatchObject([null, { count: 3, cause: "request memory", pausedMs: 3000 }, null]);
+  const [peer, writer] = [new MemorySocket(), new Writer()];
+  const request = {
+    clientSoftwareName: "x".repeat(2000),
+    clientSoftwareVersion: "1",
+    clusterId: null,
+    nodeId: none,
+  };
+  encodeRequestFrame(apis.ApiVersions, 3, 5, "", writer, request);
+  node.receive(node.connect(peer), writer.written());
+  expect(responseIds(peer)).toEqual([5]);
 });
 
 test("server: a throttled producer reserves no memory until it may continue", () => {

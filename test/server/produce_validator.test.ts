@@ -48,7 +48,10 @@ let submitted: Call[] = [];
 let sentCount = 0;
 const host: ValidatorHost = {
   broker: { image: metadata.image, wall: 1, budgets },
-  submit: (call) => submitted.push(call),
+  submit: (call) => {
+    submitted.push(call);
+    call.conversions?.release();
+  },
   whenWritable: (_owner, _bytes, submit) => submit(),
 };
 const validator = new ProduceValidator(host);

@@ -68,7 +68,9 @@ export class Client {
     this.#scenario = scenario;
     const { principals } = scenario.parameters;
     this.#principal =
-      principals === 1 ? anonymous : `User:${scenario.count("clients") % principals}`;
+      principals === 1 || scenario.isOverloaded
+        ? anonymous
+        : `User:${scenario.count("clients") % principals}`;
   }
 
   /** Sends a request without waiting. Responses from one node arrive in request order. */
@@ -84,6 +86,7 @@ export class Client {
     if (server?.isReady !== true) return cluster.clock.schedule(0, () => done(null));
     const connection = this.#connections.get(server) ?? new Connection(server, this.#principal);
     this.#connections.set(server, connection);
+    connection.holdsEveryRequest = this.#scenario.isOverloaded;
     const id = this.#scenario.count("requests");
     trace?.(`request ${id} to node ${node.id}: ${name} ${describe(request)}`);
     connection.send(name, version, request, (response) => {
@@ -158,6 +161,8 @@ interface Exchange {
  */
 export class Connection implements ClientConnection {
   readonly owner: string;
+  /** Otherwise only Produce keeps its memory, as if all other requests were too small to be charged. */
+  holdsEveryRequest = false;
   readonly #principal: string;
   readonly #server: DataThread;
   readonly #id: number;
@@ -209,9 +214,9 @@ export class Connection implements ClientConnection {
       if (!exchange.reservation.isGranted) return;
       this.#unread.shift();
       server.machine.countReceived("client", bytes);
+      Object.assign(exchange.call, { reservation: exchange.reservation });
+      if (exchange.api !== apis.Produce && !this.holdsEveryRequest) exchange.reservation.release();
       server.step({ kind: "request", call: exchange.call });
-      // Other requests can wait for a later one of the same user, as JoinGroup does.
-      if (exchange.api !== apis.Produce) exchange.reservation.release();
       // Production reuses its receive buffer.
       bytes.fill(0xdb);
     }

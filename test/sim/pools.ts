@@ -95,8 +95,6 @@ export function* checkIdlePools(scenario: Scenario): Task {
     for (const index of thread.connections.keys())
       thread.step({ kind: "closed", connection: index + 1 });
 
-  // The other checkers do not expect the internal topics to disappear.
-  cluster.observers.length = 0;
   while (cluster.image.partitionCount > 0) {
     const control = cluster.controller?.process?.control;
     if (control !== undefined) yield (resume) => deleteAllTopics(control, resume);

@@ -35,6 +35,8 @@ export class Scenario {
   isActive = true;
   /** True until the random faults end. Operators change nothing during an outage. */
   areOperatorsActive = true;
+  /** True from the burst at the end of a run (overload.ts). New clients then belong to one user. */
+  isOverloaded = false;
   /** The nodes that stay faulty during an outage (outage.ts), and their faults. */
   readonly faultyNodes = new Map<SimNode, string>();
   /** Faults so far that may have destroyed data on one node. */

@@ -6,7 +6,8 @@
 //    In others, an operator restores, forgets or clones a disk (disk_mistakes.ts).
 // 4. All faults end. The workloads must complete and the cluster must converge.
 // 5. The checkers verify the final state.
-// 6. All topics are deleted, and every memory pool must be empty (pools.ts).
+// 6. With tiny pools, a burst must only slow its clients down (overload.ts).
+// 7. All topics are deleted, and every memory pool must be empty (pools.ts).
 //
 // To cover a new feature, add to `workloads` or `checkers` below, or to `faults` in faults.ts.
 
@@ -21,6 +22,7 @@ import { checkStriping, fillDisks } from "./checkers/striping.ts";
 import type { Observer } from "./cluster.ts";
 import { faults, injectFaults } from "./faults.ts";
 import { countLostDomains, outageFaults, runOutage } from "./outage.ts";
+import { overload } from "./overload.ts";
 import { drawParameters } from "./parameters.ts";
 import { checkIdlePools } from "./pools.ts";
 import { SimRandom } from "./random.ts";
@@ -136,6 +138,10 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
   scenario.finishTasks();
 
   for (const checker of activeCheckers) checker.verify?.();
+  scenario.finishTasks();
+  // The checkers do not expect further records, or the internal topics to disappear.
+  cluster.observers.length = 0;
+  if (parameters.tinyPools !== null) scenario.spawn("overload", overload(scenario));
   scenario.finishTasks();
   scenario.spawn("idle pools", checkIdlePools(scenario));
   scenario.finishTasks();

@@ -23,6 +23,7 @@ import type {
   LogPosition,
   TopicId,
 } from "../../base/ids.ts";
+import type { Reservation } from "../../limits/budget.ts";
 import type { ScramKeys, ScramMechanism } from "../access/sasl.ts";
 import type { RemoteResult, RemoteTask } from "./remote_tasks.ts";
 
@@ -58,7 +59,7 @@ export type AuditEvent =
   | "admin-change-failed"
   | "offsets-reset";
 
-/** One client request, from any listener. Immutable. */
+/** One client request, from any listener. A handler may drop parts of it before a long wait. */
 export interface Call<Q = unknown, R = unknown> extends Caller {
   /** Connection id, unique within the process. */
   readonly connection: number;
@@ -97,6 +98,12 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   readonly atMostOnce?: boolean;
   /** Produce only. The gateway sets it, because it alone derives producer ids from idempotency keys. */
   readonly allowsKeyedProducers?: boolean;
+  /** The request's memory. The response releases it, even if the client has disconnected. */
+  readonly reservation?: Reservation | null;
+  /** Produce only, without a `reservation`: what the listener has charged until the response. */
+  readonly chargedBytes?: number;
+  /** Produce only: what its batches have grown by in their topics' compression.type. The core releases it. */
+  readonly conversions?: Reservation | null;
   /** Reserves memory for the records that a ShareFetch is about to acquire. If false, it waits. */
   readonly reserveRecords?: ((bytes: number) => boolean) | undefined;
   /** Fetch and ShareFetch only: the most that the client's quota allows. With 0, the response is empty. */

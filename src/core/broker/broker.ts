@@ -233,6 +233,7 @@ export class Broker implements Environment, PartitionListener {
 
   /** Authorizes and handles the call again in the next tick, unless its client disconnects first. */
   postpone(call: Call): void {
+    call.reservation?.park();
     const waiting: Expiring = {
       deadline: this.now,
       connection: call.connection,

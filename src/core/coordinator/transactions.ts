@@ -198,7 +198,8 @@ export class Transactions extends CoordinatorRuntime<
     const onSuccess = (next: () => void) => (code: number) =>
       code === ErrorCode.NONE ? next() : then(coordinatorCode(code));
     const onVerified = (): void => {
-      if (!log.isCaughtUp) return then(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+      if (!log.isCaughtUp || !log.canRun(producer.owner))
+        return then(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
       if (partitions.producers.admit(log.slot, producerId, producer.owner) !== null)
         return then(ErrorCode.COORDINATOR_NOT_AVAILABLE);
       then(partitions.transactions.checkEpoch(log.slot, producerId, producerEpoch));

@@ -1,7 +1,7 @@
 // Callbacks that wait for a batch of one partition that is already appended, such as a retry of it.
 //
-// Invariant: there is one entry for each distinct end offset, in offset order, so the replication
-// window bounds the entries. The callers bound the waiters.
+// Invariant: there is one entry for each distinct end offset, in offset order, so the uncommitted
+// batches bound the entries. The callers bound the waiters.
 
 import { countLeading, elementAt } from "../../base/arrays.ts";
 import type { Offset, Slot } from "../../base/ids.ts";
@@ -14,6 +14,8 @@ export interface CommitWaiter {
   failed(slot: Slot): void;
   /** The write quorum is offline. The outcome still follows, possibly after more such calls. */
   stalled?(): void;
+  /** Set if the caller accounts for the batch's memory. Otherwise it is charged to `replication`. */
+  readonly isCharged?: boolean;
   /** Set to wait for the seal instead of failing with the leadership. */
   readonly afterSeal?: SealWaiter;
 }

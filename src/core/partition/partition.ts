@@ -105,9 +105,6 @@ export interface PartitionListener {
   onAppend(slot: Slot, records: number, bytes: number): void;
 }
 
-/** A listener charges its requests after it has submitted those of one socket read. */
-const unchargedRequestBytesMax = 1024 * 1024;
-
 export class Partitions {
   readonly disk = new DiskCredit();
   readonly diskWatch = new DiskWatch();
@@ -313,27 +310,13 @@ export class Partitions {
 
   /**
    * Returns NONE if `append` would accept a batch of `bytes` now. Otherwise NOT_LEADER_OR_FOLLOWER,
-   * KAFKA_STORAGE_ERROR (the only replica has no space) or NOT_ENOUGH_REPLICAS (replication backlog).
+   * KAFKA_STORAGE_ERROR (the only replica has no space) or NOT_ENOUGH_REPLICAS (no quorum).
    */
   checkAppend(slot: Slot, bytes: number, canWaitForCredit = false): number {
     if (!this.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
     const hasSpace = (canWaitForCredit && this.canWaitForDisk) || this.disk.canStage(bytes);
     if (!hasSpace && this.isSoleReplica(slot)) return ErrorCode.KAFKA_STORAGE_ERROR;
-    return this.roles.started.isFull(slot, bytes) ? ErrorCode.NOT_ENOUGH_REPLICAS : ErrorCode.NONE;
-  }
-
-  /**
-   * Whether the leader has the memory to keep a client's batch until it commits. The requests pool
-   * slows clients down without errors, so this rejects only an owner whose batches outlive their
-   * requests, and only in partitions that have a backlog (ADR 78). `slot` is null for a batch that
-   * is not appended now, and for a callback that waits.
-   */
-  canRetain(slot: Slot | null, bytes: number, owner: string): boolean {
-    const { replication, requests } = this.#env.budgets;
-    if (replication.canCharge(owner, bytes)) return true;
-    if (replication.heldBy(owner) <= requests.heldBy(owner) + unchargedRequestBytesMax) return true;
-    const hasBacklog = slot === null || this.endOf(slot) > this.highWatermarkOf(slot);
-    return !hasBacklog && replication.used <= replication.limit + requests.capacity;
+    return this.isQuorumOffline(slot) ? ErrorCode.NOT_ENOUGH_REPLICAS : ErrorCode.NONE;
   }
 
   /**

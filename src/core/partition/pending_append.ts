@@ -68,7 +68,7 @@ export class PendingAppend implements AppendWaiter {
 
   /** Returns the copy of `batch` that the leader keeps. Its owner is charged until the outcome. */
   retain(batch: Uint8Array): Uint8Array {
-    this.#chargedBytes = this.#bytes + batchOverheadBytes;
+    if (this.#waiter?.isCharged !== true) this.#chargedBytes = this.#bytes + batchOverheadBytes;
     this.#context.env.budgets.replication.charge(this.owner, this.#chargedBytes);
     return (this.copy ??= this.#context.buffers.copy(batch));
   }

@@ -13,12 +13,6 @@ interface ParkedBatch {
   readonly waiter: AppendWaiter | null;
 }
 
-/** Batches that wait for an open epoch or for space in the leader's window. */
-interface Parked {
-  readonly batches: ParkedBatch[];
-  bytes: number;
-}
-
 export class Replica {
   readonly slot: Slot;
 
@@ -50,8 +44,8 @@ export class Replica {
   rangeIndex = -1;
 
   leader: Leader | undefined = undefined;
-  /** Null if no batch waits. */
-  parked: Parked | null = null;
+  /** Batches that wait for an open epoch or for space in the leader's window. Null if none does. */
+  parked: ParkedBatch[] | null = null;
   /** Whether it is in the list of leaders that ticks visit. */
   isBusy = false;
   /** The highest epoch that this process has led, and recovered. Neither is repeated. */

@@ -223,14 +223,14 @@ describe("replication: many nodes", () => {
     expect(kinds()).toContain("resign");
   });
 
-  test("replication: a full window queues batches, and a full queue rejects them", () => {
-    const limits = { ...replicationLimits, batchesInFlightMax: 1, parkedBatchesMax: 1 };
+  test("replication: a full window queues batches, and commits them in order", () => {
+    const limits = { ...replicationLimits, batchesInFlightMax: 1 };
     const cluster = new Cluster(4, placementOf([[1, 2, 3]], 2), limits);
     expect([cluster.produce(1), cluster.produce(2), cluster.produce(3)]).toEqual([
-      ...["accepted", "accepted", "full"],
+      ...["accepted", "accepted", "accepted"],
     ]);
     cluster.deliver();
-    expect(cluster.committed).toEqual([0, 1]);
+    expect(cluster.committed).toEqual([0, 1, 2]);
   });
 
   test("replication: a follower rejects produced batches", () => {

@@ -52,7 +52,7 @@ export interface NodeRecord {
   readonly isIsolated?: boolean;
 }
 
-export type ProduceResult = "accepted" | "full" | "not-leader";
+export type ProduceResult = "accepted" | "no-quorum" | "not-leader";
 
 /** Limits epoch bumps per tick: a returning node has a gap in most of its partitions. */
 const gapsPerTick = 16;
@@ -480,10 +480,10 @@ export class Replicator {
     }
   }
 
-  /** Once per outage is enough, because `isFull` keeps new batches out while it lasts. */
+  /** Once per outage is enough, because `produce` keeps new batches out while it lasts. */
   private reportStall({ parked }: Replica, leader: Leader): void {
     for (const waiter of leader.waiters()) waiter?.stalled?.();
-    for (const { waiter } of parked?.batches ?? []) waiter?.stalled?.();
+    for (const { waiter } of parked ?? []) waiter?.stalled?.();
   }
 
   /** The online replicas of the weakest copyset, less the write quorum. */
@@ -611,18 +611,6 @@ export class Replicator {
   }
 
   /**
-   * Whether the partition's queue of waiting batches has no capacity for one of this size. It has
-   * none while it waits for an offline replica, so that other partitions keep their memory.
-   */
-  isFull(slot: Slot, bytes: number): boolean {
-    if (this.isQuorumOffline(slot)) return true;
-    const queue = this.member.replicas[slot]?.parked ?? null;
-    if (queue === null) return false;
-    const { parkedBatchesMax, parkedBytesMax } = this.limits;
-    return queue.batches.length >= parkedBatchesMax || queue.bytes + bytes > parkedBytesMax;
-  }
-
-  /**
    * Like `produce`, but does not retain `batch`. That is possible if this node is the sole replica and
    * stages the batch now, so that it never has to be resent. Otherwise returns false and does nothing.
    */
@@ -645,7 +633,7 @@ export class Replicator {
 
   /**
    * Replicates a batch, retaining its bytes. If it is accepted, it gets the next offsets in call
-   * order and `waiter` receives its outcome exactly once.
+   * order and `waiter` receives its outcome exactly once. The caller bounds the memory of what waits.
    */
   produce(
     slot: Slot,
@@ -658,15 +646,13 @@ export class Replicator {
     const replica = this.member.replicaOf(slot);
     const { leader } = replica;
     if (leader === undefined && !this.recoveries.has(slot)) return "not-leader";
-    if (this.isFull(slot, batch.byteLength)) return "full";
+    if (this.isQuorumOffline(slot)) return "no-quorum";
     if (leader !== undefined && replica.parked === null && leader.canAppend(batch.byteLength)) {
       this.markBusy(replica);
       leader.append(count, checksum, batch, waiter, this.now, effects);
       return "accepted";
     }
-    const queue = (replica.parked ??= { batches: [], bytes: 0 });
-    queue.batches.push({ count, checksum, batch, waiter });
-    queue.bytes += batch.byteLength;
+    (replica.parked ??= []).push({ count, checksum, batch, waiter });
     return "accepted";
   }
 
@@ -674,15 +660,14 @@ export class Replicator {
     const { leader, parked: queue } = replica;
     if (queue === null || leader === undefined) return;
     let sent = 0;
-    for (const { count, checksum, batch, waiter } of queue.batches) {
+    for (const { count, checksum, batch, waiter } of queue) {
       if (!leader.canAppend(batch.byteLength)) break;
       this.markBusy(replica);
       leader.append(count, checksum, batch, waiter, this.now, effects);
-      queue.bytes -= batch.byteLength;
       sent += 1;
     }
-    queue.batches.splice(0, sent);
-    if (queue.batches.length === 0) replica.parked = null;
+    queue.splice(0, sent);
+    if (queue.length === 0) replica.parked = null;
   }
 
   private dropRecovery(slot: Slot): void {
@@ -694,6 +679,6 @@ export class Replicator {
     const { slot, parked: queue } = replica;
     if (queue === null) return;
     replica.parked = null;
-    for (const { waiter } of queue.batches) waiter?.failed(slot, null);
+    for (const { waiter } of queue) waiter?.failed(slot, null);
   }
 }

@@ -23,8 +23,6 @@ export interface ReplicationLimits {
   readonly limboStallMs: number;
   readonly restartWaitMs: number;
   readonly restartSkewMs: number;
-  readonly parkedBatchesMax: number;
-  readonly parkedBytesMax: number;
   readonly earlyMessagesMax: number;
   readonly earlyBytesMax: number;
   readonly repairsInFlightMax: number;
@@ -58,8 +56,6 @@ export const replicationLimits: ReplicationLimits = {
   limboStallMs: limits.limboStallMs,
   restartWaitMs: limits.restartWaitMs,
   restartSkewMs: limits.restartSkewMs,
-  parkedBatchesMax: limits.parkedBatchesMax,
-  parkedBytesMax: limits.parkedBytesMax,
   earlyMessagesMax: limits.earlyMessagesMax,
   earlyBytesMax: limits.earlyBytesMax,
   repairsInFlightMax: limits.repairsInFlightMax,

@@ -328,6 +328,7 @@ export class Session implements Endpoint, Cluster {
   }
 
   #send<T>(request: ApiRequest, run: (router: Router) => Promise<T>): Promise<T> {
+    if (request.api === "Fetch" || request.api === "ShareFetch") this.#reservation?.park();
     return this.#run(bodyBytesOf(request, this.gateway.budgets.requests), run);
   }
 

@@ -42,7 +42,7 @@ import type { InjectedFailure } from "../../contracts/operations/supervision.ts"
 import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
-import type { Budget, Reservation } from "../../limits/budget.ts";
+import type { Budget } from "../../limits/budget.ts";
 import { type Budgets, nodeOwner } from "../../limits/memory_plan.ts";
 import { ConnectionTable } from "../admission/connection_table.ts";
 import { SocketTable } from "../runtime/socket_table.ts";
@@ -74,8 +74,6 @@ const countedTickMsMax = 2000;
 export interface ReceivedCall extends Call {
   /** `performance.now()` when the complete request had arrived. */
   readonly receivedMs: number;
-  /** Released by the response, even if the client has disconnected. */
-  readonly reservation?: Reservation | null;
   readonly identity?: ProduceCall["identity"];
 }
 

@@ -145,6 +145,9 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       expectedEnd: request.expectedEnd ?? none,
       atMostOnce: request.atMostOnce ?? false,
       allowsKeyedProducers: true,
+      chargedBytes: isProduce(request)
+        ? gatewayRequestBytes + recordBytesOf(request.body.topics)
+        : 0,
       reserveRecords: request.acquired?.reserve.bind(request.acquired),
       receivedMs: performance.now(),
     });

@@ -370,15 +370,18 @@ export class ProduceValidator {
     }
 
     this.#host.whenWritable(owner, bytes, () => {
+      // The requests that wait here are already read, so only this keeps them from all growing at once.
+      const growth = bytes - copies.amount;
+      if (growth > 0) conversions?.grow(growth - conversions.amount);
+      else conversions?.release();
       copies.resize(0);
-      conversions?.release();
       const { image } = this.#host.broker;
       for (const { slot, topic, at } of entries) {
         if (tails.get(slot) === submitted.promise) tails.delete(slot);
         // A new topic of that name has other configs than those that the batch was validated with.
         if (image.topicById(topic.id) === undefined) validationResults.set(at, rejections.deleted);
       }
-      this.#submit(call, entries);
+      this.#submit({ ...call, conversions }, entries);
       submitted.resolve();
       if (tails.size === 0) this.#tails.delete(owner);
     });

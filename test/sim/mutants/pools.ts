@@ -21,4 +21,32 @@ export const poolBugs: readonly PlantedBug[] = [
     overrides,
     violation: /P2: the requests pool/,
   },
+  {
+    name: "full-pool-rejects-batch",
+    description:
+      "a leader rejects a batch that it has read, because other requests wait for memory",
+    edits: [
+      [
+        "src/core/broker/produce/quorum_check.ts",
+        "if (!isShort) return false;",
+        "if (!isShort) return requests.waitingCount > 0;",
+      ],
+    ],
+    overrides,
+    violation: /O1: Produce failed with NOT_ENOUGH_REPLICAS/,
+  },
+  {
+    name: "waiting-join-keeps-memory",
+    description: "a JoinGroup request keeps the memory that the other members need to rejoin",
+    edits: [["src/core/broker/parked_requests.ts", "call.reservation?.release();", ""]],
+    overrides,
+    violation: /O3: .* UNKNOWN_MEMBER_ID/,
+  },
+  {
+    name: "long-poll-keeps-memory",
+    description: "a long poll keeps the memory that the producers of its records need",
+    edits: [["src/core/broker/parked_requests.ts", "call.reservation?.park() === false", "false"]],
+    overrides,
+    violation: /liveness: stuck: long poll/,
+  },
 ];

@@ -551,7 +551,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/replicator.ts",
-        "for (const { waiter } of queue.batches) waiter?.failed(slot, null);",
+        "for (const { waiter } of queue) waiter?.failed(slot, null);",
         "",
       ],
     ],

@@ -12,7 +12,7 @@ import { none, noTopicId, type Offset, type PartitionIndex, type Slot } from "..
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import {
-  frameOverheadBytes,
+  batchOverheadBytes,
   partitionEndMax,
   requestElementBytes,
   waiterBytes,
@@ -22,7 +22,6 @@ import { noHint } from "./leader_hints.ts";
 import {
   type PartitionResult,
   quorumOfflineMessage,
-  replicationTimeoutMessage,
   PendingProduce,
   PendingBatch,
   rejectNotLeader,
@@ -38,6 +37,7 @@ import {
   revalidateBatch,
 } from "../produce/batch_checks.ts";
 import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
+import { isGracePeriodOver } from "../produce/quorum_check.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 
 /** The first version that identifies topics by ID (KIP-516). */
@@ -152,7 +152,6 @@ function planPartition(
     rejectNotLeader(broker, pending, slot, result);
     return reserveSequenceOf(broker, slot, summaries, at);
   }
-  pending.bytes += records.byteLength + frameOverheadBytes;
   pending.isReplicated ||= !broker.partitions.isLocal(slot);
   const producerId = f64At(summaries, at + BatchSummary.producerId);
   const producerEpoch = f64At(summaries, at + BatchSummary.producerEpoch);
@@ -169,11 +168,11 @@ function planPartition(
   const idBytes = 3 * (transactionalId?.length ?? 0);
   const requestBytes = pending.hasWaited ? 0 : waitingRequestBytes;
   const copyBytes = records.byteLength + requestElementBytes + idBytes + requestBytes;
-  if (!broker.partitions.canRetain(null, copyBytes, owner)) {
-    reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
+  if (isGracePeriodOver(broker, slot)) {
+    reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, quorumOfflineMessage);
     return reserveSequenceOf(broker, slot, summaries, at);
   }
-  broker.budgets.replication.charge(owner, copyBytes);
+  pending.memory.charge(copyBytes);
   pending.hasWaited = true;
   // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
   const batch = new Uint8Array(records); // a copy; `slice` of a Buffer would not be one
@@ -181,7 +180,7 @@ function planPartition(
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   const resume = (code: number): void => {
-    broker.budgets.replication.charge(owner, -copyBytes);
+    pending.memory.charge(-copyBytes);
     if (pending.isComplete) return reserveSequenceOf(broker, slot, summary, 0);
     result.errorCode = ErrorCode.NONE;
     if (code === ErrorCode.NONE) {
@@ -210,8 +209,6 @@ function planPartition(
 const waitingRequestBytes = 1024;
 
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
-const backlogMessage =
-  'too many batches of this client are waiting for replicas; check "pyralog health"';
 
 const retriableAdmissionErrors: readonly number[] = [
   ErrorCode.KAFKA_STORAGE_ERROR,
@@ -320,7 +317,7 @@ function appendBatch(
       message,
     );
   }
-  if (!validateCapacity(broker, pending, slot, result, batch, count))
+  if (!validateCapacity(broker, slot, result, batch, count))
     return reserveSequenceOf(broker, slot, summaries, at);
   const overLimit =
     producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);
@@ -333,7 +330,8 @@ function appendBatch(
   const timestamp = topic.logAppendTime
     ? broker.wall
     : f64At(summaries, at + BatchSummary.highestTimestamp);
-  waiter.markPending();
+  waiter.markPending(batch.byteLength + batchOverheadBytes);
+  pending.lacksCredit ||= !broker.partitions.disk.canStage(batch.byteLength);
   pending.traceAppend(slot);
   const recordCount = f64At(summaries, at + BatchSummary.recordsCount);
   const base = broker.partitions.append(
@@ -366,16 +364,6 @@ function appendBatch(
   result.logStartOffset = broker.partitions.logStartOf(slot);
 }
 
-/** Charges a callback that can outlive the request. Without room, it rejects the batch instead. */
-function chargeWaiter(broker: Broker, pending: PendingProduce, result: PartitionResult): boolean {
-  const { owner } = pending;
-  if (!broker.partitions.canRetain(null, waiterBytes, owner))
-    return fail(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
-  broker.budgets.replication.charge(owner, waiterBytes);
-  pending.hasWaiter = true;
-  return true;
-}
-
 /** Lets a retried batch wait for its original, which ends at `end`. False if it was rejected. */
 function awaitOriginal(
   broker: Broker,
@@ -385,22 +373,11 @@ function awaitOriginal(
   end: Offset,
   waiter: PendingBatch,
 ): boolean {
-  const { owner, quorumOfflineCode } = pending;
-  if (broker.partitions.isQuorumOffline(slot))
-    return fail(result, quorumOfflineCode, quorumOfflineMessage);
-  if (!chargeWaiter(broker, pending, result)) return false;
-  waiter.markPending();
-  broker.partitions.whenCommitted(slot, end, {
-    committed() {
-      broker.budgets.replication.charge(owner, -waiterBytes);
-      waiter.committed();
-    },
-    failed() {
-      broker.budgets.replication.charge(owner, -waiterBytes);
-      waiter.failed(slot);
-    },
-    stalled: () => waiter.stalled(),
-  });
+  if (broker.partitions.isQuorumOffline(slot) || isGracePeriodOver(broker, slot))
+    return fail(result, pending.quorumOfflineCode, quorumOfflineMessage);
+  pending.hasWaiter = true;
+  waiter.markPending(waiterBytes);
+  broker.partitions.whenCommitted(slot, end, waiter);
   return true;
 }
 
@@ -416,12 +393,13 @@ function rejectIfStillLeader(
   code: number,
   message: string,
 ): void {
-  if (!chargeWaiter(broker, pending, result)) return;
+  pending.hasWaiter = true;
+  pending.memory.charge(waiterBytes);
   const epoch = broker.partitions.epochOf(slot);
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   broker.metadataBarrier.wait((isCurrent) => {
-    broker.budgets.replication.charge(pending.owner, -waiterBytes);
+    pending.memory.charge(-waiterBytes);
     if (pending.isComplete) return;
     const { partitions } = broker;
     const isLeader = isCurrent && partitions.isOpen(slot) && partitions.epochOf(slot) === epoch;
@@ -446,7 +424,6 @@ function reserveSequenceOf(broker: Broker, slot: Slot, summaries: Float64Array, 
 /** Checks that there are offsets and log space for the batch, and that no restore would delete it. */
 function validateCapacity(
   broker: Broker,
-  pending: PendingProduce,
   slot: Slot,
   result: PartitionResult,
   batch: Uint8Array,
@@ -460,16 +437,14 @@ function validateCapacity(
       ErrorCode.NOT_ENOUGH_REPLICAS,
       'a restore is in progress; if it was interrupted, run "pyralog restore" again',
     );
-  const code = broker.partitions.checkAppend(slot, batch.byteLength, pending.isLarge);
-  if (code === ErrorCode.NONE)
-    return (
-      broker.partitions.canRetain(slot, batch.byteLength, pending.owner) ||
-      fail(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage)
-    );
+  const code = isGracePeriodOver(broker, slot)
+    ? ErrorCode.NOT_ENOUGH_REPLICAS
+    : broker.partitions.checkAppend(slot, batch.byteLength, true);
+  if (code === ErrorCode.NONE) return true;
   const isDisk = code === ErrorCode.KAFKA_STORAGE_ERROR;
   const message = isDisk
-    ? storageMessage(broker, "the disk is overloaded or stalled")
-    : replicationTimeoutMessage;
+    ? storageMessage(broker, "the disk is impaired or stalled")
+    : quorumOfflineMessage;
   return fail(result, code, message);
 }
 

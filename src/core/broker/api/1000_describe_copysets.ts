@@ -2,7 +2,7 @@
 // responds from its own metadata, and a client that acts on a stale response is still served. A
 // repeated topic is returned once.
 //
-// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION. Too many ranges close the connection.
+// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION.
 
 import type {
   DescribeCopysetsRequest,
@@ -12,7 +12,6 @@ import { type CopysetTable, samePlacement } from "../../../contracts/log/copyset
 import type { EpochRecord, PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
-import { responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -32,7 +31,6 @@ function handle(
     return known;
   };
   const topics: Topic[] = [];
-  let rows = 0;
   for (const name of new Set(call.request.topics)) {
     const denial = broker.access.check(call, "Topic", name);
     if (denial !== null) {
@@ -44,9 +42,6 @@ function handle(
     for (const slot of topic?.slots ?? []) {
       const epochs = image.epochsOf(slot as Slot); // proof: a topic has slots of the image
       const ranges = rangesOf(epochs, numberOf);
-      rows += 1 + ranges.length;
-      if (rows > responseEntriesMaxOf(broker.budgets))
-        return broker.effects.close(call.connection, "response larger than the limit");
       partitions.push({ leaderEpoch: epochs.current, ranges });
     }
     const errorCode = topic === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE;

@@ -1,7 +1,7 @@
 // DescribeStorage (1001), v0, a Pyralog extension: disk usage, compaction state and availability. Only
 // a partition's leader knows its backlog, so a client sends the request to every node.
 //
-// Errors: UNKNOWN_TOPIC_OR_PARTITION. Too many partitions close the connection.
+// Errors: UNKNOWN_TOPIC_OR_PARTITION.
 
 import type {
   DescribeStorageRequest,
@@ -9,7 +9,6 @@ import type {
 } from "../../../../proto/kafka/1001_describe_storage.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { chunkCount } from "../../../contracts/log/remote_log.ts";
@@ -29,8 +28,6 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
     const status = cleaner.describe(slot);
     const upload = describeUpload(broker, slot);
     if (upload !== null) remote.push(upload);
-    if (partitions.length + remote.length >= responseEntriesMaxOf(broker.budgets))
-      return effects.close(call.connection, "response larger than the limit");
     if (status === null) continue;
     const prefix = image.prefixOf(slot);
     partitions.push({

@@ -17,6 +17,7 @@ import {
   Waiter,
 } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { parkGroupRequest } from "../parked_requests.ts";
 import { truncateReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;
@@ -35,7 +36,10 @@ function handle(broker: Broker, call: JoinCall): void {
     broker.groups.run(
       request.groupId,
       waiter,
-      (shard, operation) => shard.join(operation, waiter, request),
+      (shard, operation) => {
+        shard.join(operation, waiter, request);
+        if (waiter.result === null) parkGroupRequest(call);
+      },
       call,
     );
   });

@@ -10,6 +10,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { parkGroupRequest } from "../parked_requests.ts";
 
 const protocolSince = 5;
 const noBytes = new Uint8Array(0);
@@ -30,7 +31,10 @@ function handle(broker: Broker, call: SyncCall): void {
   broker.groups.run(
     request.groupId,
     waiter,
-    (shard, operation) => shard.sync(operation, waiter, request),
+    (shard, operation) => {
+      shard.sync(operation, waiter, request);
+      if (waiter.result === null) parkGroupRequest(call);
+    },
     call,
   );
 }

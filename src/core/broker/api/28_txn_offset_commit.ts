@@ -21,7 +21,6 @@ const topicIdsSince = 6;
 
 /** Errors that older clients do not handle, and what they get instead. */
 const downgrades = new Map<number, { readonly since: number; readonly code: number }>([
-  [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, { since: 2, code: ErrorCode.COORDINATOR_NOT_AVAILABLE }],
   [ErrorCode.TRANSACTION_ABORTABLE, { since: 4, code: ErrorCode.INVALID_TXN_STATE }],
   [ErrorCode.CONCURRENT_TRANSACTIONS, { since: 5, code: ErrorCode.COORDINATOR_NOT_AVAILABLE }],
   [ErrorCode.GROUP_ID_NOT_FOUND, { since: 6, code: ErrorCode.ILLEGAL_GENERATION }],
@@ -59,6 +58,8 @@ function handle(broker: Broker, call: Call<TxnOffsetCommitRequest, TxnOffsetComm
       owner: ownerOf(call),
     };
     broker.transactions.verifyGroup(groupId, producer, mode, (error) => {
+      // A marker could overtake a commit that waits after its verification, so it starts again.
+      if (error === ErrorCode.COORDINATOR_LOAD_IN_PROGRESS) return broker.postpone(call);
       if (error !== ErrorCode.NONE) return done(downgrade(error), null);
       broker.groups.execute(
         groupId,

@@ -1,7 +1,8 @@
 // DescribeConfigs (32), v1-4: the configs of a topic, this broker, the cluster-wide broker
 // defaults, this broker's loggers, a group or a client metrics subscription. A resource that is
 // listed twice is described once. Any string is a valid group ID, so a small request can produce a
-// huge response; the connection is closed as soon as the response exceeds the row limit.
+// huge response; the connection is closed as soon as the response exceeds the row limit. Topics do
+// not count, because the size of the metadata bounds them, and they share their default entries.
 //
 // Errors per resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, and INVALID_REQUEST for
 // a bad resource type or name.
@@ -56,7 +57,7 @@ function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfi
           });
     const error = description.kind === "rejected" ? description.error : null;
     const configs = description.kind === "entries" ? description.entries : [];
-    for (const { value, synonyms } of configs)
+    for (const { value, synonyms } of resource.resourceType === ResourceType.topic ? [] : configs)
       rows += synonyms.reduce((sum, each) => sum + rowsOf(each.value), rowsOf(value));
     if (rows > responseEntriesMaxOf(broker.budgets))
       return broker.effects.close(call.connection, "response larger than the limit");

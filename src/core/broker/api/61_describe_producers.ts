@@ -2,14 +2,12 @@
 // in Kafka, followers keep none. A repeated partition is described once.
 //
 // Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR.
-// Too many producers close the connection.
 
 import type {
   DescribeProducersRequest,
   DescribeProducersResponse,
 } from "../../../../proto/kafka/61_describe_producers.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { responseEntriesMaxOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
@@ -24,12 +22,9 @@ function handle(
   const topics: { name: string; partitions: PartitionResponse[] }[] = [];
   const seen = new PartitionSet();
   let pending = 1;
-  let entriesLeft = responseEntriesMaxOf(broker.budgets);
   const finishOne = (): void => {
     pending -= 1;
-    if (pending > 0) return;
-    if (entriesLeft >= 0) return broker.reply(call, { throttleTimeMs: 0, topics });
-    broker.effects.close(call.connection, "response larger than the limit");
+    if (pending === 0) broker.reply(call, { throttleTimeMs: 0, topics });
   };
   for (const { name, partitionIndexes } of call.request.topics) {
     const partitions: PartitionResponse[] = [];
@@ -40,8 +35,7 @@ function handle(
       const slot = broker.image.topicByName(name)?.slotOf(partitionIndex);
       const describe = (errorCode: number): void => {
         const isOk = slot !== undefined && errorCode === ErrorCode.NONE;
-        const activeProducers = isOk && entriesLeft >= 0 ? producers.tableOf(slot).describe() : [];
-        entriesLeft -= activeProducers.length;
+        const activeProducers = isOk ? producers.tableOf(slot).describe() : [];
         partitions[i] = { partitionIndex, errorCode, errorMessage: null, activeProducers };
         finishOne();
       };

@@ -10,6 +10,7 @@ import { partitionCost, type WorkQueue } from "../../../limits/work_queue.ts";
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { parkLongPoll } from "../parked_requests.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import {
   none,
@@ -613,6 +614,7 @@ export class Fetches {
     job.isParked = true;
     job.hasWaited = true;
     job.ranges = null;
+    job.deadline = parkLongPoll(job.call, job.deadline, this.#broker.now);
     this.#deadlines.set(job, job.deadline);
     this.#watch(job);
   }

@@ -7,11 +7,12 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type None, none, type Offset, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommitWaiter, SealWaiter } from "../../partition/partition.ts";
-import { isolatedProduceMsMax, creditRequiredMax } from "../../../limits/limits.ts";
+import { isolatedProduceMsMax } from "../../../limits/limits.ts";
 import type { Broker } from "../broker.ts";
 import type { Expiring } from "../expiring_requests.ts";
 import { endpointsOf, hintOf } from "../api/leader_hints.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
+import { ProduceMemory } from "./produce_memory.ts";
 
 export type PartitionResult = Mutable<ProduceResponse["topics"][number]["partitions"][number]>;
 type TopicResult = Omit<ProduceResponse["topics"][number], "partitions"> & {
@@ -19,7 +20,7 @@ type TopicResult = Omit<ProduceResponse["topics"][number], "partitions"> & {
 };
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
-export const replicationTimeoutMessage = "not enough replicas acknowledged in time";
+const replicationTimeoutMessage = "not enough replicas acknowledged in time";
 export const quorumOfflineMessage = "too few replicas are online to commit the batch now";
 const leadershipLostMessage = "leadership changed before the batch committed";
 const unvalidated = { summaries: new Float64Array(0), validationResults: undefined };
@@ -30,8 +31,9 @@ export class PendingProduce implements Expiring {
   /** Who is charged for the batches and their producers. */
   readonly owner: string;
   readonly #receivedAt: number;
-  /** Log space for the batches seen so far. */
-  bytes = 0;
+  readonly memory: ProduceMemory;
+  /** Whether a batch was appended without disk credit, so that the disk may fill up before it. */
+  lacksCredit = false;
   hasLeaderHint = false;
   recordErrorCount = 0;
   /** Whether any batch depends on another node. */
@@ -52,6 +54,7 @@ export class PendingProduce implements Expiring {
     this.#broker = broker;
     this.#call = call;
     this.owner = ownerOf(call);
+    this.memory = new ProduceMemory(broker.budgets, this.owner, call);
     this.#receivedAt = broker.now;
   }
 
@@ -66,7 +69,7 @@ export class PendingProduce implements Expiring {
 
   /** As in Kafka, the timeout bounds the wait for other nodes, not for the local disk. */
   get deadline(): number {
-    if (!this.isReplicated && !this.isLarge) return Infinity;
+    if (!this.isReplicated && !this.lacksCredit) return Infinity;
     const { timeoutMs } = this.request;
     return (
       this.#receivedAt +
@@ -74,17 +77,12 @@ export class PendingProduce implements Expiring {
     );
   }
 
-  /** The listener waits for disk credit before it submits a request, but not for this much. */
-  get isLarge(): boolean {
-    return this.bytes > creditRequiredMax;
-  }
-
   /**
    * Whether each entry is a batch in flight to this node's disk, which bounds their number and their
    * wait. Tracking such requests for a disconnect would cost a single node much of its throughput.
    */
   get isOnlyOnLocalDisk(): boolean {
-    if (this.isReplicated || this.isLarge || this.hasWaited || this.hasWaiter) return false;
+    if (this.isReplicated || this.lacksCredit || this.hasWaited || this.hasWaiter) return false;
     let entryCount = 0;
     for (const { partitions } of this.topics) entryCount += Math.max(1, partitions.length);
     return entryCount === this.#remaining;
@@ -161,7 +159,7 @@ export class PendingProduce implements Expiring {
     this.#release();
   }
 
-  /** The batches still commit, but the entries of the request are no longer charged to its owner. */
+  /** The batches still commit, but no response needs the entries of the request. */
   onConnectionClosed(): void {
     this.#release();
   }
@@ -179,6 +177,7 @@ export class PendingProduce implements Expiring {
 
   #respond(): void {
     this.#isComplete = true;
+    this.memory.onResponse();
     this.#broker.expiring.delete(this);
     if (this.request.acks !== 0) {
       const { topics } = this;
@@ -192,6 +191,7 @@ export class PendingProduce implements Expiring {
     if (this.#hasError())
       this.#broker.effects.close(this.#call.connection, "produce with acks=0 failed");
     else this.#broker.effects.reply(this.#call, null);
+    this.#call.reservation?.release();
   }
 
   #hasError(): boolean {
@@ -213,6 +213,7 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   readonly #producerEpoch: number;
   readonly #baseSequence: number;
   #isAbandoned = false;
+  #bytes = 0;
 
   constructor(
     broker: Broker,
@@ -233,7 +234,14 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
     return this;
   }
 
-  markPending(): void {
+  get isCharged(): boolean {
+    return true;
+  }
+
+  /** `bytes` is the memory that the leader keeps until the outcome. */
+  markPending(bytes: number): void {
+    this.#bytes = bytes;
+    this.#pending.memory.charge(bytes);
     this.#result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
     this.#pending.addBatch();
   }
@@ -253,6 +261,7 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   }
 
   committed(): void {
+    this.#pending.memory.charge(-this.#bytes);
     if (this.#hasResult) return;
     this.#result.errorCode = ErrorCode.NONE;
     this.#pending.completeBatch();
@@ -267,6 +276,7 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   }
 
   #reject(slot: Slot, code: number): void {
+    this.#pending.memory.charge(-this.#bytes);
     reserveSequence(this.#broker, slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
     if (this.#hasResult) return;
     clearOffsets(this.#result);

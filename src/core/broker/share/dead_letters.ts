@@ -306,10 +306,11 @@ export class DeadLetters {
   }
 
   *#append(slot: Slot, { request, owner }: ShareMessage<"dead-letters">, batch: Uint8Array) {
-    const { partitions, image } = this.#host;
+    const { budgets, partitions, image } = this.#host;
     let code = yield* waitFor<number>((done) => partitions.whenOpen(slot, done));
     if (code === ErrorCode.NONE) code = partitions.checkAppend(slot, batch.byteLength);
-    if (code === ErrorCode.NONE && !partitions.canRetain(slot, batch.byteLength, owner))
+    // The sender retries, and no listener slows it down.
+    if (code === ErrorCode.NONE && budgets.replication.isExhausted(owner))
       code = ErrorCode.NOT_ENOUGH_REPLICAS;
     if (code === ErrorCode.NONE) {
       const count = batchRecordsCount(viewOf(batch), 0);

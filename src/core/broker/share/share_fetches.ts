@@ -12,6 +12,7 @@
 
 import { partitionCost } from "../../../limits/work_queue.ts";
 import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
+import { parkLongPoll } from "../parked_requests.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
@@ -46,7 +47,7 @@ interface Job {
   readonly isLoggedIn: () => boolean;
   readonly session: ShareSession;
   readonly parts: readonly FetchedPartition[];
-  readonly deadline: number;
+  deadline: number;
   readonly bytesMax: number;
   readonly watched: Map<LoadedPartition, SessionPartition>;
   /** Null once it has been called. */
@@ -254,6 +255,7 @@ export class ShareFetches {
     const isOver = this.#host.now >= job.deadline && !isPending;
     if (isOver || this.#mustReroute(job)) return this.#complete(job);
     job.hasWaited = true;
+    job.deadline = parkLongPoll(job.call, job.deadline, this.#host.now);
     this.#deadlines.set(job, job.deadline);
   }
 

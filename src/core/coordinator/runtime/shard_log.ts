@@ -6,10 +6,11 @@
 // operations wait too, because they may have seen uncommitted state. If an append fails, the shard
 // is unloaded, waiting clients get a retriable error, and the next request loads it again.
 //
-// Uncommitted batches, and the results that wait for them, are charged to the `replication` pool. A
-// shard that has a backlog of them rejects the requests of an owner that has no room there.
+// Uncommitted batches, and the results that wait for them, are charged to the `replication` pool. While
+// a shard has a backlog of them, the requests of an owner that has no room there wait for its commits.
 
 import type { WorkQueue } from "../../../limits/work_queue.ts";
+import { FairQueue } from "../../../limits/fair_queue.ts";
 import type { Holding } from "../../../limits/budget.ts";
 import { buildBatch, type NewRecord, readBatch } from "../../../wire/records.ts";
 import { batchAttributes, batchBytes, batchProducerId } from "../../../wire/batch.ts";
@@ -50,7 +51,6 @@ export interface CoordinatorHost extends Environment {
     | "highWatermarkOf"
     | "endOf"
     | "checkAppend"
-    | "canRetain"
     | "append"
     | "isOpen"
     | "epochOf"
@@ -125,8 +125,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #unloadCount = 0;
   /** Null unless the state is "loaded". */
   #shard: S | null = null;
-  /** Requests that arrived during the load. Empty in the other states. */
-  #parked: ShardRequest<S, R, E>[] = [];
+  /** Requests that wait for room, by payer. During the load, all wait under the node's name. */
+  #parked = new FairQueue<string, ShardRequest<S, R, E>>();
   /** Every request that has no response yet. */
   readonly #waiting = new Set<Reply>();
   /** In log order. The first `#staged` have been appended to the partition. */
@@ -176,7 +176,12 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   /** Whether a tick would have no effect. */
   get isIdle(): boolean {
     const hasWork = this.#appends.length > 0 || this.#awaitsCommit || this.#waitingSince < Infinity;
-    return this.#state === "loaded" && !hasWork && this.#shard?.hasTimers === false;
+    return (
+      this.#state === "loaded" &&
+      !hasWork &&
+      this.#parked.size === 0 &&
+      this.#shard?.hasTimers === false
+    );
   }
 
   get isLoading(): boolean {
@@ -200,26 +205,37 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
 
   /** Runs `plan` once the shard is loaded. The waiter always completes exactly once. */
   run(request: ShardRequest<S, R, E>): void {
-    const { waiter } = request;
-    if (this.#shard !== null && this.#state === "loaded") {
-      this.#waiting.add(waiter);
-      return this.#admit(this.#shard, request);
-    }
-    if (this.#parked.length >= coordinatorRequestsParkedMax)
-      return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    const { waiter, sender, key } = request;
+    const shard = this.#shard;
+    const payer = shard === null ? nodeOwner : (partsOf(sender)[1] ?? this.#memory.ownerOf(key));
     this.#waiting.add(waiter);
-    this.#parked.push(request);
+    if (shard !== null && this.canRun(payer)) return this.#admit(shard, payer, request);
+    if (this.#parked.sizeOf(payer) >= coordinatorRequestsParkedMax)
+      return this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    this.#parked.add(payer, request);
     if (this.#state === "closed") this.#load();
   }
 
-  #admit(shard: S, { waiter, plan, sender, key }: ShardRequest<S, R, E>): void {
-    const [call, owner] = partsOf(sender);
-    const payer = owner ?? this.#memory.ownerOf(key);
+  /** Whether the loaded shard would run a request of this owner at once. */
+  canRun(payer: string): boolean {
+    return this.#parked.sizeOf(payer) === 0 && this.#hasRoom(payer);
+  }
+
+  #hasRoom(payer: string): boolean {
     const { replication } = this.#host.budgets;
-    if (this.#uncommittedBytes > backlogBytesMin && !replication.canCharge(payer, 1)) {
-      replication.recordRejection(payer);
-      return this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    return this.#uncommittedBytes <= backlogBytesMin || replication.canCharge(payer, 1);
+  }
+
+  #admitParked(shard: S): void {
+    for (const [payer, request] of this.#parked.heads()) {
+      if (this.#shard !== shard || !this.#hasRoom(payer)) continue;
+      this.#parked.take(request);
+      this.#admit(shard, payer, request);
     }
+  }
+
+  #admit(shard: S, payer: string, { waiter, plan, sender }: ShardRequest<S, R, E>): void {
+    const [call, owner] = partsOf(sender);
     this.#execute(shard, plan, owner, payer);
     const last = this.#appends.at(-1);
     if (call !== null && last !== undefined) this.#charge(last, payer, sizeOf(waiter.result));
@@ -261,6 +277,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     if (this.#host.now - this.#waitingSince >= appendTimeoutMs)
       return this.#unload(ErrorCode.REQUEST_TIMED_OUT);
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted();
+    if (this.#shard !== null && this.#parked.size > 0) this.#admitParked(this.#shard);
     if (this.#shard === null || this.#state !== "loaded") return;
     if (this.#shard.hasTimers)
       this.#execute(this.#shard, (shard, operation) => shard.tick(operation));
@@ -440,7 +457,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#staged = 0;
     this.#waitingSince = Infinity;
     this.#awaitsCommit = false;
-    this.#parked = [];
+    this.#parked = new FairQueue();
     this.#retryAt = this.#host.now + loadRetryMs;
     const waiting = [...this.#waiting];
     this.#waiting.clear();
@@ -542,11 +559,14 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#shard = shard;
     this.#state = "loaded";
     this.#blockedSince = this.#host.now;
-    this.#execute(shard, (_, operation) => shard.finishLoading(operation));
     const parked = this.#parked;
-    this.#parked = [];
+    this.#parked = new FairQueue();
+    this.#execute(shard, (_, operation) => shard.finishLoading(operation));
     // An earlier request may have unloaded the shard, which already failed the rest.
-    for (const request of parked) if (this.#shard === shard) this.#admit(shard, request);
+    for (const [, request] of parked.heads()) {
+      parked.take(request);
+      if (this.#shard === shard) this.run(request);
+    }
   }
 }
 

@@ -3,9 +3,11 @@
 //
 // A marker in flight takes far more memory than its transaction is charged for, so a delivery first
 // waits for room in the `replication` pool. A transactional ID has one prepared transaction at a time,
-// so the order in which deliveries start does not matter.
+// so the order in which deliveries start does not matter. One that takes long moves to the `stalled`
+// budget, so that a partition without a quorum does not hold up its owner's other transactions.
 
-import type { Reservation } from "../../../limits/budget.ts";
+import type { Holding, Reservation } from "../../../limits/budget.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
@@ -30,6 +32,9 @@ interface Delivery {
   readonly message: Omit<TransactionMessage<"marker-request">, "partitions">;
   /** The markers that are not committed. */
   readonly remaining: Map<Slot, Target>;
+  readonly reservation: Reservation;
+  /** When it counts as stalled, in monotonic ms. */
+  readonly stalledAt: number;
   readonly done: () => void;
 }
 
@@ -40,7 +45,7 @@ const markerCost = 200;
 export class MarkerSender {
   readonly #host: CoordinatorHost;
   /** The memory of each delivery that has not ended, and its shard. It is also its scope of work. */
-  readonly #reservations = new Map<Reservation, Slot>();
+  readonly #reservations = new Map<Reservation, { shard: Slot; stalled: Holding }>();
 
   constructor(host: CoordinatorHost) {
     this.#host = host;
@@ -57,31 +62,37 @@ export class MarkerSender {
     // The delivery itself counts as one more marker.
     const count = transaction.partitions.values().reduce((sum, { size }) => sum + size, 1);
     const deliver = (): void =>
-      this.#deliver(shard, transaction, () => {
+      this.#deliver(shard, transaction, reservation, () => {
         this.#end(reservation);
         done();
       });
     const reservation: Reservation = budgets.replication.reserve(owner, markerBytes * count, () =>
       work.defer(owner, reservation, markerCost * count, deliver),
     );
-    this.#reservations.set(reservation, shard);
+    this.#reservations.set(reservation, { shard, stalled: budgets.stalled.hold(nodeOwner) });
     if (reservation.isGranted) work.run(owner, reservation, markerCost * count, deliver);
   }
 
   /** The shard was unloaded. Its next load starts the deliveries again. */
   cancel(shard: Slot): void {
     for (const [reservation, each] of this.#reservations)
-      if (each === shard) this.#end(reservation);
+      if (each.shard === shard) this.#end(reservation);
     this.#host.partitions.peers.requests.cancel(shard, "marker-response");
   }
 
   #end(reservation: Reservation): void {
+    this.#reservations.get(reservation)?.stalled.resize(0);
     this.#reservations.delete(reservation);
     this.#host.work.cancel(reservation);
     reservation.release();
   }
 
-  #deliver(shard: Slot, transaction: Transaction, done: () => void): void {
+  #deliver(
+    shard: Slot,
+    transaction: Transaction,
+    reservation: Reservation,
+    done: () => void,
+  ): void {
     const { partitions, settings } = this.#host;
     const request = partitions.peers.requests.open({
       slot: shard,
@@ -104,7 +115,8 @@ export class MarkerSender {
       transactionVersion: transaction.version,
     };
     const remaining = this.#targetsOf(transaction);
-    const delivery: Delivery = { shard, request, message, remaining, done };
+    const stalledAt = this.#host.now + responseTimeoutMs;
+    const delivery: Delivery = { shard, request, message, remaining, reservation, stalledAt, done };
     request.send();
   }
 
@@ -148,6 +160,7 @@ export class MarkerSender {
 
   #advance(delivery: Delivery): void {
     const { image, now } = this.#host;
+    if (now >= delivery.stalledAt) this.#moveToStalled(delivery);
     const due: Target[] = [];
     for (const [slot, target] of delivery.remaining) {
       if (image.slotTopic(slot)?.id !== target.topicId) delivery.remaining.delete(slot);
@@ -160,6 +173,13 @@ export class MarkerSender {
     for (const [leader, partitions] of Map.groupBy(due, ({ slot }) => image.leaderOf(slot)))
       send(this.#host, leader, delivery.shard, { ...delivery.message, partitions });
     this.#finishIfDone(delivery);
+  }
+
+  #moveToStalled({ reservation, remaining }: Delivery): void {
+    const bytes = markerBytes * (1 + remaining.size);
+    if (!reservation.isGranted || !this.#host.budgets.stalled.canCharge(nodeOwner, bytes)) return;
+    this.#reservations.get(reservation)?.stalled.resize(bytes);
+    reservation.release();
   }
 
   #finishIfDone(delivery: Delivery): void {

@@ -13,7 +13,7 @@
 import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
 import type { Reservation } from "../../../limits/budget.ts";
-import { ownerOf } from "../../../limits/memory_plan.ts";
+import { ownerOf, responseBytesMaxOf } from "../../../limits/memory_plan.ts";
 import { bytesPerConnection, type TableConnection } from "../../admission/connection_table.ts";
 import { dropFirst } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
@@ -43,6 +43,7 @@ import { ConnectionThrottle } from "../../access/quotas/connection_throttle.ts";
 import { closeSocket } from "../../runtime/close_socket.ts";
 import { descriptorOf } from "../../runtime/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
+import type { Pause } from "./pause_log.ts";
 import { Output } from "./output.ts";
 import { ConnectionMemory, unchargedBytesMax } from "./connection_memory.ts";
 import { elementsMaxOf } from "../../admission/request_elements.ts";
@@ -133,6 +134,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     readonly reservation: Reservation | null;
   }[] = [];
   #isPaused = false;
+  #pausedAt = 0;
   #isClosed = false;
   #isFinishing = false;
   /** When the client last sent a byte, got a response or could continue to send, in monotonic ms. */
@@ -267,6 +269,12 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     return { sending: isReceiving ? now - this.lastActive : 0, reading: now - this.#lastSentAt };
   }
 
+  pauseAt(now: number): Pause | null {
+    if (!this.#isPaused) return null;
+    const cause = this.#diskWaitStart > 0 ? "disk" : this.#memory.pauseCause(this.hasProduced);
+    return cause && { owner: this.owner, cause, pausedMs: Math.round(now - this.#pausedAt) };
+  }
+
   get #isProducing(): boolean {
     return this.#inFlight.length > 0 && !this.#isExclusive;
   }
@@ -348,7 +356,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     // The node may keep a request after a disconnect, and it does not respond to one that it cancels.
     for (const { apiKey, reservation } of this.#inFlight.splice(0))
       if (isFetch(apiKey)) reservation?.release();
-      else if (reservation?.isGranted)
+      else if (apiKey !== produceKey && reservation?.isGranted)
         this.#host.defer(() => reservation.release(), receiveTimeoutMs);
     this.#outOfOrder.clear();
     this.#outOfOrderBytes = 0;
@@ -382,7 +390,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const pendingBytes = this.#output.pendingBytes + this.#outOfOrderBytes;
     if (pendingBytes > connectionOutputBytesMax || this.#memory.hasTooMuchOutput) return false;
     const needsMemory = isProduce || end - start > unchargedBytesMax || this.#memory.isWaiting;
-    if (needsMemory && !this.#memory.reserve(end - start)) return false;
+    if (needsMemory && !this.#memory.reserve(end - start, isProduce)) return false;
     if (this.#host.quotas.isActive && this.isEstablished) {
       const header = decodeRequestHeader(bytes, start, end);
       const clientId = isRejected(header) ? null : header.clientId;
@@ -548,8 +556,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const writer = isNext ? this.#output.writer() : takeScratch();
     if (isNext && isFetch(api.key)) writer.holes = [];
     // The first batch of a fetch can be larger than the pool.
-    const poolBytes = isFetch(api.key) ? Infinity : this.#host.budgets.responses.capacity;
-    const bytesMax = Math.min(responseBytesMax, poolBytes);
+    const bytesMax = isFetch(api.key) ? responseBytesMax : responseBytesMaxOf(this.#host.budgets);
     if (
       response !== null &&
       !encode(writer, api, call, this.throttle.onResponse(call, response), bytesMax)
@@ -620,6 +627,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const mustPause = decoder.isPaused || !canReceive || isOwnerFull || isThrottled;
     if (this.#isClosed || mustPause === this.#isPaused) return;
     this.#isPaused = mustPause;
+    this.#pausedAt = this.#host.now();
     if (this.#isPaused) return this.#socket.pause();
     this.lastActive = this.#host.now();
     this.#socket.resume();

@@ -5,10 +5,13 @@
 // queued.max.request.bytes, which mutes the channel.
 //
 // Bun delivers up to 512 KiB at a time, so a waiting connection has already received some bytes. They
-// have an allowance of their own, or they could keep their requests from ever getting room.
+// have an allowance of their own, or they could keep their requests from ever getting room. So do small
+// requests other than Produce: a member's heartbeats wait for its commit, which must not wait for a burst.
 
 import type { Holding, Reservation } from "../../../limits/budget.ts";
 import type { Budgets } from "../../../limits/memory_plan.ts";
+import { smallRequestBytesMax } from "../../../limits/limits.ts";
+import type { PauseCause } from "./pause_log.ts";
 
 /** The estimate of a connection's memory covers one request of this size, such as a heartbeat. */
 export const unchargedBytesMax = 1024;
@@ -17,6 +20,7 @@ export class ConnectionMemory {
   readonly #budgets: Budgets;
   readonly #owner: string;
   readonly #unreadOwner: string;
+  readonly #smallOwner: string;
   readonly #isLoggedIn: boolean;
   readonly #onGranted: () => void;
   readonly #unread: Holding;
@@ -34,6 +38,7 @@ export class ConnectionMemory {
     this.#budgets = budgets;
     this.#owner = owner;
     this.#unreadOwner = `${owner} (waiting)`;
+    this.#smallOwner = `${owner} (small requests)`;
     this.#isLoggedIn = isLoggedIn;
     this.#onGranted = onGranted;
     const { logins, requests, responses } = budgets;
@@ -42,9 +47,10 @@ export class ConnectionMemory {
   }
 
   /** Whether the next request, of `bytes`, has its memory. If not, `onGranted` is called once it has. */
-  reserve(bytes: number): boolean {
+  reserve(bytes: number, mayBeProduce = true): boolean {
     if (!this.#isLoggedIn) return true;
-    this.#next ??= this.#budgets.requests.reserve(this.#owner, bytes, this.#onGranted);
+    const owner = mayBeProduce || bytes > smallRequestBytesMax ? this.#owner : this.#smallOwner;
+    this.#next ??= this.#budgets.requests.reserve(owner, bytes, this.#onGranted);
     return this.#next.isGranted;
   }
 
@@ -89,6 +95,12 @@ export class ConnectionMemory {
   get hasTooMuchOutput(): boolean {
     const { responses } = this.#budgets;
     return responses.borrowed > 0 && responses.heldBy(this.#owner) > responses.limit;
+  }
+
+  /** Null unless the connection has to wait for one of the pools. */
+  pauseCause(isProducer: boolean): PauseCause | null {
+    if (this.hasTooMuchOutput) return "response memory";
+    return this.isWaiting || this.hasTooMuchUnread(isProducer) ? "request memory" : null;
   }
 
   release(): void {

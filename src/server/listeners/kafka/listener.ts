@@ -13,6 +13,7 @@ import type { ServerTls } from "../../config/certificates.ts";
 import type { Host } from "../../host/host.ts";
 import type { Fields } from "../../observability/log.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
+import { PauseLog } from "./pause_log.ts";
 import { closeSocket } from "../../runtime/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
 import { listen } from "../../runtime/listen.ts";
@@ -53,6 +54,7 @@ export class KafkaListener {
   readonly #host: Host;
   readonly #pool: AssemblyPool;
   readonly #connections = new Set<KafkaConnection>();
+  readonly #pauses = new PauseLog();
   limits: KafkaLimits;
   /** Requests above the size limit since the last sweep. The line describes the last one. */
   #tooLarge: (Fields & { readonly count: number }) | null = null;
@@ -241,6 +243,8 @@ export class KafkaListener {
   sweep(now: number): void {
     if (this.#tooLarge !== null) this.#host.log("warn", "request-too-large", this.#tooLarge);
     this.#tooLarge = null;
+    const paused = this.#pauses.take(now, this.#connections);
+    if (paused !== null) this.#host.log("warn", "clients-paused", paused);
     const { requests, responses } = this.#host.budgets;
     for (const connection of this.#connections) {
       const { lastActive, owner } = connection;

@@ -71,6 +71,8 @@ export class Clients {
     const host = this.#environment.random.pick(leaders);
     this.#values += 1;
     const count = 1 + this.#environment.random.below(3);
+    // In production, the listener stops reading.
+    if ((host.replicator?.member.replicaOf(slot).parked?.length ?? 0) >= 6) return;
     const { bootCount } = host;
     const pending = { host, bootCount };
     let isComplete = false;

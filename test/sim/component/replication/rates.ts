@@ -15,8 +15,6 @@ export const limits: ReplicationLimits = {
   laggingMs: 200,
   gapEpochMsMin: 100,
   gapEpochMsMax: 800,
-  parkedBatchesMax: 6,
-  parkedBytesMax: 64,
   earlyMessagesMax: 8,
   earlyBytesMax: 48,
   repairsInFlightMax: 2,
