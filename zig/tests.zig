@@ -14,6 +14,7 @@ test {
     _ = @import("store/background/unowned.zig");
     _ = @import("store/background/pacer.zig");
     _ = @import("store/read/continuations.zig");
+    _ = @import("store/read/lookahead.zig");
     _ = @import("store/tests/summary_test.zig");
     _ = @import("store/tests/usage_test.zig");
     _ = @import("store/tests/sort_test.zig");

@@ -5,6 +5,7 @@
 //! Sorted runs are read this way too. After one large read, the kernel would read as much ahead, into
 //! other streams' batches, and writes would wait behind both.
 
+const std = @import("std");
 const File = @import("../../os/io.zig").File;
 
 /// A chunk at least this large amortizes its own search and read.
@@ -85,8 +86,9 @@ pub const Lookahead = struct {
         var index = lookahead.taken -| 1;
         var bytes: u32 = 0;
         for (0..prefetch_reads_max) |_| {
-            if (index == lookahead.count or bytes >= prefetch_bytes_max) return;
+            if (index == lookahead.count) return;
             const read = lookahead.read_from(index);
+            if (bytes > 0 and bytes + read.bytes > prefetch_bytes_max) return;
             if (index >= lookahead.prefetched) {
                 io.prefetch(file, lookahead.runs[index].offset, read.bytes);
                 lookahead.prefetched = read.next;
@@ -130,3 +132,18 @@ pub const Lookahead = struct {
         Store.SealedIndex.list_runs(store, cursor.query.stream, chunk, lookahead) catch {};
     }
 };
+
+test "lookahead: prefetches no read that would exceed the limit in bytes" {
+    var io: struct {
+        bytes: u32 = 0,
+
+        fn prefetch(io: *@This(), _: File, _: u32, bytes: u32) void {
+            io.bytes += bytes;
+        }
+    } = .{};
+    const length = prefetch_bytes_max / 2 - 8;
+    var lookahead: Lookahead = .{ .limit = 3, .bytes_left = 3 * length };
+    for ([_]u32{ 0, 1, 2 }) |nth| _ = lookahead.add(nth, .{ .offset = nth * length, .length = length, .end = nth + 1 });
+    lookahead.prefetch(&io, undefined);
+    try std.testing.expectEqual(2 * length, io.bytes);
+}
