@@ -332,7 +332,7 @@ async function run(name: string, load: (node: Node) => Promise<void>): Promise<v
     for (const connection of connections) connection.close();
     if (follower.running) process.kill(follower.pid, "SIGCONT");
     await cluster.dispose();
-    for (const volume of volumes) await volume.dispose();
+    for (const volume of volumes) volume.dispose();
   }
 }
 
