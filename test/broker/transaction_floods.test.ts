@@ -46,6 +46,17 @@ test("transaction floods: batches that wait for a verification are charged", () 
   expect(charge.mock.calls.filter(([, bytes]) => bytes > 0)).toHaveLength(5000);
 });
 
+test("transaction floods: a batch that waits for its verification holds up no other request", () => {
+  const producer = new TestProducer(startCluster(), 1);
+  const { coordinator } = producer;
+  const { requests } = coordinator.node.broker.budgets;
+  const reservation = requests.reserve("127.0.0.1", 10_000, () => {});
+  const createCall = coordinator.createCall.bind(coordinator);
+  coordinator.createCall = (...call) => ({ ...createCall(...call), reservation });
+  flood(producer, 11, 1);
+  expect(requests.reserve("127.0.0.1", requests.limit, () => {}).isGranted).toBe(true);
+});
+
 test.each([1, 2] as const)(
   "transaction floods: an inherited ID grows at its client's expense (protocol %d)",
   (protocol) => {

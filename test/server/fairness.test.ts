@@ -131,13 +131,15 @@ test("server: a long pause is logged with its cause, and a small request does no
   expect(lines).toMatchObject([null, { count: 3, cause: "request memory", pausedMs: 3000 }, null]);
   const [peer, writer] = [new MemorySocket(), new Writer()];
   const request = {
-    clientSoftwareName: "x".repeat(2000),
+    clientSoftwareName: "x".repeat(20_000),
     clientSoftwareVersion: "1",
     clusterId: null,
     nodeId: none,
   };
   encodeRequestFrame(apis.ApiVersions, 3, 5, "", writer, request);
-  node.receive(node.connect(peer), writer.written());
+  const connection = node.connect(peer);
+  node.receive(connection, writer.written().subarray(0, 1400));
+  node.receive(connection, writer.written(1400));
   expect(responseIds(peer)).toEqual([5]);
 });
 

@@ -100,6 +100,11 @@ export class FrameDecoder {
     return this.#frameBytes;
   }
 
+  /** The byte at `index` after that frame's length, or undefined if it has not arrived. */
+  peek(index: number): number | undefined {
+    return 4 + index < this.#filled ? this.#assembly?.[4 + index] : undefined;
+  }
+
   /** Memory of that frame. It grows with the received bytes, not with the announced size. */
   get assemblyBytes(): number {
     return this.#assembly?.byteLength ?? 0;

@@ -82,6 +82,7 @@ export class InjectedFailures implements FailureHooks {
     const { effect } = failure;
     const reject = (code: number): true => {
       const response = errorResponse(api, call.version, call.request, code);
+      call.reservation?.release();
       // As in Kafka, a producer with acks=0 learns of an error from the closed connection.
       if (expectsNoResponse(api, call.request)) connection.close("injected failure");
       else connection.respond({ ...call, summaries: new Float64Array(0) }, response);

@@ -196,6 +196,8 @@ function planPartition(
   };
   if (transactionalId === null)
     return broker.partitions.producers.whenReady(slot, producerId >= 0, resume);
+  // The coordinator may be unavailable, which must not stop the owner's other producers.
+  pending.call.reservation?.park();
   const mode = pending.version >= addsPartitionSince ? "add" : "verify";
   broker.transactionalBatches.admit(
     slot,

@@ -311,7 +311,9 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   /** A throttled client must not keep memory from its owner's other clients while it waits. */
   readonly #canReceive = (frameBytes: number): boolean =>
     frameBytes <= unchargedBytesMax ||
-    (this.throttle.isMuted ? this.#memory.hasReservation : this.#memory.reserve(frameBytes));
+    (this.throttle.isMuted
+      ? this.#memory.hasReservation
+      : this.#memory.reserve(frameBytes, (this.#decoder.peek(1) ?? produceKey) === produceKey));
 
   /** Called when the socket is writable again. */
   onDrain(): void {

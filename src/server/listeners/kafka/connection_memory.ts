@@ -10,11 +10,12 @@
 
 import type { Holding, Reservation } from "../../../limits/budget.ts";
 import type { Budgets } from "../../../limits/memory_plan.ts";
-import { smallRequestBytesMax } from "../../../limits/limits.ts";
 import type { PauseCause } from "./pause_log.ts";
 
 /** The estimate of a connection's memory covers one request of this size, such as a heartbeat. */
 export const unchargedBytesMax = 1024;
+/** Enough for a commit of 50,000 partitions. */
+const smallBytesMax = 1024 * 1024;
 
 export class ConnectionMemory {
   readonly #budgets: Budgets;
@@ -47,9 +48,9 @@ export class ConnectionMemory {
   }
 
   /** Whether the next request, of `bytes`, has its memory. If not, `onGranted` is called once it has. */
-  reserve(bytes: number, mayBeProduce = true): boolean {
+  reserve(bytes: number, mayBeProduce: boolean): boolean {
     if (!this.#isLoggedIn) return true;
-    const owner = mayBeProduce || bytes > smallRequestBytesMax ? this.#owner : this.#smallOwner;
+    const owner = mayBeProduce || bytes > smallBytesMax ? this.#owner : this.#smallOwner;
     this.#next ??= this.#budgets.requests.reserve(owner, bytes, this.#onGranted);
     return this.#next.isGranted;
   }
