@@ -185,8 +185,9 @@ async function compareEvents(clusters: readonly ColdCluster[], options: Options)
     const sides = able.map((cluster) => ({ name: cluster.name, measure: () => measure(cluster) }));
     await compare(sides, { ...options, pairs }, workload);
   };
+  const strategies = copysetStrategies.filter((each) => workloads.includes(each));
   const runFailovers = async (state: string) => {
-    for (const strategy of copysetStrategies.filter((each) => workloads.includes(each)))
+    for (const strategy of strategies)
       for (const [event, signal] of [
         ["kill", "SIGKILL"],
         ["stop", "SIGTERM"],
@@ -196,7 +197,8 @@ async function compareEvents(clusters: readonly ColdCluster[], options: Options)
         );
   };
   // The first failover runs code that is not compiled yet, which would flatter the later ones.
-  if (!quick) for (const cluster of clusters) await cluster.failOver("SIGKILL");
+  if (!quick && strategies.length > 0)
+    for (const cluster of clusters) await cluster.failOver("SIGKILL");
   await runFailovers("empty");
   for (const cluster of clusters) {
     await cluster.setStrategy("per_partition");
@@ -217,8 +219,13 @@ export async function benchCold(options: Options): Promise<void> {
     cleanup.adopt(new Volume("ext4", size, undefined, cloudLimits), (each) => each.dispose()),
   );
   const layout = {
-    // The systems share the volumes, so the scrubber would also read during the others' runs.
-    settings: ["storage.scrub_rate=0", ...options.settings],
+    settings: [
+      // The systems share the volumes, so the scrubber would also read during the others' runs.
+      "storage.scrub_rate=0",
+      // A node that keeps failing waits ever longer for its leaderships, unless a rebalance moves them.
+      "kafka.pyralog_auto_rebalance_delay_ms=5000",
+      ...options.settings,
+    ],
     kafkaMemberSettings: () => ({ "leader.imbalance.check.interval.seconds": "5" }),
     parentOf: (id: number) => elementAt(volumes, id - 1).path,
   };

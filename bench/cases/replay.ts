@@ -37,9 +37,11 @@ async function fill({ system }: Server, topic: string, batch: Uint8Array, rounds
 /** Waits up to five minutes for sorting and writeback to end. */
 export async function waitForWrites(volume: Volume): Promise<void> {
   for (let tries = 0; tries < 100; tries += 1) {
-    const before = volume.traffic().writtenBytes;
+    const before = volume.traffic();
     await Bun.sleep(3000);
-    if (volume.traffic().writtenBytes - before < 1e6) return;
+    const { readBytes, writtenBytes } = volume.traffic();
+    // A sort reads for seconds before its output reaches the volume.
+    if (writtenBytes - before.writtenBytes < 1e6 && readBytes - before.readBytes < 1e6) return;
   }
   throw new Error("the server is still writing to its volume after five minutes");
 }
