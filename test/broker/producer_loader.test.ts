@@ -48,6 +48,9 @@ class Loads {
   pageSize = 10;
   isTransactional = false;
   isConclusive = true;
+  isNeeded = true;
+  /** The offset of the snapshot that every replica has, or 0. */
+  snapshotAt = 0;
   /** An offset that no replica has. */
   gap = -1;
   /** A node that cannot read the batch at offset 15. */
@@ -104,7 +107,7 @@ class Loads {
   start(slot: number, limit: number): void {
     this.#limit = limit;
     this.#loader.load(slot as Slot, offset(limit), {
-      isNeeded: () => true,
+      isNeeded: () => this.isNeeded,
       done: (table) => this.tables.set(slot, table),
     });
   }
@@ -120,7 +123,8 @@ class Loads {
   }
 
   respondTo({ to, request, from }: Request): void {
-    const snapshot = { kind: "snapshot-response", at: 0, state: noBytes, isConclusive: true };
+    const at = this.snapshotAt;
+    const snapshot = { kind: "snapshot-response", at, state: this.stateAt(at), isConclusive: true };
     this.#plans.get(request)?.onResponse(to, from === undefined ? snapshot : this.#read(to, from));
   }
 
@@ -197,6 +201,16 @@ describe("producer loader", () => {
       loads.expectLoaded(0);
     },
   );
+
+  test("a load that no client needs does not replay a long log after an old snapshot", () => {
+    const loads = Object.assign(new Loads([[0]], 1), { isNeeded: false, snapshotAt: 5 });
+    loads.start(0, 1e9);
+    loads.run();
+    expect([loads.tables.get(0), loads.sentCount]).toEqual([null, 0]);
+    loads.start(0, 2000);
+    loads.run();
+    loads.expectLoaded(0);
+  });
 
   test("a load fails without reading on if only an offline replica can fill a gap", () => {
     const loads = new Loads([[0], [1]], 1);

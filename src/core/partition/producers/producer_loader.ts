@@ -43,7 +43,7 @@ interface Progress {
 }
 
 interface Caller {
-  /** Whether the state is worth replaying a long log that has no snapshot. */
+  /** Whether the state is worth replaying a long log. */
   isNeeded(): boolean;
   /** Gets null if I/O errors or offline replicas prevent a read quorum, or if a marker may be missing. */
   done(table: ProducerTable | null): void;
@@ -71,8 +71,11 @@ interface Load {
 const poolBytesPerLoadedAborted = 2048;
 /** They keep one byte of pages for this many. Parsed, a page is three times larger. */
 const poolBytesPerPageByte = 64;
-/** Lets a partition get its first snapshot if its first leader failed before writing one. */
-const unneededOffsetsMax = 1000;
+/**
+ * The offsets that a load replays only to renew the snapshot. Ten seconds of the fastest producer fit
+ * after a snapshot. A log that 0.4.0 wrote can have terabytes without one.
+ */
+const unneededOffsetsMax = { afterSnapshot: 10_000_000, withoutSnapshot: 1000 } as const;
 
 export class ProducerLoader implements PartitionFeature {
   readonly #env: Environment;
@@ -122,8 +125,10 @@ export class ProducerLoader implements PartitionFeature {
   }
 
   #startHeaders(load: Load): void {
-    const isLong = load.limit - this.#env.image.tailStartOf(load.slot) > unneededOffsetsMax;
-    if (load.replay.replayedTo === 0 && isLong && !load.caller.isNeeded())
+    const { replayedTo } = load.replay;
+    const start = this.#env.image.tailStartOf(load.slot);
+    const countMax = unneededOffsetsMax[replayedTo > 0 ? "afterSnapshot" : "withoutSnapshot"];
+    if (load.limit - Math.max(start, replayedTo) > countMax && !load.caller.isNeeded())
       return this.#finish(load, false);
     load.phase = "headers";
     load.request = this.#peers.requests.open({
