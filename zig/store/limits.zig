@@ -94,8 +94,9 @@ pub const checkpoint_interval_ns: u64 = 60 * std.time.ns_per_s;
 pub const scrub_chunk_bytes: u32 = 1 << 20;
 /// The longest that a step of the scrubber or of a sort yields to clients.
 pub const background_pause_ns_max: u64 = std.time.ns_per_s;
-/// The same for a merge that frees space or erases records. A step copies 1 MiB.
+/// The same for a merge that frees space or erases records, per MiB copied, and once most bytes are dead.
 pub const merge_pause_ns_max: u64 = 50 * std.time.ns_per_ms;
+pub const urgent_merge_pause_ns_max: u64 = 16 * std.time.ns_per_ms;
 /// Reads of this size use a volume's bandwidth before its IOPS: 3,000 of them are 188 MiB.
 pub const efficient_read_bytes: u32 = 64 << 10;
 /// The tail of the log that is read ahead after an unclean stop. It takes 2 s at 125 MiB/s, and holds

@@ -40,8 +40,10 @@ pub fn MergeType(comptime Store: type) type {
         next_ns: u64 = 0,
         paused_until_ns: u64 = 0,
         /// `Policy.pause_ns_max`, and when to evaluate it again.
-        pause_ns_max: u64 = 0,
+        pause_ns_max: ?u64 = 0,
         review_ns: u64 = 0,
+        /// What the last step wrote.
+        step_bytes: u64 = 0,
 
         pub fn deinit(merge: *Merge) void {
             if (merge.copy) |*copy| copy.deinit();
@@ -68,7 +70,9 @@ pub fn MergeType(comptime Store: type) type {
         }
 
         fn paced_time(store: *const Store) u64 {
-            return store.pacer.next_time(.{ .due_ns = store.merge.next_ns, .pause_ns_max = store.merge.pause_ns_max });
+            const merge = &store.merge;
+            const per_mib_ns = merge.pause_ns_max orelse return store.pacer.next_time(.{ .due_ns = merge.next_ns });
+            return store.pacer.next_time(.{ .due_ns = merge.next_ns, .pause_ns_max = per_mib_ns * merge.step_bytes / (1 << 20) });
         }
 
         pub fn is_input(store: *const Store, segment: *segments.Segment) bool {
@@ -92,6 +96,7 @@ pub fn MergeType(comptime Store: type) type {
                 return true;
             }
             const bytes: u64 = try copy.step();
+            merge.step_bytes = bytes;
             merge.next_ns = now + bytes * std.time.ns_per_s / rate;
             _ = store.counters.merge_written_bytes.fetchAdd(bytes, .monotonic);
             store.counters.merge_remaining_bytes.store(copy.remaining_bytes, .monotonic);

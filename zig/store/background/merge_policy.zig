@@ -66,12 +66,13 @@ pub const Policy = struct {
         return if (policy.is_disk_full or policy.is_space_low) null else policy.find_fragmented();
     }
 
-    /// How long a step may yield to clients. Merges run one at a time, so the most urgent one decides,
-    /// even if it waits for a sort. Requires the store's lock.
-    pub fn pause_ns_max(policy: *const Policy) u64 {
+    /// How long a merge may yield to clients per MiB copied, or null if only sorts are due. Merges run one
+    /// at a time, so the most urgent one decides, even if it waits for a sort. Requires the store's lock.
+    pub fn pause_ns_max(policy: *const Policy) ?u64 {
         if (policy.is_space_low) return 0;
         const required = policy.find_sparse() orelse policy.find_due(false) orelse policy.find_small();
-        return if (required == null) limits.background_pause_ns_max else limits.merge_pause_ns_max;
+        if (required == null) return null;
+        return if (policy.can_wait_for_retention()) limits.merge_pause_ns_max else limits.urgent_merge_pause_ns_max;
     }
 
     fn find_due(policy: *const Policy, is_tables_turn: bool) ?Inputs {

@@ -15,8 +15,10 @@ const sealed = @import("../index/sealed.zig");
 const segments = @import("../segments.zig");
 const Offsets = @import("../index/summary.zig").Offsets;
 
-/// The pause between passes is at least this many times the duration of a pass.
+/// The pause between passes is this many times the duration of a pass, up to a limit. It always lasts
+/// as long as the pass, which blocks merges.
 const pause_factor = 50;
+const pause_ns_max: u64 = 30 * std.time.ns_per_s;
 /// How often a log that does not change is scanned. Its batches still approach their expiry.
 const idle_interval_ns: u64 = std.time.ns_per_min;
 /// Data that retention deletes within this time is not worth copying.
@@ -73,7 +75,8 @@ pub fn UsageScanType(comptime Store: type) type {
                     idle_interval_ns
                 else
                     @min(store.options.retention_check_ns, limits.usage_scan_interval_ns);
-                if (now < scan.finished_ns + @max(interval_ns, pause_factor * scan.spent_ns)) return false;
+                const pause_ns = @max(interval_ns, scan.spent_ns, @min(pause_factor * scan.spent_ns, pause_ns_max));
+                if (now < scan.finished_ns + pause_ns) return false;
                 scan.generation = 1;
                 scan.spent_ns = 0;
                 scan.tail_seen = tail;

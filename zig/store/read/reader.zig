@@ -210,7 +210,7 @@ pub fn ReaderType(comptime Store: type) type {
             const start_ns = store.io.now_ns();
             result.status = serve(store, request, target, scratch, &result);
             const end_ns = store.io.now_ns();
-            store.pacer.record(.{ .start_ns = start_ns, .end_ns = end_ns });
+            if (result.is_uncached) store.pacer.record(.{ .start_ns = start_ns, .end_ns = end_ns });
 
             const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
             const is_done = !needs_big and result.status != .busy;
@@ -269,6 +269,8 @@ pub fn ReaderType(comptime Store: type) type {
             /// Location of the corruption or I/O error.
             position: u64 = 0,
             segment: u32 = 0,
+            /// The request has waited for the disk.
+            is_uncached: bool = false,
         };
 
         fn serve(
@@ -284,6 +286,7 @@ pub fn ReaderType(comptime Store: type) type {
             if (request.kind == .spans) return Store.Spans.serve(store, &request.query, request.value, target, result);
             var cursor: Cursor = .init(store, request.query, scratch);
             defer cursor.deinit();
+            defer result.is_uncached = cursor.is_uncached;
 
             switch (request.kind) {
                 .producer_snapshot, .spans => unreachable,

@@ -113,6 +113,19 @@ test "sort: yields while writes wait, but does not hold up a merge that frees sp
     }
 }
 
+test "sort: a merge that frees space yields by the bytes copied, however small its steps" {
+    const node = try Node.start(settings);
+    defer node.destroy();
+
+    try fill(node, small, 4);
+    for (2..5) |id| try node.delete_stream(@intCast(id));
+    node.log().pacer.paused_until_ns.store(std.math.maxInt(u64), .monotonic);
+    node.log().options.merge_bytes_per_s = 1 << 30;
+    // 1 MiB is live, which takes 16 steps.
+    run(node, 400);
+    try testing.expect((try node.stats()).merge_written_bytes > 1_000_000);
+}
+
 test "sort: a reader prefetches a bounded number of unsorted pieces, and only if they are not cached" {
     const node = try Node.start(settings);
     defer node.destroy();
@@ -172,6 +185,7 @@ test "sort: an idle reader continues a slow read once, and stops for a request" 
         }
         while (Store.Reader.step(store, 0)) {}
         const mebibytes = (try node.stats()).cold_bytes / (1 << 20);
+        try testing.expectEqual(case == .cached, store.pacer.paused_until_ns.load(.monotonic) == 0);
         try testing.expectApproxEqAbs(@as(f64, if (case == .slow) 2 else 1), mebibytes, 0.1);
     }
 }

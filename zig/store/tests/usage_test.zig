@@ -46,7 +46,10 @@ fn measure_passes(segment_count: u32) ![3]u64 {
 
     var reads: [3]u64 = undefined;
     try node.trim(1, 3);
+    // A slow first pass does not postpone the next one for long.
+    store.usage_scan.spent_ns = 40 * std.time.ns_per_s;
     reads[0] = run_pass(node);
+    try testing.expect(reads[0] > 0);
     try testing.expectEqual(.ok, Store.Append.truncate(store, 1, 1, segment_count - 1, &appended));
     reads[1] = run_pass(node);
     try node.delete_stream(2);
