@@ -103,7 +103,7 @@ This page estimates how many nodes a workload needs, from the CPU time of nodes 
 1. Find your batch size in the [ceiling table](#the-data-thread-ceiling). The Java producer reports it as \`batch-size-avg\`.
 2. Divide your peak rate by half of that ceiling. The other half is headroom for bursts, repair and the error of the estimate.
 3. Add one node, so that the cluster can lose one. Use at least three.
-4. Check the disk and the network. With three replicas, a node that leads 100 MB/s writes and receives 300 MB/s. It sends 200 MB/s, plus 100 MB/s for each consumer group. In coordinator-only mode it sends and receives another 100 MB/s. Sorting [doubles the writes](concepts/storage.md#size-its-throughput) of small batches, to 600 MB/s and at least 2,400 IOPS.
+4. Check the disk and the network. With three replicas, a node that leads 100 MB/s writes and receives 300 MB/s. It sends 200 MB/s, plus 100 MB/s for each consumer group. In coordinator-only mode it sends and receives another 100 MB/s. Sorting [doubles the writes](concepts/storage.md#size-its-throughput) of small batches and may read them back, so provide 900 MB/s and at least 3,600 IOPS.
 
 ${example(measured)}
 
