@@ -4,7 +4,7 @@ import type { Fields } from "../../observability/log.ts";
 
 const remedies = {
   "request memory":
-    'earlier requests are still in flight; check "pyralog health --memory", add capacity, or raise server.memory_limit',
+    'earlier requests wait for slow replicas or disks; check "pyralog health --memory", add capacity, or raise server.memory_limit',
   "response memory": "this owner's clients do not read their responses; check its consumers",
   disk: "the disk writes less than the producers send; add capacity, or set quotas",
 } as const;
