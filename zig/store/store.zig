@@ -755,6 +755,7 @@ pub fn StoreType(comptime IO: type) type {
 
             if (store.streams.get(stream)) |entry| {
                 if (!report.unreadable) entry.set("corrupt", true);
+                store.checkpoint.has_unlogged_changes.store(true, .monotonic);
             }
             if (report.file == .segment) store.corrupt_frames.add(report.position);
             const newest = &store.last_corruption;

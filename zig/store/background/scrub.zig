@@ -283,8 +283,34 @@ pub fn ScrubType(comptime Store: type) type {
             if (second == null and !read_failed) return;
             var finding: Finding = second orelse .{ .offset = offset };
             finding.unreadable = read_failed;
+            // The pass reaches the index next, and reports it if it is unreadable too.
+            if (finding.stream == 0) report_streams(store, target, finding, scan.offset) catch {};
             report(store, target, finding);
             scan.forget();
+        }
+
+        /// Reports each stream that the index lists between the finding and the file offset `end`.
+        /// Repair trusts the index, and would otherwise never replace those batches.
+        fn report_streams(store: *Store, target: *const Target, finding: Finding, end: u32) !void {
+            const cached = try Store.FdCache.acquire(store, .index, target.file_id, target.generation);
+            defer Store.FdCache.release(store, cached);
+
+            var headers = try Store.SealedIndex.HeaderIterator.init(store, target.file_id, target.generation, cached.file.?);
+            while (try headers.next()) |header| for (0..header.entry_count) |nth| {
+                const run = try headers.entry(&header, @intCast(nth));
+                if (run.position >= end or run.position + run.length <= finding.offset) continue;
+                const offset = @max(run.position, finding.offset);
+                store.report_corruption(header.stream, .{
+                    .first = -1,
+                    .end = -1,
+                    .position = target.position(offset),
+                    .segment = target.file_id,
+                    .file_offset = offset,
+                    .unreadable = finding.unreadable,
+                });
+                // One checksum error marks the whole stream.
+                if (!finding.unreadable) break;
+            };
         }
 
         /// Whether a read failed in the range scanned so far.

@@ -185,6 +185,26 @@ test "scrub: a frame with a destroyed header is reported with its stream (seeds 
     }
 }
 
+test "scrub: several destroyed frames are reported with their streams (seeds 0 to 9)" {
+    for (0..10) |seed| {
+        var model: Model = undefined;
+        const store = try build(&model, seed);
+        defer model.deinit();
+
+        var prng = std.Random.DefaultPrng.init(seed);
+        const target = pick_sealed_frame(&model, prng.random()) orelse continue;
+        var buffer: [64]u8 = undefined;
+        const path = try path_of(&buffer, target.file_id, "seg");
+        for (0..target.bytes + 64) |nth| model.disk.flip_bit(path, target.offset + nth, 3);
+        try finish_pass(store);
+        var reports: Reports = .{};
+        try reports.take(store);
+        for (reports.all[0..reports.count]) |report| {
+            if (report.stream == target.stream) break;
+        } else return error.StreamNotReported;
+    }
+}
+
 test "scrub: a corrupt segment header is reported, and a corrupt index is rebuilt" {
     for ([_]u32{ 0, frame.segment_header_copy }) |copy| {
         var model: Model = undefined;

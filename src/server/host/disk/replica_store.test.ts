@@ -1,7 +1,7 @@
 // Appends, reads, digests and truncation of replica batches on a real store, including restarts.
 
 import { afterAll, afterEach, beforeEach, expect, spyOn, test } from "bun:test";
-import { mkdtempSync, renameSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import {
@@ -47,6 +47,7 @@ const outcomes = new Map<number, BatchOutcome>();
 let onInput: (input: Input) => void = () => {};
 let onProgress: () => void = () => {};
 let request = 0;
+let isCorruptionExpected = false;
 
 function start(): void {
   const library = resolveLibrary(folder);
@@ -90,7 +91,7 @@ function start(): void {
       throw new Error(`the disk failed: ${number}`);
     },
     onCorruption: () => {
-      throw new Error("unexpected corruption");
+      if (!isCorruptionExpected) throw new Error("unexpected corruption");
     },
   });
   disk.open(slot, topic, partitionIndex(0));
@@ -103,6 +104,7 @@ function restart(): void {
 
 beforeEach(() => {
   testCount += 1;
+  isCorruptionExpected = false;
   start();
 });
 
@@ -284,6 +286,25 @@ test("replica store: a checkpoint stores the verified offset, and a truncation b
   replicas.truncate(slot, e1, offset(2));
   reopen();
   expect(stored).toMatchObject({ verified: { offset: 0 }, highWatermark: 3 });
+});
+
+test("replica store: known corruption is a gap in the ranges, and voids the verified offset", async () => {
+  isCorruptionExpected = true;
+  for (const [base, text] of ["first", "victim", "last"].entries())
+    store(e1, base, 1, batchOf(text, 1));
+  replicas.setVerified(slot, e1, { offset: 3, hash: 1 });
+  directory.close(true);
+  for (const path of new Bun.Glob(join(folder, `${testCount}`, "log", "*.seg")).scanSync())
+    writeFileSync(path, readFileSync(path, "latin1").replace("victim", "broken"), "latin1");
+  start();
+  expect(await digestOf(e1, 0, 3, 53)).toMatchObject({ digest: [0, 3, 0], isConclusive: true });
+  expect(await read(e1, 1)).toBe("corrupt");
+  const withGap = { digest: [0, 1, 0, 2, 1, 0], isConclusive: false };
+  expect(await digestOf(e1, 0, 3, 53)).toMatchObject(withGap);
+  directory.close(true);
+  start();
+  expect(stored).toMatchObject({ verified: { offset: 0 } });
+  expect(await digestOf(e1, 0, 3, 53)).toMatchObject(withGap);
 });
 
 test("replica store: a digest that spans several pages is complete", async () => {
