@@ -430,6 +430,8 @@ export const repairBytesPerMs = 90_000;
 export const repairBatchCostMin = 2048;
 /** The last offsets of an epoch, where a leader that failed may have left an unreported gap. */
 export const repairTailOffsets = 4096;
+/** A small gap takes three round trips, and a node that was away has one in every partition. */
+export const repairUrgentQueues = 16;
 /** The longest time that a repair job runs while others wait. */
 export const repairTurnMs = 1000;
 

@@ -3,7 +3,7 @@
 // other replicas and requests the difference (ADR 41).
 //
 // It starts at the replica's verified offset (verified_offsets.ts). Several urgent queues run side by
-// side, for ranges in which batches are expected to be missing. A routine queue slowly compares the rest.
+// side, for ranges that probably lack batches. A routine queue slowly compares the rest.
 // Within a queue, a job that takes long lets the others pass (`endTurn`).
 //
 // Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; a range is
@@ -60,11 +60,9 @@ const retriesBeforeYield = 4;
 const backoffMax = 10;
 /** The index of the routine queue. The urgent ones follow it. */
 const routine = 0;
-/** A small gap takes three round trips, and a node that was away has one in every partition. */
-const urgentQueueCount = 16;
 /** A job starts a second request only while the node has fewer than this many in flight. */
 const requestsInFlightTarget = 8;
-/** A job requests this many of its first ranges at once. More would store its batches far out of order. */
+/** A job requests its first ranges at once. More of them would store batches far out of order. */
 const requestsPerJob = 2;
 /** After a digest, the routine queue rests this many times as long as it took. */
 const restRatio = 4;
@@ -107,7 +105,7 @@ export class Repair {
   private readonly member: Member;
   private readonly offline: ReadonlySet<NodeId>;
   private readonly peers: RepairPeers;
-  private readonly queues = Array.from({ length: 1 + urgentQueueCount }, (_, at) => newQueue(at));
+  private readonly queues: readonly Queue[];
   /** The unfinished jobs of each partition that has any. */
   private readonly jobs = new Map<Slot, readonly Job[]>();
   /** Jobs that wait only for a sync. They leave their queue, so that one sync finishes many. */
@@ -133,6 +131,7 @@ export class Repair {
     offline: ReadonlySet<NodeId>,
     restarts: Restarts,
   ) {
+    this.queues = Array.from({ length: 1 + limits.repairUrgentQueues }, (_, at) => newQueue(at));
     this.peers = new RepairPeers(node, member, offline, restarts);
     this.verified = new VerifiedOffsets(member);
     this.offline = offline;

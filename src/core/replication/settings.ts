@@ -33,6 +33,7 @@ export interface ReplicationLimits {
   readonly repairBytesPerMs: number;
   readonly repairBatchCostMin: number;
   readonly repairTailOffsets: number;
+  readonly repairUrgentQueues: number;
   readonly repairTurnMs: number;
 }
 
@@ -66,6 +67,7 @@ export const replicationLimits: ReplicationLimits = {
   repairBytesPerMs: limits.repairBytesPerMs,
   repairBatchCostMin: limits.repairBatchCostMin,
   repairTailOffsets: limits.repairTailOffsets,
+  repairUrgentQueues: limits.repairUrgentQueues,
   repairTurnMs: limits.repairTurnMs,
 };
 

@@ -69,7 +69,12 @@ function ring(): Placement {
 
 const placement = ring();
 /** The counters of send windows would multiply the states, and safety does not depend on them. */
-const limits = { ...replicationLimits, earlyMessagesMax: 2, sendWindowBytes: Infinity };
+const limits = {
+  ...replicationLimits,
+  earlyMessagesMax: 2,
+  sendWindowBytes: Infinity,
+  repairUrgentQueues: 1,
+};
 
 function epochOf(epoch: number, leader: number, state: EpochRecord["state"]): EpochRecord {
   return {

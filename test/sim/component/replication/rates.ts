@@ -25,6 +25,7 @@ export const limits: ReplicationLimits = {
   repairBytesPerMs: 8,
   repairBatchCostMin: 0,
   repairTailOffsets: 24,
+  repairUrgentQueues: 2,
   repairTurnMs: 10,
 };
 
