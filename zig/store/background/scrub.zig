@@ -300,14 +300,7 @@ pub fn ScrubType(comptime Store: type) type {
                 const run = try headers.entry(&header, @intCast(nth));
                 if (run.position >= end or run.position + run.length <= finding.offset) continue;
                 const offset = @max(run.position, finding.offset);
-                store.report_corruption(header.stream, .{
-                    .first = -1,
-                    .end = -1,
-                    .position = target.position(offset),
-                    .segment = target.file_id,
-                    .file_offset = offset,
-                    .unreadable = finding.unreadable,
-                });
+                report(store, target, .{ .stream = header.stream, .offset = offset, .unreadable = finding.unreadable });
                 // One checksum error marks the whole stream.
                 if (!finding.unreadable) break;
             };
