@@ -206,6 +206,7 @@ pub fn ScrubType(comptime Store: type) type {
                 .offset = 0,
                 .unreadable = failure != error.NotFound,
             });
+            if (!is_index and failure == error.NotFound) report_streams(store, target, .{ .offset = 0 }, target.used) catch {};
             if (is_index and failure == error.NotFound) schedule_rebuild(store, target);
             scrub.part = .index;
             scrub.offset = 0;

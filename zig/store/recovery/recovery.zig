@@ -60,6 +60,7 @@ pub fn RecoveryType(comptime Store: type) type {
                 try recovery.discard_torn_tail();
             }
             try recovery.replay_all();
+            try recovery.check_file_sizes();
             recovery.bound_corruption();
             try recovery.finish();
         }
@@ -78,6 +79,33 @@ pub fn RecoveryType(comptime Store: type) type {
                     else => |other| return other,
                 }
                 try recovery.open_file(file_id);
+            }
+        }
+
+        /// Repair trusts the indexes, so it must learn of an index whose segment is short or missing.
+        fn check_file_sizes(recovery: *Recovery) OpenError!void {
+            const table = &recovery.store.segments;
+            for (table.live[0..table.live_count]) |file_id| {
+                const segment = &table.segments[file_id];
+                if (segment.state != .sealed or segment.allocated() >= segment.used) continue;
+                recovery.mark_streams_corrupt(file_id) catch |failure| switch (failure) {
+                    error.NotFound, error.Corrupt => try recovery.record_lost(file_id, frame.segment_header_bytes),
+                    else => |other| return other,
+                };
+            }
+        }
+
+        fn mark_streams_corrupt(recovery: *Recovery, file_id: u32) Store.SealedIndex.Reader.Error!void {
+            const store = recovery.store;
+            const segment = &store.segments.segments[file_id];
+            if (segment.deducted) return;
+            const entry = try Store.FdCache.acquire(store, .index, file_id, segment.generation);
+            defer Store.FdCache.release(store, entry);
+
+            var headers = try Store.SealedIndex.HeaderIterator.init(store, file_id, segment.generation, entry.file.?);
+            while (try headers.next()) |header| {
+                const stream = store.streams.get(header.stream) orelse continue;
+                if (header.end > stream.log_start) stream.set("corrupt", true);
             }
         }
 

@@ -13,6 +13,7 @@ const memory = @import("../../os/memory.zig");
 const model_zig = @import("../../testing/model.zig");
 const store_test = @import("store_test.zig");
 const Model = model_zig.Model;
+const Node = @import("node.zig").Node;
 const Status = @import("../../abi/status.zig").Status;
 const Store = model_zig.Store;
 const Scrub = Store.Scrub;
@@ -205,6 +206,28 @@ test "scrub: several destroyed frames are reported with their streams (seeds 0 t
     }
 }
 
+test "scrub: a short or missing segment voids the verified offset, in a pass or at the next start" {
+    for ([_]enum { intact, short, missing }{ .intact, .short, .missing }) |fault| for ([_]bool{ false, true }) |restarts| {
+        const node = try Node.start(.{ .scrub_bytes_per_s = 1 << 30 });
+        defer node.destroy();
+
+        const id = try node.open_stream(0);
+        try node.append_all(id, 40, 15_000, 1);
+        try testing.expectEqual(.ok, Store.Digest.set_verified(node.log(), id, .{ .epoch = 1, .offset = 40, .hash = 1 }));
+        node.disk.clock_ns += limits.checkpoint_interval_ns;
+        node.run_background();
+        try node.restart();
+        var buffer: [64]u8 = undefined;
+        const path = try path_of(&buffer, node.log().segments.live[0], "seg");
+        const file = try node.dir.io.open(path, .read_write);
+        if (fault == .short) try node.dir.io.truncate(file, 8192);
+        node.dir.io.close(file);
+        if (fault == .missing) try node.dir.io.unlink(path);
+        if (restarts) try node.restart() else try finish_pass(node.log());
+        try testing.expectEqual(@as(f64, if (fault == .intact) 40 else 0), (try node.describe(id)).verified_to);
+    };
+}
+
 test "scrub: a corrupt segment header is reported, and a corrupt index is rebuilt" {
     for ([_]u32{ 0, frame.segment_header_copy }) |copy| {
         var model: Model = undefined;
@@ -290,7 +313,9 @@ test "scrub: unreadable or missing files are reported, and the pass continues" {
             try finish_pass(store);
             var reports: Reports = .{};
             try reports.take(store);
-            const report = try reports.only();
+            // The streams of a missing segment follow its own report.
+            try testing.expectEqual(block == null and end[0] == 's', reports.count != 1);
+            const report = reports.all[0];
             const status: Status = if (block == null) .corrupt else .io;
             try testing.expectEqual(@backingInt(status), report.status);
             try testing.expectEqual(target.file_id, report.segment);
