@@ -76,7 +76,12 @@ export class Fixture {
   /** The base offset of each staged batch. */
   readonly appended: number[] = [];
   /** Disk reads in flight, oldest first. */
-  readonly reads: { readonly request: number; readonly from: number; readonly to: number }[] = [];
+  readonly reads: {
+    readonly request: number;
+    readonly from: number;
+    readonly to: number;
+    readonly shift?: number;
+  }[] = [];
   verified: VerifiedOffset = { offset: 0, hash: 0 };
   isDiskFull = false;
   sendBufferRoom = Infinity;
@@ -95,7 +100,8 @@ export class Fixture {
       return toLogPosition(++this.#staged);
     },
     fence: () => (this.isDiskFull ? null : toLogPosition(++this.#staged)),
-    readDigest: (request, _slot, _epoch, from, to) => this.reads.push({ request, from, to }),
+    readDigest: (request, _slot, _epoch, from, to, shift) =>
+      this.reads.push({ request, from, to, shift }),
     readBatch: (request, _slot, _epoch, from) => this.reads.push({ request, from, to: from + 1 }),
     readBatches: (request, _slot, from, to) => this.reads.push({ request, from, to }),
     splitBatches: (run) => [run],

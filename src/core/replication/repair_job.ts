@@ -138,6 +138,8 @@ function endOf(digest: Float64Array): number {
 
 /** The largest blocks in which all batches have the same replicas, before and after the job. */
 export function digestShift({ source, target }: Job): number {
+  // This may become the only replica of a batch, so each is read and verified.
+  if (target !== null && target.table.width < source.table.width) return 0;
   const shiftOf = ({ table, shift }: Placement): number =>
     nodesetOf(table).length === table.width ? oneBlockShift : shift;
   return Math.min(shiftOf(source), shiftOf(target ?? source));

@@ -85,3 +85,15 @@ test("verified offsets: a leader reports nothing past a missed batch, or after a
   node.replicator.applyNode({ ...restarted, state: "active" }, node.effects);
   expect(reports()).toEqual([0, 0, 0]);
 });
+
+test("verified offsets: a replica reads every batch before the replication factor is lowered", () => {
+  const node = new Fixture(epochsOf());
+  node.receive(1, release);
+  const reassignment = { since: 1, caughtUp: [] };
+  comparedFrom(node, {
+    ...epochsOf({ ends: [9] }),
+    placement: placementOf([[0]], 1),
+    reassignment,
+  });
+  expect(node.reads).toMatchObject([{ from: 0, to: 9, shift: 0 }]);
+});
