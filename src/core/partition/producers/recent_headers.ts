@@ -4,7 +4,7 @@
 // Invariant: the ring has every batch of a partition that the store has at or above `completeFrom`.
 // It may also have duplicates and truncated batches, which a load skips.
 
-import { ensureCapacity, f64At, u8At, viewOf } from "../../../base/arrays.ts";
+import { ensureCapacity, f64At, viewOf } from "../../../base/arrays.ts";
 import { type LeaderEpoch, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import type { HeadersOutcome, OpenedPartition } from "../../../contracts/host/node_contract.ts";
 import { recentHeadersBytes } from "../../../limits/limits.ts";
@@ -60,10 +60,8 @@ export class RecentHeaders implements PartitionFeature {
   add(slot: Slot, epoch: LeaderEpoch, base: Offset, batch: Uint8Array): void {
     if (base < f64At(this.#completeFrom, slot)) return;
     const at = this.#allocate();
-    const [ring, view] = [this.#ring, this.#view];
-    // A subarray for `set` would cost more than the loop.
-    for (let i = Math.min(batch.byteLength, Entry.slot) - 1; i >= 0; i -= 1)
-      ring[at + i] = u8At(batch, i);
+    const view = this.#view;
+    this.#ring.set(batch.subarray(0, Entry.slot), at);
     stampBatch(view, at, base, epoch);
     const distance = Math.min(this.limits.ring, this.#count - f64At(this.#newest, slot));
     view.setUint32(at + Entry.slot, slot);
