@@ -174,6 +174,7 @@ test("cluster: the counters show that a leader sends each batch to both follower
     strategy: "per_partition",
     faults: "",
     workloads: "",
+    pools: "full",
   });
   const [leader, ...followers] = traffic
     .map(({ data }) => data)

@@ -41,6 +41,7 @@ function failPreload() {
   node.crash();
   node.start();
   const { data } = node.process ?? fail("the node did not start");
+  data.store.producerSnapshotStatus = "corrupt";
   data.store.headersStatus = "corrupt";
   run(scenario.sleep(3000));
   expect(data.node.broker.partitions.producers.isLoaded(log.slot)).toBe(false);
