@@ -82,7 +82,7 @@ async function offsetFetchBytes(
   return (await connection.requestFlexible(9, 8, body.int8(0).int8(0))).remaining;
 }
 
-test("listener: only a response over the size limit closes the connection", async () => {
+test("listener: one response can describe all committed offsets", async () => {
   const client = await connectWhenAvailable();
   const partitions = 400;
   await createTopic(client, "wide", { partitions });
@@ -110,12 +110,7 @@ test("listener: only a response over the size limit closes the connection", asyn
   expect(await offsetFetchBytes(client, groups.slice(0, 2))).toBeGreaterThan(
     2 * partitions * metadataBytesMax,
   );
-  const outcome = await offsetFetchBytes(client, groups).then(
-    () => "responded",
-    () => "closed",
-  );
-  expect(outcome).toBe("closed");
-  const next = await connectWhenAvailable();
-  expect((await listOffset(next, "wide", 0, latest)).offset).toBe(0);
-  next.close();
+  expect(await offsetFetchBytes(client, groups)).toBeGreaterThan(128 * 1024 * 1024);
+  expect((await listOffset(client, "wide", 0, latest)).offset).toBe(0);
+  client.close();
 }, 60_000);
