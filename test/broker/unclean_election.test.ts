@@ -114,6 +114,22 @@ test("unclean election: a truncated high watermark is never used again", () => {
   expect(highWatermark(follower)).toBeLessThanOrEqual(3);
 });
 
+test("unclean election: a follower's probe does not carry its high watermark into the next epoch", () => {
+  const { cluster, slot, leader, survivor, failing, elect, produce } = start(3);
+  const follower = cluster.node(failing.find((id) => id !== leader) ?? 0);
+  follower.heldReads = [];
+  cluster.kill(leader);
+  for (const id of failing.toReversed()) cluster.fence(id);
+  cluster.tick(500, 50);
+  follower.send("Fetch", 12, fetchRequest(5, { rackId: "r", maxWaitMs: 500 }));
+  cluster.tick(100, 50);
+  cluster.kill(follower.machine.id);
+  expect(elect()).toBe(ErrorCode.NONE);
+  expect(produce()).toMatchObject({ errorCode: 0, baseOffset: 2 });
+  const { roles } = cluster.node(survivor).node.broker.partitions;
+  expect(roles.started.member.highWatermarkOf(slot)).toBeLessThanOrEqual(3);
+});
+
 test("unclean election: the config acts after 30 s without a quorum", () => {
   const { cluster, stop, isOpen } = start(3, {
     kafka: { "unclean.leader.election.enable": "true" },

@@ -257,6 +257,19 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /Received: 30/,
   },
   {
+    name: "probe-carries-high-watermark",
+    description: "a recovering leader adopts a follower's high watermark for its new epoch",
+    edits: [
+      [
+        "src/core/partition/reads/follower_fetch.ts",
+        "image.epochOf(slot), offset(0)",
+        "image.epochOf(slot), followed.highWatermark",
+      ],
+    ],
+    test: ["test/broker/unclean_election.test.ts", "probe does not carry"],
+    violation: /Expected: <= 3/,
+  },
+  {
     name: "announcing-node-stays-active",
     description: "a node that sends heartbeats stays active although it receives nothing",
     edits: [

@@ -153,7 +153,9 @@ export class FollowerFetch implements PartitionFeature {
     followed.nextProbeAt = now + retryIntervalMs;
     followed.deadline = Math.min(followed.deadline, now + leaderContactTimeoutMs);
     this.#probing.set(slot, followed);
-    const [epoch, highWatermark] = [image.epochOf(slot), followed.highWatermark];
+    // A leader that is still recovering would adopt a high watermark as one of its new epoch, although
+    // an unclean election may end the old epoch below it.
+    const [epoch, highWatermark] = [image.epochOf(slot), offset(0)];
     this.#peers.send(image.leaderOf(slot), { ...release, slot, epoch, highWatermark });
   }
 
