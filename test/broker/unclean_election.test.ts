@@ -115,7 +115,7 @@ test("unclean election: a truncated high watermark is never used again", () => {
 });
 
 test("unclean election: a follower's probe does not carry its high watermark into the next epoch", () => {
-  const { cluster, slot, leader, survivor, failing, elect, produce } = start(3);
+  const { cluster, slot, leader, survivor, failing, elect, isOpen } = start(3);
   const follower = cluster.node(failing.find((id) => id !== leader) ?? 0);
   follower.heldReads = [];
   cluster.kill(leader);
@@ -125,9 +125,9 @@ test("unclean election: a follower's probe does not carry its high watermark int
   cluster.tick(100, 50);
   cluster.kill(follower.machine.id);
   expect(elect()).toBe(ErrorCode.NONE);
-  expect(produce()).toMatchObject({ errorCode: 0, baseOffset: 2 });
+  expect(isOpen()).toBe(true);
   const { roles } = cluster.node(survivor).node.broker.partitions;
-  expect(roles.started.member.highWatermarkOf(slot)).toBeLessThanOrEqual(3);
+  expect(roles.started.member.highWatermarkOf(slot)).toBe(offset(2));
 });
 
 test("unclean election: the config acts after 30 s without a quorum", () => {

@@ -267,7 +267,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
       ],
     ],
     test: ["test/broker/unclean_election.test.ts", "probe does not carry"],
-    violation: /Expected: <= 3/,
+    violation: /Received: 5/,
   },
   {
     name: "announcing-node-stays-active",
