@@ -112,10 +112,14 @@ function* readAll(scenario: Scenario, log: TransactionalLog): Task {
   for (let next = 0; next < log.partition.highWatermark; ) {
     if (scenario.faultyNodes.size > 0) widenScans(scenario, log);
     const from = Math.max(next, image.logStartOf(log.slot));
+    const scannedBytes = scansOf(scenario, log)?.readBytes;
     next = yield* fetch(scenario, client, log, from, delivered);
     // A fetch from the bucket returns one chunk of a few offsets, and the scaled-down cache cannot keep
-    // the manifests above it. Reads from the nodes, which an outage can delay, get no more time.
-    if (next > from && from < image.localStartOf(log.slot)) scenario.onProgress("transactions");
+    // the manifests above it. A scaled-down scan is as slow. Other reads, which an outage can delay, get
+    // no more time.
+    const hasScanned = scansOf(scenario, log)?.readBytes !== scannedBytes;
+    if (next > from && (hasScanned || from < image.localStartOf(log.slot)))
+      scenario.onProgress("transactions");
   }
   log.verify(delivered);
 }
@@ -124,12 +128,16 @@ function* readAll(scenario: Scenario, log: TransactionalLog): Task {
  * A fetch ends with its scan, which the simulator scales down to a few offsets. The log grows while
  * the outage waits to begin, but the time to read it is fixed, so a long log needs longer scans.
  */
-function widenScans({ cluster }: Scenario, { partition, slot }: TransactionalLog): void {
-  const leader = cluster.node(cluster.image.leaderOf(slot)).process;
-  if (!leader) return;
-  const { limits } = leader.data.node.broker.partitions.transactions.scans;
-  const wanted = Math.floor(partition.highWatermark / offsetsPerScannedTransaction);
+function widenScans(scenario: Scenario, log: TransactionalLog): void {
+  const limits = scansOf(scenario, log)?.limits;
+  if (limits === undefined) return;
+  const wanted = Math.floor(log.partition.highWatermark / offsetsPerScannedTransaction);
   limits.aborted = Math.max(limits.aborted, wanted);
+}
+
+function scansOf({ cluster }: Scenario, { slot }: TransactionalLog) {
+  const leader = cluster.nodes.find(({ id }) => id === cluster.image.leaderOf(slot));
+  return leader?.process?.data.node.broker.partitions.transactions.scans;
 }
 
 /** Fetches from the leader or another node, and returns the next offset. */
