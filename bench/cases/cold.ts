@@ -10,7 +10,7 @@ import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import { Volume } from "../../test/chaos/volume.ts";
+import { countReads, Volume } from "../../test/chaos/volume.ts";
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import * as api from "../../test/harness/kafka/apis.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";
@@ -77,7 +77,7 @@ class ColdCluster {
   async failOver(signal: "SIGKILL" | "SIGTERM"): Promise<Figures> {
     const victim = await this.#chooseVictim();
     await this.#underLoad(Bun.sleep(loadBeforeFaultMs).then(() => this.#evict()));
-    const reads = this.#countReads();
+    const reads = countReads(() => this.#volumes);
     victim.kill(signal);
     const pauses: number[] = [];
     while (victim.isRunning()) pauses.push(...(await this.producer.write(probeBytes)));
@@ -113,11 +113,8 @@ class ColdCluster {
 
   /** The time counts from the start of the process. */
   async #catchUp(victim: Member, env: Record<string, string> = {}) {
-    const [startMs, reads, { writtenBytes }] = [
-      performance.now(),
-      this.#countReads(),
-      this.producer,
-    ];
+    const [startMs, { writtenBytes }] = [performance.now(), this.producer];
+    const reads = countReads(() => this.#volumes);
     const inSync = victim
       .restart(env)
       .then(() => this.#waitUntilInSync())
@@ -161,14 +158,6 @@ class ColdCluster {
 
   #evict(): Promise<unknown> {
     return Promise.all(this.#volumes.map((volume) => volume.evict()));
-  }
-
-  /** Returns a function that returns what all volumes have read since this call. */
-  #countReads() {
-    const total = (key: "reads" | "readBytes") =>
-      this.#volumes.reduce((sum, volume) => sum + volume.traffic()[key], 0);
-    const [reads, bytes] = [total("reads"), total("readBytes")];
-    return () => ({ reads: total("reads") - reads, read_mb: (total("readBytes") - bytes) / 1e6 });
   }
 }
 

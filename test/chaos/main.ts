@@ -3,8 +3,10 @@
 import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { Argument, Command } from "commander";
+import { compileThrottledDevice } from "../harness/disks/throttled_device.ts";
 import { exitOnSignals } from "../harness/process/child.ts";
 import { installBackend } from "../harness/servers/object_stores.ts";
+import { previousExecutable } from "../harness/tools/releases.ts";
 import { cacheDir, needTool, run } from "../harness/tools/tools.ts";
 import { enterNamespace } from "./cluster/network.ts";
 import { faults, faultsOf } from "./faults/faults.ts";
@@ -53,12 +55,13 @@ const plan: Plan = {
 
 // The namespace has no network access, so install everything first.
 try {
-  faultsOf(plan.faults);
+  if (faultsOf(plan.faults).includes("upgrade")) previousExecutable();
   for (const kind of workloadsOf(plan)) await kind.install?.();
 } catch (error) {
   command.error(error instanceof Error ? error.message : String(error));
 }
 installBackend(plan.backend);
+if (plan.isThrottled) compileThrottledDevice();
 needTool("ip", "iproute2");
 needTool("mkfs.ext4", "e2fsprogs");
 await enterNamespace();

@@ -10,10 +10,11 @@ interface Sizes {
   readonly megabytes?: number;
   readonly records?: number;
   readonly keys?: number;
-  /** The local retention of a tiered topic, and its producers' rate. */
+  /** The local retention of a tiered topic, and the rate of its producers or of a replay. */
   readonly localMegabytes?: number;
   readonly megabytesPerSecond?: number;
   readonly partitions?: number;
+  readonly archivePartitions?: number;
   readonly replicas?: number;
   readonly clients?: number;
   /** Between two steps of a producer. A slow machine needs more. */
@@ -222,6 +223,28 @@ export const presets: Readonly<Record<string, Preset>> = {
       "kafka.pyralog_auto_rebalance_delay_ms": 500,
     },
     full: { sizes: { records: 50_000 } },
+  },
+  rehearsal: {
+    description: "a year of operations, from an upgrade on, with old data on throttled volumes",
+    workloads: "archive,transactions,table,retention,queue",
+    faults: "upgrade,finalize,shutdown,wipe,restore,rotate,add,decommission",
+    ...{ isSecure: true, isThrottled: true, waitsForHealth: true, recoveryMsMax: 300_000 },
+    sizes: { restMs: 1000, keys: 500, clients: 0 },
+    settings: {
+      ...slowTimeouts,
+      "kafka.log_cleaner_backoff_ms": 5000,
+      "kafka.log_retention_check_interval_ms": 5000,
+      "kafka.pyralog_auto_rebalance_delay_ms": 5000,
+      "storage.remote.upload_interval_ms": 4000,
+      "storage.remote.snapshot_interval_ms": 10_000,
+      "storage.remote.cleanup_interval_ms": 10_000,
+    },
+    full: {
+      faults:
+        "upgrade,rollback,upgrade,finalize,shutdown=3,kill,wipe,restore,rotate=3,add,decommission",
+      ...{ calmMs: [60_000, 120_000], faultMs: [10_000, 30_000], volumeSize: "8G" },
+      sizes: { megabytes: 3000, archivePartitions: 1000, megabytesPerSecond: 5, clients: 2 },
+    },
   },
   combined: {
     description: "all features at once on six nodes in three racks",

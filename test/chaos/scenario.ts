@@ -6,6 +6,7 @@ import { elementAt } from "../../src/base/arrays.ts";
 import { freePort } from "../harness/process/child.ts";
 import { FaultProxy } from "../harness/servers/fault_proxy.ts";
 import { TestBucket } from "../harness/servers/object_stores.ts";
+import { previousExecutable } from "../harness/tools/releases.ts";
 import { Access } from "./cluster/access.ts";
 import { Members } from "./cluster/members.ts";
 import { type FaultName, faults, faultsOf } from "./faults/faults.ts";
@@ -13,6 +14,7 @@ import { Monitor } from "./monitor.ts";
 import { Random } from "./payload.ts";
 import type { Plan } from "./presets.ts";
 import { report, Tasks } from "./tasks.ts";
+import { countReads } from "./volume.ts";
 import type { Fixture, Workload } from "./workload.ts";
 import { workloadsOf } from "./workloads/workloads.ts";
 
@@ -77,6 +79,12 @@ class Scenario {
   async run(): Promise<void> {
     const { plan, members, access, tasks } = this.#fixture;
     const monitor = new Monitor(this.#fixture);
+    if (faultsOf(plan.faults).includes("upgrade"))
+      for (const member of members.all) member.install([previousExecutable()]);
+    if (plan.isThrottled)
+      tasks.repeat("the page cache", 1000, async () => {
+        for (const member of members.all) await member.limitCache();
+      });
     await members.startAll();
     await access.waitForHealth();
     if (members.pki !== null) await access.createUsers();
@@ -118,6 +126,7 @@ class Scenario {
     await this.#sleep(plan.calmMs);
     members.checkRunning();
     report(`round ${round + 1}: ${name}`);
+    const figures = this.#measureFault();
     await faults[name]({
       ...this.#fixture,
       random: this.#random,
@@ -136,6 +145,23 @@ class Scenario {
     report(`  recovered in ${Math.round(performance.now() - healedAt)} ms`);
     await this.#each((workload) => workload.afterFault?.(round));
     if (plan.waitsForHealth) await access.waitForHealth();
+    report(`  ${name} took ${figures()}`);
+  }
+
+  /** The reads include those of the workloads. */
+  #measureFault(): () => string {
+    const { plan, members } = this.#fixture;
+    const startMs = performance.now();
+    const readsSince = countReads(() => members.all.map(({ volume }) => volume));
+    const measures = this.#workloads.flatMap((workload) => workload.measureFault?.() ?? []);
+    return () => {
+      const { reads, read_mb } = readsSince();
+      return [
+        `${((performance.now() - startMs) / 1000).toFixed(1)} s`,
+        ...measures.map((measure) => measure()),
+        ...(plan.isThrottled ? [`${reads} reads of ${Math.round(read_mb)} MB`] : []),
+      ].join("; ");
+    };
   }
 
   async #expectProgress(when: string): Promise<void> {

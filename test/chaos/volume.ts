@@ -56,6 +56,14 @@ process.on("exit", () => {
   for (const volume of mounted) volume.abandon();
 });
 
+/** Returns a function that returns what the volumes have read since this call. */
+export function countReads(volumes: () => readonly Volume[]) {
+  const total = (key: "reads" | "readBytes") =>
+    volumes().reduce((sum, volume) => sum + volume.totalReads()[key], 0);
+  const [reads, bytes] = [total("reads"), total("readBytes")];
+  return () => ({ reads: total("reads") - reads, read_mb: (total("readBytes") - bytes) / 1e6 });
+}
+
 export class Volume {
   readonly fileSystem: FileSystem;
   readonly #folder: string;
@@ -67,6 +75,7 @@ export class Volume {
   #isMounted = false;
   #isFrozen = false;
   #evictedAtBytes = 0;
+  #earlierReads = { reads: 0, readBytes: 0 };
 
   /** The image is stored in `parent`. With `limits`, the volume is as slow as a network volume. */
   constructor(
@@ -104,6 +113,7 @@ export class Volume {
   unmount(): void {
     run(["umount", this.path], this.#folder);
     this.#isMounted = false;
+    this.#earlierReads = this.totalReads();
     this.#device?.detach();
     this.#device = undefined;
   }
@@ -112,6 +122,13 @@ export class Volume {
   traffic(): Traffic {
     if (this.#device === undefined) throw new Error("only a mounted volume with limits counts I/O");
     return this.#device.traffic();
+  }
+
+  /** Over all mounts. Zero without limits. */
+  totalReads(): Pick<Traffic, "reads" | "readBytes"> {
+    const { reads = 0, readBytes = 0 } = this.#device?.traffic() ?? {};
+    const earlier = this.#earlierReads;
+    return { reads: earlier.reads + reads, readBytes: earlier.readBytes + readBytes };
   }
 
   /** Removes the volume's files from the page cache. */

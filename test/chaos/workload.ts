@@ -42,6 +42,8 @@ export interface Workload {
   waitForProgress?(): Promise<void>;
   /** `round` counts from 0. */
   beforeFault?(round: number): Promise<void>;
+  /** Called as a fault begins. The result is called when its round ends, and returns a figure to print. */
+  measureFault?(): () => string;
   /** Called by a fault that leaves the other machines a quorum. It heals only after this returns. */
   duringFault?(fault: string, victims: readonly Member[]): Promise<void>;
   /** Called when every workload has made progress again. */

@@ -13,12 +13,11 @@ import type { UpgradeStatus } from "../../src/server/listeners/http/api.ts";
 import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
-import { buildRelease } from "../harness/tools/releases.ts";
+import { previousExecutable, previousRelease as previous } from "../harness/tools/releases.ts";
 import { until } from "../harness/until.ts";
 import { GoldenCluster } from "./golden_cluster.ts";
 import { growMetadataLog, rollSegments } from "./workload.ts";
 
-const previous = { version: "0.4.0", commit: "47e53fd0", featureLevel: 4 };
 const folder = scratchDir("rolling-upgrade");
 afterAll(() => removeScratchDir(folder));
 
@@ -159,7 +158,7 @@ async function writeBackgroundFormats(cluster: GoldenCluster, load: Load): Promi
 }
 
 test(`[long] upgrade: a cluster of ${previous.version} rolls forward, back and forward under load`, async () => {
-  const old = [process.env["PYRALOG_PREVIOUS_BIN"] ?? buildRelease(previous.commit)];
+  const old = [previousExecutable()];
   mkdirSync(join(folder, "bucket"));
   await using cluster = await GoldenCluster.start(folder, {
     executable: old,

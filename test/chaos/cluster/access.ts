@@ -7,6 +7,7 @@ import { elementAt } from "../../../src/base/arrays.ts";
 import { type Acl, Client, type ClientOptions } from "../../../src/client/client.ts";
 import { Network, networkOptionsOf } from "../../../src/client/network.ts";
 import type { NodeDescription } from "../../../src/server/listeners/http/api.ts";
+import { BodyWriter, Connection } from "../../harness/kafka/connection.ts";
 import { cli, type CliRun } from "../../harness/process/cli.ts";
 import { basic } from "../../harness/servers/secured.ts";
 import { deadlineMs, waitFor } from "../tasks.ts";
@@ -132,6 +133,18 @@ export class Access {
   /** The connections for a `TransactionalProducer`. */
   network(options: Partial<ClientOptions> = {}): Network {
     return new Network(networkOptionsOf({ ...this.optionsOf("admin"), ...options }));
+  }
+
+  /** A raw connection of the admin. Throws `ConnectionLost`. With TLS, it waits for a paused node. */
+  async connect(address: string): Promise<Connection> {
+    if (this.members.pki === null) return Connection.open(address);
+    const connection = await Connection.open(address, this.ca);
+    const [saslHandshake, saslAuthenticate] = [17, 36];
+    await connection.request(saslHandshake, 1, new BodyWriter().string("PLAIN"));
+    const login = new BodyWriter().bytes(Buffer.from(`\0admin\0${passwordOf("admin")}`));
+    const code = (await connection.request(saslAuthenticate, 0, login)).int16();
+    equal(code, 0, `${address} rejected the login with error code ${code}`);
+    return connection;
   }
 
   /** Returns the topics and leaders that one node knows. */

@@ -5,6 +5,7 @@ import { ok } from "node:assert/strict";
 import { closeSync, fstatSync, openSync, readdirSync, readSync } from "node:fs";
 import { rmSync, writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
+import { cloudLimits } from "../../harness/disks/throttled_device.ts";
 import { scratchDir } from "../../harness/process/child.ts";
 import { treeOf } from "../../harness/process/proc.ts";
 import { Pki } from "../../harness/servers/pki.ts";
@@ -25,6 +26,8 @@ export interface Layout {
   readonly nodeCounts?: readonly number[];
   readonly memoryBytesPerNode?: number;
   readonly volumeSize: string;
+  /** Gives the volumes the limits of a network volume, and a small page cache. */
+  readonly isThrottled?: boolean;
   /** TLS, logins and ACLs. */
   readonly isSecure?: boolean;
   /** Gives each machine a network namespace instead of a loopback address. */
@@ -46,6 +49,7 @@ export class Member implements Endpoint {
   isDrained = false;
   /** A node detects a power loss by a change of the kernel's boot ID. */
   readonly #bootId = join(scratchDir("boot"), "id");
+  #eviction = Promise.resolve();
 
   constructor(id: number, at: Endpoint, layout: Layout, server: Server, volume: Volume) {
     this.id = id;
@@ -55,11 +59,16 @@ export class Member implements Endpoint {
     this.server = server;
     this.volume = volume;
     writeFileSync(this.#bootId, `${crypto.randomUUID()}\n`);
+    this.install(nodeCommand());
+  }
+
+  /** Replaces the executable, from the next start on. */
+  install(command: readonly string[]): void {
     const mount = `mount --bind ${this.#bootId} /proc/sys/kernel/random/boot_id && exec "$@"`;
-    server.executable = [
-      ...(at.namespace?.prefix ?? []),
+    this.server.executable = [
+      ...(this.namespace?.prefix ?? []),
       ...["unshare", "--mount", "--propagation", "slave", "sh", "-c", mount, "sh"],
-      ...["setpriv", `--regid=${at.gid}`, "--clear-groups", "--pdeathsig=keep", ...nodeCommand()],
+      ...["setpriv", `--regid=${this.gid}`, "--clear-groups", "--pdeathsig=keep", ...command],
     ];
   }
 
@@ -91,6 +100,12 @@ export class Member implements Endpoint {
     await until("the nodes have exited", () => !tree.some(hasOpenFiles));
   }
 
+  /** An eviction opens files, so none may run while the volume is unmounted. */
+  limitCache(): Promise<void> {
+    if (this.server.running) this.#eviction = this.volume.limitCache();
+    return this.#eviction;
+  }
+
   async wipe(): Promise<void> {
     await this.kill();
     rmSync(this.server.dataDir, { recursive: true });
@@ -102,6 +117,7 @@ export class Member implements Endpoint {
    */
   async cutPower(drop: LossMode): Promise<void> {
     await this.kill();
+    await this.#eviction;
     this.volume.cutPower(drop);
     await this.volume.remount();
     writeFileSync(this.#bootId, `${crypto.randomUUID()}\n`);
@@ -143,6 +159,7 @@ export class Member implements Endpoint {
     this.volume.thaw();
     await this.kill();
     await this.server.dispose();
+    await this.#eviction;
     this.volume.dispose();
   }
 }
@@ -195,7 +212,9 @@ export class Members {
   static async create(layout: Layout, settings: Settings): Promise<Members> {
     const members = new Members(layout, settings);
     if (layout.isSecure) {
-      members.pki = await Pki.create(scratchDir("pki"), ["127.0.0.1", ...members.#initialHosts]);
+      const added = members.#endpoint(layout.machines + 1).host;
+      const hosts = ["127.0.0.1", ...members.#initialHosts, added];
+      members.pki = await Pki.create(scratchDir("pki"), hosts);
       members.rotationSteps.push(...members.pki.rotationSteps);
     }
     for (let id = 1; id <= layout.machines; id += 1) members.all.push(await members.prepare(id));
@@ -229,7 +248,8 @@ export class Members {
       ...this.pki?.settings,
       ...this.#settings,
     };
-    const volume = new Volume("ext4", volumeSize);
+    const limits = this.#layout.isThrottled ? cloudLimits : undefined;
+    const volume = new Volume("ext4", volumeSize, undefined, limits);
     const server = await Server.create(
       { node: settings, dataDir: join(volume.path, "data") },
       node,

@@ -2,7 +2,10 @@
 
 import { equal, match, ok } from "node:assert/strict";
 import { elementAt } from "../../../src/base/arrays.ts";
+import { featureLevelMax } from "../../../src/core/metadata/metadata.ts";
 import type { RebalanceDescription } from "../../../src/server/listeners/http/api.ts";
+import { nodeCommand } from "../../harness/servers/pyralog.ts";
+import { previousExecutable, previousRelease } from "../../harness/tools/releases.ts";
 import { report, waitFor } from "../tasks.ts";
 import type { Fault, Round } from "../workload.ts";
 
@@ -28,6 +31,40 @@ export const operations = {
       "the machine is ready",
       async () => (await access.fetch(member, "GET /readyz")).ok,
     );
+  },
+
+  /** A plan with this fault starts on the previous release. */
+  upgrade: (round) => rollTo(round, nodeCommand()),
+
+  rollback: (round) => rollTo(round, [previousExecutable()]),
+
+  async finalize({ access, members }) {
+    equal(await access.metric(members.of(1), "feature_level"), previousRelease.featureLevel);
+    await access.http("admin", "POST /v1/cluster/upgrade/finalize");
+    for (const member of members.all)
+      await waitFor(
+        `node ${member.id} has feature level ${featureLevelMax}`,
+        async () => (await access.metric(member, "feature_level")) === featureLevelMax,
+      );
+  },
+
+  /** Adds a machine, and waits for the automatic rebalance. */
+  async add({ access, members }) {
+    const id = members.all.length + 1;
+    members.all.push(await members.prepare(id));
+    await members.startAll();
+    await access.waitForHealth();
+    await access.waitForNode(id, "in use", ({ replicaCount }) => replicaCount > 0);
+    await waitFor("the rebalance has completed", async () => {
+      const { state } = await access.get<RebalanceDescription>("/v1/cluster/rebalance");
+      return state === "completed" || state;
+    });
+  },
+
+  /** Drains machine 2 for the rest of the run. */
+  async decommission({ access, members }) {
+    await access.setDrained(members.of(2), true);
+    await access.waitForNode(2, "empty", ({ replicaCount }) => replicaCount === 0);
   },
 
   /** Three of these replace the CA, the certificates and the cluster secret. Later ones renew. */
@@ -73,6 +110,16 @@ export const operations = {
   "catch-up": catchUp,
   resize,
 } satisfies Record<string, Fault>;
+
+/** Replaces the executables as docs/operations/upgrades.md says. */
+async function rollTo({ access, members }: Round, command: readonly string[]): Promise<void> {
+  for (const member of members.all) {
+    await access.http("admin", "GET /restartz", { member: () => member });
+    await member.server.stop();
+    member.install(command);
+    await member.server.start();
+  }
+}
 
 /** Node 3 of three misses some writes. Every signal must be bad until the data has arrived. */
 async function catchUp({ access, members, plan, random }: Round): Promise<void> {

@@ -6,7 +6,7 @@ import { ok } from "node:assert/strict";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import * as api from "../../harness/kafka/apis.ts";
 import { encodeBatch, readBatches } from "../../harness/kafka/batch.ts";
-import { Connection, ConnectionLost } from "../../harness/kafka/connection.ts";
+import { type Connection, ConnectionLost } from "../../harness/kafka/connection.ts";
 import type { Access } from "../cluster/access.ts";
 import type { Member } from "../cluster/members.ts";
 import { Random } from "../payload.ts";
@@ -81,8 +81,8 @@ class Log {
   /** Repeats the request until the leader accepts it. */
   #atLeader<T extends Result>(what: string, send: Send<T>): Promise<T> {
     return retry(`${this.name}: ${what}`, async () => {
-      const address = this.#leader ?? (await leaderOf(this.name, this.#access.nextMember()));
-      const result = address === null ? null : await attempt(address, send);
+      const address = this.#leader ?? (await leaderOf(this.#access, this.name));
+      const result = address === null ? null : await attempt(this.#access, address, send);
       this.#leader = result?.error === api.code.none ? address : null;
       return result;
     });
@@ -114,7 +114,7 @@ class Log {
     const send = (to: Connection) => api.alterConfigs(to, api.topicResource, this.name, changes);
     // A request that is given up could still undo a later change.
     await retry(`${this.name}: a config change`, () =>
-      attempt(this.#random.pick(nodes).address, send, deadlineMs),
+      attempt(this.#access, this.#random.pick(nodes).address, send, deadlineMs),
     );
     await this.checkStart();
     this.model.retentions = [retention];
@@ -172,14 +172,16 @@ type Send<T> = (connection: Connection) => Promise<T>;
 
 /** Returns null if the node does not respond. */
 async function attempt<T>(
+  access: Access,
   address: string,
   send: Send<T>,
   timeoutMs = requestTimeoutMs,
 ): Promise<T | null> {
   let connection: Connection | undefined;
-  const timer = setTimeout(() => connection?.close(), timeoutMs);
+  let timer: Timer | undefined;
   try {
-    connection = await Connection.open(address);
+    connection = await access.connect(address);
+    timer = setTimeout(() => connection?.close(), timeoutMs);
     return await send(connection);
   } catch (error) {
     if (error instanceof ConnectionLost) return null;
@@ -201,8 +203,9 @@ async function retry<T extends Result>(what: string, send: () => Promise<T | nul
   }
 }
 
-async function leaderOf(topic: string, { address }: Member): Promise<string | null> {
-  const found = await attempt(address, (to) => api.clusterMetadata(to, [topic]));
+async function leaderOf(access: Access, topic: string): Promise<string | null> {
+  const { address } = access.nextMember();
+  const found = await attempt(access, address, (to) => api.clusterMetadata(to, [topic]));
   return found?.nodes.get(found.topics[0]?.partitions[0]?.leader ?? -1) ?? null;
 }
 

@@ -8,7 +8,7 @@ import { type Client, type Producer, Time } from "../../../src/client/client.ts"
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { code, fetchPartition } from "../../harness/kafka/apis.ts";
 import { readBatches, readRecords } from "../../harness/kafka/batch.ts";
-import { Connection } from "../../harness/kafka/connection.ts";
+import type { Connection } from "../../harness/kafka/connection.ts";
 import { until } from "../../harness/until.ts";
 import type { Member } from "../cluster/members.ts";
 import { Random } from "../payload.ts";
@@ -193,7 +193,7 @@ export class Tables implements Workload {
     const assigned = (await this.#client.admin.topic(topic)).partitions.filter((each) =>
       each.replicas.includes(id),
     );
-    const connection = await Connection.open(this.#fixture.members.of(id).address);
+    const connection = await this.#fixture.access.connect(this.#fixture.members.of(id).address);
     try {
       for (const { partition } of assigned) {
         const { table, end } = elementAt(this.#model, partition);

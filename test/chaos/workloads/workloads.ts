@@ -8,6 +8,7 @@ import type { Plan } from "../presets.ts";
 import type { WorkloadKind } from "../workload.ts";
 import { startAlerts } from "./alerts.ts";
 import { billingCommand, connectCommand } from "./application.ts";
+import { startArchive } from "./archive.ts";
 import { Billing } from "./billing.ts";
 import { ChangeCapture } from "./change_capture.ts";
 import { installConsumers, startConsumers } from "./consumers.ts";
@@ -31,6 +32,7 @@ const needKcat = () => needTool("kcat", "kcat");
 
 export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   records: { start: startRecords },
+  archive: { start: startArchive },
   transactions: {
     start: startTransactions,
     settings: ({ sizes, machines }) => ({
@@ -38,11 +40,11 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
     }),
   },
   kafkajs: { start: startKafkaJs, needs: ["plaintext"] },
-  table: { start: Tables.start, needs: ["plaintext"], settings: tableSettings },
+  table: { start: Tables.start, settings: tableSettings },
   "large-table": { start: startLargeTable },
   retention: {
     start: startRetention,
-    needs: ["plaintext", "bucket"],
+    needs: ["bucket"],
     settings: () => ({ "storage.remote.upload_interval_ms": 1000 }),
   },
   tiered: {

@@ -17,7 +17,8 @@ export const cloudLimits: DeviceLimits = { iops: 3000, bytesPerSecond: 125 * 2 *
 /** An operation is up to 256 KiB, and adjacent requests count as one. */
 export type Traffic = Readonly<Record<"reads" | "readBytes" | "writes" | "writtenBytes", number>>;
 
-function compile(): string {
+/** Returns the path of the program. The first call may install packages. */
+export function compileThrottledDevice(): string {
   const source = join(import.meta.dir, "throttled_device.c");
   const program = join(cacheDir, `throttled-device-${Bun.hash(readFileSync(source))}`);
   if (existsSync(program)) return program;
@@ -36,7 +37,7 @@ export class ThrottledDevice {
 
   /** Requires root. */
   constructor(image: string, { iops, bytesPerSecond }: DeviceLimits) {
-    const program = compile();
+    const program = compileThrottledDevice();
     this.#folder = `${image}.fuse`;
     mkdirSync(this.#folder);
     run([program, image, this.#folder, `${iops}`, `${bytesPerSecond}`], root);

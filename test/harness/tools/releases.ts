@@ -11,3 +11,10 @@ export function buildRelease(commit: string): string {
     return join(scratch, "dist/pyralog");
   });
 }
+
+export const previousRelease = { version: "0.4.0", commit: "47e53fd0", featureLevel: 4 };
+
+/** PYRALOG_PREVIOUS_BIN saves the build. */
+export function previousExecutable(): string {
+  return process.env["PYRALOG_PREVIOUS_BIN"] ?? buildRelease(previousRelease.commit);
+}
