@@ -242,7 +242,7 @@ export const presets: Readonly<Record<string, Preset>> = {
     full: {
       faults:
         "upgrade,rollback,upgrade,finalize,shutdown=3,kill,wipe,restore,rotate=3,add,decommission",
-      ...{ calmMs: [60_000, 120_000], faultMs: [10_000, 30_000], volumeSize: "8G" },
+      ...{ calmMs: [5000, 10_000], faultMs: [10_000, 30_000], volumeSize: "8G" },
       sizes: { megabytes: 3000, archivePartitions: 1000, megabytesPerSecond: 5, clients: 2 },
     },
   },

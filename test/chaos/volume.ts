@@ -139,17 +139,16 @@ export class Volume {
 
   /** Call this often to keep the page cache far smaller than the data. It syncs nothing. */
   async limitCache(): Promise<void> {
-    if (this.#transferredBytes - this.#evictedAtBytes > cachedBytesMax)
-      await this.#dropCleanPages();
+    if (this.transferredBytes - this.#evictedAtBytes > cachedBytesMax) await this.#dropCleanPages();
   }
 
-  get #transferredBytes(): number {
+  get transferredBytes(): number {
     const { readBytes = 0, writtenBytes = 0 } = this.#device?.traffic() ?? {};
     return readBytes + writtenBytes;
   }
 
   async #dropCleanPages(): Promise<void> {
-    this.#evictedAtBytes = this.#transferredBytes;
+    this.#evictedAtBytes = this.transferredBytes;
     await output([needTool("python3", "python3"), "-c", evictScript, this.path]);
   }
 

@@ -94,7 +94,10 @@ export async function cutPower(victims: readonly Member[], random: Random): Prom
 async function restore(round: Round, stopped: readonly Member[]): Promise<void> {
   const { access, members, victim, random } = round;
   await access.waitForHealth();
+  // Unlike a cloud's snapshot, the copy blocks the volume, and for long if it has much data.
+  if (round.plan.isThrottled) await victim.server.stop();
   const snapshot = await victim.volume.snapshot();
+  if (round.plan.isThrottled) await victim.server.start().then(() => access.waitForHealth());
   // The snapshot must lack entries of the metadata log as well as records.
   const name = `after-snapshot-${random.below(1e9)}`;
   await access.admin.createTopic({ name, partitions: 1 });

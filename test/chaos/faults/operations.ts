@@ -39,12 +39,13 @@ export const operations = {
   rollback: (round) => rollTo(round, [previousExecutable()]),
 
   async finalize({ access, members }) {
-    equal(await access.metric(members.of(1), "feature_level"), previousRelease.featureLevel);
+    const level = 'feature_level\\{kind="finalized"';
+    equal(await access.metric(members.of(1), level), previousRelease.featureLevel);
     await access.http("admin", "POST /v1/cluster/upgrade/finalize");
     for (const member of members.all)
       await waitFor(
         `node ${member.id} has feature level ${featureLevelMax}`,
-        async () => (await access.metric(member, "feature_level")) === featureLevelMax,
+        async () => (await access.metric(member, level)) === featureLevelMax,
       );
   },
 
