@@ -1,12 +1,13 @@
 // A second node fails before the replicas of the first are rebuilt, so old epochs have no read quorum.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { fail } from "node:assert";
 import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { batchOf, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
+import { PeerChannel } from "../../src/core/partition/peer_channel.ts";
 
 const count = 40;
 
@@ -139,6 +140,14 @@ test("second failure: producer state loads without two nodes whose disks are sta
   }
   cluster.tick(500, 50);
   const name = { topic: cluster.topic.id, partition: partitionIndex(0) };
+  // The snapshot of the handover is lost. It would end the search without a quorum.
+  spyOn(cluster.leader().node.broker.partitions.peers, "send").mockImplementation(function (
+    this: PeerChannel,
+    to,
+    message,
+  ) {
+    if (message.kind !== "producer-snapshot") PeerChannel.prototype.send.call(this, to, message);
+  });
   cluster.commit({ kind: "transfer", partitions: [{ ...name, leader: nodeId(successor) }] });
   cluster.tick(500, 50);
   expect(cluster.leader().machine.id).toBe(nodeId(successor));

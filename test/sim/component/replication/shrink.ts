@@ -49,5 +49,7 @@ export function shrink(
     attempt({ knobs: { ...smallest.knobs, [name]: value } });
   for (let lengthMs = smallest.lengthMs / 2; lengthMs >= 100; lengthMs /= 2)
     if (!attempt({ lengthMs: Math.round(lengthMs) })) break;
-  return smallest;
+  // A milder run may need fewer faults.
+  const hasShrunk = !Bun.deepEquals(smallest, run);
+  return hasShrunk ? shrink(smallest, stillFails, triesMax - tries) : smallest;
 }
