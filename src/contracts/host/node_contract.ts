@@ -360,7 +360,7 @@ export interface DiskEffects {
    */
   sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
   segmentUsage(): SegmentUsage;
-  /** Changes when the disk completes the oldest part of any read that it works on. */
+  /** Changes when the disk completes its oldest request, which a read may be queued after. */
   readProgress(): number;
   /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */
   bytesOf(slot: Slot): number;

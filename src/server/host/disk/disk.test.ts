@@ -320,6 +320,25 @@ test("server: the parts of a pending read count as progress", async () => {
   expect(seen.size).toBeGreaterThan(2);
 }, 60_000);
 
+test.each(["headers", "batches"])(
+  "server: the progress of a read is that of the requests for %s before it",
+  async (kind) => {
+    const { slot, partAt } = await writeColdPartition(kind === "headers" ? 41 : 42);
+    using read = spyOn(directory.log, "readAsync");
+    const { offset: from, limit } = partAt(1);
+    for (let request = 1; request <= 10; request += 1)
+      if (kind === "headers") disk.readHeaders(slot, from, limit);
+      else disk.replicas.readBatches(request, slot, from, limit, 1000, "fetch");
+    disk.read(1, [partAt(1)], 1000);
+    expect(disk.readProgress()).toBe((read.mock.lastCall?.[0] ?? NaN) - 10);
+    await until(
+      "all requests are done",
+      () => disk.readProgress() < 0 && disk.replicas.oldestId === Infinity,
+    );
+  },
+  60_000,
+);
+
 test("server: a flood of cold reads delays neither another owner nor a replica, and ends with its connection", async () => {
   const { slot, partAt } = await writeColdPartition(5);
   let isConnected = true;

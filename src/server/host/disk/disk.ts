@@ -127,8 +127,8 @@ export interface DiskSink {
 /** Corrupt locations that are reported, and remembered so that each is reported once. */
 const reportedLocationsMax = 4096;
 
-/** One turn can deliver the pages of all header reads, so a page is smaller the more are in flight. */
-const headerPageBytes = { min: 32 * 1024, max: 1024 * 1024 } as const;
+/** Each running producer state load may hold a page beyond their common bound. */
+const headerPageBytes = 64 * 1024;
 
 export class Disk {
   readonly #store: Store;
@@ -151,16 +151,22 @@ export class Disk {
   #sweepFrom = 0;
   /** The store may contain streams of deleted partitions. Always true at startup. */
   #needsSweep = true;
-  #nextRequest = 1;
+  #lastId = 0;
+  readonly #newId = (): number => (this.#lastId = (this.#lastId % 0xffffffff) + 1);
+  #completionCount = 0;
   #buffer = new Uint8Array(readBufferBytes);
   #shrinkTimer: Timer | undefined;
-  #headerReadCount = 0;
   #isWritable = true;
 
   constructor(store: Store) {
     this.#store = store;
     this.held = new HeldRecords(store);
-    this.replicas = new ReplicaStore(store, this.#streams, (input) => this.#input(input));
+    this.replicas = new ReplicaStore(
+      store,
+      this.#streams,
+      (input) => this.#input(input),
+      this.#newId,
+    );
   }
 
   /** Starts delivering completions to `sink`. */
@@ -190,6 +196,7 @@ export class Disk {
         durable: progress.durable,
         credit: progress.credit,
       });
+      this.#completionCount += progress.completions.length;
       for (const completion of progress.completions) this.#complete(completion, sink);
     }
     this.replicas.retryTruncations();
@@ -235,13 +242,8 @@ export class Disk {
 
   readHeaders(slot: Slot, from: Offset, limit: Offset): void {
     const stream = this.#streams.of(slot);
-    this.#headerReadCount += 1;
-    const bytesMax = Math.max(
-      headerPageBytes.min,
-      Math.floor(headerPageBytes.max / this.#headerReadCount),
-    );
     this.#submit({ kind: "headers", slot }, (id) =>
-      this.#store.headersAsync(id, stream, from, limit, bytesMax),
+      this.#store.headersAsync(id, stream, from, limit, headerPageBytes),
     );
   }
 
@@ -367,9 +369,11 @@ export class Disk {
     };
   }
 
+  /** The store serves all kinds in one order, except that lookups and spans can queue again. */
   readProgress(): number {
-    for (const [id, { kind }] of this.#pending) if (kind === "read") return id;
-    return this.#nextRequest;
+    const [id] =
+      this.#pending.entries().find(([, { kind }]) => kind !== "lookup" && kind !== "spans") ?? [];
+    return id === undefined ? -this.#completionCount : Math.min(id, this.replicas.oldestId);
   }
 
   bytesOf(slot: Slot): number {
@@ -467,10 +471,9 @@ export class Disk {
   #trySubmit(pending: PendingRequest, submit: (request: number) => number): boolean {
     const isLookup = pending.kind === "lookup";
     if (isLookup && !this.#canStartLookup(pending.owner)) return false;
-    const id = this.#nextRequest;
+    const id = this.#newId();
     const status = submit(id);
     if (status === Status.busy) return false;
-    this.#nextRequest = id === 0xffffffff ? 1 : id + 1;
     if (status !== Status.ok) this.#finish(pending, readStatus(status), noBytes, null);
     else {
       this.#pending.set(id, pending);
@@ -637,7 +640,6 @@ export class Disk {
         return this.#input({ kind: "spans-read", request: pending.request, page });
       }
       case "headers": {
-        this.#headerReadCount -= 1;
         const { slot } = pending;
         const nextOffset = offset(completion?.nextOffset ?? 0);
         const outcome = { status, headers: bytes, nextOffset };

@@ -86,9 +86,10 @@ export class ReplicaStore {
   #isFetchTurn = false;
   /** Truncations waiting for disk space, in order. Their partitions reject appends and reads. */
   #truncations: Truncation[] = [];
-  #nextId = 1;
+  readonly #newId: () => number;
 
-  constructor(store: Store, streams: Streams, input: (input: Input) => void) {
+  constructor(store: Store, streams: Streams, input: (input: Input) => void, newId: () => number) {
+    this.#newId = newId;
     this.#input = input;
     this.#store = store;
     this.#streams = streams;
@@ -197,6 +198,11 @@ export class ReplicaStore {
     }
   }
 
+  /** The ID of the oldest query that the store works on, or Infinity. */
+  get oldestId(): number {
+    return this.#inFlight.keys().next().value ?? Infinity;
+  }
+
   get hasQueued(): boolean {
     return this.#queued.length + this.#fetches.size > 0;
   }
@@ -272,13 +278,11 @@ export class ReplicaStore {
 
   /** Returns false if all reader slots are busy. */
   #trySubmit(query: Query): boolean {
-    const id = this.#nextId;
+    const id = this.#newId();
     const status = this.#submit(query, id);
     if (status === Status.busy) return false;
-    if (status === Status.ok) {
-      this.#nextId = id === 0xffffffff ? 1 : id + 1;
-      this.#inFlight.set(id, query);
-    } else this.#fail(query);
+    if (status === Status.ok) this.#inFlight.set(id, query);
+    else this.#fail(query);
     return true;
   }
 
