@@ -177,13 +177,28 @@ class Loads {
 }
 
 describe("producer loader", () => {
+  test.each([
+    [-1, 20],
+    [0, 19 + 5],
+  ])(
+    "other replicas send only what follows a local gap (corrupt node: %d)",
+    (corruptNode, count) => {
+      const loads = Object.assign(new Loads([[0, 1]], 2), { corruptNode });
+      loads.start(0, 20);
+      // Without a tick, which would delay a failover.
+      for (let round = 0; round < 5; round += 1) loads.respond();
+      loads.expectLoaded(0);
+      expect(loads.sentCount).toBe(count);
+    },
+  );
+
   test("loads share a bound on the headers that wait for a delayed replica", () => {
     const loads = new Loads([[0], [1]], 1);
     for (const slot of [0, 1, 2]) loads.start(slot, 2000);
-    loads.run((node) => node === 0);
+    loads.run((node) => node === 1);
     expect(loads.sentCount).toBeLessThanOrEqual(100 + 3 * loads.pageSize);
     // The other loads keep the room.
-    loads.run((node, slot) => node === 0 && slot !== 2);
+    loads.run((node, slot) => node === 1 && slot !== 2);
     expect([...loads.tables.keys()]).toEqual([2]);
     loads.run();
     for (const slot of [0, 1, 2]) loads.expectLoaded(slot);

@@ -13,6 +13,8 @@ import {
 } from "../../src/limits/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
+import { ProducerLoader } from "../../src/core/partition/producers/producer_loader.ts";
+import { readsMax } from "../../src/core/partition/producers/request_queue.ts";
 
 const mebibyte = 1 << 20;
 
@@ -235,13 +237,15 @@ describe("batches waiting for producer state", () => {
   });
 
   test("do not block other partitions, and concurrent loads are limited", () => {
+    using load = spyOn(ProducerLoader.prototype, "load");
     const partitions = producerLoadsMax + 4;
     const node = restarted(partitions);
     const calls = Array.from({ length: partitions }, (_, index) =>
       send(node, batchOf(7, 3), { index }),
     );
     node.runUntilIdle();
-    expect(node.heldReads).toHaveLength(producerLoadsMax * 0.75);
+    expect(load).toHaveBeenCalledTimes(producerLoadsMax * 0.75);
+    expect(node.heldReads).toHaveLength(readsMax);
     expect(produce(node, batchOf(-1, -1), partitions - 1)).toBe(-0);
     node.releaseReads();
     expect(calls.map((call) => Number(responseTo(node, call)?.baseOffset))).toEqual(

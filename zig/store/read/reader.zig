@@ -31,6 +31,8 @@ pub fn ReaderType(comptime Store: type) type {
         queue: []u32,
         queue_head: u32,
         queue_count: u32,
+        /// Running requests for headers.
+        scan_count: u32,
         /// All slots, followed by `big`.
         memory: []u8,
         slots: []u8,
@@ -83,6 +85,7 @@ pub fn ReaderType(comptime Store: type) type {
             reader.slot_bytes = options.read_slot_bytes;
             reader.queue_head = 0;
             reader.queue_count = 0;
+            reader.scan_count = 0;
             reader.big_in_use = false;
             reader.big_shrink_ns = limits.never_ns;
             reader.free_first = 0;
@@ -145,13 +148,19 @@ pub fn ReaderType(comptime Store: type) type {
             reader.queue_count += 1;
         }
 
-        /// Dequeues the oldest request that is not waiting for the `big` buffer.
+        /// A page of headers can take a thousand reads, so other requests pass while one is running.
         fn pop(reader: *Reader) ?u32 {
+            return (if (reader.scan_count > 0) pop_except(reader, .headers) else null) orelse pop_except(reader, null);
+        }
+
+        /// Dequeues the oldest request of another kind that is not waiting for the `big` buffer.
+        fn pop_except(reader: *Reader, kind: ?Kind) ?u32 {
             const capacity: u32 = @intCast(reader.queue.len);
             for (0..reader.queue_count) |nth| {
                 const at = (reader.queue_head + @as(u32, @intCast(nth))) % capacity;
                 const slot = reader.queue[at];
                 if (reader.requests[slot].needs_big and reader.big_in_use) continue;
+                if (reader.requests[slot].kind == kind) continue;
                 var hole = at;
                 while (hole != reader.queue_head) {
                     const before = (hole + capacity - 1) % capacity;
@@ -198,6 +207,7 @@ pub fn ReaderType(comptime Store: type) type {
             };
             const request = &reader.requests[slot];
             request.state = .running;
+            reader.scan_count += @intFromBool(request.kind == .headers);
             if (request.needs_big) {
                 reader.big_in_use = true;
                 request.holds_big = true;
@@ -218,6 +228,7 @@ pub fn ReaderType(comptime Store: type) type {
             defer if (is_done) store.notify();
             defer store.lock.unlock();
 
+            reader.scan_count -= @intFromBool(request.kind == .headers);
             if (!is_done) {
                 release_big(store, request);
                 request.needs_big = needs_big;

@@ -164,3 +164,20 @@ test "producer load: recovery reads little for each snapshot in a sealed segment
     // The replay visits each of the last five snapshots three times.
     try testing.expect(read_bytes[1] <= read_bytes[0] + 5 * 3 * 4096);
 }
+
+test "producer load: a read passes a request for headers only while another thread serves one" {
+    const node = try start_with_dead_segment();
+    defer node.destroy();
+
+    for ([_]u32{ 0, 1 }, [_]abi.CompletionKind{ .headers, .read }) |scan_count, first| {
+        node.log().reader.scan_count = scan_count;
+        try node.submit(.headers, idle, node.next[idle], .timestamp, 0);
+        try node.submit(.read, idle, node.next[idle], .timestamp, 0);
+        while (Store.Reader.step(node.log(), 0)) {}
+        var done: [2]abi.Completion = undefined;
+        try testing.expectEqual(2, (try node.poll(&done)).completions);
+        try testing.expectEqual(@backingInt(first), done[0].kind);
+        try testing.expectEqual(scan_count, node.log().reader.scan_count);
+        for (done) |each| try testing.expectEqual(.ok, Store.Reader.take_slot(node.log(), each.slot, &.{}));
+    }
+}

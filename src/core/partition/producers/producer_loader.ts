@@ -4,6 +4,7 @@
 // batches (header_replay.ts). This file decides which replica to query, and when a hole is final.
 // Compacted batches are never replayed: the last chunk has the state at the end of the prefix.
 // Headers that cover every offset need no quorum, because no other replica could add one (ADR 60).
+// So the other replicas are queried only from where the local one has a gap.
 //
 // A replica that is ahead of the replay is paused while the pages of all loads exceed one bound.
 // A replica that the replay has reached needs no room, so no load waits for another load's pages.
@@ -186,7 +187,8 @@ export class ProducerLoader implements PartitionFeature {
     const hasRoom = this.#hasRoom();
     const resumed = members.filter((node) => {
       const progress = load.replicas.get(node);
-      if (progress?.isPaused !== true) return false;
+      if (progress === undefined || progress.next >= load.limit) return false;
+      if (!progress.isPaused && load.attempts.has(node)) return false;
       return hasRoom || (progress.next <= load.replay.replayedTo && !load.replay.hasBacklog);
     });
     for (const node of resumed) {
@@ -266,6 +268,8 @@ export class ProducerLoader implements PartitionFeature {
     load.replay.advanceToGap(this.#env.image.tailStartOf(slot), limit);
     this.#applyBacklog(load);
     countPages(load);
+    // A replica's first request starts where the replay is by then.
+    for (const node of replicas.keys()) if (!load.attempts.has(node)) replicas.delete(node);
     const { epochs, members, isDone, isPending, hasQuorum, isExhausted } = this.#tally(load);
     if (
       load.replay.contiguousTo >= limit ||
@@ -291,6 +295,7 @@ export class ProducerLoader implements PartitionFeature {
         this.#replay(load, to);
         return this.#advanceHeaders(load);
       }
+      if (this.#canReadAlone(load, members)) return [this.#env.settings.nodeId];
       const isAhead = (node: NodeId): boolean => reachedBy(load, node) > load.replay.replayedTo;
       if (members.some((node) => isPending(node) && !isAhead(node)) || this.#hasRoom())
         return members;
@@ -300,6 +305,15 @@ export class ProducerLoader implements PartitionFeature {
       this.#finish(load, false);
     }
     return [];
+  }
+
+  /** Whether the local replica has had every batch so far, and no other one has been queried. */
+  #canReadAlone(load: Load, members: readonly NodeId[]): boolean {
+    const { nodeId } = this.#env.settings;
+    if (!members.includes(nodeId) || !isResponsive(this.#env, nodeId)) return false;
+    if (load.attempts.keys().some((node) => node !== nodeId)) return false;
+    const { next, hasFailed } = this.#progressOf(load, nodeId);
+    return !hasFailed && next <= load.replay.contiguousTo;
   }
 
   /**

@@ -9,6 +9,8 @@ test("producer state source: a read of a removed replica does not answer a reque
   const responses: [request: number, next: number][] = [];
   const source = new ProducerStateSource(
     {
+      now: 0,
+      settings: { nodeId: 1 },
       image: { isTransactional: () => false },
       effects: { disk: { readHeaders: (_: number, from: number) => reads.push(from) } },
     } as never,

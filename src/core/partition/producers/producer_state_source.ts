@@ -7,7 +7,6 @@ import { leaderEpoch, type NodeId, offset, type Slot } from "../../../base/ids.t
 import { producerSnapshotCacheBytes, producerSnapshotHeaderBytes } from "../../../limits/limits.ts";
 import type {
   HeadersOutcome,
-  Input,
   ProducerSnapshotOutcome,
 } from "../../../contracts/host/node_contract.ts";
 import type { MessageOf } from "../peer_messages.ts";
@@ -18,8 +17,7 @@ import type { InputHandlers, MessageHandlers, PartitionFeature } from "../featur
 import type { PeerChannel } from "../peer_channel.ts";
 import type { RecentHeaders } from "./recent_headers.ts";
 import { scaleToLimit } from "../../../limits/memory_plan.ts";
-
-type Request = MessageOf<"snapshot-request" | "headers-request">;
+import { RequestQueue } from "./request_queue.ts";
 
 type Snapshot = Pick<MessageOf<"producer-snapshot">, "epoch" | "at" | "state">;
 
@@ -44,27 +42,34 @@ export class ProducerStateSource implements PartitionFeature {
     "producer-snapshot": (_, message) => this.store(message),
     "snapshot-request": (from, message) => {
       const cached = this.#snapshots.get(message.slot);
-      if (cached === undefined) this.#enqueue(from, message);
+      if (cached === undefined) this.#snapshotReads.add(from, message);
       else this.#sendSnapshot(from, message, cached);
     },
     "headers-request": (from, message) => {
       const page = this.#replica.recentHeaders.read(message.slot, message.from, message.limit);
-      if (page === null) this.#enqueue(from, message);
+      if (page === null) this.#headerReads.add(from, message);
       else this.#sendHeaders(from, message, page);
     },
   };
   readonly inputs: InputHandlers = {
-    "producer-snapshot-read": (input) => this.#onDiskRead(input),
-    "headers-read": (input) => this.#onDiskRead(input),
+    "producer-snapshot-read": ({ slot, outcome }) => {
+      const served = this.#snapshotReads.complete(slot);
+      if (served === null) return;
+      const snapshot = this.#decode(slot, outcome);
+      if (snapshot !== null && !this.#snapshots.has(slot)) this.#cache(slot, snapshot);
+      this.#sendSnapshot(served.from, served.message, snapshot);
+    },
+    "headers-read": ({ slot, outcome }) => {
+      const served = this.#headerReads.complete(slot);
+      if (served !== null) this.#sendHeaders(served.from, served.message, outcome);
+    },
   };
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #replica: LocalReplica;
   readonly #prefix: PrefixReads;
-  /** Requests for the local store, which serves one per partition at a time. */
-  readonly #queues = new Map<Slot, { readonly from: NodeId; readonly message: Request }[]>();
-  /** The request of each read in flight. The read can outlast the replica, and so its queue. */
-  readonly #reading = new Map<Slot, Request>();
+  readonly #snapshotReads: RequestQueue<MessageOf<"snapshot-request">>;
+  readonly #headerReads: RequestQueue<MessageOf<"headers-request">>;
   /** The newest snapshots, least recently written first. */
   readonly #snapshots = new Map<Slot, Snapshot>();
   #snapshotBytes = 0;
@@ -74,15 +79,22 @@ export class ProducerStateSource implements PartitionFeature {
     this.#peers = peers;
     this.#replica = replica;
     this.#prefix = prefix;
+    this.#snapshotReads = new RequestQueue(env, ({ slot }) =>
+      env.effects.disk.readProducerSnapshot(slot),
+    );
+    this.#headerReads = new RequestQueue(env, ({ slot, from, limit }) =>
+      env.effects.disk.readHeaders(slot, from, limit),
+    );
   }
 
   onRemoved(slot: Slot): void {
     this.#evict(slot);
-    this.#queues.delete(slot);
+    this.#snapshotReads.remove(slot);
+    this.#headerReads.remove(slot);
   }
 
   isUsing(slot: Slot): boolean {
-    return this.#reading.has(slot);
+    return this.#snapshotReads.isReading(slot) || this.#headerReads.isReading(slot);
   }
 
   /** Best effort. A delayed snapshot does not replace a newer one. */
@@ -117,39 +129,6 @@ export class ProducerStateSource implements PartitionFeature {
     this.#snapshots.delete(slot);
   }
 
-  #enqueue(from: NodeId, message: Request): void {
-    const queue = this.#queues.get(message.slot);
-    if (queue === undefined) {
-      this.#queues.set(message.slot, [{ from, message }]);
-      if (!this.#reading.has(message.slot)) this.#read(message);
-    } else if (!queue.some((each) => each.from === from)) queue.push({ from, message });
-  }
-
-  #read(message: Request): void {
-    this.#reading.set(message.slot, message);
-    const { effects } = this.#env;
-    if (message.kind === "snapshot-request") effects.disk.readProducerSnapshot(message.slot);
-    else effects.disk.readHeaders(message.slot, message.from, message.limit);
-  }
-
-  /** Responds to the oldest queued request. */
-  #onDiskRead(input: Extract<Input, { kind: "producer-snapshot-read" | "headers-read" }>): void {
-    const { slot } = input;
-    const message = this.#reading.get(slot);
-    this.#reading.delete(slot);
-    const queue = this.#queues.get(slot) ?? [];
-    const served = queue[0]?.message === message ? queue.shift() : undefined;
-    if (queue[0] === undefined) this.#queues.delete(slot);
-    else this.#read(queue[0].message);
-    if (served === undefined) return; // The replica was removed.
-    if (input.kind === "producer-snapshot-read") {
-      const snapshot = this.#decode(slot, input.outcome);
-      if (snapshot !== null && !this.#snapshots.has(slot)) this.#cache(slot, snapshot);
-      this.#sendSnapshot(served.from, served.message, snapshot);
-    } else if (served.message.kind === "headers-request")
-      this.#sendHeaders(served.from, served.message, input.outcome);
-  }
-
   /** Returns null if the stored snapshot is unreadable. */
   #decode(slot: Slot, { status, at, state }: ProducerSnapshotOutcome): Snapshot | null {
     if (status === "absent") return noSnapshot;
@@ -161,7 +140,11 @@ export class ProducerStateSource implements PartitionFeature {
     return null;
   }
 
-  #sendSnapshot(to: NodeId, { slot, request }: Request, snapshot: Snapshot | null): void {
+  #sendSnapshot(
+    to: NodeId,
+    { slot, request }: MessageOf<"snapshot-request">,
+    snapshot: Snapshot | null,
+  ): void {
     const isConclusive = snapshot !== null && !this.#replica.isInLimbo(slot);
     const fields = { slot, request, isConclusive, ...(snapshot ?? noSnapshot) };
     this.#peers.send(to, { kind: "snapshot-response", ...fields });
