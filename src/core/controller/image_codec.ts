@@ -116,7 +116,10 @@ export function* encodeImage(
 function rowsOf(record: MetadataRecord): number {
   if (record.kind === "remote-log") return rowsPerRecord + record.change.chunks.length;
   if (record.kind !== "partition-states") return rowsPerRecord;
-  return record.partitions.reduce((sum, { sealed }) => sum + 1 + sealed.length, rowsPerRecord);
+  return record.partitions.reduce(
+    (sum, { sealed, prefix }) => sum + 1 + sealed.length + (prefix?.chunks.length ?? 0),
+    rowsPerRecord,
+  );
 }
 
 /** Serializes the image in one step, for a process that has nothing else to do. */

@@ -27,7 +27,17 @@ export function epochsBetween(
 }
 
 export function membersOf(epochs: readonly EpochRecord[]): readonly NodeId[] {
-  return [...new Set(epochs.flatMap((record) => withoutAbandoned(record)))];
+  return [...new Set(epochs.filter(hasNewReplicas).flatMap((record) => withoutAbandoned(record)))];
+}
+
+/** Every restart adds epochs, but most have the replicas of the one before. */
+function hasNewReplicas(
+  { placement, abandoned }: EpochRecord,
+  at: number,
+  epochs: readonly EpochRecord[],
+): boolean {
+  const previous = at === 0 ? undefined : epochs[at - 1];
+  return previous?.placement !== placement || previous.abandoned !== abandoned;
 }
 
 /** The epoch's nodes, except those that an unclean election has given up on. */
@@ -42,7 +52,7 @@ export function isCovered(
   epochs: readonly EpochRecord[],
   hasResponded: (node: NodeId) => boolean,
 ): boolean {
-  return epochs.every((record) => {
+  return epochs.filter(hasNewReplicas).every((record) => {
     const { table, spares, writeQuorum } = record.placement;
     const missing = replicaNodesOf(record.placement).filter((node) => !hasResponded(node));
     if (missing.length < writeQuorum) return true;
@@ -65,8 +75,8 @@ export function isCovered(
  * 3. Node 2's response alone would now be a read quorum.
  */
 export function hasMoved(before: PartitionEpochs, after: PartitionEpochs): boolean {
-  return before.epochs.some(({ epoch, placement }) => {
-    const latest = epochRecord(after, epoch);
+  return before.epochs.some(({ epoch, placement }, at) => {
+    const latest = after.epochs[at]?.epoch === epoch ? after.epochs[at] : epochRecord(after, epoch);
     return latest !== undefined && !samePlacement(latest.placement, placement);
   });
 }

@@ -16,6 +16,7 @@ import { isAssignedTo } from "../../contracts/log/epochs.ts";
 import { type Offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import type { OpenedPartition } from "../../contracts/host/node_contract.ts";
 import type { Environment } from "./environment.ts";
+import { hasReplica } from "../../contracts/log/copyset.ts";
 
 const State = { closed: 0, opening: 1, stored: 2, held: 3 } as const;
 const opensPerTick = 64;
@@ -65,7 +66,9 @@ export class StreamStates {
   isAssigned(slot: Slot): boolean {
     const { image, settings } = this.#env;
     if (image.slotTopic(slot) === undefined) return false;
-    return this.isLocal(slot) || isAssignedTo(image.epochsOf(slot), settings.nodeId);
+    // The usual case needs no list of epochs.
+    if (this.isLocal(slot) || hasReplica(image.placementOf(slot), settings.nodeId)) return true;
+    return isAssignedTo(image.epochsOf(slot), settings.nodeId);
   }
 
   get hasBacklog(): boolean {

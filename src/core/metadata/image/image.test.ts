@@ -5,9 +5,11 @@ import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import type { PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
+  leaderEpoch,
   nodeId,
   noTopicId,
   type Offset,
+  offset,
   partitionIndex,
   type Slot,
   type TopicId,
@@ -459,6 +461,40 @@ describe("metadata: 100,000 partitions", () => {
     }
     expect(fixture.image.chainOf(fixture.slot("t9", 7)).length).toBe(2);
     expect(fixture.image.partitionBytes / count).toBeLessThan(256);
+  });
+
+  test("a snapshot divides a topic whose partitions have many epochs", () => {
+    const fixture = new MetadataFixture();
+    perform(fixture, { kind: "create", name: "a", count: 100 });
+    const topics = [...fixture.image.topics()];
+    for (let target = 1; target <= 63; target += 1) {
+      fixture.start();
+      const seal = {
+        target: leaderEpoch(target),
+        epoch: leaderEpoch(target + 1),
+        end: offset(target),
+      };
+      const plain = { lossPossible: false, spares: [], sparesFrom: 0, writeQuorum: 0 };
+      const seals = topics.flatMap(({ id, slots }) =>
+        Array.from(slots, (_, i) => ({
+          topic: id,
+          partition: partitionIndex(i),
+          ...seal,
+          ...plain,
+        })),
+      );
+      fixture.run({ kind: "commit-seals", seals });
+    }
+    const records = snapshotOf(fixture.image);
+    const counts = records.flatMap((each) =>
+      each.kind === "partition-states" ? each.partitions.length : [],
+    );
+    expect(counts).toEqual([16, 16, 16, 16, 16, 16, 4]);
+    expect(observableState(buildImage(fixtureSettings, records))).toEqual(
+      observableState(fixture.image),
+    );
+    const oldest = () => fixture.image.epochsOf(fixture.slot("a", 7)).epochs[0];
+    expect(oldest()).toBe(oldest());
   });
 
   test("the number of records does not grow with the number of partitions", () => {

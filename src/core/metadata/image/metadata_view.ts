@@ -457,11 +457,12 @@ export abstract class MetadataView {
   epochsOf(slot: Slot): PartitionEpochs {
     const topic = this.slotTopic(slot);
     assert(topic !== undefined, "the partition exists");
-    const place = this.partitionTable.stateOf(slot);
+    const place = this.partitionTable.unsealedStateOf(slot);
     const incarnation = this.nodesById.get(place.leader)?.incarnation ?? 0;
     const reassignment = this.reassignmentTable.of(slot);
     const epochs = partitionEpochs(
       place,
+      this.partitionTable.sealedRecordsOf(slot, this.placementTable),
       this.placementTable,
       incarnation,
       topic.durability,
@@ -479,17 +480,22 @@ export abstract class MetadataView {
     return leaderEpoch(epoch);
   }
 
-  /** Builds the snapshot record for `count` partitions starting at `first`. */
+  /** Builds the snapshot record for the partitions from `first` on, until it has `rowsMax` rows. */
   statesOf(
     topic: Topic,
     first: PartitionIndex,
-    count: number,
+    rowsMax: number,
   ): MetadataRecordOf<"partition-states"> {
     const list = new PlacementListBuilder();
     const indexOf = (number: number): number => list.add(this.placementTable.at(number));
     const partitions: PartitionState[] = [];
-    for (const slot of topic.slots.subarray(first, first + count))
-      partitions.push(renumberPlacements(this.partitionTable.stateOf(slot as Slot), indexOf)); // proof: from the table
+    let rows = 0;
+    for (const slot of topic.slots.subarray(first)) {
+      if (rows >= rowsMax) break;
+      const state = this.partitionTable.stateOf(slot as Slot); // proof: from the table
+      partitions.push(renumberPlacements(state, indexOf));
+      rows += 1 + state.sealed.length + (state.prefix?.chunks.length ?? 0);
+    }
     return {
       kind: "partition-states",
       topicId: topic.id,

@@ -10,24 +10,18 @@ import { none, offset } from "../../../base/ids.ts";
 import type { PartitionState } from "./partition_table.ts";
 import type { Placements } from "../placement/placement_table.ts";
 
+/** `epochs` has the sealed ones, and gets the others. */
 export function partitionEpochs(
-  partition: PartitionState,
+  partition: Omit<PartitionState, "sealed">,
+  epochs: EpochRecord[],
   placements: Placements,
   leaderIncarnation: number,
   durability: Durability,
   reassignment: Reassignment | null,
 ): PartitionEpochs {
-  const epochs: EpochRecord[] = [];
-  let end = partition.targetStart;
-  for (const sealed of partition.sealed) {
-    const placement = placements.at(sealed.placement);
-    epochs.push({ ...sealed, state: "sealed", end, placement, leaderIncarnation: 0 });
-    end = sealed.start;
-  }
-  epochs.reverse();
+  // No spreads here: they are slow, and one record can bring every partition this way.
   const { epoch, leader, target, targetStart: start } = partition;
   const isOpen = target === epoch;
-  // No spreads here: they are slow, and one record can bring every partition this way.
   if (!isOpen)
     epochs.push({
       epoch: target,

@@ -40,6 +40,8 @@ import {
   type RemoteLog,
 } from "../../../contracts/log/remote_log.ts";
 import { agesWeightOf, chunksWeightOf } from "../metadata_weights.ts";
+import type { EpochRecord } from "../../../contracts/log/epochs.ts";
+import type { Placements } from "../placement/placement_table.ts";
 
 export interface EpochStart {
   readonly epoch: LeaderEpoch;
@@ -83,6 +85,8 @@ export interface PartitionState {
 const undefinedEnd: EpochEnd = { epoch: none, end: none };
 const initialSlots = 64;
 const initialCells = 16;
+/** About 8 MB. With more sealed epochs, cells share an entry. */
+const cachedRecords = 65_536;
 
 export class PartitionTable {
   #count = 0;
@@ -122,6 +126,8 @@ export class PartitionTable {
   #cellOlder = new Int32Array(initialCells);
   #cellCount = 0;
   #cellFree = -1;
+  /** By cell. A failover lists a partition's epochs a dozen times, and an old partition has hundreds. */
+  readonly #records = new Map<number, EpochRecord>();
 
   /** One more than the highest slot, including those of deleted topics. */
   get count(): number {
@@ -470,7 +476,49 @@ export class PartitionTable {
     return { epoch: leaderEpoch(requested), end: offset(oldest) };
   }
 
+  /** The sealed epochs, oldest first. A cached record is compared in full, so no change can outdate it. */
+  sealedRecordsOf(at: Slot, placements: Placements): EpochRecord[] {
+    const records: EpochRecord[] = [];
+    let end = this.targetStartOf(at);
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
+      const epoch = leaderEpoch(i32At(this.#cellEpoch, cell));
+      const start = offset(f64At(this.#cellStart, cell));
+      const leader = nodeId(i32At(this.#cellLeader, cell));
+      const placement = placements.at(i32At(this.#cellPlacement, cell));
+      const lossPossible = this.#cellLoss[cell] === 1;
+      let record = this.#records.get(cell % cachedRecords);
+      if (
+        record?.epoch !== epoch ||
+        record.start !== start ||
+        record.end !== end ||
+        record.leader !== leader ||
+        record.placement !== placement ||
+        record.lossPossible !== lossPossible
+      ) {
+        const state = "sealed";
+        record = {
+          epoch,
+          leader,
+          leaderIncarnation: 0,
+          placement,
+          end,
+          lossPossible,
+          state,
+          start,
+        };
+        this.#records.set(cell % cachedRecords, record);
+      }
+      records.push(record);
+      end = start;
+    }
+    return records.reverse();
+  }
+
   stateOf(at: Slot): PartitionState {
+    return Object.assign(this.unsealedStateOf(at), { sealed: this.#sealedOf(at) });
+  }
+
+  unsealedStateOf(at: Slot): Omit<PartitionState, "sealed"> {
     return {
       leader: this.leaderOf(at),
       epoch: this.epochOf(at),
@@ -485,7 +533,6 @@ export class PartitionTable {
       targetStart: this.targetStartOf(at),
       targetLeader: nodeId(i32At(this.#targetLeader, at)),
       targetPlacement: i32At(this.#targetPlacement, at),
-      sealed: this.#sealedOf(at),
     };
   }
 

@@ -9,8 +9,8 @@ import { PlacementListBuilder } from "../placement/placement_table.ts";
 import type { Topic } from "./topics.ts";
 import { emptyRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";
 
-/** Bounds the size of one record. */
-const partitionsPerRecord = 1024;
+/** A record is encoded and applied in one step. A row is a partition, a sealed epoch or a chunk. */
+const rowsPerRecord = 1024;
 
 /** Emits the records of a snapshot of the image, in order. */
 export function snapshotRecords(image: ClusterImage, emit: (record: MetadataRecord) => void): void {
@@ -92,22 +92,22 @@ function* snapshotTopic(
     assignments: [assignment],
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],
   });
-  for (let from = 0; from < topic.slots.length; from += partitionsPerRecord) {
-    const elections = [...topic.slots.subarray(from, from + partitionsPerRecord)].flatMap(
-      (slot, i) => {
-        const election = image.uncleanElectionOf(slotOf(slot));
-        return election === undefined ? [] : [{ partition: partitionIndex(from + i), ...election }];
-      },
-    );
+  for (let from = 0; from < topic.slots.length; ) {
+    const states = image.statesOf(topic, partitionIndex(from), rowsPerRecord);
+    const slots = [...topic.slots.subarray(from, from + states.partitions.length)];
+    const elections = slots.flatMap((slot, i) => {
+      const election = image.uncleanElectionOf(slotOf(slot));
+      return election === undefined ? [] : [{ partition: partitionIndex(from + i), ...election }];
+    });
     if (elections.length > 0)
       emit({ kind: "unclean-elections", topics: [{ topicId: topic.id, partitions: elections }] });
-    yield emit(image.statesOf(topic, partitionIndex(from), partitionsPerRecord));
-    const partitions = [...topic.slots.subarray(from, from + partitionsPerRecord)].flatMap(
-      (slot, i) =>
-        image.gaps.of(slotOf(slot)).map((gap) => ({ partition: partitionIndex(from + i), ...gap })),
+    yield emit(states);
+    const partitions = slots.flatMap((slot, i) =>
+      image.gaps.of(slotOf(slot)).map((gap) => ({ partition: partitionIndex(from + i), ...gap })),
     );
     if (partitions.length > 0)
       emit({ kind: "out-of-sync", topics: [{ topicId: topic.id, partitions }] });
+    from += slots.length;
   }
   for (const slot of topic.partitionSlots()) {
     const log = image.remoteLogOf(slot);

@@ -37,11 +37,14 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
 
   /** Ends the search, or returns the nodes to query. */
   const advance = (): readonly NodeId[] => {
+    if (newest > 0 && newest === limit) return end();
     const epochs = epochsBetween(env.image.epochsOf(slot), newest, limit);
     const members = membersOf(epochs);
     const hasEnough = isCovered(epochs, isConclusive) || !members.some(isPending);
-    const isDone = (newest > 0 && newest === limit) || (hasEnough && responses.has(nodeId));
-    if (!isDone) return [...new Set([nodeId, ...members])].filter((node) => !isConclusive(node));
+    if (hasEnough && responses.has(nodeId)) return end();
+    return [...new Set([nodeId, ...members])].filter((node) => !isConclusive(node));
+  };
+  const end = (): readonly NodeId[] => {
     request.end();
     search.onEnd();
     return [];
