@@ -231,9 +231,12 @@ export class Member {
     );
     this.setEpochs(replica, epochs);
     this.dropDivergence(replica, before, epochs, effects);
+    const known = before?.epochs ?? [];
+    let at = 0;
     for (const { epoch, start, end } of epochs.epochs) {
       if (end >= 0) replica.raiseHighWatermark(end);
-      const previous = before === undefined ? undefined : epochRecord(before, epoch);
+      while (at < known.length && elementAt(known, at).epoch < epoch) at += 1;
+      const previous = known[at]?.epoch === epoch ? known[at] : undefined;
       assert(
         previous === undefined || previous.end < 0 || previous.end === end,
         "an epoch's end is set once",

@@ -485,3 +485,16 @@ test("repair: large gaps do not all stay open until the last one closes", () => 
   const { seconds } = repairAll(Array(6).fill(100), { retryIntervalMs: 1000 });
   expect(Math.min(...seconds)).toBeLessThan(0.3 * Math.max(...seconds));
 });
+
+test("repair: an epoch that is sealed later follows the other epochs of its partition", () => {
+  const node = new Fixture(null, { repairUrgentQueues: 1 });
+  for (const ends of [[], [1], [1, 2]])
+    for (const each of [0, 1, 2]) node.apply(epochsOf({ ends }), slotOf(each));
+  node.tick();
+  const pendingCounts = [];
+  for (let read = node.reads[0]; read !== undefined; read = node.reads[0]) {
+    node.finishDigest(digestOf(read.from));
+    pendingCounts.push(node.replicator.repair.pendingCount);
+  }
+  expect(pendingCounts).toEqual([3, 2, 2, 1, 1, 0]);
+});

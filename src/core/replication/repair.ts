@@ -205,8 +205,8 @@ export class Repair {
     const isOpening = !this.coverage.has(slot);
     const coverage = this.coverage.get(slot) ?? new Map<number, Coverage>();
     this.coverage.set(slot, coverage);
-    for (const epoch of coverage.keys())
-      if (epochRecord(epochs, epoch) === undefined) coverage.delete(epoch);
+    const oldest = elementAt(epochs.epochs, 0).epoch;
+    for (const epoch of coverage.keys()) if (epoch < oldest) coverage.delete(epoch);
     for (const job of this.jobsOf(slot)) if (job.end <= epochs.logStart) this.finish(job);
     const pendingByEpoch = Map.groupBy(this.jobsOf(slot), ({ epoch }) => epoch);
     const isSuspect = this.suspects.has(slot) || this.member.limboEpochOf(slot) > 0;
@@ -222,8 +222,10 @@ export class Repair {
       if (end < 0) continue;
       const target = reassignedPlacement(epochs, source) ?? source;
       const before = coverage.get(epoch);
-      const pending = pendingByEpoch.get(epoch) ?? [];
       const abandonedCount = abandoned?.length ?? 0;
+      const isSame = before?.source === source && before.target === target;
+      if (isSame && before.abandonedCount === abandonedCount) continue;
+      const pending = pendingByEpoch.get(epoch) ?? [];
       // A placement that no longer applies is forgotten, because the store may drop its batches.
       coverage.set(epoch, { source, target, abandonedCount });
       const isKnown = before !== undefined && abandonedCount >= before.abandonedCount;
@@ -274,9 +276,15 @@ export class Repair {
     this.enqueue(job, queue);
   }
 
+  /** An epoch that a move seals late would otherwise keep its partition waiting for all the others. */
   private enqueue(job: Job, queue: number): void {
+    const { jobs } = elementAt(this.queues, queue);
+    const previous = this.jobsOf(job.slot).findLast(
+      (each) => each.queue === queue && isUrgent(each),
+    );
+    const at = previous === undefined ? -1 : jobs.lastIndexOf(previous);
+    jobs.splice(at < 0 ? jobs.length : at + 1, 0, job);
     job.queue = queue;
-    this.queueOf(job).jobs.push(job);
   }
 
   private finish(job: Job): void {

@@ -114,14 +114,17 @@ export function placementsHash({ epochs }: PartitionEpochs, to: number): number 
   let hash = mix(0, to);
   let previous: EpochRecord | undefined;
   for (const record of epochs) {
-    const { start, placement, abandoned = [] } = record;
+    const { start, placement, abandoned } = record;
     if (start < 0 || start >= to) break;
     const { spares } = placement;
     if (previous === undefined) hash = mix(hash, layoutHash(placement));
-    else if (layoutHash(previous.placement) !== layoutHash(placement))
+    else if (
+      previous.placement !== placement &&
+      layoutHash(previous.placement) !== layoutHash(placement)
+    )
       hash = mix(mix(hash, start), layoutHash(placement));
     if (spares !== undefined && spares.from < to) hash = spares.nodes.reduce(mix, hash);
-    hash = abandoned.reduce(mix, hash);
+    hash = abandoned?.reduce(mix, hash) ?? hash;
     previous = record;
   }
   return mix(hash, previous?.epoch ?? 0);
