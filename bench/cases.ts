@@ -8,7 +8,7 @@ import { benchEtcd } from "./cases/etcd.ts";
 import { benchFailover } from "./cases/failover.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchPartitions } from "./cases/partitions.ts";
-import { benchReplay, replayWorkloads } from "./cases/replay.ts";
+import { benchReplay, benchSustained, replayWorkloads } from "./cases/replay.ts";
 import {
   benchSaturation,
   benchScale,
@@ -18,7 +18,7 @@ import {
 import { benchStartup } from "./cases/startup.ts";
 import { benchTestStart } from "./cases/test_start.ts";
 import { benchTls } from "./cases/tls.ts";
-import { benchTypical, typicalGroups } from "./cases/typical.ts";
+import { benchTypical, typicalWorkloads } from "./cases/typical.ts";
 import type { Choices, Options } from "./harness/options.ts";
 import { type Server, withServers } from "./harness/servers.ts";
 
@@ -38,7 +38,7 @@ export const cases: Readonly<Record<string, Case>> = {
   typical: {
     description: "server CPU and end-to-end latency with Java clients at 10,000 records/s of 1 KB",
     runOn: benchTypical,
-    workloads: Object.keys(typicalGroups),
+    workloads: Object.keys(typicalWorkloads),
     nodes: [1, 3],
     vs: brokers,
   },
@@ -82,6 +82,11 @@ export const cases: Readonly<Record<string, Case>> = {
     description: "MB/s of a consumer of uncached records on a volume of 3,000 IOPS; needs root",
     run: benchReplay,
     workloads: Object.keys(replayWorkloads),
+    vs: brokers,
+  },
+  sustained: {
+    description: "MB/s that such a volume takes, including writeback and sorting; needs root",
+    run: benchSustained,
     vs: brokers,
   },
   failover: {

@@ -22,6 +22,7 @@ import { percentile } from "../harness/stats.ts";
 import { EveryPartitionProducer } from "../load/every_partition.ts";
 import type { Member, System } from "../systems/system.ts";
 import { waitForWrites } from "./replay.ts";
+import { output } from "../../test/harness/process/child.ts";
 
 export const coldWorkloads = [...copysetStrategies, "rejoin", "rebuild"];
 const topic = "cold";
@@ -71,7 +72,13 @@ class ColdCluster {
     this.#loadBytes = recordBytes;
     while (this.producer.writtenBytes < bytes) await this.producer.write(recordBytes);
     console.error("waiting for its background writes ...");
-    await Promise.all(this.#volumes.map(waitForWrites));
+    // The volumes also look idle while the disk under their images is behind.
+    for (let isBusy = true; isBusy; ) {
+      await output(["sync"]);
+      const syncedMs = performance.now();
+      const busyMs = await Promise.all(this.#volumes.map(waitForWrites));
+      isBusy = Math.max(...busyMs) > syncedMs + 1000;
+    }
   }
 
   async failOver(signal: "SIGKILL" | "SIGTERM"): Promise<Figures> {
@@ -169,7 +176,8 @@ async function compareEvents(clusters: readonly ColdCluster[], options: Options)
     pairs: number,
     measure: (cluster: ColdCluster) => Promise<Figures>,
   ) => {
-    const able = clusters.filter(({ isKafka }) => !isKafka || strategy === "per_partition");
+    const hasKafka = strategy === "per_partition" && !workload.endsWith("empty");
+    const able = clusters.filter(({ isKafka }) => !isKafka || hasKafka);
     for (const cluster of able) await cluster.setStrategy(strategy);
     const sides = able.map((cluster) => ({ name: cluster.name, measure: () => measure(cluster) }));
     await compare(sides, { ...options, pairs }, workload);

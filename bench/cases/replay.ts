@@ -1,5 +1,6 @@
 // Measures a consumer of old records on a throttled volume with an empty page cache, while a light
-// producer writes to the same node. The batches of 120 partitions are interleaved.
+// producer writes to the same node. The batches of 120 partitions are interleaved. `sustained` measures
+// the rate at which such a volume takes them.
 
 import { Volume } from "../../test/chaos/volume.ts";
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
@@ -11,11 +12,13 @@ import { type Server, withServers, withTopic } from "../harness/servers.ts";
 import { percentile } from "../harness/stats.ts";
 import { batchOf } from "../load/saturate.ts";
 import { readAll } from "./consume.ts";
+import { output } from "../../test/harness/process/child.ts";
 
 /** Records of 1 KB per batch. */
 export const replayWorkloads: Readonly<Record<string, number>> = { "1k": 1, "8k": 8, "32k": 32 };
 const partitionCounts = { one: 1, tenth: 12, all: 120 };
 const recordBytes = 1000;
+const idleMs = 3000;
 /** More than a segment, so that no replayed record is in the active one. */
 const newer = { recordsPerBatch: 100, rounds: 23 };
 
@@ -34,16 +37,18 @@ async function fill({ system }: Server, topic: string, batch: Uint8Array, rounds
   connection.close();
 }
 
-/** Waits up to five minutes for sorting and writeback to end. */
-export async function waitForWrites(volume: Volume): Promise<void> {
-  for (let tries = 0; tries < 100; tries += 1) {
-    const before = volume.traffic();
-    await Bun.sleep(3000);
-    const { readBytes, writtenBytes } = volume.traffic();
-    // A sort reads for seconds before its output reaches the volume.
-    if (writtenBytes - before.writtenBytes < 1e6 && readBytes - before.readBytes < 1e6) return;
+/** Waits for writeback and sorting to end, and returns the `performance.now()` of their last I/O. */
+export async function waitForWrites(volume: Volume): Promise<number> {
+  await output(["sync", "--file-system", volume.path]);
+  const startMs = performance.now();
+  let [busyMs, bytes] = [startMs, volume.transferredBytes];
+  while (performance.now() - busyMs < idleMs) {
+    if (busyMs - startMs > 300_000) throw new Error("the volume is still busy after five minutes");
+    await Bun.sleep(100);
+    if (volume.transferredBytes - bytes > 1e6)
+      [busyMs, bytes] = [performance.now(), volume.transferredBytes];
   }
-  throw new Error("the server is still writing to its volume after five minutes");
+  return busyMs;
 }
 
 function exchange(producer: Worker, message: unknown): Promise<number[]> {
@@ -106,19 +111,52 @@ async function compareReplays(
   }
 }
 
-export async function benchReplay(options: Options): Promise<void> {
+/** Starts the servers on one volume, with the topics "old" and "newer". */
+async function onVolume(
+  options: Options,
+  body: (servers: readonly Server[], volume: Volume) => Promise<void>,
+): Promise<void> {
   // The systems share the volume, so the scrubber would also read during the others' runs.
   const settings = ["storage.scrub_rate=0", ...options.settings];
-  for (const workload of options.workloads) {
-    // An image on a disk would add the delays of that disk.
-    const volume = new Volume("ext4", "12G", "/dev/shm", cloudLimits);
-    await withServers({ ...options, settings, parentOf: () => volume.path }, (ours, others) => {
-      const servers = [ours, ...others];
-      return withTopic(servers, "old", partitionCounts.all, () =>
-        withTopic(servers, "newer", partitionCounts.all, () =>
-          compareReplays(servers, volume, options, workload),
-        ),
-      );
-    }).finally(() => volume.dispose());
-  }
+  // An image on a disk would add the delays of that disk.
+  const volume = new Volume("ext4", "12G", "/dev/shm", cloudLimits);
+  await withServers({ ...options, settings, parentOf: () => volume.path }, (ours, others) => {
+    const servers = [ours, ...others];
+    return withTopic(servers, "old", partitionCounts.all, () =>
+      withTopic(servers, "newer", partitionCounts.all, () => body(servers, volume)),
+    );
+  }).finally(() => volume.dispose());
+}
+
+export async function benchReplay(options: Options): Promise<void> {
+  for (const workload of options.workloads)
+    await onVolume(options, (servers, volume) =>
+      compareReplays(servers, volume, options, workload),
+    );
+}
+
+/** Writes batches of 8 KB at full speed. The time includes the writeback and sorting that follow. */
+export function benchSustained(options: Options): Promise<void> {
+  const batch = batchOf(8, recordBytes);
+  // Whole segments, so that a run sorts as much as it writes.
+  const bytes = (options.quick ? 0.1 : 2) * 256 * 2 ** 20;
+  const rounds = Math.ceil(bytes / batch.length / partitionCounts.all);
+  return onVolume(options, (servers, volume) => {
+    const sides = servers.map((server) => ({
+      name: server.name,
+      fillsBytes: 3 * bytes,
+      async measure() {
+        const [before, startMs] = [volume.traffic(), performance.now()];
+        await fill(server, "old", batch, rounds);
+        const peakMs = performance.now() - startMs;
+        const ms = (await waitForWrites(volume)) - startMs;
+        return {
+          mb_per_s: bytes / 1000 / ms,
+          peak_mb_per_s: bytes / 1000 / peakMs,
+          written_mb_per_mb: (volume.traffic().writtenBytes - before.writtenBytes) / bytes,
+        };
+      },
+    }));
+    return compare(sides, options);
+  });
 }

@@ -13,7 +13,13 @@ import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
 import { type Server, withTopic } from "../harness/servers.ts";
 
 const partitions = 100;
-export const typicalGroups: Readonly<Record<string, number>> = { "1-group": 1, "4-groups": 4 };
+/** The last arguments of Typical.java. */
+export const typicalWorkloads: Readonly<Record<string, readonly [groups: string, mode: string]>> = {
+  "1-group": ["1", "plain"],
+  "4-groups": ["4", "plain"],
+  lz4: ["1", "lz4"],
+  transactions: ["1", "transactions"],
+};
 
 /** Lets Typical.java extend the JDK's socket factory. */
 const exportsFlag = "--add-exports=java.base/sun.nio.ch=ALL-UNNAMED";
@@ -34,10 +40,10 @@ class JavaClients implements AsyncDisposable {
   readonly #process: Bun.Subprocess<"pipe", "pipe", "inherit">;
   readonly #lines: AsyncIterator<string>;
 
-  constructor(address: string, topic: string, groups: number) {
+  constructor(address: string, topic: string, args: readonly string[]) {
     const java = [needJava(17), "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"];
     const program = [exportsFlag, "-cp", classPath(), "Typical"];
-    this.#process = Bun.spawn([...java, ...program, address, topic, `${groups}`], {
+    this.#process = Bun.spawn([...java, ...program, address, topic, ...args], {
       stdio: ["pipe", "pipe", "inherit"],
     });
     this.#lines = createInterface(Readable.from(this.#process.stdout))[Symbol.asyncIterator]();
@@ -67,12 +73,12 @@ export async function benchTypical(servers: readonly Server[], options: Options)
   const rate = options.quick ? 500 : 10_000;
   const count = options.count ?? (options.quick ? 1 : 3) * rate;
   for (const workload of options.workloads) {
-    const [topic, groups = 1] = [`typical-${workload}`, typicalGroups[workload]];
+    const [topic, args = []] = [`typical-${workload}`, typicalWorkloads[workload]];
     await withTopic(servers, topic, partitions, async () => {
       await using cleanup = new AsyncDisposableStack();
       const sides: Side[] = [];
       for (const { name, system } of servers) {
-        const clients = cleanup.use(new JavaClients(system.address, topic, groups));
+        const clients = cleanup.use(new JavaClients(system.address, topic, args));
         await clients.nextLine();
         sides.push({
           name,

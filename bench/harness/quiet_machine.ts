@@ -7,6 +7,7 @@ import {
   machineTimes,
   treeCpuSeconds,
 } from "../../test/harness/process/proc.ts";
+import { ThrottledDevice } from "../../test/harness/disks/throttled_device.ts";
 
 /** A run waits while tasks are stalled on CPU for more than this fraction of the time. */
 const pressureShareMax = 0.08;
@@ -31,7 +32,7 @@ async function samplePressure(): Promise<number> {
 
 /**
  * Cumulative CPU seconds. `ownSeconds` covers this process, its servers and load generators, and the
- * kernel threads that write their data.
+ * kernel threads and throttled devices that write their data.
  */
 export interface CpuSample {
   readonly wallSeconds: number;
@@ -44,7 +45,8 @@ export function sampleCpu(): CpuSample {
   return {
     ...machineTimes(),
     wallSeconds: performance.now() / 1000,
-    ownSeconds: treeCpuSeconds(process.pid) + treeCpuSeconds(kernelThreadsPid),
+    ownSeconds:
+      treeCpuSeconds(process.pid) + treeCpuSeconds(kernelThreadsPid) + ThrottledDevice.cpuSeconds(),
   };
 }
 

@@ -79,9 +79,11 @@ static int on_read(const char *path, char *out, size_t size, off_t position,
   }
   if (position > 0) return 0;
   pthread_mutex_lock(&lock);
-  size_t length =
-      snprintf(out, size, "{\"reads\":%zu,\"readBytes\":%zu,\"writes\":%zu,\"writtenBytes\":%zu}",
-               reads.operations, reads.bytes, writes.operations, writes.bytes);
+  size_t length = snprintf(
+      out, size,
+      "{\"reads\":%zu,\"readBytes\":%zu,\"writes\":%zu,\"writtenBytes\":%zu,\"cpuSeconds\":%f}",
+      reads.operations, reads.bytes, writes.operations, writes.bytes,
+      (double)clock() / CLOCKS_PER_SEC);
   pthread_mutex_unlock(&lock);
   return length < size ? (int)length : -EINVAL;
 }

@@ -15,7 +15,9 @@ export interface DeviceLimits {
 export const cloudLimits: DeviceLimits = { iops: 3000, bytesPerSecond: 125 * 2 ** 20 };
 
 /** An operation is up to 256 KiB, and adjacent requests count as one. */
-export type Traffic = Readonly<Record<"reads" | "readBytes" | "writes" | "writtenBytes", number>>;
+export type Traffic = Readonly<
+  Record<"reads" | "readBytes" | "writes" | "writtenBytes" | "cpuSeconds", number>
+>;
 
 /** Returns the path of the program. The first call may install packages. */
 export function compileThrottledDevice(): string {
@@ -30,6 +32,8 @@ export function compileThrottledDevice(): string {
   return program;
 }
 
+const attached = new Set<ThrottledDevice>();
+
 export class ThrottledDevice {
   /** The loop device, such as /dev/loop3. */
   readonly path: string;
@@ -42,14 +46,20 @@ export class ThrottledDevice {
     mkdirSync(this.#folder);
     run([program, image, this.#folder, `${iops}`, `${bytesPerSecond}`], root);
     const disk = join(this.#folder, "disk");
-    const attached = Bun.spawnSync(["losetup", "--find", "--show", "--direct-io=on", disk]);
-    if (!attached.success) {
+    const loop = Bun.spawnSync(["losetup", "--find", "--show", "--direct-io=on", disk]);
+    if (!loop.success) {
       this.#unmount();
-      throw new Error(`losetup failed: ${attached.stderr.toString()}`);
+      throw new Error(`losetup failed: ${loop.stderr.toString()}`);
     }
-    this.path = attached.stdout.toString().trim();
+    this.path = loop.stdout.toString().trim();
     // Linux's usual readahead of 128 KiB, in sectors.
     run(["blockdev", "--setra", "256", this.path], root);
+    attached.add(this);
+  }
+
+  /** Of all attached devices. Their processes are not descendants of this one. */
+  static cpuSeconds(): number {
+    return attached.values().reduce((sum, device) => sum + device.traffic().cpuSeconds, 0);
   }
 
   traffic(): Traffic {
@@ -58,6 +68,7 @@ export class ThrottledDevice {
 
   /** The device and its process go away once no file system is mounted on it. */
   detach(): void {
+    attached.delete(this);
     run(["losetup", "--detach", this.path], root);
     this.#unmount();
   }
