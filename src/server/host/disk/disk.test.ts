@@ -199,24 +199,16 @@ test("server: an owner's large batches wait for a worker one at a time", async (
   expect(waiting).toContain("other");
 });
 
-test("server: pages of headers shrink with the number of reads in flight", async () => {
-  const [batchCount, readCount] = [1000, 64];
-  const slots = Array.from({ length: readCount }, (_, i) => openPartition(500 + i));
+test("server: a page of headers has at most 64 KiB", async () => {
+  const [slot, batchCount] = [openPartition(500), 2000];
   const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
-  for (const slot of slots)
-    for (let at = 0; at < batchCount; at += 1)
-      disk.replicas.append(slot, leaderEpoch(0), offset(at), 1, offset(0), false, batch);
-  const pageEnds = async (count: number): Promise<number[]> => {
-    inputs = [];
-    const pages = () =>
-      inputs.flatMap((each) => (each.kind === "headers-read" ? each.outcome : []));
-    for (const slot of slots.slice(-count)) disk.readHeaders(slot, offset(0), offset(batchCount));
-    while (pages().length < count) await new Promise((resolve) => setImmediate(resolve));
-    return pages().map(({ nextOffset }) => nextOffset);
-  };
-  const ends = await pageEnds(readCount);
-  expect([Math.min(...ends), Math.max(...ends)]).toEqual([536, batchCount]);
-  expect(await pageEnds(1)).toEqual([batchCount]);
+  for (let at = 0; at < batchCount; at += 1)
+    disk.replicas.append(slot, leaderEpoch(0), offset(at), 1, offset(0), false, batch);
+  inputs = [];
+  const pages = () => inputs.flatMap((each) => (each.kind === "headers-read" ? each.outcome : []));
+  disk.readHeaders(slot, offset(0), offset(batchCount));
+  await until("the page has arrived", () => pages().length > 0);
+  expect(pages()[0]?.headers.byteLength).toBeWithin(63 * 1024, 64 * 1024 + 1);
 });
 
 function gzipBatch(batch: Uint8Array): Uint8Array {
