@@ -155,6 +155,23 @@ test("health: repair on a disk that is slower than every timeout adds no reads, 
   expect([isInSync(victim), cluster.storedBatches(victim)]).toEqual([true, 600]);
 });
 
+test("health: a producer state load that waits for the disk is a stalled read", () => {
+  const cluster = new OperatedCluster(1);
+  cluster.createTopic("t", 1);
+  cluster.fill(1);
+  cluster.kill(1);
+  cluster.restart(1);
+  const node = cluster.node(1);
+  node.heldReads = [];
+  cluster.tick(1000, 100);
+  produceBatch(node, batchOf(["x"], { producerId: 7, producerEpoch: 0, baseSequence: 0 }));
+  cluster.tick(7000, 100);
+  expect(cluster.reasons()).toContain("storage-stalled");
+  node.releaseReads();
+  cluster.tick(1000, 100);
+  expect(cluster.reasons()).toEqual([]);
+});
+
 test("health: reports stalled reads, stalled syncs and disk space", () => {
   const cluster = new OperatedCluster(1);
   cluster.createTopic("t", 1);

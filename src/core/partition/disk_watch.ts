@@ -7,7 +7,7 @@ export interface DiskActivity {
   /** The log positions that the staged batches need the disk to reach. */
   readonly staged: { readonly written: number; readonly durable: number };
   readonly progress: { readonly written: number; readonly durable: number };
-  /** The ID of the oldest pending read, or 0. */
+  /** Identifies the oldest pending read of a consumer or a producer state load, or is 0. */
   readonly oldestRead: number;
   /** A client can give a read so many parts that it takes seconds on a healthy disk. */
   readonly readProgress: number;

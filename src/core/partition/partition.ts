@@ -137,6 +137,7 @@ export class Partitions {
   readonly #host: ReplicationHost;
   readonly #backlog: StoreBacklog;
   readonly #conflicts: Conflicts;
+  readonly #source: ProducerStateSource;
   readonly #loader: ProducerLoader;
   readonly #pulls: SnapshotPulls;
   #reservedSlots = 0;
@@ -179,9 +180,9 @@ export class Partitions {
     );
     this.spans = features.register(new SpanReads(env, peers, this.reads));
     this.recentHeaders = features.register(this.#host.recentHeaders);
-    const source = features.register(new ProducerStateSource(env, peers, this, prefix));
+    this.#source = features.register(new ProducerStateSource(env, peers, this, prefix));
     this.#loader = features.register(new ProducerLoader(env, peers, prefix));
-    this.#pulls = features.register(new SnapshotPulls(env, peers, source));
+    this.#pulls = features.register(new SnapshotPulls(env, peers, this.#source));
     this.producers = features.register(new ProducerStates(env, this, this.#loader));
     const uploader = features.register(new Uploader(env, bucket, this));
     this.sizes = features.register(new ReplicaSizes(env, peers, this));
@@ -466,7 +467,7 @@ export class Partitions {
     this.diskWatch.tick(now, intervalMs ?? Infinity, {
       staged: this.#host.staged,
       progress: this.#progress,
-      oldestRead: this.reads.local.oldestId,
+      oldestRead: this.reads.local.oldestId || this.#source.pendingRead,
       readProgress: effects.disk.readProgress(),
       isWritable: this.disk.isWritable,
     });

@@ -87,6 +87,11 @@ export class ProducerStateSource implements PartitionFeature {
     );
   }
 
+  /** Stays the same while a read hangs, and is 0 if none is pending. */
+  get pendingRead(): number {
+    return this.#headerReads.progress || this.#snapshotReads.progress;
+  }
+
   onRemoved(slot: Slot): void {
     this.#evict(slot);
     this.#snapshotReads.remove(slot);

@@ -25,10 +25,16 @@ export class RequestQueue<T extends Request> {
   readonly #waiting = [new Map<string, Entry<T>>(), new Map<string, Entry<T>>()] as const;
   /** One read per partition. Null if the replica has been removed since. */
   readonly #reading = new Map<Slot, Entry<T> | null>();
+  #completedCount = 0;
 
   constructor(env: Environment, read: (message: T) => void) {
     this.#env = env;
     this.#read = read;
+  }
+
+  /** Changes whenever a read completes, and is 0 if none is pending. */
+  get progress(): number {
+    return this.#reading.size === 0 ? 0 : this.#completedCount + 1;
   }
 
   isReading(slot: Slot): boolean {
@@ -48,6 +54,7 @@ export class RequestQueue<T extends Request> {
   complete(slot: Slot): Entry<T> | null {
     const entry = this.#reading.get(slot) ?? null;
     this.#reading.delete(slot);
+    this.#completedCount += 1;
     this.#startReads();
     return entry;
   }
