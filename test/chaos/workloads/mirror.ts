@@ -196,7 +196,8 @@ export async function startMirror(fixture: Fixture): Promise<Workload> {
         await client
           .producer()
           .send({ topic, partition: 0, key: "k", value, timestamp: Date.now() });
-    // Without the record of the promotion, verify compares the later offsets too.
+    // Without the records of the promotion, verify compares the later offsets too.
+    await destination.admin.deleteTopic("__pyralog_promotions");
     for (const topic of ["events", "table"])
       await destination.admin.configureTopic(topic, { "pyralog.mirror.promotion": null });
     match(
