@@ -11,6 +11,8 @@ const topic = "archive";
 const [oldRecordBytes, newRecordBytes] = [10_000, 8];
 /** Between two writes. A pause can be this much longer than the slowest write. */
 const restMs = 250;
+/** The time of a slower write helps to find its cause in the logs. */
+const reportedMsMin = 1500;
 
 export async function startArchive({ access, plan, tasks }: Fixture): Promise<Workload> {
   const { archivePartitions: partitions = 12, megabytes = 20, megabytesPerSecond = 1 } = plan.sizes;
@@ -31,7 +33,10 @@ export async function startArchive({ access, plan, tasks }: Fixture): Promise<Wo
     });
     await Promise.all(sends);
     end += 1;
-    slowestMs = Math.max(slowestMs, performance.now() - startMs);
+    const ms = performance.now() - startMs;
+    slowestMs = Math.max(slowestMs, ms);
+    if (ms > reportedMsMin && bytes === newRecordBytes)
+      report(`  a write took ${Math.round(ms)} ms`);
   }
 
   /** Returns the number of records. */
