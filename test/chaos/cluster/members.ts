@@ -3,7 +3,8 @@
 
 import { ok } from "node:assert/strict";
 import { closeSync, fstatSync, openSync, readdirSync, readSync } from "node:fs";
-import { rmSync, writeFileSync, writeSync } from "node:fs";
+import { writeFileSync, writeSync } from "node:fs";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { cloudLimits } from "../../harness/disks/throttled_device.ts";
 import { scratchDir } from "../../harness/process/child.ts";
@@ -108,7 +109,7 @@ export class Member implements Endpoint {
 
   async wipe(): Promise<void> {
     await this.kill();
-    rmSync(this.server.dataDir, { recursive: true });
+    await rm(this.server.dataDir, { recursive: true });
   }
 
   /**
