@@ -45,6 +45,18 @@ test("failure detector: a node that loads a snapshot is neither fenced nor unfen
   expect(detector.nextCommand(node, "fenced", 6050)).toBe("unfence");
 });
 
+test("failure detector: a delayed heartbeat does not unfence a dead node", () => {
+  const detector = new FailureDetector(timeoutMs, lostAfterMs);
+  sendHeartbeats(detector, 0, 1000);
+  detector.onStateChange(node, "fenced", 1000 + timeoutMs);
+  // It looks like the end of a pause, which extends the timeout beyond the hold.
+  detector.onHeartbeat(node, 0, 1900);
+  for (let now = 1900; now < 10_000; now += 50) {
+    expect(detector.nextCommand(node, "fenced", now)).toBeNull();
+    expect(detector.isStable(node, now)).toBe(false);
+  }
+});
+
 test("failure detector: fences a node whose data thread is stalled", () => {
   const detector = new FailureDetector(timeoutMs, lostAfterMs);
   sendHeartbeats(detector, 0, 1000, dataThreadHangMs);

@@ -246,16 +246,21 @@ export class FailureDetector {
   ): "fence" | "unfence" | "declare-lost" | null {
     const isAlive = this.isAlive(node, now);
     if (!isOffline(state)) return isAlive ? null : "fence";
-    const { stableSince } = this.#healthOf(node, now);
+
     if (state === "fenced" && this.heartbeatAgeMs(node, now) >= this.#lostAfterMs)
       return "declare-lost";
-    return isAlive && now - stableSince >= rejoinHoldMs ? "unfence" : null;
+    return isAlive && this.#stableMs(node, now) >= rejoinHoldMs ? "unfence" : null;
   }
 
   /** Whether the node has been stable for long enough to regain its leaderships. */
   isStable(node: NodeId, now: number): boolean {
-    const { stableSince, flaps } = this.#healthOf(node, now);
+    const { flaps } = this.#healthOf(node, now);
     const holdMs = Math.min(leadershipBackoffMsMin * 2 ** flaps, leadershipBackoffMsMax);
-    return this.isAlive(node, now) && now - stableSince >= holdMs;
+    return this.isAlive(node, now) && this.#stableMs(node, now) >= holdMs;
+  }
+
+  /** Ends at the last heartbeat, because an extended timeout can be longer than a hold. */
+  #stableMs(node: NodeId, now: number): number {
+    return now - this.heartbeatAgeMs(node, now) - this.#healthOf(node, now).stableSince;
   }
 }
