@@ -67,6 +67,8 @@ function prepareFolder(folder: string, unpacked: string, steps: readonly Step[])
       ":",
     ),
     KAFKA_LIBS: /kafka-\S+\.sh/.test(script) ? kafkaLibs() : "",
+    // No other command may need a temporary directory.
+    ...(script.includes("pyralog recover") && { TMPDIR: folder }),
   }).map(([name, value]) => `export ${name}='${value}'\n`);
   writeFileSync(join(folder, "state.sh"), `${variables.join("")}cd '${cwd}'\n`);
 }
