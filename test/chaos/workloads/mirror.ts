@@ -196,6 +196,8 @@ export async function startMirror(fixture: Fixture): Promise<Workload> {
         await client
           .producer()
           .send({ topic, partition: 0, key: "k", value, timestamp: Date.now() });
+    // A running mirror would record the promotion again.
+    strictEqual(await mirror.stop(), 0);
     // Without the records of the promotion, verify compares the later offsets too.
     await destination.admin.deleteTopic("__pyralog_promotions");
     for (const topic of ["events", "table"])
@@ -204,7 +206,6 @@ export async function startMirror(fixture: Fixture): Promise<Workload> {
       await run(1, "verify", "--topics", "events,table"),
       /events +0 .*differs in its value[^]*table +0 .*differs in its value/,
     );
-    strictEqual(await mirror.stop(), 0);
     return `${(4 * roundBytes * roundStarts.length) / 1e6} MB mirrored and verified`;
   }
 
