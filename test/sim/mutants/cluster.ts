@@ -289,7 +289,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/controller/failure_detector.ts",
-        "isAlive && now - stableSince >= rejoinHoldMs",
+        "isAlive && this.#stableMs(node, now) >= rejoinHoldMs",
         "false",
       ],
     ],
@@ -302,7 +302,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/controller/failure_detector.ts",
-        "isAlive && now - stableSince >= rejoinHoldMs",
+        "isAlive && this.#stableMs(node, now) >= rejoinHoldMs",
         "this.isStable(node, now)",
       ],
     ],
