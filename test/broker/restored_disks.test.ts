@@ -101,6 +101,18 @@ test("a restored leader waits for the other replica before it ends the epoch", (
   expect([stored(1), stored(2)]).toEqual([all, all]);
 });
 
+test("the restarts of an unrelated node do not extend the wait for an offline replica", () => {
+  const { cluster, restore, snapshot, leader } = start([1, 2]);
+  for (const id of [1, 2]) cluster.kill(id);
+  cluster.fence(2);
+  restore(1, snapshot(1));
+  for (let i = 0; i < 4; i += 1) {
+    cluster.restart(3);
+    cluster.tick(restartSkewMs / 2);
+  }
+  expect(baseOffsets(fetchPartition(leader(), 0)?.records)).toEqual(all);
+});
+
 test.each(["stopped", "cut off"])(
   "a replica that was %s keeps committed batches until an unclean election",
   (fault) => {

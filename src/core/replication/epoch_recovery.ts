@@ -348,7 +348,8 @@ export class EpochRecovery {
   /** Discards the responses of a node that has restarted and may have lost data. */
   discardResponses(node: NodeId, effects: ReplicationEffects): void {
     if (this.state === "committing") return;
-    this.unconfirmedAt &&= this.restarts.now;
+    if (nodesetOf(this.target.placement.table).includes(node))
+      this.unconfirmedAt &&= this.restarts.now;
     const hadResponded = this.responses.delete(node);
     for (const index of this.tail.keys()) this.setStored(index, node, false);
     if (this.prefix.nodes.has(node)) this.restart(effects);
@@ -434,18 +435,18 @@ export class EpochRecovery {
     const { restarts, responses } = this;
     const { placement } = this.target;
     const members = copysetAt(placement, at);
-    const reliable = members.filter((node) => {
+    const absent = members.filter((node) => {
       const response = responses.get(node);
-      return (
-        response?.limbo === false &&
-        at < response.omittedFrom &&
-        !restarts.hasRestartedAfter(node, this.trustedUntil)
-      );
+      return response?.limbo === false && at < response.omittedFrom;
     });
-    if (reliable.length >= negativeQuorum(placement)) return true;
+    // The decision relies on the members that have been running the longest.
+    const times = Float64Array.from(absent, (node) => restarts.timeOf(node)).sort();
+    const restartedAt = elementAt(times, negativeQuorum(placement) - 1);
+    if (restartedAt <= this.trustedUntil) return true;
     const since = (this.unconfirmedAt ??= restarts.now);
     return (
-      !isOmitted && members.every((node) => responses.has(node) || !restarts.isAwaited(node, since))
+      !isOmitted &&
+      members.every((node) => responses.has(node) || !restarts.isAwaited(node, since, restartedAt))
     );
   }
 

@@ -375,7 +375,7 @@ export class Repair {
   private inputsOf(job: Job): string {
     const peers = this.peers
       .of(job)
-      .map((node) => `${node}:${this.offline.has(node)}:${this.peers.isAwaited(node)}`);
+      .map((node) => `${node}:${this.offline.has(node)}:${this.peers.isAwaited(job, node)}`);
     const logStart = this.member.epochsOf(job.slot)?.logStart;
     return [logStart, job.end, this.member.limboEpochOf(job.slot), ...peers].join();
   }
@@ -516,7 +516,7 @@ export class Repair {
       // The quorum may include a disk that went back in time, so the other peers can still fill a hole.
       if (
         !this.peers.hasQuorum(job, isLimbo) ||
-        pending.some((node) => this.peers.isAwaited(node))
+        pending.some((node) => this.peers.isAwaited(job, node))
       ) {
         if (job.queried.size === 0) this.requestDigests(job, peers, effects);
         return false;

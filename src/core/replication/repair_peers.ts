@@ -28,8 +28,10 @@ export class RepairPeers {
   }
 
   /** Whether a hole waits for the node's digest even if a quorum has responded. */
-  isAwaited(node: NodeId): boolean {
-    return this.restarts.isAwaited(node, this.unresponsiveSince.get(node) ?? Infinity);
+  isAwaited(job: Job, node: NodeId): boolean {
+    const others = [this.node, ...this.of(job)].filter((each) => each !== node);
+    const restartedAt = Math.max(...others.map((each) => this.restarts.timeOf(each)));
+    return this.restarts.isAwaited(node, this.unresponsiveSince.get(node) ?? Infinity, restartedAt);
   }
 
   /**

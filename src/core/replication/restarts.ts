@@ -15,7 +15,7 @@ export class Restarts {
   private readonly limits: ReplicationLimits;
   /** Infinity until the next tick, because the clock is not set before the first one. */
   private readonly restartedAt = new Map<NodeId, number>();
-  private lastRestartAt = -Infinity;
+  private hasNewRestart = false;
   /** Online nodes whose disk and replication port work. */
   private readonly responsive = new Set<NodeId>();
 
@@ -25,14 +25,14 @@ export class Restarts {
 
   tick(now: number): void {
     this.now = now;
-    if (this.lastRestartAt <= now) return;
-    this.lastRestartAt = now;
+    if (!this.hasNewRestart) return;
+    this.hasNewRestart = false;
     for (const [node, at] of this.restartedAt) this.restartedAt.set(node, Math.min(at, now));
   }
 
   add(node: NodeId): void {
     this.restartedAt.set(node, Infinity);
-    this.lastRestartAt = Infinity;
+    this.hasNewRestart = true;
   }
 
   setResponsive(node: NodeId, isResponsive: boolean): void {
@@ -40,19 +40,20 @@ export class Restarts {
     else this.responsive.delete(node);
   }
 
-  hasRestartedAfter(node: NodeId, time: number): boolean {
-    return (this.restartedAt.get(node) ?? -Infinity) > time;
+  /** When the node last restarted, or -Infinity. */
+  timeOf(node: NodeId): number {
+    return this.restartedAt.get(node) ?? -Infinity;
   }
 
   /**
-   * Whether a decision that has waited since `since`, by default the last restart, still waits for the
-   * node. Nodes that start together are offline in the metadata until each has registered.
+   * Whether a decision that has waited since `since` still waits for the node. Nodes that start
+   * together are offline in the metadata until each has registered. `restartedAt` is the last restart
+   * that the decision relies on. If others counted, a node in a crash loop would delay it forever.
    */
-  isAwaited(node: NodeId, since = this.lastRestartAt): boolean {
+  isAwaited(node: NodeId, since: number, restartedAt: number): boolean {
     const { restartWaitMs, restartSkewMs } = this.limits;
     return (
-      this.now <
-      (this.responsive.has(node) ? since + restartWaitMs : this.lastRestartAt + restartSkewMs)
+      this.now < (this.responsive.has(node) ? since + restartWaitMs : restartedAt + restartSkewMs)
     );
   }
 }

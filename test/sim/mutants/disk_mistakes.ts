@@ -8,15 +8,36 @@ export const diskMistakeBugs: readonly PlantedBug[] = [
   {
     name: "restarted-replica-ends-epoch",
     description: "a recovery trusts the absences of a node that has just restarted",
-    edits: [
-      [
-        "src/core/replication/epoch_recovery.ts",
-        "!restarts.hasRestartedAfter(node, this.trustedUntil)",
-        "true",
-      ],
-    ],
+    edits: [["src/core/replication/epoch_recovery.ts", "restartedAt <= this.trustedUntil", "true"]],
     violation: /replica-conflict|changed from|were lost|fell/,
     overrides: { ...small, diskMistakes: "restoreAfterPowerCut", replicationFactor: 2 },
+  },
+  {
+    name: "any-restart-delays-recovery",
+    description:
+      "a node in a crash loop keeps the recoveries of other nodes waiting for a dead replica",
+    edits: [
+      [
+        "src/core/replication/restarts.ts",
+        "restartedAt + restartSkewMs",
+        "Math.max(...this.restartedAt.values()) + restartSkewMs",
+      ],
+    ],
+    violation: /no progress during the outage/,
+    overrides: {
+      ...small,
+      nodes: 6,
+      partitions: 6,
+      replicationFactor: 3,
+      writeQuorum: 2,
+      strategy: "per_partition",
+      durability: "fsync",
+      faults: "crash",
+      faultIntervalMs: 100,
+      outage: "rack",
+      outageFaults: "dead,restarting",
+      outageMs: 300,
+    },
   },
   {
     name: "match-index-never-falls",
