@@ -7,6 +7,7 @@
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { epochContaining } from "../../../src/contracts/log/epochs.ts";
+import type { RemoteChunk } from "../../../src/contracts/log/remote_log.ts";
 import { ConfigResource } from "../../../src/core/metadata/metadata.ts";
 import { batchMaxTimestamp } from "../../../src/wire/batch.ts";
 import type { Observer } from "../cluster.ts";
@@ -23,6 +24,24 @@ interface Batch {
 /** What the correct files say. No wrong one may shorten it. */
 const defaults = { "retention.ms": 7 * 24 * 3_600_000, "retention.bytes": -1 };
 
+/** An object from before feature level 5 counts with its index and footer, whose size is not recorded. */
+function unrecordedOverhead(
+  chunks: readonly RemoteChunk[],
+  log: readonly Batch[],
+  from: number,
+): number {
+  let [sum, start] = [0, 0];
+  for (const { end, bytes, overheadBytes } of chunks) {
+    const batches = log.filter(({ base }) => base >= start && base < end);
+    if (overheadBytes === 0 && start > from) sum += bytes - sizeOf(batches);
+    start = end;
+  }
+  return sum;
+}
+
+const sizeOf = (batches: readonly Batch[]): number =>
+  batches.reduce((sum, { bytes }) => sum + bytes, 0);
+
 export class RetentionModel implements Observer {
   readonly #scenario: Scenario;
   readonly #name: string;
@@ -32,6 +51,8 @@ export class RetentionModel implements Observer {
   /** The retained batches by base offset, including those that have left the disks for the bucket. */
   readonly #batches = new Map<number, Batch>();
   #epochs;
+  /** The objects in the bucket before the last commit. */
+  #chunks: readonly RemoteChunk[] = [];
   #checkedIndex = 0;
 
   constructor(scenario: Scenario, name: string, slot: Slot) {
@@ -56,13 +77,15 @@ export class RetentionModel implements Observer {
     const log = this.#readLog();
     this.#epochs = image.epochsOf(this.#slot);
     const [ms, bytes] = [this.#limitOf("retention.ms"), this.#limitOf("retention.bytes")];
-    let laterBytes = log.reduce((sum, batch) => sum + batch.bytes, 0);
+    const chunks = this.#scenario.parameters.upgrade ? this.#chunks : [];
+    this.#chunks = image.remoteLogOf(this.#slot).chunks;
+    let laterBytes = sizeOf(log);
     for (const batch of log.filter(({ base }) => base < image.logStartOf(this.#slot))) {
       laterBytes -= batch.bytes;
       const ageMs = this.time + this.#excusedSkewMs() - batch.timestamp;
       this.#scenario.count(ageMs > ms ? "expiredByTime" : "expiredBySize");
       this.#scenario.checkDurable(
-        ageMs > ms || laterBytes >= bytes,
+        ageMs > ms || laterBytes + unrecordedOverhead(chunks, log, batch.base) >= bytes,
         () =>
           `R1: offset ${batch.base} was deleted at ${ageMs} of ${ms} ms, before ${laterBytes} of ${bytes} bytes`,
       );
@@ -76,7 +99,7 @@ export class RetentionModel implements Observer {
     const oldest = time + skewMs - 1.1 * this.#limitOf("retention.ms") - 1;
     const log = this.#readLog();
     const kept = log.find(({ timestamp }) => timestamp >= oldest)?.base ?? Infinity;
-    const sizeOf = (batches: Batch[]): number => batches.reduce((sum, { bytes }) => sum + bytes, 0);
+
     if (sizeOf(log.filter(({ base }) => base < kept)) > slackBytes)
       return "R3: expired batches are left";
     const isTooLarge = sizeOf(log) > 1.1 * this.#limitOf("retention.bytes") + slackBytes;
