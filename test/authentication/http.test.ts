@@ -121,6 +121,7 @@ test("authentication: the metrics port takes the same credentials and ACLs", asy
 test("authentication: a password change or a deletion takes effect on the next request", async () => {
   const whoami = (password: string) => call("GET /v1/whoami", basic({ username: "bob", password }));
   const put = (password: string) => call("PUT /v1/users/bob", basic(admin), { password });
+  expect((await put("\u{1F511}".repeat(7))).status).toBe(422);
   const tooShort = await put("tiny");
   expect(tooShort.status).toBe(422);
   expect(JSON.stringify(tooShort.body)).not.toContain("tiny");

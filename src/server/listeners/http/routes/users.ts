@@ -111,6 +111,12 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
     .put(
       "/v1/users/:name",
       async ({ session, params, body }) => {
+        // JSON Schema's `minLength` counts code points, but TypeBox counts UTF-16 units.
+        if (Array.from(body.password).length < passwordCharsMin)
+          throw new Problem(
+            "validation",
+            `a password needs at least ${passwordCharsMin} characters`,
+          );
         await setPassword(session, params.name, body.password);
         return describeUser(session, params.name);
       },
