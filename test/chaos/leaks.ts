@@ -38,8 +38,9 @@ const { server, base } = await startHttp({
     "transaction.state.log.num.partitions": 2,
   },
 });
+
 /** `base` reads the whole log, which grows with every audited change. */
-const url = base();
+let url = "";
 const session = new Session({ name: "pyralog", address: server.address });
 
 function check(what: string, results: readonly { readonly errorCode: number }[]): void {
@@ -65,6 +66,30 @@ async function produce(name: string, partitionCount: number, producerId: number)
   check("Produce", (await session.query("Produce", 9, request)).topics[0]?.partitions ?? []);
 }
 
+async function consume(topic: string, partitionCount: number) {
+  const partitions = Array.from({ length: partitionCount }, (_, partition) => ({
+    partition,
+    partitionMaxBytes: 1000,
+  }));
+  const { responses } = await session.query("Fetch", 12, {
+    maxBytes: 100_000,
+    topics: [{ topic, partitions }],
+  });
+  return responses[0]?.partitions ?? [];
+}
+
+/** The heap counts each of the engine's read slots, 1 MB, from its first use. The churn uses two, but late. */
+async function useReadSlots(): Promise<void> {
+  await createTopic("cold", 2);
+  await produce("cold", 2, 1);
+  session.close();
+  await server.stop();
+  await server.start();
+  await until("both partitions are read from disk", async () =>
+    (await consume("cold", 2)).every(({ records }) => records?.length),
+  );
+}
+
 /** Each kind creates, uses and drops `step` of its things per call. */
 const kinds = {
   partitions: {
@@ -73,11 +98,7 @@ const kinds = {
       const topic = `topic-${id}`;
       await createTopic(topic, partitionsPerTopic);
       await produce(topic, partitionsPerTopic, 1);
-      const partitions = Array.from({ length: partitionsPerTopic }, (_, partition) => ({
-        partition,
-        partitionMaxBytes: 1000,
-      }));
-      await session.query("Fetch", 12, { maxBytes: 100_000, topics: [{ topic, partitions }] });
+      await consume(topic, partitionsPerTopic);
       await deleteTopic(topic);
     },
   },
@@ -163,6 +184,8 @@ async function measureHeaps(): Promise<{ data: number; control: number }> {
 }
 
 try {
+  await useReadSlots();
+  url = base();
   // The first scrape loads 1 MB of modules, but still reports the heap without them.
   await (await fetch(`${url}/metrics`)).text();
   await createTopic("kept", 1);
