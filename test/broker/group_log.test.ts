@@ -1,6 +1,6 @@
 // A group shard's log on an in-memory node: loading, power failures, a full disk, and limits.
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import type { JoinGroupResponse } from "../../proto/kafka/11_join_group.ts";
 import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
@@ -88,6 +88,26 @@ describe("group log", () => {
     expect(events).toContain("coordinator-log-unreadable");
     expect(events).toContain("group-loaded");
   });
+
+  test.each([
+    [4_000, ErrorCode.NONE],
+    [6_000, ErrorCode.COORDINATOR_NOT_AVAILABLE],
+  ])(
+    "after an idle minute, a commit that waits %d ms for the disk gets code %d",
+    (waitMs, code) => {
+      const node = startCoordinator();
+      commit(node, 9, 1);
+      for (let i = 0; i < 60; i += 1) node.tick(1_000);
+      const backpressure = spyOn(node.node.broker.partitions.disk, "canStage").mockReturnValue(
+        false,
+      );
+      const call = send(node, "OffsetCommit", 9, commitRequest(node, 9, 2));
+      node.tick(waitMs);
+      backpressure.mockRestore();
+      node.tick(10);
+      expect(codeOf(responseTo(node, "OffsetCommit", call))).toBe(code);
+    },
+  );
 
   test("on a full disk, commits fail but the group survives", () => {
     const node = startCoordinator();

@@ -134,8 +134,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #staged = 0;
   /** The batches and results of `#appends`. */
   #uncommittedBytes = 0;
-  /** Since when the oldest unstaged batch has been waiting, in monotonic ms. */
-  #blockedSince = 0;
+  /** Since when the oldest unstaged batch has been waiting, in monotonic ms. Infinite if none waits. */
+  #blockedSince = Infinity;
   /** The first tick since the last commit that saw an uncommitted batch. Infinite if none has. */
   #waitingSince = Infinity;
   /** The next offset to load, and the log end offset when the load began. */
@@ -413,14 +413,14 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
         partitions.transactions.append(this.slot, batch, count, waiter, owner);
       else partitions.append(this.slot, batch, count, -1, waiter, count, owner);
       this.#staged += 1;
-      this.#blockedSince = this.#host.now;
+      this.#blockedSince = Infinity;
     }
-    this.#blockedSince = this.#host.now;
   }
 
   /** Backpressure clears by itself, but a full disk does not. */
   #onBlocked(): void {
     if (this.#isDiskFull) return this.#unload(ErrorCode.KAFKA_STORAGE_ERROR);
+    this.#blockedSince = Math.min(this.#blockedSince, this.#host.now);
     if (this.#host.now - this.#blockedSince >= appendTimeoutMs)
       this.#unload(ErrorCode.REQUEST_TIMED_OUT);
   }
@@ -455,6 +455,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     for (const append of this.#appends) this.#release(append);
     this.#appends = [];
     this.#staged = 0;
+    this.#blockedSince = Infinity;
     this.#waitingSince = Infinity;
     this.#awaitsCommit = false;
     this.#parked = new FairQueue();
@@ -558,7 +559,6 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     assert(this.#state === "loading", "a load finishes once");
     this.#shard = shard;
     this.#state = "loaded";
-    this.#blockedSince = this.#host.now;
     const parked = this.#parked;
     this.#parked = new FairQueue();
     this.#execute(shard, (_, operation) => shard.finishLoading(operation));
