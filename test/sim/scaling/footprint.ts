@@ -15,6 +15,8 @@ export interface Footprint {
   /** How many partitions that is, on average. */
   readonly partitions: number;
   readonly heapBytes: number;
+  /** The partitions of which the node has only the metadata. */
+  readonly otherPartitions: number;
   /** On the data thread of the busiest surviving node, after one node has failed. */
   readonly failover: Work;
 }
@@ -64,6 +66,7 @@ export function measureFootprint(nodes: number): Footprint {
   return {
     nodes,
     partitions: assigned / nodes,
+    otherPartitions: (slots.length * nodes) / assigned - 1,
     heapBytes: (heapAfter - heapBefore) / (assigned / 2),
     failover: { messages: most("messages"), bytes: most("bytes"), statements: most("statements") },
   };

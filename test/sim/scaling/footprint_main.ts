@@ -7,13 +7,17 @@ import { countStatements } from "./statements.ts";
 countStatements();
 const { measureFootprint } = await import("./footprint.ts");
 
+/** A row in the metadata of two threads, and in the arrays that are indexed by slot. */
+const otherPartitionBytes = 128;
+
 const [small, large] = [10, 50].map((nodes) => {
   const { failover, ...rest } = measureFootprint(nodes);
-  return { ...rest, ...failover };
+  const replicaBytes = rest.heapBytes - rest.otherPartitions * otherPartitionBytes;
+  return { ...rest, replicaBytes, ...failover };
 });
 console.table([small, large]);
-const exceeded = (["partitions", "heapBytes", "messages", "bytes", "statements"] as const).filter(
-  (name) => !((large?.[name] ?? Number.NaN) <= 1.15 * (small?.[name] ?? Number.NaN)),
-);
+const exceeded = (
+  ["partitions", "replicaBytes", "messages", "bytes", "statements"] as const
+).filter((name) => !((large?.[name] ?? Number.NaN) <= 1.15 * (small?.[name] ?? Number.NaN)));
 if (exceeded.length > 0) console.error(`more than 15% higher on 50 nodes: ${exceeded.join(", ")}`);
 process.exit(exceeded.length === 0 ? 0 : 1);

@@ -97,7 +97,8 @@ export function measure(shape: Shape): Measurement {
   const leaders = cluster.createTopic(topic, activeCount + shape.idlePartitions);
   const meters = cluster.nodes.map((node) => new Meter(node));
   const metersOf = (role: Meter["role"]) => meters.filter((meter) => meter.role === role);
-  cluster.runFor(500);
+  // Each replica saves the verified offset of a new partition once, within a second.
+  cluster.runFor(1500);
 
   for (const meter of meters) meter.reset();
   cluster.runFor(1000);
