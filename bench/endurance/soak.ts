@@ -30,6 +30,8 @@ const sampleSeconds = 5;
 const retentionSeconds = 60;
 /** Maximum growth after the warm-up that counts as flat, as a fraction of the median. */
 const driftMax = 0.01;
+/** Retention and a merge may each hold one more file at the moment of a sample. */
+const descriptorGrowthMax = 2;
 
 /** The default five-minute check interval would delay the steady state. */
 const soakSettings = ["kafka.log_retention_check_interval_ms=10000"];
@@ -239,6 +241,15 @@ export function windowMinimums(
   };
 }
 
+/**
+ * The minimum of the second half, less that of the first. Small segments collect for minutes and are
+ * then merged, so a slope through the open files would depend on where in that cycle the run ends.
+ */
+function growthOfMinimum(values: readonly number[]): number {
+  const half = values.length >> 1;
+  return Math.min(...values.slice(half)) - Math.min(...values.slice(0, half));
+}
+
 function evaluate({ samples, newFiles, files }: Observations, options: Options) {
   const steady = samples.filter(({ seconds }) => seconds >= options.warmupMinutes * 60);
   const last = steady.at(-1);
@@ -253,16 +264,15 @@ function evaluate({ samples, newFiles, files }: Observations, options: Options) 
       steady.map((sample) => sample.diskBytes),
     ),
     rss: drift(lowest.times, lowest.values),
-    descriptors: drift(
-      times,
-      steady.map((sample) => sample.descriptors),
-    ),
   };
+  const descriptorGrowth = growthOfMinimum(steady.map((sample) => sample.descriptors));
   const writtenBytes = (last.producedRecords - first.producedRecords) * options.recordBytes;
   // A ratio above 1 shows that the space of expired records was reused.
   const diskMax = Math.max(...steady.map((sample) => sample.diskBytes));
   const reused = writtenBytes / diskMax;
-  const flat = Object.values(drifts).every((value) => value < driftMax);
+  const flat =
+    Object.values(drifts).every((value) => value < driftMax) &&
+    descriptorGrowth <= descriptorGrowthMax;
   return {
     flat,
     drift: Object.fromEntries(
@@ -273,6 +283,7 @@ function evaluate({ samples, newFiles, files }: Observations, options: Options) 
     rss_mb: [first.rssBytes, last.rssBytes].map((bytes) => Math.round(bytes / 1e6)),
     rss_mb_lows: lowest.values.map((bytes) => Math.round(bytes / 1e6)),
     descriptors: [first.descriptors, last.descriptors],
+    descriptor_growth: descriptorGrowth,
     files,
     files_new_after_warmup: newFiles,
     written_mb_after_warmup: Math.round(writtenBytes / 1e6),
