@@ -77,6 +77,9 @@ export function normalize(session: Session, value: unknown, field = ""): unknown
   const fields: Record<string, unknown> = {};
   for (const name in value)
     if (!ignoredFields.has(name)) fields[name] = normalize(session, value[name], name);
+  for (const aborted of Object.values(fields["abortedTransactions"] ?? {}))
+    if (isObject(aborted))
+      aborted["isUnstable"] = Number(aborted["firstOffset"]) >= Number(fields["lastStableOffset"]);
   return fields;
 }
 

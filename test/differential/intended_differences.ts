@@ -76,9 +76,21 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     endsSequence: true,
     example: { family: "consumer-groups", seed: 216 },
     matches: (d) =>
-      /^Join .*^CreatePartitions.*^Heartbeat \{"name":"classic","epochDelta":0/ms.test(d.history) &&
+      /^Join .*^CreatePartitions.*^Heartbeat \{"name":"classic"/ms.test(d.history) &&
       ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
         (/\/(member|group)Epoch$/.test(d.path) && d.pyralog === Number(d.kafka) + 1)),
+  },
+  {
+    title: "Classic members after a KIP-848 member leaves",
+    behavior:
+      "A classic member's next Heartbeat asks it to rejoin, and until then it has only the partitions that it was given. Kafka can ask later, and can describe its target as its assignment.",
+    reason: "The partitions of the member that left have no consumer until the others rejoin.",
+    endsSequence: true,
+    example: { family: "consumer-groups", seed: 927727864 },
+    matches: (d) =>
+      /^JoinGroup.*^Leave(Group)? \{"name":"[abc]"(?!.*^JoinGroup)/ms.test(d.history) &&
+      ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
+        (/\/members\/\w+\/assignment\/topicPartitions\//.test(d.path) && d.pyralog === undefined)),
   },
   {
     title: "A share group stores its start offset before its first fetch returns",
@@ -201,13 +213,15 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "A rejected transactional write leaves no state",
     behavior:
-      "If a transactional batch is rejected and its sequence number is then used outside a transaction, the next transactional batch is accepted. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER.",
+      "If a transactional batch is rejected for its epoch, or its sequence number is then used outside a transaction, the next transactional batch is accepted. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER.",
     reason: "The sequence numbers in the log are consecutive.",
     endsSequence: true,
     example: { family: "transactions", seed: 355 },
     matches: (d) =>
       hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") &&
-      /"isTransactional":true.*"isTransactional":false.*"isTransactional":true\}$/s.test(d.history),
+      /("isTransactional":true.*"isTransactional":false|Produce [^\n]*"next-epoch").*"isTransactional":true\}$/s.test(
+        d.history,
+      ),
   },
   {
     title: "Offsets under another transactional ID",
@@ -250,14 +264,14 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "Incidental response fields",
     behavior:
-      "A Fetch that fails with OFFSET_OUT_OF_RANGE includes the valid range. A failed Produce has no log start offset. A deduplicated Produce has an append time only on a LogAppendTime topic.",
+      "A Fetch that fails with OFFSET_OUT_OF_RANGE includes the valid range. A failed Produce has no log start offset. A deduplicated Produce has an append time only on a LogAppendTime topic. Empty lists may be present or absent, and a Fetch omits aborted transactions beyond the last stable offset.",
     reason:
       "The range saves a ListOffsets request. The other values carry no information in Kafka.",
     matches: (d) =>
       (d.api === "Fetch" && d.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && d.kafka === -1) ||
-      (d.path.endsWith("/abortedTransactions") &&
-        d.pyralog === null &&
-        Bun.deepEquals(d.kafka, {})) ||
+      (d.path.endsWith("/abortedTransactions") && Bun.deepEquals(d.kafka ?? {}, d.pyralog ?? {})) ||
+      (d.kafka === undefined && Bun.deepEquals(Object(d.pyralog).resultsByPartition, {})) ||
+      (d.pyralog === undefined && Object(d.kafka).isUnstable === true) ||
       (d.api === "Produce" &&
         d.errorCode !== ErrorCode.NONE &&
         d.path.endsWith("/logStartOffset")) ||
