@@ -33,6 +33,11 @@ const consumer = kafka.consumer(
 /** The end of this process's last commit, by partition. */
 const copiedTo = new Map<number, number>();
 
+function crash(error: unknown): void {
+  console.error(error);
+  process.kill(process.pid, "SIGKILL");
+}
+
 async function copy({ topic, partition, messages: fetched }: KafkaJs.Batch): Promise<void> {
   // kafkajs predates KIP-447: after a rebalance it can fetch an offset whose marker is in flight.
   const messages = fetched.filter(({ offset }) => Number(offset) >= (copiedTo.get(partition) ?? 0));
@@ -45,7 +50,10 @@ async function copy({ topic, partition, messages: fetched }: KafkaJs.Batch): Pro
   });
   const topics = [{ topic, partitions: [{ partition, offset: String(end) }] }];
   const group = isKafkaJs ? { consumerGroupId: "app" } : { consumer };
+  // https://github.com/confluentinc/librdkafka/issues/5511: this call can hang, and ignores its timeout.
+  const watchdog = isKafkaJs ? undefined : setTimeout(() => crash("sendOffsets hangs"), 30_000);
   await transaction.sendOffsets({ ...(group as { consumerGroupId: string }), topics });
+  clearTimeout(watchdog);
   await transaction.commit();
   copiedTo.set(partition, end);
 }
@@ -57,9 +65,5 @@ await consumer.connect();
 await consumer.subscribe({ topics: ["input"], ...(isKafkaJs && { fromBeginning: true }) });
 await consumer.run({
   ...(isKafkaJs && { autoCommit: false }),
-  eachBatch: ({ batch }) =>
-    copy(batch).catch((error: unknown) => {
-      console.error(error);
-      process.kill(process.pid, "SIGKILL");
-    }),
+  eachBatch: ({ batch }) => copy(batch).catch(crash),
 });
