@@ -20,6 +20,7 @@ export const defaultRuns: readonly (readonly string[])[] = [
   [
     "--tier=system",
     "--tier=long",
+    "--again",
     "console",
     ...filesIn("cluster", "object_stores tracing"),
     ...["chaos-catch-up-small", "chaos-resize-small", "chaos-tiered-outage-small"],

@@ -9,6 +9,7 @@ import {
   OneMember,
   timeoutMs,
 } from "../../../test/sim/component/raft/one_member.ts";
+import { emptyConfiguration } from "./raft.ts";
 
 const stored = bootstrapped([a, b, c], {
   term: 1,
@@ -106,4 +107,12 @@ test("raft: a member notices a leader that contradicts a committed entry", () =>
   member.append(c, 3, [0, 0], [command(1, 3)]);
   expect(member.raft.hasDiverged).toBe(true);
   expect(member.sent).toEqual([]);
+});
+
+test("raft: a member does not install a snapshot that contradicts a committed entry", () => {
+  const member = new OneMember(stored);
+  member.append(b, 2, [1, 1], [command(2, 2)]);
+  const snapshot = { index: 1, term: 3, configuration: emptyConfiguration, bytes: 1 };
+  member.receive("snapshot-chunk", c, 3, { snapshot, position: 0, chunk: new Uint8Array(1) });
+  expect([member.raft.hasDiverged, member.receivedChunks]).toEqual([true, []]);
 });

@@ -128,3 +128,24 @@ test.each(["offline", "removed"])(
     expect(node.replicator.repair.pendingCount).toBe(1);
   },
 );
+
+test("repair: the rest of a range comes from another peer once its source is offline", () => {
+  const node = comparing();
+  for (const peer of [1, 2]) node.receive(peer, listing(0, 30));
+  node.register(1, 1, "fenced");
+  send(node, 1, 0, 12);
+  expect(requests(node)).toEqual(["1: 0-30", "2: 12-30"]);
+});
+
+test("repair: a partition requests a second range only while fewer than eight are in flight", () => {
+  const node = new Fixture(null);
+  const counts = [0, 1, 2, 3, 4, 5].map((index) => {
+    node.apply(sealed, slotOf(index));
+    node.replicator.repair.prioritize(slotOf(index), 0);
+    node.tick(1);
+    node.finishDigest(digestOf());
+    node.receive(1, { ...listing(0, 15, 30), slot: slotOf(index) });
+    return requests(node).length;
+  });
+  expect(counts).toEqual([2, 2, 2, 2, 1, 1]);
+});

@@ -260,3 +260,12 @@ test("replication: unused slots and removed partitions do not keep a node in lim
   replicator.tick(2, effects);
   expect(proposals).toMatchObject([{ kind: "repaired", node: 0 }]);
 });
+
+test("a leader rejects batches while its write quorum is offline", () => {
+  const node = new Fixture(epochsOf({ leader: 0 }));
+  for (const peer of [1, 2]) node.register(peer, 1, "fenced");
+  const produce = () => node.replicator.produce(slot, 1, 7, bytes, null, node.effects);
+  expect(produce()).toBe("accepted");
+  for (let i = 0; i < 10; i += 1) node.tick();
+  expect(produce()).toBe("no-quorum");
+});

@@ -1,5 +1,5 @@
-import { expect, test } from "bun:test";
-import { nodeId, offset } from "../../base/ids.ts";
+import { expect, spyOn, test } from "bun:test";
+import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import type { PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import { placementsHash } from "./verified_offsets.ts";
@@ -96,4 +96,15 @@ test("verified offsets: a replica reads every batch before the replication facto
     reassignment,
   });
   expect(node.reads).toMatchObject([{ from: 0, to: 9, shift: 0 }]);
+});
+
+test("verified offsets: nothing is saved for a partition that is deleted during a round", () => {
+  const node = new Fixture(epochsOf());
+  node.receive(1, release);
+  for (let index = 1; index <= 256; index += 1) node.apply(epochsOf(), slotOf(index));
+  node.tick();
+  node.replicator.remove(slot);
+  const save = spyOn(node.effects, "setVerified");
+  node.tick();
+  expect(save).not.toHaveBeenCalled();
 });
