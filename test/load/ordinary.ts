@@ -274,6 +274,7 @@ async function run(name: string, load: (node: Node) => Promise<void>): Promise<v
     }),
     node: {
       "storage.segment_max_size": 256 * 2 ** 20,
+      "replication.replication_factor": Math.min(3, ids.length),
       ...saslSettings,
       ...(usesTls && {
         "security.tls.cert": certificate.cert,
