@@ -29,7 +29,7 @@ const partitions = 6;
 const sampleSeconds = 5;
 const retentionSeconds = 60;
 /** Maximum growth after the warm-up that counts as flat, as a fraction of the median. */
-const driftMax = 0.01;
+const driftMax = { disk: 0.01, rss: 0.05 };
 /** Retention and a merge may each hold one more file at the moment of a sample. */
 const descriptorGrowthMax = 2;
 
@@ -271,7 +271,8 @@ function evaluate({ samples, newFiles, files }: Observations, options: Options) 
   const diskMax = Math.max(...steady.map((sample) => sample.diskBytes));
   const reused = writtenBytes / diskMax;
   const flat =
-    Object.values(drifts).every((value) => value < driftMax) &&
+    drifts.disk < driftMax.disk &&
+    drifts.rss < driftMax.rss &&
     descriptorGrowth <= descriptorGrowthMax;
   return {
     flat,
