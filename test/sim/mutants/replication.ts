@@ -147,6 +147,11 @@ export const replicationBugs: readonly PlantedBug[] = [
         "absent >= negativeQuorum(placement)",
         "absent >= 1",
       ],
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "times, negativeQuorum(placement) - 1",
+        "times, 0",
+      ],
     ],
     violation: /I2|I6/,
   },
