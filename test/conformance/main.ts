@@ -58,7 +58,7 @@ const isRequired = (outcome: Outcome): boolean => testsKafka || allowed.has(outc
 
 for (const { entry, state, seconds, attempts } of outcomes) {
   const time = `${seconds.toFixed(1).padStart(7)} s`;
-  const note = attempts > 1 ? "  (second try)" : "";
+  const note = attempts > 1 ? `  (try ${attempts})` : "";
   console.error(`${entry.class} ${state.padEnd(7)} ${time}  ${entry.name}${note}`);
 }
 const newlyPassing = outcomes.filter(
