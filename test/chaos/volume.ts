@@ -8,10 +8,10 @@ import {
   mkdirSync,
   mkdtempSync,
   openSync,
-  renameSync,
   rmSync,
   statfsSync,
 } from "node:fs";
+import { rename } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import {
@@ -173,9 +173,10 @@ export class Volume {
   }
 
   /** Replaces the contents with a snapshot of any volume, which this uses up. */
-  restore(snapshot: string): void {
+  async restore(snapshot: string): Promise<void> {
     this.unmount();
-    renameSync(snapshot, this.#image);
+    // Freeing a large image takes long, and the clients run in this process.
+    await rename(snapshot, this.#image);
     this.mount();
   }
 

@@ -77,7 +77,7 @@ export const diskFaults = {
     const { access, members, victim, inTurn } = round;
     await access.waitForHealth();
     await using clone = await members.prepare(inTurn([victim.id, spareId]), spareId);
-    clone.volume.restore(await victim.volume.snapshot());
+    await clone.volume.restore(await victim.volume.snapshot());
     report(`  of machine ${victim.id}, as node ${clone.id}`);
     await expectRejection(round, clone);
     await round.hold();
@@ -104,7 +104,7 @@ async function restore(round: Round, stopped: readonly Member[]): Promise<void> 
   await round.hold([victim]);
   await round.waitForProgress();
   await cutPower(stopped, random);
-  victim.volume.restore(snapshot);
+  await victim.volume.restore(snapshot);
   // Only a reachable peer can show that the disk is old. The peers need not have a quorum yet.
   const peers = members.except([victim]);
   for (const { server } of peers) if (!server.running) await server.launch();
