@@ -201,8 +201,7 @@ test(
   async () => {
     const path = await initializedDir("numbered");
     const [code, message] = await startupFailure(path, { env: { PYRALOG_NODE_ID: "2" } });
-    // The store and the metadata both name the node, and two threads check them at the same time.
-    expect(code).toBeOneOf([ExitCode.usage, ExitCode.wrongDisk]);
+    expect(code).toBe(ExitCode.wrongDisk);
     expect(message).toContain("belongs to node 1, not to node 2: set server.node_id = 1");
   },
   testMsMax,

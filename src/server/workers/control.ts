@@ -17,7 +17,7 @@ import {
   type LogPosition,
 } from "../../base/ids.ts";
 import type { Outcome } from "../../contracts/host/commands.ts";
-import { featureLevelMax } from "../../core/metadata/metadata.ts";
+import { featureLevelMax, findDiskConflict } from "../../core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -420,7 +420,10 @@ class ControlServer implements ControlEffects, PeerSink {
     }
     const result = outcome.kind === "register" ? outcome.result.message : null;
     const message = `this node could not be registered: ${result ?? outcome.kind}`;
-    post({ kind: "rejected", message });
+    // The check at startup misses an owner whose registration was not yet known to be committed.
+    const { settings, diskId } = this.#start;
+    const isWrongDisk = findDiskConflict(this.#node.image, settings.nodeId, diskId) !== null;
+    post({ kind: isWrongDisk ? "wrong-disk" : "rejected", message });
   }
 
   snapshot(index: number, bytes: Uint8Array): void {
