@@ -385,6 +385,7 @@ class Node {
       countActivity(host.activity, Activity.work);
       this.#memoryWatch.tick(performance.now());
     };
+    host.isNearMemoryLimit = () => this.#memoryWatch.isNearLimit;
     host.wake = () => {
       this.#ticker.touch();
       host.checkMemory();

@@ -101,10 +101,12 @@ export class Gateway {
     this.quotas = host.quotas;
     this.budgets = host.budgets;
     // Bun cannot pause this input, so it may use all that state leaves free. At 1 GiB, that is enough
-    // for one owner's 200 waiting bodies of 1 MB.
+    // for one owner's 200 waiting bodies of 1 MB. The pools borrow the same memory, and Bun's buffers
+    // exceed their charge, so the loan ends when the process runs out.
     const { requests, state } = host.budgets;
-    const unusedState = (): number => Math.max(0, state.capacity - state.used);
-    this.readAhead = new Budget(requests.capacity / 2, undefined, unusedState);
+    const loan = (): number =>
+      host.isNearMemoryLimit() ? 0 : Math.max(0, state.capacity - state.used);
+    this.readAhead = new Budget(requests.capacity / 2, undefined, loan);
     this.recordsBytesMax = storedRecordsBytesMaxOf(settings.memory);
     this.sizes = settings;
     this.memoryLimit = settings.memory?.limit ?? Number.POSITIVE_INFINITY;
@@ -203,7 +205,9 @@ export class Gateway {
   tryReadAhead(owner: string, holding: Holding, bytes: number): boolean {
     const growth = bytes - holding.amount;
     const isSmall = this.readAhead.heldBy(owner) + growth <= readAheadBytesMin;
-    if (growth > 0 && !isSmall && !this.readAhead.canCharge(owner, growth)) {
+    // A WebSocket keeps its buffer until it is closed, so it would never repay the loan.
+    const needed = growth === 0 && this.#host.isNearMemoryLimit() ? bytes : growth;
+    if (needed > 0 && !isSmall && !this.readAhead.canCharge(owner, needed)) {
       this.budgets.requests.recordRejection(owner);
       return false;
     }

@@ -164,6 +164,7 @@ export class Host implements Effects {
   wake: () => void = () => {};
   /** The server replaces these. `wake` includes `checkMemory`. */
   checkMemory: () => void = () => {};
+  isNearMemoryLimit: () => boolean = () => false;
   shutDown: () => void = () => {};
   /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
   defer: (run: () => void, delayMs: number) => void = (run, delayMs) =>

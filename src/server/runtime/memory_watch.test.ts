@@ -9,3 +9,20 @@ test("memory watch: a collection needs both a high RSS and growth since the last
   for (rss of [100, 590, 610, 620, 640, 670, 670, 300, 610, 710]) watch.tick((now += 1000));
   expect(collections).toEqual(["young at 610", "young at 670", "young at 610", "full at 710"]);
 });
+
+test("memory watch: garbage alone does not count as being near the limit", () => {
+  let [rss, live, now] = [0, 0, 0];
+  const watch = new MemoryWatch(
+    1000,
+    () => (rss = live),
+    () => rss,
+  );
+  const isNearLimit = (...sample: [rss: number, live: number]) => {
+    [rss, live] = sample;
+    watch.tick((now += 1000));
+    return watch.isNearLimit;
+  };
+  expect(isNearLimit(900, 500)).toBe(false);
+  expect(isNearLimit(900, 850)).toBe(true);
+  expect(isNearLimit(700, 700)).toBe(false);
+});

@@ -5,7 +5,7 @@
 const growthBytesPerMs = 4_000_000;
 const intervalMs = { min: 2, max: 1000 };
 /** Fractions of the limit. A collection needs RSS above its level, and a `step` of growth. */
-const levels = { young: 0.6, full: 0.7, step: 0.04 };
+const levels = { young: 0.6, full: 0.7, nearLimit: 0.75, step: 0.04 };
 /** With less free memory, the garbage of each thread matters. */
 const shortFreeBytes = 130_000_000;
 
@@ -38,6 +38,11 @@ export class MemoryWatch {
     this.#limit = limit;
     this.#collect = collect;
     this.#rss = rss;
+  }
+
+  /** Whether the last collection left the process close to the limit, and it has stayed there. */
+  get isNearLimit(): boolean {
+    return this.#lowest > levels.nearLimit;
   }
 
   /** Call on every tick and event, with monotonic ms. One turn of the event loop can allocate a lot. */
