@@ -737,7 +737,10 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
   {
     name: "omitted-is-absent",
     description: "recovery takes a batch that a summary omits for absent",
-    edits: [["src/core/replication/epoch_recovery.ts", "at >= response.omittedFrom", "false"]],
+    edits: [
+      ["src/core/replication/epoch_recovery.ts", "at >= response.omittedFrom", "false"],
+      ["src/core/replication/epoch_recovery.ts", "at < response.omittedFrom", "true"],
+    ],
     test: ["src/core/replication/epoch_recovery.test.ts", "finds the same end"],
     violation: /error: expect\(received\)/,
   },
