@@ -8,7 +8,7 @@ import { ownerOf } from "../../src/limits/memory_plan.ts";
 import { until } from "../harness/until.ts";
 import { caller, startGateway } from "./in_process_gateway.ts";
 
-const { gateway } = await startGateway();
+const { gateway, host } = await startGateway();
 
 test("websocket: a socket is closed when another one takes its entry in the socket table", async () => {
   const entry: Partial<ClientSocket> = { isClosed: false, onScan: null, onEnd: null };
@@ -43,6 +43,29 @@ test("websocket: a flood closes its socket only after the produce in flight has 
   expect([terminate.mock.calls.length, produce.mock.calls.length]).toEqual([0, 1]);
   connection.onClose();
   await until("it is released", () => gateway.budgets.requests.used + gateway.readAhead.used === 0);
+});
+
+test.each([
+  ["keeps its buffer while the node has memory", false, true, 0],
+  ["keeps its buffer near the memory limit, if its owner holds little", true, false, 0],
+  ["is reset near the memory limit, if its owner has borrowed", true, true, 1],
+])("websocket: an idle socket %s", (_, isNearLimit, hasBorrowed, resets) => {
+  const entry: Partial<ClientSocket> = { isClosed: false, onScan: null, onEnd: null };
+  const session = new Session(gateway, caller);
+  session.socket = entry as ClientSocket;
+  const connection = new Connection(session);
+  const terminate = mock();
+  connection.onOpen({ terminate, close() {}, sendText: () => 1, raw: {} });
+  const others = gateway.readAhead.hold(ownerOf(caller));
+  others.resize(hasBorrowed ? gateway.readAhead.capacity : 0);
+  entry.onScan?.(1_000_000);
+  using _memory = spyOn(host, "isNearMemoryLimit").mockReturnValue(isNearLimit);
+  entry.onScan?.(1_000_000);
+  expect(terminate).toHaveBeenCalledTimes(resets);
+  others.resize(0);
+  connection.onClose();
+  entry.onEnd?.();
+  expect(gateway.readAhead.used).toBe(0);
 });
 
 test("websocket: a socket whose receive buffer has no room is reset", () => {
