@@ -126,13 +126,14 @@ async function useKafka(target: Target): Promise<void> {
     const index = await ledPartition(connection, "o-writes");
     const { error } = await produce(connection, "o-writes", index, batchOf(900_000));
     check(error === 0, `Produce: error ${error}`);
-    const fetched = await fetchPartition(
-      connection,
-      "o-reads",
-      await ledPartition(connection, "o-reads"),
-      0,
-    );
-    check(fetched.bytes.length > 900_000, `Fetch: error ${fetched.error}`);
+    const readIndex = await ledPartition(connection, "o-reads");
+    // While the user's other reads fill its allowance, a fetch is empty, and a consumer repeats it.
+    const hasRecords = async () => {
+      const fetched = await fetchPartition(connection, "o-reads", readIndex, 0);
+      check(fetched.error === 0, `Fetch: error ${fetched.error}`);
+      return fetched.bytes.length > 900_000;
+    };
+    await until("a fetch returns the record", hasRecords, 10_000);
   } finally {
     connection.close();
   }
