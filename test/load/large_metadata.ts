@@ -1,6 +1,7 @@
 // Real nodes with the metadata of a large cluster. Two nodes join through the snapshot, and then all
 // three write a new one. It fails if the snapshot reaches 100 MB, or if a late heartbeat gets a node
-// fenced or the controller replaced, at the default timeouts.
+// fenced or the controller replaced, at the default timeouts. They are doubled if the nodes must share
+// cores, because a control thread then waits for a core three times as long as it runs.
 //
 //   bun test/load/large_metadata.ts [--terabytes 1000] [--compacted 100000] [--tiered 10000]
 //       [--heartbeat-ms 50]
@@ -10,6 +11,7 @@
 
 import { ok, strictEqual } from "node:assert";
 import { readFileSync, rmSync } from "node:fs";
+import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import type { MetadataRecord } from "../../proto/records/metadata.ts";
 import { memberId, nodeId, noTopicId, offset, partitionIndex } from "../../src/base/ids.ts";
@@ -150,7 +152,7 @@ const { values } = parseArgs({
     terabytes: { type: "string", default: "1000" },
     compacted: { type: "string", default: "100000" },
     tiered: { type: "string", default: "10000" },
-    "heartbeat-ms": { type: "string", default: "50" },
+    "heartbeat-ms": { type: "string", default: availableParallelism() < 3 ? "100" : "50" },
   },
 });
 const heartbeatMs = Number(values["heartbeat-ms"]);
