@@ -4,6 +4,7 @@
 // The workload of a copyset strategy kills a node, and then stops one cleanly, first in the empty
 // cluster and then with data. It reports the longest time that a write to all partitions took. Three
 // nodes store every batch in each strategy, so one topic changes its strategy and is filled only once.
+// `crash` is only the kill with data, in the default strategy.
 // `rejoin` and `rebuild` run a single round, under 10 MB/s of writes.
 
 import { readdirSync, rmSync } from "node:fs";
@@ -24,7 +25,7 @@ import type { Member, System } from "../systems/system.ts";
 import { waitForWrites } from "./replay.ts";
 import { output } from "../../test/harness/process/child.ts";
 
-export const coldWorkloads = [...copysetStrategies, "rejoin", "rebuild"];
+export const coldWorkloads = [...copysetStrategies, "crash", "rejoin", "rebuild"];
 const topic = "cold";
 const partitionCount = 1000;
 /** A record for each partition per second is 10 MB/s. */
@@ -135,9 +136,9 @@ class ColdCluster {
     };
   }
 
-  /** Waits until a node leads its share. It is not Pyralog's controller, whose election is random. */
+  /** Waits until a node leads its share. It is not the controller, whose election is random. */
   async #chooseVictim(): Promise<Member> {
-    const id = controllerOf(this.#system) === 3 ? 2 : 3;
+    const id = (await controllerOf(this.#system)) === 3 ? 2 : 3;
     await until(`node ${id} leads a third of the partitions`, async () => {
       await Bun.sleep(200);
       const partitions = await this.producer.refreshMetadata();
@@ -202,6 +203,8 @@ async function compareEvents(clusters: readonly ColdCluster[], options: Options)
     await cluster.fill(count * 1e6);
   }
   await runFailovers("cold");
+  if (workloads.includes("crash"))
+    await run("crash", "per_partition", options.pairs, (cluster) => cluster.failOver("SIGKILL"));
   if (workloads.includes("rejoin"))
     await run("rejoin", "per_partition", 1, (cluster) => cluster.rejoin(quick ? 2000 : 30_000));
   if (workloads.includes("rebuild"))

@@ -43,7 +43,7 @@ async function findTarget(system: System, isController: boolean): Promise<Target
       system.replicationFactor,
     );
     const { leaders } = await client.leaders(topic);
-    const controller = controllerOf(system);
+    const controller = await controllerOf(system);
     const partition = leaders.findIndex((leader) => (leader === controller) === isController);
     if (partition < 0)
       throw new Error(

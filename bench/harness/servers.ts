@@ -113,13 +113,17 @@ async function partitionLeader(system: System, topic: string): Promise<Member | 
   }
 }
 
-/** Returns the ID of the controller with the highest term in the nodes' logs, or 0. */
-export function controllerOf(system: System): number {
-  let found = { node: 0, term: 0 };
-  for (const [index, member] of system.members.entries()) {
-    for (const [, text] of member.log().matchAll(/"term":(\d+),"event":"raft-leader"/g)) {
-      if (Number(text) > found.term) found = { node: index + 1, term: Number(text) };
-    }
-  }
-  return found.node;
+/** Returns the ID of the active controller. Kafka's Metadata response names a random broker instead. */
+export async function controllerOf({ address }: System): Promise<number> {
+  await using cleanup = new AsyncDisposableStack();
+  const connection = await cleanup.adopt(openNetwork([address]), (each) => each.close()).any();
+  const { topics, errorCode } = await connection.request(apis.DescribeQuorum, 1, {
+    topics: [
+      { topicName: "__cluster_metadata", partitions: [{ partitionIndex: partitionIndex(0) }] },
+    ],
+  });
+  const quorum = topics[0]?.partitions[0];
+  if (quorum?.errorCode !== 0)
+    throw new Error(`DescribeQuorum returned error ${quorum?.errorCode ?? errorCode}`);
+  return quorum.leaderId;
 }
