@@ -7,7 +7,7 @@ import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import * as api from "../../test/harness/kafka/apis.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";
 import type { Options } from "../harness/options.ts";
-import { compare, type Figures } from "../harness/rounds.ts";
+import { compare, type Figures, warmUp } from "../harness/rounds.ts";
 import { type Server, withServers, withTopic } from "../harness/servers.ts";
 import { percentile } from "../harness/stats.ts";
 import { batchOf } from "../load/saturate.ts";
@@ -19,6 +19,8 @@ export const replayWorkloads: Readonly<Record<string, number>> = { "1k": 1, "8k"
 const partitionCounts = { one: 1, tenth: 12, all: 120 };
 const recordBytes = 1000;
 const idleMs = 3000;
+/** A single producer would leave the volume idle between its requests. */
+const producerCount = 4;
 /** More than a segment, so that no replayed record is in the active one. */
 const newer = { recordsPerBatch: 100, rounds: 23 };
 
@@ -140,15 +142,21 @@ export function benchSustained(options: Options): Promise<void> {
   const batch = batchOf(8, recordBytes);
   // Whole segments, so that a run sorts as much as it writes.
   const bytes = (options.quick ? 0.1 : 2) * 256 * 2 ** 20;
-  const rounds = Math.ceil(bytes / batch.length / partitionCounts.all);
-  return onVolume(options, (servers, volume) => {
+  const rounds = Math.ceil(bytes / batch.length / partitionCounts.all / producerCount);
+  return onVolume(options, async (servers, volume) => {
     const sides = servers.map((server) => ({
       name: server.name,
       fillsBytes: 3 * bytes,
       async measure() {
         const [before, startMs] = [volume.traffic(), performance.now()];
-        await fill(server, "old", batch, rounds);
-        const peakMs = performance.now() - startMs;
+        const producers = Array.from({ length: producerCount }, () =>
+          fill(server, "old", batch, rounds),
+        );
+        const filled = Promise.all(producers).then(() => performance.now() - startMs);
+        // Under a lasting load, the kernel writes Kafka's pages back while it receives more.
+        while (server.system.name === "kafka" && Bun.peek.status(filled) === "pending")
+          await output(["sync", "--file-system", volume.path]);
+        const peakMs = await filled;
         const ms = (await waitForWrites(volume)) - startMs;
         return {
           mb_per_s: bytes / 1000 / ms,
@@ -157,6 +165,7 @@ export function benchSustained(options: Options): Promise<void> {
         };
       },
     }));
-    return compare(sides, options);
+    await warmUp(sides, options.quick ? 0 : 1);
+    await compare(sides, options);
   });
 }
