@@ -9,11 +9,13 @@ import { benchFailover } from "./cases/failover.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchPartitions } from "./cases/partitions.ts";
 import { benchReplay, benchSustained, replayWorkloads } from "./cases/replay.ts";
+import { benchSameLoad } from "./cases/same_load.ts";
 import {
   benchSaturation,
   benchScale,
   saturationWorkloads,
   scaleSettings,
+  scaleWorkloads,
 } from "./cases/saturation.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchTestStart } from "./cases/test_start.ts";
@@ -56,10 +58,15 @@ export const cases: Readonly<Record<string, Case>> = {
     vs: brokers,
   },
   scale: {
-    description: "saturation with 16 KiB batches on ten nodes, by copyset strategy",
+    description: "saturation on ten nodes, with the default strategy and in coordinator-only mode",
     runOn: benchScale,
     settings: scaleSettings,
-    workloads: ["per_partition", "per_record_coordinator"],
+    workloads: Object.keys(scaleWorkloads),
+    nodes: [10],
+  },
+  "same-load": {
+    description: "CPU of the data threads of three and ten nodes, at the same load per node",
+    run: benchSameLoad,
     nodes: [10],
   },
   latency: {

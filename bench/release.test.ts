@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { output } from "../test/harness/process/child.ts";
 import { cacheDir } from "../test/harness/tools/tools.ts";
 
-const limitMs = 900_000;
+const limitMs = 1_800_000;
 const bench = (...args: readonly string[]) =>
   output([process.execPath, join(import.meta.dir, "main.ts"), ...args, "--quick"]);
 

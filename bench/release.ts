@@ -3,7 +3,7 @@
 // that failed, were interrupted or were disturbed by other processes. With --quick, the results and the
 // pages go to .cache too.
 
-import { appendFileSync, existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describeMachine } from "../test/harness/process/machine.ts";
@@ -13,7 +13,7 @@ import { cases, runCases } from "./cases.ts";
 import { type Options, parseOptions } from "./harness/options.ts";
 import { UsageError } from "./harness/usage_error.ts";
 import { writePages } from "./report/pages.ts";
-import { keyOf, readResults, type Result, resultsPath } from "./report/results.ts";
+import { keyOf, readResults, type Result, resultsPath, writeResults } from "./report/results.ts";
 
 /**
  * The arguments of each step, and those that --quick omits. Steps with many requests come first on each
@@ -21,6 +21,8 @@ import { keyOf, readResults, type Result, resultsPath } from "./report/results.t
  */
 const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["typical --nodes 1 --workload 1-group", "--warm-up 70"],
+  ["typical --nodes 1 --workload lz4", "--warm-up 30"],
+  ["typical --nodes 1 --workload transactions", "--warm-up 50"],
   ["latency --nodes 1", "--pairs 5 --warm-up 8"],
   ["saturation --nodes 1 --workload large-batches"],
   ["consume"],
@@ -30,9 +32,14 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["saturation --nodes 3 --workload large-batches", "--warm-up 12"],
   ["typical --nodes 3 --workload 1-group", "--warm-up 50"],
   ["latency --nodes 3", "--pairs 5 --warm-up 8"],
-  ["scale --workload per_partition", "--warm-up 90"],
-  ["scale --workload per_record_coordinator", "--warm-up 30"],
-  ["failover --workload kill-leader"],
+  ["scale --workload 16k-batches", "--warm-up 90"],
+  ["scale --workload coordinator-16k", "--warm-up 30"],
+  ["scale --workload coordinator-large", "--warm-up 15"],
+  ["same-load"],
+  ["cold --workload crash,rejoin,rebuild"],
+  ["replay --workload 8k"],
+  ["sustained"],
+  ["failover --workload kill-leader --vs none"],
   ["failover --workload kill-controller"],
   ["failover --workload freeze-leader"],
   ["failover --workload freeze-controller"],
@@ -55,18 +62,26 @@ const keyOfStep = ({ caseName, workloads: [workload = ""], nodes }: Options) =>
 
 const isQuiet = ({ quiet_rounds, rounds }: Result) => quiet_rounds > rounds / 2;
 
-/** A failed step does not stop the others. */
-async function measure(list: readonly Options[]): Promise<void> {
+/** Saves the results of each step that completes. A failed step does not stop the others. */
+async function measure(list: readonly Options[], pathOf: (step: Options) => string): Promise<void> {
+  let results: Result[] = [];
+  const save = (result: Result) => void results.push(result);
   const startMs = performance.now();
   let count = 0;
-  await runCases(list, async (options, runStep) => {
-    count += 1;
-    const minutes = ((performance.now() - startMs) / 60_000).toFixed(1);
-    console.error(
-      `== step ${count} of ${list.length}, after ${minutes} min: ${keyOfStep(options)}`,
-    );
-    await runStep()?.catch((error) => console.error(`== ${keyOfStep(options)} failed:`, error));
-  });
+  await runCases(
+    list.map((options) => ({ ...options, save })),
+    async (options, runStep) => {
+      count += 1;
+      const minutes = ((performance.now() - startMs) / 60_000).toFixed(1);
+      console.error(
+        `== step ${count} of ${list.length}, after ${minutes} min: ${keyOfStep(options)}`,
+      );
+      results = [];
+      await runStep()
+        ?.then(() => writeResults(pathOf(options), results))
+        .catch((error) => console.error(`== ${keyOfStep(options)} failed:`, error));
+    },
+  );
 }
 
 /** Returns the exit code. */
@@ -82,28 +97,25 @@ export async function release(args: readonly string[]): Promise<number> {
     throw new UsageError("release accepts only --pairs 3 to 9, --allow-busy and --quick");
 
   const folder = join(cacheDir, "release", isQuick ? "quick" : commit);
-  const progress = join(folder, "progress.jsonl");
-  mkdirSync(folder, { recursive: true });
-  const save = (result: Result) => appendFileSync(progress, `${JSON.stringify(result)}\n`);
-  const usable = () => {
-    const saved = existsSync(progress) ? readResults(progress) : [];
-    const kept = saved.filter((result) => allowsBusy || isQuiet(result));
-    return new Map(kept.map((result) => [keyOf(result), result]));
-  };
-  const missing = () => all.filter((options) => !usable().has(keyOfStep(options)));
+  const progress = join(folder, "progress");
+  const pathOf = (step: Options) => join(progress, `${keyOfStep(step)}.jsonl`);
+  const isUsable = (path: string) =>
+    existsSync(path) && (allowsBusy || readResults(path).every(isQuiet));
+  const missing = () => all.filter((step) => !isUsable(pathOf(step)));
 
   if (!isQuick && missing().length > 0) run([process.execPath, "run", "build"], root);
-  await measure(missing().map((options) => ({ ...options, save })));
+  await measure(missing(), pathOf);
   if (missing().length > 0) {
     console.error(`these steps failed or were disturbed: ${missing().map(keyOfStep).join("; ")}`);
     console.error("run this command again to repeat them; --allow-busy accepts disturbed results");
     return 1;
   }
   const target = isQuick ? folder : root;
-  mkdirSync(join(target, "bench"), { recursive: true });
-  const lines = [...usable().values()].map((result) => `${JSON.stringify(result)}\n`);
-  writeFileSync(join(target, resultsPath), lines.join(""));
+  writeResults(
+    join(target, resultsPath),
+    all.flatMap((step) => readResults(pathOf(step))),
+  );
   writePages(target);
-  if (isQuick) rmSync(progress);
+  if (isQuick) rmSync(progress, { recursive: true });
   return 0;
 }

@@ -10,11 +10,14 @@ export const recordBytes = 100;
 /** The third replica may still be writing after the last acknowledgment. */
 const replicationLagMs = 150;
 
-/** 148 records are the most that fit in 16 KiB, and 9,000 make about 1 MB. */
+/** The most records that fit in 16 KiB. */
+export const recordsPer16k = 148;
+
+/** 9,000 records make about 1 MB. */
 export const saturationWorkloads: Readonly<
   Record<string, { recordsPerBatch: number; partitions: number; count: number }>
 > = {
-  "16k-batches": { recordsPerBatch: 148, partitions: 100, count: 2_000_000 },
+  "16k-batches": { recordsPerBatch: recordsPer16k, partitions: 100, count: 2_000_000 },
   "large-batches": { recordsPerBatch: 9000, partitions: 12, count: 3_000_000 },
   "single-record": { recordsPerBatch: 1, partitions: 100, count: 20_000 },
 };
@@ -78,14 +81,22 @@ export const scaleSettings = [
   "kafka.pyralog_auto_rebalance_delay_ms=86400000",
 ];
 
-/** The workloads are copyset strategies. */
+export const scaleWorkloads: Readonly<
+  Record<string, readonly [strategy: string, batches: string]>
+> = {
+  "16k-batches": ["per_partition", "16k-batches"],
+  "coordinator-16k": ["per_record_coordinator", "16k-batches"],
+  "coordinator-large": ["per_record_coordinator", "large-batches"],
+};
+
 export async function benchScale(servers: readonly Server[], options: Options): Promise<void> {
   for (const label of options.workloads) {
-    const topicConfigs = { "pyralog.copyset.strategy": label };
+    const [strategy = "", batches = ""] = scaleWorkloads[label] ?? [];
+    const topicConfigs = { "pyralog.copyset.strategy": strategy };
     const striped = servers.map(({ name, system }) => ({
       name,
       system: { ...system, topicConfigs },
     }));
-    await saturate(striped, options, "16k-batches", { label });
+    await saturate(striped, options, batches, { label });
   }
 }

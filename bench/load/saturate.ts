@@ -1,5 +1,5 @@
-// Produces prepared requests as fast as the leaders acknowledge them. It encodes and copies nothing
-// while it runs, so that the servers get the cores.
+// Produces prepared requests at a given rate, or as fast as the leaders acknowledge them. It encodes
+// and copies nothing while it runs, so that the servers get the cores.
 
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
@@ -46,15 +46,20 @@ async function open(address: string, localAddress: string, tls: Tls | undefined)
   return socket.setNoDelay(true);
 }
 
-function send({ socket, requests }: Sender, topic: string, rounds: number): Promise<void> {
+function send(
+  { socket, requests }: Sender,
+  topic: string,
+  rounds: number,
+  durationMs: number,
+): Promise<void> {
   // Size, correlation ID, topic count, topic name, partition count and partition.
   const errorAt = 4 + 4 + 4 + 2 + topic.length + 4 + 4;
   const total = rounds * requests.length;
   const { promise, resolve, reject } = Promise.withResolvers<void>();
-  let [sent, acknowledged] = [0, 0];
+  let [due, sent, acknowledged] = [durationMs === 0 ? total : 0, 0, 0];
   let input: Buffer = Buffer.alloc(0);
   const fillWindow = () => {
-    for (; sent < Math.min(total, acknowledged + requestsInFlightMax); sent += 1)
+    for (; sent < Math.min(due, acknowledged + requestsInFlightMax); sent += 1)
       socket.write(requests[sent % requests.length] ?? "");
   };
   socket.on("error", reject);
@@ -70,13 +75,21 @@ function send({ socket, requests }: Sender, topic: string, rounds: number): Prom
     if (acknowledged === total) resolve();
     else fillWindow();
   });
+  for (let request = due; request < total; request += 1)
+    setTimeout(() => {
+      due += 1;
+      fillWindow();
+    }, Math.random() * durationMs);
   fillWindow();
   return promise;
 }
 
 export interface Producers extends Disposable {
-  /** Sends the batch `rounds` times to each partition, or throws. Call it once. */
-  run(rounds: number): Promise<void>;
+  /**
+   * Sends the batch `rounds` times to each partition, or throws. The requests are due at random times
+   * within `durationMs`, or else all at once. Call it once.
+   */
+  run(rounds: number, durationMs?: number): Promise<void>;
 }
 
 export async function connectProducers(
@@ -97,8 +110,8 @@ export async function connectProducers(
     }
   }
   return {
-    async run(rounds) {
-      await Promise.all(senders.map((sender) => send(sender, topic, rounds)));
+    async run(rounds, durationMs = 0) {
+      await Promise.all(senders.map((sender) => send(sender, topic, rounds, durationMs)));
     },
     [Symbol.dispose]() {
       for (const { socket } of senders) socket.destroy();

@@ -1,6 +1,7 @@
 // Generates docs/capacity.md.
 
 import { diskBytesPerSecond } from "../cases/coordinator.ts";
+import { batchesPerNodeSecond } from "../cases/same_load.ts";
 import { recordBytes } from "../cases/saturation.ts";
 import { format, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
@@ -49,8 +50,11 @@ function verdict(isMet: boolean, basis: "measured" | "modeled"): string {
 
 function targetTable(measured: Measurements): string {
   const rate = (key: string, side?: string) => measured.median(key, "records_per_s", side);
-  const tenNodes = 10 * ceilingOf(costOf(measured, "scale/per_record_coordinator/10"));
-  const growth = costOf(measured, "scale/per_partition/10") / costOf(measured, medium);
+  const [tenMedium, tenLarge] = ["scale/coordinator-16k/10", "scale/coordinator-large/10"];
+  const tenNodes = (key: string) => 10 * ceilingOf(costOf(measured, key));
+  const sameLoad = (size: string) => measured.median("same-load/10", `${size}_s_per_gb`);
+  const growth = sameLoad("ten") / sameLoad("three");
+  const saturatedGrowth = costOf(measured, "scale/16k-batches/10") / costOf(measured, medium);
   const p99Ms = (nodes: number) => measured.median(`latency/${nodes}`, "p99_us") / 1000;
   const overEtcd = (key: string) => rate(key) / rate("etcd/3", "etcd");
   const dedicated = (figure: string) => measured.median("coordinator/9", figure);
@@ -62,17 +66,17 @@ function targetTable(measured: Measurements): string {
       [
         "1 million writes/s on 3 nodes",
         verdict(rate(large) >= 1e6, "measured"),
-        `${format(rate(large))} records/s of 100 B in 1 MB batches, with fsync.`,
+        `${format(rate(large))} records/s of 100 B in 1 MB batches, which decide the status, and ${format(rate(medium))} in 16 KiB batches, with fsync.`,
       ],
       [
         "5 million writes/s on 10 coordinator-only nodes",
-        verdict(tenNodes >= 5e6, "modeled"),
-        `Ten nodes on this machine took ${format(rate("scale/per_record_coordinator/10"))} records/s in 16 KiB batches. At the same cost per record, a core for each data thread would allow ${format(tenNodes)}, without headroom or consumers.`,
+        verdict(tenNodes(tenMedium) >= 5e6, "modeled"),
+        `Ten nodes on this machine took ${format(rate(tenMedium))} records/s in 16 KiB batches, which decide the status, and ${format(rate(tenLarge))} in 1 MB batches. At the same cost per record, a core for each data thread would allow ${format(tenNodes(tenMedium))} and ${format(tenNodes(tenLarge))}, without headroom or consumers.`,
       ],
       [
         "Linear scaling to 50 nodes",
         verdict(growth <= linearCostMax, "modeled"),
-        `A record cost the data threads of ten nodes ${format(growth)} times what it cost those of three; we accept ${linearCostMax}. Ten processes on this machine also batch less${measured.isCold("scale/per_partition/10", "pyralog") ? ", and were still compiling code" : ""}. Larger clusters are [only simulated](scaling.md).`,
+        `Side by side, at ${batchesPerNodeSecond} batches of 16 KiB per second and node, a record cost the data threads of ten nodes ${format(growth)} times what it cost those of three; we accept ${linearCostMax}. ${measured.isCold("same-load/10", "pyralog") ? "Both had the same warm-up, but were still compiling code. " : ""}When each cluster saturated this machine, which gives ten nodes less load each, the ratio was ${format(saturatedGrowth)}. Larger clusters are [only simulated](scaling.md).`,
       ],
       [
         "p99 latency under 1 ms",

@@ -1,11 +1,12 @@
 // Generates docs/performance.md and its chart.
 
+import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import { kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
 import { partitionCount } from "../cases/partitions.ts";
 import { drawChart } from "./chart.ts";
 import { format, table } from "./markdown.ts";
 import { type Measurements, resultsPath } from "./results.ts";
-import { rowOf } from "./rows.ts";
+import { type Row, rowOf } from "./rows.ts";
 
 const throughputs = [
   ["1 MB batches, one node", "saturation/large-batches/1"],
@@ -15,19 +16,28 @@ const throughputs = [
 ] as const;
 
 const comparisons = [
-  ["Steady load, one node: CPU", "typical/1-group/1", "cores"],
-  ["Steady load, one node: p99", "typical/1-group/1", "end_to_end_p99_us"],
+  ["Steady load: CPU", "typical/1-group/1", "cores"],
+  ["Steady load: p99", "typical/1-group/1", "end_to_end_p99_us"],
   ["Steady load, three nodes: CPU", "typical/1-group/3", "cores"],
-  ["Steady load, three nodes: p99", "typical/1-group/3", "end_to_end_p99_us"],
-  ...throughputs.map(([label, key]) => [`${label}: records`, key, "records_per_s"] as const),
-  ["Produce latency, one node: p50", "latency/1", "p50_us"],
-  ["Produce latency, one node: p99", "latency/1", "p99_us"],
-  ["Produce latency, three nodes: p99", "latency/3", "p99_us"],
+  ["Steady load, lz4: CPU", "typical/lz4/1", "cores"],
+  ["Steady load, transactions: CPU", "typical/transactions/1", "cores"],
+  ["1 MB batches: records", "saturation/large-batches/1", "records_per_s"],
+  ["16 KiB batches, three nodes: records", "saturation/16k-batches/3", "records_per_s"],
+  ["Produce latency: p50", "latency/1", "p50_us"],
+  ["Produce latency: p99", "latency/1", "p99_us"],
   ["Backlog: CPU", "consume/1", "cpu_s_per_gb"],
   ["Backlog, 50 ms away: rate", "distant/1", "mb_per_s"],
-  ["Leader crash: pause", "failover/kill-leader/3", "gap_ms"],
   ["Start to first acknowledgment", "startup/1", "startup_ms"],
-  ["Memory, one saturated node", "saturation/large-batches/1", "rss_mb"],
+  ["Memory when saturated", "saturation/large-batches/1", "rss_mb"],
+] as const;
+
+const volumeComparisons = [
+  ["Crash: longest pause", "cold/crash/3", "pause_ms"],
+  ["Rejoin after 30 s", "cold/rejoin/3", "in_sync_s"],
+  ["Rebuild an empty disk", "cold/rebuild/3", "mb_per_s"],
+  ["Replay one partition", "replay/8k-one/1", "mb_per_s"],
+  ["Replay all partitions", "replay/8k-all/1", "mb_per_s"],
+  ["Sustained writes", "sustained/1", "mb_per_s"],
 ] as const;
 
 export function performanceChart(measured: Measurements): string {
@@ -43,7 +53,15 @@ export function performanceChart(measured: Measurements): string {
 }
 
 export function performancePage(measured: Measurements): string {
-  const rows = comparisons.map(([label, key, figure]) => rowOf(measured, label, key, figure));
+  const rowsOf = (list: readonly (readonly [label: string, key: string, figure: string])[]) =>
+    list.map((each) => rowOf(measured, ...each));
+  const [local, onVolumes] = [rowsOf(comparisons), rowsOf(volumeComparisons)];
+  const rows = [...local, ...onVolumes];
+  const tableOf = (list: readonly Row[]) =>
+    table(
+      ["", "Pyralog", "Kafka", "Ratio"],
+      list.map(({ cells }) => cells),
+    );
   const losses = rows.filter(({ isLoss }) => isLoss).length;
   const of = (key: string, figure: string, side?: string) =>
     format(measured.median(key, figure, side));
@@ -53,33 +71,41 @@ export function performancePage(measured: Measurements): string {
 
 This page compares Pyralog with Apache Kafka ${kafkaVersion}, both with default durability: Pyralog acknowledges after fsync, and Kafka does not. All nodes and clients share one small virtual machine, so the ratios say more than the rates. To size a cluster, see [capacity planning](capacity.md).
 
-## Results
-
 The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of ${rows.length} rows. ≈ means that the two systems' rounds overlap. † marks a server that was still compiling code, and would do better after a longer warm-up.
 
-${table(
-  ["", "Pyralog", "Kafka", "Ratio"],
-  rows.map(({ cells }) => cells),
-)}
+## On a local disk
 
-- **Steady load.** Java clients with default settings produce 10,000 records of 1 KB per second to 100 partitions, and one group consumes them. The p99 is end to end.
-- **Batches and single records.** Four producers send prepared batches of 100-byte records as fast as possible, one batch per request, to 100 partitions (12 for 1 MB).
-- **Produce latency.** Single records arrive at 500 per second on one node, and 250 on three.
-- **Backlog.** One consumer with the Java client's fetch sizes reads 200 MB of recent records from 50 partitions on one node. A proxy adds the delay, and limits the rate.
-- **Leader crash.** The longest gap between acknowledgments that librdkafka sees after \`kill -9\`. Kafka's is mostly \`broker.session.timeout.ms\`, which you can lower from 9 s.
+One node, unless noted.
+
+${tableOf(local)}
+
+- **Steady load.** Java clients with default settings produce 10,000 records of 1 KB per second to 100 partitions, and one group consumes them. The p99 is end to end. Transactions commit every 100 ms.
+- **Batches.** Four producers send prepared batches of 100-byte records at full speed, one per request.
+- **Produce latency.** Single records arrive at 500 per second.
+- **Backlog.** One consumer reads 200 MB of recent records from 50 partitions.
+
+## On throttled volumes
+
+The volume is a model of a cloud volume: a local device limited to ${format(cloudLimits.iops)} IOPS and ${cloudLimits.bytesPerSecond / 2 ** 20} MiB/s, with added latency. Scrubbing is off, because the systems share it.
+
+${tableOf(onVolumes)}
+
+- **Crash, rejoin and rebuild.** Three nodes each hold 3 GB of uncached records in 1,000 partitions. Rejoin and rebuild ran once, under up to 10 MB/s of writes. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s.
+- **Replay and sustained writes.** One node stores 8 KB batches in 120 partitions. A replay starts uncached, after sorting. The write rate includes writeback and sorting.
 
 ## Where Pyralog loses
 
 - **A write waits for the disk.** Here, a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. Slower disks raise Pyralog's latency, but not Kafka's. A topic can [skip the fsync](concepts/durability.md).
+- **Small batches are written twice.** [Sorting](concepts/storage.md#size-its-throughput) them for replays lowers the write rate that a volume sustains.
 - **One thread handles a node's requests.** A Kafka broker uses all its cores, which this machine cannot show. A large machine needs [several Pyralog nodes](operations/machines.md), and one partition cannot exceed [one thread](capacity.md#the-data-thread-ceiling).
 - **Reads are copied.** Kafka uses \`sendfile\` on plaintext connections, while Pyralog reads and verifies stored batches first.
-- **The three-node rows favor Pyralog.** Three JVMs and their clients compete for this machine's cores, which raises Kafka's latency and lowers its rates. Kafka also handles one request per connection at a time, so a few producers that do not batch are its worst case.
+- **The three-node rows favor Pyralog.** Three JVMs and their clients compete for this machine's cores. Kafka also handles one request per connection at a time, so a few producers with small requests are its worst case.
 
-These results do not cover separate machines, reads that miss the page cache, TLS, compression, transactions, compaction or tiered storage.
+These results do not cover separate machines, TLS, compaction or tiered storage.
 
 ## Pyralog alone
 
-- If the crashed leader is also the controller, writes pause for ${gap("kill-controller")} ms.
+- In an empty cluster, a leader crash pauses writes for ${gap("kill-leader")} ms, or ${gap("kill-controller")} ms if it was also the controller.
 - If a leader freezes, another node accepts writes after ${gap("freeze-leader")} ms, or ${gap("freeze-controller")} ms if it was also the controller. A connected client also waits for its own timeout.
 - An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions, it uses ${of("partitions/1", "rss_mb")} MB and restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
 - In a [test](getting_started/testing.md), a group consumes its first record ${of("test-start/1", "first_record_ms")} ms after \`start()\`.
@@ -88,6 +114,6 @@ These results do not cover separate machines, reads that miss the page cache, TL
 
 ${measured.source} [The results](../${resultsPath}) have every round.
 
-The systems alternate, and figures are medians of at least three rounds. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and 1 GB heap of its start script. CPU excludes JIT compilation and the kernel's writeback. The disk is virtual, and a benchmark cannot verify that it honors fsync.
+The systems alternate, and figures are medians of at least three rounds unless noted. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and 1 GB heap of its start script. CPU excludes JIT compilation and the kernel's writeback. The disk is virtual, and a benchmark cannot verify that it honors fsync.
 `;
 }

@@ -1,6 +1,7 @@
 // The results of a release: one JSON line per measurement.
 
-import { readFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname } from "node:path";
 import { elementAt } from "../../src/base/arrays.ts";
 import type { Machine } from "../../test/harness/process/machine.ts";
 import { median, sum } from "../harness/stats.ts";
@@ -28,6 +29,11 @@ export function keyOf(result: Pick<Result, "case" | "workload" | "nodes">): stri
 export function readResults(path: string): Result[] {
   const lines = readFileSync(path, "utf8").trimEnd().split("\n");
   return lines.map((line) => JSON.parse(line) as Result); // proof: `release` writes these lines
+}
+
+export function writeResults(path: string, results: readonly Result[]): void {
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(path, results.map((result) => `${JSON.stringify(result)}\n`).join(""));
 }
 
 export function samplesOf(result: Result, side: string, figure: string): readonly number[] {

@@ -23,6 +23,7 @@ const units: readonly (readonly [name: RegExp, unit: string, factor?: number])[]
   [/_us$/, " ms", 0.001],
   [/_ms$/, " ms"],
   [/_s_per_gb$/, " s/GB"],
+  [/_s$/, " s"],
   [/_mb$/, " MB"],
   [/^cores$/, " cores"],
 ];
