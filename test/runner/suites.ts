@@ -90,6 +90,7 @@ const slowCommands = "test/cli/{bench,running,test_cluster,transfer}.test.ts";
 const slowBroker = `test/broker/{${[
   ...["compaction_costs", "compaction_memory", "compaction_oversized", "compaction_steps"],
   ...["remote_compaction", "remote_costs", "remote_limits", "remote_manifests", "remote_replay"],
+  ...["fetch_sessions", "group_steps", "groups_fuzz", "history_costs", "wide_assignments"],
 ].join()}}.test.ts`;
 const exhaustiveCodecs = "test/wire/codec.test.ts";
 const helmChart = "test/release/chart.test.ts";
@@ -145,7 +146,12 @@ export const suites: readonly Suite[] = [
   plain.files("broker", "broker on in-memory disks", `test/broker !${slowBroker}`, inProcess),
   plain.files("sim", "simulators", "test/sim !test/sim/{explore,mutants,scaling}", inProcess),
   plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),
-  system.files("broker-full", "compaction and tiered storage at scale", slowBroker, inProcess),
+  system.files(
+    "broker-full",
+    "the broker at scale and under random requests",
+    slowBroker,
+    inProcess,
+  ),
   plain.files("core", "tests next to the code without I/O", `proto ${pureModules}`, inProcess),
   plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
   plain.files("engine", "Zig against TypeScript", "test/zig", cpuBound),
