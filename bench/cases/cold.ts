@@ -226,7 +226,11 @@ export async function benchCold(options: Options): Promise<void> {
       "kafka.pyralog_auto_rebalance_delay_ms=5000",
       ...options.settings,
     ],
-    kafkaMemberSettings: () => ({ "leader.imbalance.check.interval.seconds": "5" }),
+    kafkaMemberSettings: () => ({
+      "leader.imbalance.check.interval.seconds": "5",
+      // Kafka's default. The short interval of the other cases is costly with this many partitions.
+      "log.retention.check.interval.ms": "300000",
+    }),
     parentOf: (id: number) => elementAt(volumes, id - 1).path,
   };
   await withServers({ ...options, ...layout }, (ours, others) =>
