@@ -21,6 +21,8 @@ const recordBytes = 1000;
 const idleMs = 3000;
 /** A single producer would leave the volume idle between its requests. */
 const producerCount = 4;
+/** Syncing without a pause triples Kafka's writes. */
+const writebackIntervalMs = 1000;
 /** More than a segment, so that no replayed record is in the active one. */
 const newer = { recordsPerBatch: 100, rounds: 23 };
 
@@ -154,8 +156,10 @@ export function benchSustained(options: Options): Promise<void> {
         );
         const filled = Promise.all(producers).then(() => performance.now() - startMs);
         // Under a lasting load, the kernel writes Kafka's pages back while it receives more.
-        while (server.system.name === "kafka" && Bun.peek.status(filled) === "pending")
-          await output(["sync", "--file-system", volume.path]);
+        while (server.system.name === "kafka" && Bun.peek.status(filled) === "pending") {
+          const due = Promise.race([filled, Bun.sleep(writebackIntervalMs)]);
+          await Promise.all([due, output(["sync", "--file-system", volume.path])]);
+        }
         const peakMs = await filled;
         const ms = (await waitForWrites(volume)) - startMs;
         return {
