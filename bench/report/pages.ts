@@ -16,7 +16,7 @@ function readme(measured: Measurements): string {
   const { ratio } = rowOf(measured, "", "typical/1-group/1", "cores");
   const figures = {
     "consume the first record in": milliseconds("test-start/1", "first_record_ms"),
-    "Writes typically resume": milliseconds("cold/crash/3", "pause_ms"),
+    "partitions take writes again": `about ${format(measured.median("cold/crash/3", "pause_ms") / 1000, 2)} s`,
     "a node takes": `${format(ratio, 2)} times the CPU`,
   };
   return Object.entries(figures).reduce(

@@ -22,6 +22,7 @@ const comparisons = [
   ["Steady load, lz4: CPU", "typical/lz4/1", "cores"],
   ["Steady load, transactions: CPU", "typical/transactions/1", "cores"],
   ["1 MB batches: records", "saturation/large-batches/1", "records_per_s"],
+  ["1 MB batches, three nodes: records", "saturation/large-batches/3", "records_per_s"],
   ["16 KiB batches, three nodes: records", "saturation/16k-batches/3", "records_per_s"],
   ["Produce latency: p50", "latency/1", "p50_us"],
   ["Produce latency: p99", "latency/1", "p99_us"],
@@ -90,7 +91,7 @@ The volume is a model of a cloud volume: a local device limited to ${format(clou
 
 ${tableOf(onVolumes)}
 
-- **Crash, rejoin and rebuild.** Three nodes each hold 3 GB of uncached records in 1,000 partitions. Rejoin and rebuild ran once, under up to 10 MB/s of writes. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s.
+- **Crash, rejoin and rebuild.** Three nodes each hold 3 GB of uncached records in 1,000 partitions. Both clusters share the cores. Rejoin and rebuild ran once, under up to 10 MB/s of writes. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s.
 - **Replay and sustained writes.** One node stores 8 KB batches in 120 partitions. A replay starts uncached, after sorting. The write rate includes writeback and sorting.
 
 ## Where Pyralog loses
