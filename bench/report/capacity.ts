@@ -149,7 +149,7 @@ Meanwhile, watch \`rate(pyralog_thread_cpu_seconds_total{thread="pyralog"}[1m])\
 
 ## Design targets
 
-A target is **measured** if real processes reached it, **modeled** if only an extrapolation supports it, and **missed** otherwise.
+A target is **measured** if real processes reached it, **modeled** if only an extrapolation supports it, and **missed** otherwise. The machine's speed varies by almost a factor of two, which affects the ratios that were not measured side by side.
 
 ${targetTable(measured)}
 `;
