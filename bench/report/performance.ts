@@ -83,7 +83,7 @@ ${tableOf(local)}
 - **Steady load.** Java clients with default settings produce 10,000 records of 1 KB per second to 100 partitions, and one group consumes them. The p99 is end to end. Transactions commit every 100 ms.
 - **Batches.** Four producers send prepared batches of 100-byte records at full speed, one per request.
 - **Produce latency.** Single records arrive at 500 per second.
-- **Backlog.** One consumer reads 200 MB of recent records from 50 partitions.
+- **Backlog.** One consumer reads 200 MB of recent records from 50 partitions. A proxy adds the delay, and limits the rate.
 
 ## On throttled volumes
 
@@ -91,8 +91,8 @@ The volume is a model of a cloud volume: a local device limited to ${format(clou
 
 ${tableOf(onVolumes)}
 
-- **Crash, rejoin and rebuild.** Three nodes each hold 3 GB of uncached records in 1,000 partitions. Both clusters share the cores. Rejoin and rebuild ran once, under up to 10 MB/s of writes. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s.
-- **Replay and sustained writes.** One node stores 8 KB batches in 120 partitions. A replay starts uncached, after sorting. The write rate includes writeback and sorting.
+- **Crash, rejoin and rebuild.** Three nodes each hold 3 GB of uncached records in 1,000 partitions. Both clusters share the cores. Rejoin and rebuild ran once, under up to 10 MB/s of writes. The failed node is not the controller. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s.
+- **Replay and sustained writes.** One node stores 8 KB batches in 120 partitions. A replay starts uncached, after sorting. The write rate includes sorting and writeback, which we start every second for Kafka.
 
 ## Where Pyralog loses
 
