@@ -1,7 +1,7 @@
 // Runs steady load on topics with short retention and checks that disk use, memory and file
 // descriptors do not grow. Prints a JSON summary and exits with 1 if they do.
 //
-//   bun bench/endurance/soak.ts [--minutes 15] [--warmup 3] [--mb-per-s 16] [--consumers 1]
+//   bun bench/endurance/soak.ts [--minutes 24] [--warmup 12] [--mb-per-s 16] [--consumers 1]
 //                          [--record-bytes 1024] [--set section.key=value]...
 //                          [--subject pyralog|kafka]
 //
@@ -14,6 +14,7 @@
 
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { coordinatorSegmentMsMax } from "../../src/limits/limits.ts";
 import { Child, exitOnSignals } from "../../test/harness/process/child.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { earliest, latest } from "../../test/harness/kafka/apis.ts";
@@ -35,6 +36,12 @@ const descriptorGrowthMax = 2;
 
 /** The default five-minute check interval would delay the steady state. */
 const soakSettings = ["kafka.log_retention_check_interval_ms=10000"];
+
+/**
+ * The first compaction of the committed offsets starts a worker thread, which adds about 5% to the
+ * RSS once. The warm-up includes that compaction, and the measured period includes the next.
+ */
+const compactionCycleMinutes = coordinatorSegmentMsMax / 60_000 + 2;
 
 /** A slope needs at least three windows. */
 const windowSeconds = 120;
@@ -61,8 +68,8 @@ function parse(args: readonly string[]): Options {
     else values.set(name, value);
   }
   const number = (name: string, fallback: number) => Number(values.get(name) ?? fallback);
-  const minutes = number("--minutes", 15);
-  const warmupMinutes = number("--warmup", 3);
+  const minutes = number("--minutes", 2 * compactionCycleMinutes);
+  const warmupMinutes = number("--warmup", compactionCycleMinutes);
   if (!(minutes - warmupMinutes >= steadyMinutesMin)) {
     throw new Error(`a verdict needs ${steadyMinutesMin} minutes after the warm-up`);
   }
