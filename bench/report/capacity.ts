@@ -76,7 +76,7 @@ function targetTable(measured: Measurements): string {
       [
         "Linear scaling to 50 nodes",
         verdict(Math.max(growth, saturatedGrowth) <= linearCostMax, "modeled"),
-        `Side by side, at a light load of ${batchesPerNodeSecond} batches of 16 KiB per second and node, a record cost the data threads of ten nodes ${format(growth)} times what it cost those of three; we accept ${linearCostMax}. ${measured.isCold("same-load/10", "pyralog") ? "Both had the same warm-up, but were still compiling code. " : ""}When each cluster saturated this machine, which gives ten nodes less load each, the ratio was ${format(saturatedGrowth)}. The worse ratio decides the status. Larger clusters are [only simulated](scaling.md).`,
+        `Side by side, at a light load of ${batchesPerNodeSecond} batches of 16 KiB per second and node, a record cost the data threads of ten nodes ${format(growth)} times what it cost those of three; we accept ${linearCostMax}. ${measured.isCold("same-load/10", "pyralog") ? "Both had the same warm-up, but were still compiling code. " : ""}When each cluster saturated this machine, which gives ten nodes less load each, the ratio was ${format(saturatedGrowth)}. The worse ratio decides the status. A busy node with more peers [combines fewer messages](scaling.md#what-still-grows). Larger clusters are [only simulated](scaling.md).`,
       ],
       [
         "p99 latency under 1 ms",
