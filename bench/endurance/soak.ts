@@ -1,7 +1,7 @@
 // Runs steady load on topics with short retention and checks that disk use, memory and file
 // descriptors do not grow. Prints a JSON summary and exits with 1 if they do.
 //
-//   bun bench/endurance/soak.ts [--minutes 24] [--warmup 12] [--mb-per-s 16] [--consumers 1]
+//   bun bench/endurance/soak.ts [--minutes 46] [--warmup 22] [--mb-per-s 16] [--consumers 1]
 //                          [--record-bytes 1024] [--set section.key=value]...
 //                          [--subject pyralog|kafka]
 //
@@ -38,10 +38,12 @@ const descriptorGrowthMax = 2;
 const soakSettings = ["kafka.log_retention_check_interval_ms=10000"];
 
 /**
- * The first compaction of the committed offsets starts a worker thread, which adds about 5% to the
- * RSS once. The warm-up includes that compaction, and the measured period includes the next.
+ * The first two compactions of the committed offsets each start a worker thread. Together they add
+ * about 5% to the RSS, once.
  */
-const compactionCycleMinutes = coordinatorSegmentMsMax / 60_000 + 2;
+const warmupMinutesDefault = (2 * coordinatorSegmentMsMax) / 60_000 + 2;
+/** The RSS minimums scatter by 2%, so a slope through only a few of them can exceed `driftMax`. */
+const steadyMinutesDefault = 24;
 
 /** A slope needs at least three windows. */
 const windowSeconds = 120;
@@ -68,8 +70,8 @@ function parse(args: readonly string[]): Options {
     else values.set(name, value);
   }
   const number = (name: string, fallback: number) => Number(values.get(name) ?? fallback);
-  const minutes = number("--minutes", 2 * compactionCycleMinutes);
-  const warmupMinutes = number("--warmup", compactionCycleMinutes);
+  const minutes = number("--minutes", warmupMinutesDefault + steadyMinutesDefault);
+  const warmupMinutes = number("--warmup", warmupMinutesDefault);
   if (!(minutes - warmupMinutes >= steadyMinutesMin)) {
     throw new Error(`a verdict needs ${steadyMinutesMin} minutes after the warm-up`);
   }

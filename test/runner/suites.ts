@@ -326,7 +326,7 @@ export const suites: readonly Suite[] = [
     machine,
   ),
   long.command("long-metadata", "metadata of 1 PB", "bun test/load/large_metadata.ts", machine),
-  long.command("long-soak", "24 minutes of steady load", "bun bench/endurance/soak.ts", machine),
+  long.command("long-soak", "46 minutes of steady load", "bun bench/endurance/soak.ts", machine),
   long.command(
     "long-disk-use",
     "15 minutes of mixed retention",
