@@ -32,7 +32,7 @@ interface Producer extends Client {
     opaque: undefined,
     headers: readonly Record<string, Buffer | null>[],
   ): void;
-  setPollInterval(ms: number): void;
+  poll(): void;
   flush(timeoutMs: number, done: (error: Error | null) => void): void;
 }
 
@@ -98,7 +98,6 @@ async function produce(
     delivered += 1;
   });
   await done((callback) => producer.connect({ timeout: 30_000 }, callback));
-  producer.setPollInterval(10);
   for (const line of lines) {
     const [partition, , timestamp, key = "-", value = "-", headers = ""] = line.split("\t");
     const list = headers.split(",").filter((each) => each !== "");
@@ -116,7 +115,12 @@ async function produce(
     );
   }
   await done((callback) => producer.flush(60_000, (error) => callback(error, undefined)));
-  while (delivered < lines.length) await new Promise((resolve) => setTimeout(resolve, 10));
+  // The timer of `setPollInterval` would keep polling while `disconnect` frees the client on another
+  // thread, which crashes the add-on.
+  while (delivered < lines.length) {
+    producer.poll();
+    await new Promise((resolve) => setTimeout(resolve, 10));
+  }
   await new Promise<void>((resolve) => producer.disconnect(resolve));
   if (failed) throw failed;
 }
