@@ -22,7 +22,7 @@ import {
   UnreachableError,
   UsageError,
 } from "./errors.ts";
-import { backoffMs, type Network, type TopicMetadata } from "./network.ts";
+import { backoffMs, type Network, type PartitionMetadata, type TopicMetadata } from "./network.ts";
 import {
   type Acknowledge,
   type Batch,
@@ -97,6 +97,8 @@ interface Topic {
   metadata: TopicMetadata | null;
   metadataRequestedAt: number;
   loading: boolean;
+  /** By partition: from `metadata`, or from a Produce response since then. */
+  leaders: Pick<PartitionMetadata, "leader" | "leaderEpoch">[];
   /** Partitions that have a leader, or all partitions if none has. */
   usable: readonly number[];
   readonly sticky: StickyPartitioner;
@@ -241,6 +243,7 @@ export class Producer {
       metadata: null,
       metadataRequestedAt: now,
       loading: false,
+      leaders: [],
       usable: [],
       sticky: new StickyPartitioner(),
       queues: new Map(),
@@ -271,6 +274,7 @@ export class Producer {
     const usable = online.length > 0 ? online : metadata.partitions;
     topic.usable = usable.map(({ partition }) => partition);
     topic.metadata = metadata;
+    topic.leaders = [...metadata.partitions];
     const now = performance.now();
     for (const waiting of topic.waiting.splice(0))
       this.#assignPartition(name, topic, metadata, waiting, now);
@@ -352,7 +356,7 @@ export class Producer {
         if (dueAt > now) next = Math.min(next, dueAt);
         if (dueAt > now && !queue.hasReady) continue;
         if (queue.notBefore > now) next = Math.min(next, queue.notBefore);
-        const leader = topic.metadata?.partitions[queue.partition]?.leader ?? -1;
+        const leader = topic.leaders[queue.partition]?.leader ?? -1;
         if (leader >= 0) {
           const queues = byLeader.get(leader);
           if (queues === undefined) byLeader.set(leader, [queue]);
@@ -420,7 +424,7 @@ export class Producer {
         leader.notBefore = performance.now() + backoffMs(leader.failures);
         leader.failures += 1;
         for (const [name, topic] of this.#topics) {
-          if (!topic.metadata?.partitions.some((each) => each.leader === id)) continue;
+          if (!topic.leaders.some((each) => each.leader === id)) continue;
           this.#network.invalidate(name);
           this.#load(name, topic);
         }
@@ -524,7 +528,7 @@ export class Producer {
       queue.retry(batch, false, notBefore);
     } else if (isRetriable(code)) {
       if (isStale(code)) this.#reload(queue.topic);
-      queue.retry(batch, mayBeAppended(code), notBefore);
+      queue.retry(batch, mayBeAppended(code), this.#followHint(queue, response) ? 0 : notBefore);
     } else if (
       code === ErrorCode.MESSAGE_TOO_LARGE &&
       batch.records.length > 1 &&
@@ -542,6 +546,16 @@ export class Producer {
         new KafkaError(code, `${queue.topic}/${queue.partition}`, message),
       );
     }
+  }
+
+  /** Returns whether the response names a new leader, which gets the retry at once (KIP-951). */
+  #followHint({ topic, partition }: PartitionQueue, { currentLeader }: PartitionResponse): boolean {
+    const { leaderId: leader, leaderEpoch } = currentLeader;
+    const leaders = this.#topics.get(topic)?.leaders ?? [];
+    const known = leaders[partition];
+    if (known === undefined || leader < 0 || leaderEpoch <= known.leaderEpoch) return false;
+    leaders[partition] = { leader, leaderEpoch };
+    return leader !== known.leader;
   }
 
   /** Returns whether the batch has become smaller. */

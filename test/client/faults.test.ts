@@ -101,6 +101,22 @@ describe("client: an idempotent producer", () => {
     }
   });
 
+  test("client: a producer follows a leader hint without new metadata", async () => {
+    const cluster = new FakeCluster(3, partitions, () => 1);
+    const client = new Client({ bootstrap: cluster.addresses });
+    try {
+      const producer = client.producer({ deliveryTimeoutMs: 4000 });
+      const record = { topic: "t", partition: 1, value: "x" };
+      await producer.send(record);
+      for (const node of cluster.addresses.keys()) cluster.isolated.add(node);
+      cluster.moveLeader(record.partition);
+      expect(await producer.send(record)).toMatchObject({ offset: 1 });
+    } finally {
+      await client.close();
+      cluster.stop();
+    }
+  });
+
   for (const fault of [
     "disconnectBefore",
     "disconnectAfter",

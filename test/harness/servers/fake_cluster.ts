@@ -2,6 +2,7 @@
 // connections before or after appending, and returns errors. Like a real leader, it accepts a batch
 // only if it has the producer's next sequence number or duplicates one of the last five.
 
+import { elementAt } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import {
   leaderEpoch,
@@ -66,6 +67,7 @@ interface RecentBatch {
 
 interface Partition {
   leader: number;
+  epoch: number;
   end: number;
   readonly batches: Uint8Array[];
   readonly producers: Map<string, RecentBatch[]>;
@@ -106,6 +108,7 @@ export class FakeCluster {
     this.#random = random;
     this.partitions = Array.from({ length: partitions }, (_, index) => ({
       leader: index % nodes,
+      epoch: 0,
       end: 0,
       batches: [],
       producers: new Map(),
@@ -115,6 +118,12 @@ export class FakeCluster {
 
   get addresses(): readonly string[] {
     return this.#nodes.map(({ port }) => `127.0.0.1:${port}`);
+  }
+
+  moveLeader(index: number): void {
+    const partition = elementAt(this.partitions, index);
+    partition.leader = (partition.leader + 1) % this.#nodes.length;
+    partition.epoch += 1;
   }
 
   stop(): void {
@@ -190,7 +199,7 @@ export class FakeCluster {
           logStartOffset: none,
           recordErrors: [],
           errorMessage: null,
-          currentLeader: { leaderId: none, leaderEpoch: none } as const,
+          currentLeader: this.#hintOf(part.index, part.errorCode),
         }));
         const topics = [{ name: topic, topicId: noTopicId, partitions }];
         return reply(apis.Produce, { topics, throttleTimeMs: 0, nodeEndpoints: [] });
@@ -222,6 +231,14 @@ export class FakeCluster {
       default:
         throw new Error(`the fake cluster does not implement API ${apiKey}`);
     }
+  }
+
+  /** Partition 0 has no hints, like a broker without KIP-951. */
+  #hintOf(index: number, errorCode: number) {
+    if (index === 0 || errorCode !== ErrorCode.NOT_LEADER_OR_FOLLOWER)
+      return { leaderId: none, leaderEpoch: none } as const;
+    const { leader, epoch } = elementAt(this.partitions, index);
+    return { leaderId: nodeId(leader), leaderEpoch: leaderEpoch(epoch) };
   }
 
   #versions(): ResponseOf<typeof apis.ApiVersions> {
@@ -277,11 +294,11 @@ export class FakeCluster {
           name: topic,
           topicId: noTopicId,
           isInternal: false,
-          partitions: this.partitions.map(({ leader }, index) => ({
+          partitions: this.partitions.map(({ leader, epoch }, index) => ({
             errorCode: 0,
             partitionIndex: partitionIndex(index),
             leaderId: nodeId(leader),
-            leaderEpoch: leaderEpoch(0),
+            leaderEpoch: leaderEpoch(epoch),
             replicaNodes: [nodeId(leader)],
             isrNodes: [nodeId(leader)],
             offlineReplicas: [],
@@ -329,7 +346,7 @@ export class FakeCluster {
   #append(node: number, index: number, batch: Uint8Array): Outcome | "disconnect" {
     const partition = this.partitions[index];
     if (partition === undefined) return { errorCode: 3, baseOffset: none };
-    if (this.#inject("move")) partition.leader = (partition.leader + 1) % this.#nodes.length;
+    if (this.#inject("move")) this.moveLeader(index);
     if (partition.leader !== node) {
       return { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, baseOffset: none };
     }
