@@ -30,7 +30,7 @@ export async function start(options: StartOptions): Promise<number> {
     const { serve } = await import("./server.ts");
     return await serve(startup, started, signals);
   } catch (error) {
-    if (!(error instanceof FatalError)) throw error;
+    if (!(error instanceof FatalError)) exitOnBug(error);
     process.stderr.write(`pyralog: ${error.message}\n`);
     return error.code;
   }

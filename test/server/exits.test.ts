@@ -299,6 +299,27 @@ test.each([
 );
 
 test(
+  "server: an exception during startup stops the node",
+  async () => {
+    const preload = join(folder, "startup_fault.ts");
+    const script = `
+      import { ControlThread } from "${join(root, "src/server/host/control/control_thread.ts")}";
+      const { start } = ControlThread.prototype;
+      ControlThread.prototype.start = function (message) {
+        start.call(this, message);
+        throw new Error("planted");
+      };`;
+    writeFileSync(preload, script);
+    const child = spawn(join(folder, "startup-fault"), {
+      command: [process.execPath, "--preload", preload, join(root, "src/main.ts")],
+    });
+    expect(await child.exited).toBe(ExitCode.bug);
+    expect(child.log()).toContain("bug in the data thread: Error: planted");
+  },
+  testMsMax,
+);
+
+test(
   "server: a proposal that follows the stop of the control thread does not fail the shutdown",
   async () => {
     const preload = join(folder, "late_proposal.ts");
