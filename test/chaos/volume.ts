@@ -169,6 +169,8 @@ export class Volume {
     const copy = `${this.#image}.snapshot`;
     this.freeze();
     await output(["cp", "--sparse=always", this.#image, copy]).finally(() => this.thaw());
+    // A later writeback would block this process, in which the clients run.
+    await output(["sync", copy]);
     return copy;
   }
 
