@@ -14,6 +14,7 @@ import {
 import { largestBatchOf, memoryLimitMin, planMemory } from "../limits/memory_plan.ts";
 import { largestBatchesOf } from "../contracts/operations/batch_limits.ts";
 import { sizeWarning, topicConfigWarning } from "../contracts/operations/ineffective_configs.ts";
+import { plural } from "../text/plural.ts";
 import { bytesOf } from "../text/units.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
@@ -243,7 +244,7 @@ async function describeExisting(client: Client, name: string, requested?: number
   const { topicId, partitions } = topic;
   const { length: count } = partitions;
   const isDifferent = requested !== undefined && requested !== count;
-  const message = isDifferent ? ` with ${count} partitions, not ${requested}` : "";
+  const message = isDifferent ? ` with ${plural(count, "partition")}, not ${requested}` : "";
   printMessage(`topic ${name} already exists${message}; left unchanged`);
   const [replicas = 0] = await client.admin.replicationFactors([topic]);
   return { name, topicId, partitions: count, replicas, status: "exists" };
@@ -283,7 +284,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
       ...storage,
     };
     if (format === "table" || format === "wide") {
-      printMessage(`${name} · id ${topic.topicId} · ${partitions.length} partitions`);
+      printMessage(`${name} · id ${topic.topicId} · ${plural(partitions.length, "partition")}`);
       for (const each of set) printMessage(`  ${each.name} = ${each.value ?? ""}`);
       for (const each of moves) printMessage(`  ${key(each)} is moving${formatMove(each)}`);
       printStorage(name, storage);
@@ -371,7 +372,7 @@ export async function addPartitions(target: Target, name: string, text: string):
     const before = (await client.admin.topic(name)).partitions.length;
     if (requested <= before) {
       throw usageError(
-        `topic "${name}" already has ${before} partitions; the new count must be higher`,
+        `topic "${name}" already has ${plural(before, "partition")}; the new count must be higher`,
         `specify the new total: pyralog topic add-partitions ${name} ${before + 1}`,
       );
     }
