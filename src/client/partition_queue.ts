@@ -41,6 +41,8 @@ export interface Batch {
   bytes: Uint8Array;
   sequence: number;
   attempts: number;
+  /** The highest leader epoch for which a retry has skipped its backoff, or -1. */
+  hintedEpoch: number;
   /** An earlier attempt may have been appended. */
   isInDoubt: boolean;
   /** Kafka error code of the last failed attempt, or 0. */
@@ -153,6 +155,7 @@ export class PartitionQueue {
       acknowledge,
       bytes: compressBatch(bytes, compression),
       attempts: 0,
+      hintedEpoch: -1,
       isInDoubt: false,
       lastError: 0,
     };

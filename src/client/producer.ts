@@ -528,7 +528,8 @@ export class Producer {
       queue.retry(batch, false, notBefore);
     } else if (isRetriable(code)) {
       if (isStale(code)) this.#reload(queue.topic);
-      queue.retry(batch, mayBeAppended(code), this.#followHint(queue, response) ? 0 : notBefore);
+      const isRedirected = this.#followHint(queue, batch, response);
+      queue.retry(batch, mayBeAppended(code), isRedirected ? 0 : notBefore);
     } else if (
       code === ErrorCode.MESSAGE_TOO_LARGE &&
       batch.records.length > 1 &&
@@ -548,14 +549,23 @@ export class Producer {
     }
   }
 
-  /** Returns whether the response names a new leader, which gets the retry at once (KIP-951). */
-  #followHint({ topic, partition }: PartitionQueue, { currentLeader }: PartitionResponse): boolean {
-    const { leaderId: leader, leaderEpoch } = currentLeader;
+  /**
+   * Adopts the leader that the response names (KIP-951), and returns whether to retry at once. A batch
+   * does so once per epoch, because stale metadata can send it back to the old leader.
+   */
+  #followHint(
+    { topic, partition }: PartitionQueue,
+    batch: Batch,
+    response: PartitionResponse,
+  ): boolean {
+    const { leaderId: leader, leaderEpoch } = response.currentLeader;
     const leaders = this.#topics.get(topic)?.leaders ?? [];
     const known = leaders[partition];
-    if (known === undefined || leader < 0 || leaderEpoch <= known.leaderEpoch) return false;
+    if (known === undefined || leader < 0 || leaderEpoch < known.leaderEpoch) return false;
     leaders[partition] = { leader, leaderEpoch };
-    return leader !== known.leader;
+    if (leaderEpoch <= batch.hintedEpoch) return false;
+    batch.hintedEpoch = leaderEpoch;
+    return true;
   }
 
   /** Returns whether the batch has become smaller. */

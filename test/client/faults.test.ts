@@ -117,6 +117,22 @@ describe("client: an idempotent producer", () => {
     }
   });
 
+  test("client: a producer backs off if a leader hint repeats", async () => {
+    const cluster = new FakeCluster(3, partitions, () => 0.5);
+    cluster.faults = { ...noFaults, loseLeadership: 1 };
+    const client = new Client({ bootstrap: cluster.addresses });
+    try {
+      const producer = client.producer({ deliveryTimeoutMs: 500 });
+      await expect(producer.send({ topic: "t", partition: 1, value: "x" })).rejects.toThrow(
+        "not delivered in time",
+      );
+      expect(cluster.counts.loseLeadership).toBeLessThan(10);
+    } finally {
+      await client.close();
+      cluster.stop();
+    }
+  });
+
   for (const fault of [
     "disconnectBefore",
     "disconnectAfter",
