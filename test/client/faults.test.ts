@@ -123,9 +123,8 @@ describe("client: an idempotent producer", () => {
     const client = new Client({ bootstrap: cluster.addresses });
     try {
       const producer = client.producer({ deliveryTimeoutMs: 500 });
-      await expect(producer.send({ topic: "t", partition: 1, value: "x" })).rejects.toThrow(
-        "not delivered in time",
-      );
+      const outcome = await producer.send({ topic: "t", partition: 1, value: "x" }).catch(String);
+      expect(outcome).toContain("not delivered in time");
       expect(cluster.counts.loseLeadership).toBeLessThan(10);
     } finally {
       await client.close();
