@@ -1,10 +1,11 @@
-// The sticky partitioner (KIP-480): records without a key go to one partition until its batch is
-// full. Records with a key use `partitionOfKey`, as in Kafka's Java client.
+// The sticky partitioner (KIP-794): records without a key go to one partition until it has received a
+// batch's worth of bytes. Records with a key use `partitionOfKey`, as in Kafka's Java client.
 
 export class StickyPartitioner {
   #current = -1;
+  #bytes = 0;
 
-  /** Returns the same partition from `usable` until `rotate` is called. */
+  /** Returns the same partition from `usable` until `add` moves on. */
   pick(usable: readonly number[]): number {
     if (!usable.includes(this.#current)) {
       this.#current = usable[Math.floor(Math.random() * usable.length)] ?? 0;
@@ -12,9 +13,12 @@ export class StickyPartitioner {
     return this.#current;
   }
 
-  /** Moves to another partition, if there is one, because the batch for `partition` is full. */
-  rotate(partition: number, usable: readonly number[]): void {
+  /** Counts a record for `partition`, and moves to another one, if there is one, after `bytesMax`. */
+  add(partition: number, bytes: number, bytesMax: number, usable: readonly number[]): void {
     if (partition !== this.#current) return;
+    this.#bytes += bytes;
+    if (this.#bytes < bytesMax) return;
+    this.#bytes = 0;
     const others = usable.filter((each) => each !== partition);
     this.#current = others[Math.floor(Math.random() * others.length)] ?? partition;
   }

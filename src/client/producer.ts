@@ -321,8 +321,9 @@ export class Producer {
               error,
               error === null ? { topic: name, partition, offset, timestamp } : null,
             );
+    if (record.key === null)
+      topic.sticky.add(partition, bytes, this.#options.batchBytes, topic.usable);
     if (queue.add(record, bytes, callback, this.#options, now)) {
-      if (record.key === null) topic.sticky.rotate(partition, topic.usable);
       this.#pump();
     } else {
       this.#wake(now + this.#options.lingerMs);

@@ -132,6 +132,19 @@ describe("client: an idempotent producer", () => {
     }
   });
 
+  test("client: records without a key spread although no batch fills", async () => {
+    const cluster = new FakeCluster(1, 2, () => 1);
+    const client = new Client({ bootstrap: cluster.addresses });
+    try {
+      const producer = client.producer({ batchBytes: 1000, lingerMs: 0 });
+      for (let i = 0; i < 12; i += 1) await producer.send({ topic: "t", value: "x".repeat(400) });
+      expect(cluster.partitions.map(({ end }) => end)).toEqual([6, 6]);
+    } finally {
+      await client.close();
+      cluster.stop();
+    }
+  });
+
   for (const fault of [
     "disconnectBefore",
     "disconnectAfter",
