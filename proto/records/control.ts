@@ -40,7 +40,7 @@ const Redirect = message("Redirect", {
 /** The response to a greeting from a member that has left the Raft group for good. */
 const Removed = message("Removed", { ...flat, fields: { member } });
 
-/** The response to a greeting from a disk that cannot have its node ID. Feature level 5. */
+/** The response to a greeting from a disk that cannot have its node ID. */
 const NodeRejected = message("NodeRejected", { ...flat, fields: { member, reason: string } });
 
 /** Forwards a command to the controller. */
@@ -78,7 +78,7 @@ const NodeHeartbeat = message("NodeHeartbeat", {
   },
 });
 
-/** Tells the voters that the sender is shutting down as planned. Feature level 5. */
+/** Tells the voters that the sender is shutting down as planned. */
 const Stopping = message("Stopping", { ...flat, fields: {} });
 
 /** A voter requests one NodeHeartbeat. */

@@ -74,7 +74,7 @@ const assignment = { leader: node, placement: int32 };
 export const chunkId = { epoch: int32, sequence: int64 };
 
 const chunk = { ...chunkId, end: int64, bytes: int64, maxTimestamp: int64 };
-/** Feature level 5. */
+/** 0 in records from below feature level 5. */
 const overheadBytes = int64.tag(3);
 
 /** The compacted part of a partition. src/contracts/log/prefix.ts documents the fields. */
@@ -119,7 +119,7 @@ export const machine = int32.as<NodeId | None>().tag(7).default(-1);
 export const isCoordinatorOnly = bool.tag(10);
 
 /** `FileDefaults` in src/contracts/host/commands.ts. Records have them from feature level 4. */
-export const fileDefaults = array({ name: string, value: string });
+const fileDefaults = array({ name: string, value: string });
 export const registeredDefaults = fileDefaults.nullable().tag(13).default(null);
 
 /** src/contracts/access/sasl.ts documents the fields. */

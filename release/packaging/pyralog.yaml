@@ -18,9 +18,6 @@ data:
     peer_addr = "0.0.0.0:7070"
 
     [cluster]
-    # The pod's environment overrides this list. A pod of 0.4.0 that restarts during an upgrade has no
-    # such variable, and would take the defaults of a single node.
-    bootstrap_servers = ["pyralog-0.pyralog:7070", "pyralog-1.pyralog:7070", "pyralog-2.pyralog:7070"]
     secret_file = "/etc/pyralog-secret/secret"
     # A pod does not start without its claim, so an empty volume is a replaced disk. Turn this off
     # with local volumes, which are also empty while their disk is not mounted.

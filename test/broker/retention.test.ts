@@ -7,7 +7,7 @@ import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { mediumValue, steppedTable } from "./compaction_fixture.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
-import { allRemote, Tiered } from "./tiered_fixture.ts";
+import { Tiered } from "./tiered_fixture.ts";
 
 const slot = slotOf(0);
 const dayMs = 86_400_000;
@@ -224,17 +224,4 @@ test("retention: the size of a compacted partition counts only its batches", () 
   table.configure("retention.bytes", `${rest - mediumValue.length}`);
   table.wait();
   expect(table.logStart).toBe(2);
-});
-
-test("retention: below feature level 5, chunks and manifests keep the format of 0.4.0", () => {
-  const tiered = new Tiered(smallManifests, 1, { featureLevel: 4 }).create(allRemote);
-  writeAsNewProducers(tiered, 0, 4);
-  const { image, bucket } = tiered.cluster;
-  const chunks = [...image.remoteLogOf(slot).chunks, ...image.prefixOf(slot).chunks];
-  expect(chunks[0]).toMatchObject({ level: 2 });
-  expect(chunks.filter(({ overheadBytes }) => overheadBytes > 0)).toEqual([]);
-  // Both formats have their version before the last checksum.
-  for (const key of tiered.objects)
-    expect(Buffer.from(bucket.objects.get(key)?.slice(-16) ?? []).readDoubleLE()).toBe(1);
-  expect(tiered.read()).toEqual([0, 1, 2, 3]);
 });

@@ -18,6 +18,8 @@ import { Cluster, type ClusterOptions } from "../harness/servers/cluster.ts";
 
 export const user = { username: "alice", password: "password-of-alice" };
 export const sessionTimeoutMs = 1_800_000;
+/** For recording. A node first tries the addresses in its metadata, which must not be another test's. */
+export const peerHost = "127.0.0.77";
 export const importedGuid = "01234567-89ab-4def-8123-456789abcdef";
 
 /** `expected.json` in a golden directory. A new field must be optional, as older files lack it. */
@@ -37,6 +39,12 @@ export interface Job {
 
 export function digestOf(records: readonly string[]): string {
   return `${records.length} records, SHA-256 ${Bun.SHA256.hash(records.join("\n"), "hex")}`;
+}
+
+export async function writeArchive(folder: string, output: string): Promise<void> {
+  const tar = await Bun.$`tar -c --sparse --hole-detection=raw -C ${folder} .`.arrayBuffer();
+  const size = await Bun.write(output, Bun.zstdCompressSync(tar, { level: 12 }));
+  console.log(`${output}: ${size} bytes`);
 }
 
 export class GoldenCluster implements AsyncDisposable {

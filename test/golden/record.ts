@@ -9,11 +9,8 @@ import { assert } from "../../src/base/assert.ts";
 import { featureLevelMax } from "../../src/core/metadata/metadata.ts";
 import { scratchDir } from "../harness/process/child.ts";
 import { until } from "../harness/until.ts";
-import { type Expected, GoldenCluster, user } from "./golden_cluster.ts";
+import { type Expected, GoldenCluster, peerHost, user, writeArchive } from "./golden_cluster.ts";
 import * as workload from "./workload.ts";
-
-// A node first tries the addresses in its metadata. They must not be those of another test.
-const peerHost = "127.0.0.77";
 
 async function writeCluster(folder: string): Promise<Expected> {
   const startedAt = Date.now();
@@ -80,7 +77,4 @@ const output = join(import.meta.dir, `${version}.tar.zst`);
 if (existsSync(output)) throw new Error(`${output} exists; delete it if ${version} is unpublished`);
 const folder = scratchDir("golden");
 await Bun.write(join(folder, "expected.json"), JSON.stringify(await writeCluster(folder), null, 1));
-const tar = await Bun.$`tar -c --sparse --hole-detection=raw -C ${folder} .`.arrayBuffer();
-console.log(
-  `${output}: ${await Bun.write(output, Bun.zstdCompressSync(tar, { level: 12 }))} bytes`,
-);
+await writeArchive(folder, output);

@@ -177,17 +177,6 @@ test(
 );
 
 test(
-  "release: a pod of 0.4.0 that restarts during an upgrade still finds its peers in node.toml",
-  () => {
-    const [{ data }] = renderKind("ConfigMap") as [{ data: { "node.toml": string } }];
-    expect(Bun.TOML.parse(data["node.toml"])).toMatchObject({
-      cluster: { bootstrap_servers: [0, 1, 2].map((pod) => `pyralog-${pod}.pyralog:7070`) },
-    });
-  },
-  testMsMax,
-);
-
-test(
   "release: the ServiceMonitor scrapes each pod once, with TLS and a login",
   () => {
     expect(() => render("--set", "serviceMonitor.enabled=true")).toThrow("serviceMonitor.secret");

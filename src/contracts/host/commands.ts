@@ -28,7 +28,7 @@ export interface Requester {
   readonly credentialsId: string;
 }
 
-/** A change that could give access back. A node of version 0.4.0 sends no requester. */
+/** A change that could give access back. It has a requester if a client sent it. */
 export type AccessCommand = { readonly requester?: Requester | null } & (
   | { readonly kind: "create-acls"; readonly acls: readonly Acl[] }
   | { readonly kind: "delete-acls"; readonly filters: readonly AclFilter[] }
@@ -192,7 +192,6 @@ export type PlannedCommand =
       /** The release of the executable, and the highest feature level that it supports. */
       readonly version: string;
       readonly featureLevelMax: number;
-      /** Null from versions before 0.4.0. */
       readonly fileDefaults: FileDefaults | null;
       /** The `bootCount` of the last boot in which a write or sync failed, or 0. */
       readonly failedBoot: number;
@@ -334,13 +333,6 @@ export type PlannedCommand =
       readonly kind: "resize-blocks";
       readonly partitions: readonly (PartitionName & { readonly shift: number })[];
     }
-  /** Version 0.4.0 proposes this after it finalizes level 4. Skipped if the node has registered again. */
-  | {
-      readonly kind: "report-defaults";
-      readonly node: NodeId;
-      readonly incarnation: number;
-      readonly fileDefaults: FileDefaults;
-    }
   /** With `isMachine`, these two apply to all nodes on the node's machine. */
   | { readonly kind: "drain"; readonly node: NodeId; readonly isMachine: boolean }
   | { readonly kind: "undrain"; readonly node: NodeId; readonly isMachine: boolean }
@@ -450,7 +442,6 @@ export type Outcome =
   | { readonly kind: "mark-node" }
   | { readonly kind: "mark-fullness" }
   | { readonly kind: "resize-blocks" }
-  | { readonly kind: "report-defaults" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }
   | { readonly kind: "unregister"; readonly result: CommandResult }

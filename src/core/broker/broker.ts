@@ -88,7 +88,7 @@ export class Broker implements Environment, PartitionListener {
   readonly leaderProbes: LeaderProbes = this.partitions.features.register(
     new LeaderProbes(this, this.partitions.peers, () => ({
       deletedStreamCount: this.partitions.disk.deletedStreamCount,
-      unreachable: this.peerProbes.report(),
+      unreachable: Float64Array.from(this.peerProbes.unreachable()),
     })),
   );
   readonly peerProbes: PeerProbes = this.partitions.features.register(

@@ -34,7 +34,6 @@ import {
   findIdConflict,
   isBulk,
   type MetadataChange,
-  peerReportLevel,
   plan,
   planningWorkOf,
   planRestore,
@@ -245,8 +244,7 @@ export class ControlNode {
       case "start":
         return this.#start();
       case "leave":
-        if (this.image.featureLevel >= peerReportLevel)
-          for (const voter of this.members.voters) this.#send(voter, { kind: "stopping" });
+        for (const voter of this.members.voters) this.#send(voter, { kind: "stopping" });
         return this.#transferLeadership();
       case "propose": {
         const proposer = { node: null, bootId: this.#settings.bootId, request: input.request };

@@ -7,7 +7,6 @@ import {
   type ClusterImage,
   findDiskConflict,
   findReplacementConflict,
-  nodeRejectionLevel,
 } from "../metadata/metadata.ts";
 import { emptyConfiguration, type Raft, type RaftInput } from "../raft/raft.ts";
 import type { Bootstrap } from "./bootstrap.ts";
@@ -164,8 +163,7 @@ export class Discovery {
     const reason =
       findDiskConflict(image, from, member) ??
       (greeting.isReplacement ? null : findReplacementConflict(image, from, member));
-    if (reason !== null && image.featureLevel >= nodeRejectionLevel)
-      return this.#effects.send(from, { kind: "node-rejected", member, reason });
+    if (reason !== null) return this.#effects.send(from, { kind: "node-rejected", member, reason });
     if (!isInitialMember) this.#admit(raft, member);
     if (greeting.clusterId === "") return;
     const clusterId = origin?.clusterId ?? this.#host.image.clusterId;

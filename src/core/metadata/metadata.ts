@@ -79,13 +79,10 @@ export {
 } from "./plan/plan_topics.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
-  chunkOverheadLevel,
   describeOldLevel,
-  peerReportLevel,
   featureLevelMax,
   featureLevelMin,
   featureName,
-  nodeRejectionLevel,
 } from "./plan/plan_features.ts";
 export {
   findDiskConflict,

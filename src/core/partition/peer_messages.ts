@@ -125,7 +125,7 @@ export const messageTables = {
       request,
       deletedStreamCount: countAt(48),
       wall: numberAt(32),
-      /** The online nodes that the sender cannot reach. Empty before feature level 5. */
+      /** The online nodes that the sender cannot reach. */
       unreachable: numbers((ids) =>
         ids.every((id) => Number.isInteger(id) && id >= 0 && id < 2 ** 31),
       ),

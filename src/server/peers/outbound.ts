@@ -176,16 +176,12 @@ export class OutboundConnection implements FrameSink {
     // retries. So while one hangs, or to choose among addresses, probes that can be canceled go first.
     for (const ip of ips) {
       const probe = connectTcp({ host: ip, port: this.#address.port });
-      // The TLS listener of 0.4.0 would log an orderly close as a failed handshake.
-      const handle = {
-        destroy: () => void (probe.connecting ? probe.destroy() : probe.resetAndDestroy()),
-      };
-      this.#probes.add(handle);
+      this.#probes.add(probe);
       probe.on("error", () => {
-        if (this.#probes.delete(handle) && this.#probes.size === 0) this.#open(attempt, first);
+        if (this.#probes.delete(probe) && this.#probes.size === 0) this.#open(attempt, first);
       });
       probe.on("connect", () => {
-        if (this.#probes.has(handle)) this.#open(attempt, ip);
+        if (this.#probes.has(probe)) this.#open(attempt, ip);
       });
     }
   }

@@ -12,7 +12,7 @@ export function buildRelease(commit: string): string {
   });
 }
 
-export const previousRelease = { version: "0.4.0", commit: "47e53fd0", featureLevel: 4 };
+export const previousRelease = { version: "0.5.0", commit: "00bb00da", featureLevel: 5 };
 
 /** PYRALOG_PREVIOUS_BIN saves the build. */
 export function previousExecutable(): string {

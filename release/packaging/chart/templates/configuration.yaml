@@ -21,9 +21,6 @@ data:
     {{- end }}
 
     [cluster]
-    # The pod's environment overrides this list. A pod of 0.4.0 that restarts during an upgrade has no
-    # such variable, and would take the defaults of a single node.
-    bootstrap_servers = [{{ range until (min 3 .Values.replicas | int) }}{{ if . }}, {{ end }}"{{ $name }}-{{ . }}.{{ $name }}:7070"{{ end }}]
     secret_file = "/etc/pyralog-secret/secret"
     # A pod does not start without its claim, so an empty volume is a replaced disk. Turn this off
     # with local volumes, which are also empty while their disk is not mounted.

@@ -12,7 +12,6 @@ import { type NodeId, nodeId, slot as slotOf } from "../../../base/ids.ts";
 import { peerProbeIntervalMs, peerProbeMissesMax } from "../../../limits/limits.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import type { QuorumState } from "../../../contracts/host/node_contract.ts";
-import { peerReportLevel } from "../../metadata/metadata.ts";
 import type {
   Environment,
   MessageHandlers,
@@ -74,13 +73,6 @@ export class PeerProbes implements PartitionFeature {
       misses >= peerProbeMissesMax && this.#isOnline(node) ? node : [],
     );
     return [...new Set(nodes)].sort((a, b) => a - b);
-  }
-
-  /** The `unreachable` field of this node's pongs. */
-  report(): Float64Array {
-    return Float64Array.from(
-      this.#env.image.featureLevel < peerReportLevel ? [] : this.unreachable(),
-    );
   }
 
   /** The pairs of online nodes of which the first cannot reach the second, as of its last pong. */

@@ -14,7 +14,6 @@ import { planFeatures } from "./plan_features.ts";
 import { planIsr } from "./plan_isr.ts";
 import {
   planNodeMarks,
-  planDefaults,
   planDrain,
   planLiveness,
   planRegister,
@@ -110,8 +109,6 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planTrims(image, command);
     case "resize-blocks":
       return planBlockSizes(image, command);
-    case "report-defaults":
-      return planDefaults(image, command);
     case "choose-bucket":
       return planBucket(image, command.marker);
     case "claim-bucket":

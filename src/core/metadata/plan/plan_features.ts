@@ -1,8 +1,8 @@
 // The cluster's feature level selects the formats and messages that nodes may write (KIP-584, ADR 46).
 // A new executable writes nothing new until an operator raises the level, so it can be rolled back.
 //
-//   4   the formats and messages of release 0.4.0
 //   5   the formats and messages of release 0.5.0
+//   6   the formats and messages of release 0.6.0
 //
 // Invariants: the level never decreases, and every registered node supports it.
 
@@ -14,24 +14,18 @@ import { errorResult, type Plan, success } from "./plan_result.ts";
 /** The name of the level in ApiVersions and UpdateFeatures. */
 export const featureName = "pyralog.version";
 /** The highest feature level that this version can read and write. */
-export const featureLevelMax = 5;
+export const featureLevelMax = 6;
 /** The lowest level at which this version runs. */
-export const featureLevelMin = 4;
+export const featureLevelMin = 5;
 /**
  * A cluster that was finalized from an earlier level may still have that level's records in its journal.
  * Below this one, a prefix folds no epochs (ADR 43) and a reassignment moves no single ones (ADR 97).
  */
 export const epochRulesLevel = 3;
-/** From this level, a pong lists unreachable peers, and a node announces its shutdown (ADR 126). */
-export const peerReportLevel = 5;
-/** From this level, the controller rejects a wrong data directory before it joins Raft (ADR 130). */
-export const nodeRejectionLevel = 5;
-/** From this level, the metadata and manifests have each chunk's `overheadBytes`. */
-export const chunkOverheadLevel = 5;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {
-  return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.4.0 on every node, and then "pyralog cluster upgrade finalize"`;
+  return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.5.0 on every node, and then "pyralog cluster upgrade finalize"`;
 }
 
 export function planFeatures(

@@ -121,12 +121,6 @@ export function planRegister(
   return { records, outcome: { kind: "register", result: { code: ErrorCode.NONE, message } } };
 }
 
-export function planDefaults(image: ClusterImage, command: CommandOf<"report-defaults">): Plan {
-  const { kind, node, incarnation, fileDefaults } = command;
-  if (image.nodeOf(node)?.incarnation !== incarnation) return { records: [], outcome: { kind } };
-  return { records: [{ kind: "node-defaults", node, fileDefaults }], outcome: { kind } };
-}
-
 /** Returns why the node cannot have its ID, or null. */
 export function findIdConflict(image: ClusterImage, command: CommandOf<"register">): string | null {
   const { node, machine, diskId, isReplacement } = command;

@@ -41,12 +41,7 @@ import {
   withLocalPart,
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
-import {
-  chunkOverheadLevel,
-  hasTooManyChunks,
-  hasTooManyRanges,
-  type Topic,
-} from "../../metadata/metadata.ts";
+import { hasTooManyChunks, hasTooManyRanges, type Topic } from "../../metadata/metadata.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import { checkTailRead } from "../deletion_checks.ts";
 import type { DiskCredit } from "../disk_credit.ts";
@@ -501,7 +496,7 @@ export class Pass {
 
   /** Returns the new chunk, or an error message. */
   *#finishChunk(end: number, batchBytes: number, hasProducers: boolean): Steps<Chunk | string> {
-    const { env, chunks } = this.#host;
+    const { chunks } = this.#host;
     const { slot } = this.plan;
     const id = chunks.nextId(slot);
     assert(compareIds(id, this.#parent.version) > 0, "a new chunk is newer than the prefix");
@@ -521,7 +516,7 @@ export class Pass {
     );
     if (result.kind === "error") return result.message;
     const { bytes, maxTimestamp } = result;
-    const overheadBytes = env.image.featureLevel >= chunkOverheadLevel ? bytes - batchBytes : 0;
+    const overheadBytes = bytes - batchBytes;
     const finished = { ...id, end, bytes, overheadBytes, maxTimestamp };
     this.offers.chunks.push(finished);
     return finished;

@@ -17,7 +17,6 @@ import {
   batchesOf,
 } from "../../../wire/batch.ts";
 import { BatchFilter } from "../../../wire/markers.ts";
-import { chunkOverheadLevel } from "../../metadata/metadata.ts";
 import { checkTailRead } from "../deletion_checks.ts";
 import type { Environment } from "../environment.ts";
 import type { JobMemory } from "../job_memory.ts";
@@ -318,7 +317,7 @@ export class Upload {
     });
     if (result.kind === "error") return result.message;
     const { bytes, maxTimestamp } = result;
-    const overheadBytes = env.image.featureLevel >= chunkOverheadLevel ? bytes - this.#bytes : 0;
+    const overheadBytes = bytes - this.#bytes;
     const uploadedAt = this.#host.logs.clock.stamp;
     this.chunks.push({ ...draft, bytes, overheadBytes, maxTimestamp, uploadedAt });
     this.totals.batchBytes += this.#bytes;

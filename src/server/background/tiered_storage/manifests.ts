@@ -43,20 +43,12 @@ const firstFields = [
   "count",
   "manifestBytes",
 ] as const;
-const formats = [
-  { version: 1, fields: firstFields },
-  { version: 2, fields: [...firstFields, "overheadBytes"] },
-] as const;
-
-/** Below feature level 5, no chunk has `overheadBytes`, so release 0.4.0 can read every manifest. */
-function formatOf(chunks: readonly RemoteChunk[]) {
-  return formats[chunks.some(({ overheadBytes }) => overheadBytes > 0) ? 1 : 0];
-}
+const currentFormat = { version: 2, fields: [...firstFields, "overheadBytes"] } as const;
+/** A bucket may still have manifests of version 1, written below feature level 5. */
+const formats = [{ version: 1, fields: firstFields }, currentFormat] as const;
 
 function manifestBytesOf(chunks: readonly RemoteChunk[]): number {
-  return (
-    chunks.length * formatOf(chunks).fields.length * Float64Array.BYTES_PER_ELEMENT + footerBytes
-  );
+  return chunks.length * currentFormat.fields.length * Float64Array.BYTES_PER_ELEMENT + footerBytes;
 }
 
 function checksumOf(object: RemoteObject, entries: Uint8Array): number {
@@ -65,7 +57,7 @@ function checksumOf(object: RemoteObject, entries: Uint8Array): number {
 }
 
 function encodeManifest(object: RemoteObject, chunks: readonly RemoteChunk[]): Uint8Array {
-  const { version, fields } = formatOf(chunks);
+  const { version, fields } = currentFormat;
   const entries = encodeNumbers(chunks.flatMap((chunk) => fields.map((field) => chunk[field])));
   return new Uint8Array(
     Buffer.concat([entries, encodeNumbers([version, checksumOf(object, entries)])]),
