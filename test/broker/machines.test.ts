@@ -87,7 +87,7 @@ test("machines: a spare is not on the machine of the surviving replica", () => {
   cluster.tickUntil(() => slots.every((slot) => cluster.image.epochStateOf(slot) === "open"));
   expect(led).toHaveLength(2);
   for (const slot of led) {
-    const { placement } = elementAt(cluster.image.epochsOf(slot).epochs, 0);
+    const { placement } = elementAt(cluster.image.epochsOf(slot).ranges, 0);
     const holders = [...copysetAt(placement, 0), ...(placement.spares?.nodes ?? [])];
     expect<unknown>(holders.map((node) => cluster.image.machineOf(node)).sort()).toEqual([1, 3, 5]);
   }

@@ -1,6 +1,7 @@
 // Old chunks move into manifests in the bucket, and everything keeps working through them.
 
 import { describe, expect, test } from "bun:test";
+import { listEpochs } from "../../src/contracts/log/epochs.ts";
 import { elementAt, noBytes } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, offset, partitionIndex } from "../../src/base/ids.ts";
@@ -342,7 +343,7 @@ test("compaction removes the epochs below the prefix, and consumers of those epo
     produceBatch(log.leader, batchOf(["v"], {}, log.cluster.wall));
     log.wait(500).leader.powerCut();
   }
-  expect([log.wait().read(), image.chainOf(slot).length]).toEqual([[4], 2]);
+  expect([log.wait().read(), listEpochs(image.epochsOf(slot)).length]).toEqual([[4], 2]);
   expect(image.epochEnd(slot, 1, offset(5))).toMatchObject({ epoch: 1, end: 4 });
   const node = log.cluster.restart(log.leader.machine.id, { losesDisk: true });
   expect([log.wait().read(node), image.gaps.of(slot)]).toEqual([[4], []]);

@@ -1,6 +1,7 @@
 // Tiered storage and restore on in-memory nodes: when data moves, and what clients see.
 
 import { describe, expect, test } from "bun:test";
+import { listEpochs } from "../../src/contracts/log/epochs.ts";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
@@ -130,7 +131,10 @@ describe("tiered storage: uploads and retention", () => {
       const log = new Tiered({}, 4, { strategy }).create(allRemote);
       for (let i = 0; i < 3; i += 1) log.write(1, 1000).leader.powerCut();
       const node = log.cluster.restart(log.leader.machine.id, { losesDisk: true });
-      expect([log.wait().objects.length, log.cluster.image.chainOf(slot).length]).toEqual([3, 2]);
+      expect([
+        log.wait().objects.length,
+        listEpochs(log.cluster.image.epochsOf(slot)).length,
+      ]).toEqual([3, 2]);
       expect([node.store.bytesOf(slot), log.read()]).toEqual([0, [0, 1, 2]]);
     });
 });

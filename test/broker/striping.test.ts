@@ -210,7 +210,7 @@ test.each([
   cluster.settle();
   expect(cluster.storedBytes()).toBe(10 * batchBytes);
   if (restarts) for (const id of cluster.nodeset) cluster.restart(id);
-  const { placement } = cluster.image.epochsOf(cluster.slot).epochs[0] ?? expect.unreachable();
+  const { placement } = cluster.image.epochsOf(cluster.slot).ranges[0] ?? expect.unreachable();
   cluster.partition(leader.settings.nodeId, copysetAt(placement, 0)[0] ?? 0);
   expect(listOffset(leader, 0)).toBeUndefined();
   deliverMetadata();

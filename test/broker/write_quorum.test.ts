@@ -1,6 +1,7 @@
 // The majority floor of the write quorum, spares, and partitions that stay in limbo (ADR 62, 107).
 
 import { expect, test } from "bun:test";
+import { listEpochs } from "../../src/contracts/log/epochs.ts";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
@@ -23,7 +24,7 @@ function start(nodes: number, options: ScriptedOptions) {
   cluster.runUntilIdle();
   cluster.fill(1);
   const slot = cluster.topic.slots[0] as Slot;
-  const epochs = () => cluster.image.epochsOf(slot).epochs;
+  const epochs = () => listEpochs(cluster.image.epochsOf(slot));
   const stop = (id: number): void => {
     cluster.kill(id);
     cluster.fence(id);

@@ -278,7 +278,7 @@ class Outage {
     return new Set(
       slotsOf(this.#scenario).filter((slot) => {
         const epochs = image.epochsOf(slot);
-        return [epochs, ...epochs.epochs].every(({ placement }) => this.#isAvailable(placement));
+        return [epochs, ...epochs.ranges].every(({ placement }) => this.#isAvailable(placement));
       }),
     );
   }

@@ -485,7 +485,7 @@ fn digest_async(
     block_shift: u32,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    if (epoch == 0 or level > 1) return .invalid;
+    if (level > 1) return .invalid;
     var query = read_request_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
     query.epoch = epoch;
     query.block_shift = std.math.cast(u6, block_shift) orelse return .invalid;

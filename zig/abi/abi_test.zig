@@ -118,7 +118,6 @@ test "abi: a resent batch is stored once" {
     try testing.expect(second.log_position > first.log_position);
     try testing.expectEqual(.invalid, call("truncate")(log, id, 4, -1, &first));
     try testing.expectEqual(.invalid, call("replica_read_async")(log, 1, id, 4, -1, 5, 100));
-    try testing.expectEqual(.invalid, call("digest_async")(log, 1, id, 0, 0, 5, 0, 0));
     try testing.expectEqual(.invalid, call("digest_async")(log, 1, id, 4, 0, 5, 2, 0));
     try testing.expectEqual(.invalid, call("digest_async")(log, 1, id, 4, 0, 5, 0, 64));
     try testing.expectEqual(.ok, call("dir_close")(opened.dir, 1));

@@ -1,23 +1,29 @@
 // An immutable view of one partition's leader epochs in the metadata.
 //
 // Invariants: epochs increase; an end offset is set once; an epoch starts where the previous one
-// ends; at most one epoch has a start and no end.
+// ends; at most one epoch has a start and no end. Empty sealed epochs are not listed, and a batch of an
+// unlisted epoch is an orphan.
+//
+// A partition can have thousands of epochs. Routine work uses `ranges`, or looks up single epochs.
 
 import { hasReplica, nodesetOf, type Placement, samePlacement } from "./copyset.ts";
+import { EpochStarts } from "./epoch_starts.ts";
 import { countLeading, elementAt } from "../../base/arrays.ts";
-import type { LeaderEpoch, NodeId, None, Offset } from "../../base/ids.ts";
+import {
+  type LeaderEpoch,
+  type NodeId,
+  type None,
+  type Offset,
+  offset as toOffset,
+} from "../../base/ids.ts";
 
 /** A `recovering` epoch has no start offset yet, and a `sealed` one has its end offset. */
 export type EpochState = "recovering" | "open" | "sealed";
 
-export interface EpochRecord {
+/** Consecutive epochs that differ in nothing that quorums and repair depend on. */
+export interface EpochRange {
+  /** The last epoch of the range. */
   readonly epoch: LeaderEpoch;
-  readonly leader: NodeId;
-  /**
-   * Metadata index of the leader's registration, which identifies its process. 0 for past epochs.
-   */
-  readonly leaderIncarnation: number;
-  readonly state: EpochState;
   /** -1 = not known yet. */
   readonly start: Offset | None;
   /** Exclusive; -1 = not decided yet. */
@@ -30,6 +36,15 @@ export interface EpochRecord {
    * repair do not wait for these nodes, which have been offline ever since (ADR 63).
    */
   readonly abandoned?: readonly NodeId[];
+}
+
+export interface EpochRecord extends EpochRange {
+  readonly leader: NodeId;
+  /**
+   * Metadata index of the leader's registration, which identifies its process. 0 for past epochs.
+   */
+  readonly leaderIncarnation: number;
+  readonly state: EpochState;
 }
 
 /** When a batch counts as stored: in the page cache ("os") or synced to disk ("fsync"). */
@@ -132,8 +147,11 @@ export interface PartitionEpochs {
   readonly reassignment: Reassignment | null;
   /** Set after an unclean election: the highest `Gap.divergedTo` so far. */
   readonly divergedTo?: number;
-  /** In ascending order, without empty sealed epochs. A batch of an unlisted epoch is an orphan. */
-  readonly epochs: readonly EpochRecord[];
+  /** In ascending order: the sealed epochs in as few ranges as possible, then each of `unsealed`. */
+  readonly ranges: readonly EpochRange[];
+  readonly sealed: EpochStarts;
+  /** The epoch that has a start and no end, then the recovering one if there is one. */
+  readonly unsealed: readonly EpochRecord[];
 }
 
 /**
@@ -145,46 +163,83 @@ export function isAssignedTo(partition: PartitionEpochs, node: NodeId): boolean 
   return (
     epochRecord(partition, partition.current)?.leader === node ||
     has(partition.placement) ||
-    partition.epochs.some(({ placement }) => has(placement)) ||
+    partition.ranges.some(({ placement }) => has(placement)) ||
     reassignmentNodes(partition.reassignment, partition.placement).includes(node)
   );
 }
 
-/** Callers look up every epoch of a partition, which can have thousands. */
-export function epochRecord({ epochs }: PartitionEpochs, epoch: number): EpochRecord | undefined {
-  // Each stored batch looks up the newest one.
-  const newest = epochs[epochs.length - 1];
-  const record = newest?.epoch === epoch ? newest : lastUpTo(epochs, "epoch", epoch);
-  return record?.epoch === epoch ? record : undefined;
+export function epochRecord(partition: PartitionEpochs, epoch: number): EpochRecord | undefined {
+  for (const record of partition.unsealed) if (record.epoch === epoch) return record;
+  const index = partition.sealed.countUpTo(epoch) - 1;
+  const isListed = index >= 0 && partition.sealed.epochAt(index) === epoch;
+  return isListed ? sealedRecordAt(partition, index) : undefined;
 }
 
 /** Returns the epoch whose range contains the offset. */
 export function epochContaining(
-  { epochs }: PartitionEpochs,
+  partition: PartitionEpochs,
   offset: number,
 ): EpochRecord | undefined {
-  const record = lastUpTo(epochs, "start", offset);
-  return record !== undefined && (record.end < 0 || offset < record.end) ? record : undefined;
+  const unsealed = unsealedEpoch(partition);
+  if (unsealed !== undefined && offset >= unsealed.start) return unsealed;
+  const index = partition.sealed.countStartedBy(offset) - 1;
+  return index < 0 ? undefined : sealedRecordAt(partition, index);
 }
 
-/** Returns the last epoch whose field is known and at most `max`. Only the newest can lack a start. */
-function lastUpTo(
-  epochs: readonly EpochRecord[],
-  field: "epoch" | "start",
-  max: number,
-): EpochRecord | undefined {
-  const count = countLeading(epochs.length, (at) => {
-    const value = elementAt(epochs, at)[field];
-    return value >= 0 && value <= max;
-  });
-  return count === 0 ? undefined : epochs[count - 1];
+/** Returns the first later epoch that has a start. `epoch` need not be listed. */
+export function epochAfter(partition: PartitionEpochs, epoch: number): EpochRecord | undefined {
+  const index = partition.sealed.countUpTo(epoch);
+  if (index < partition.sealed.count) return sealedRecordAt(partition, index);
+  const unsealed = unsealedEpoch(partition);
+  return unsealed !== undefined && unsealed.epoch > epoch ? unsealed : undefined;
 }
 
 /** Returns the epoch that has a start and no end, which epoch recovery seals. */
 export function unsealedEpoch(partition: PartitionEpochs): EpochRecord | undefined {
-  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
-    const record = partition.epochs[at];
-    if (record !== undefined && record.start >= 0) return record.end < 0 ? record : undefined;
+  return partition.unsealed[0];
+}
+
+/** Builds a record for every epoch, in ascending order. For admin APIs and checkers. */
+export function listEpochs(partition: PartitionEpochs): EpochRecord[] {
+  const { sealed, unsealed } = partition;
+  const records = Array.from({ length: sealed.count }, (_, at) => sealedRecordAt(partition, at));
+  return [...records, ...unsealed];
+}
+
+/** The inverse of `listEpochs`. */
+export function packEpochs(
+  records: readonly EpochRecord[],
+): Pick<PartitionEpochs, "ranges" | "sealed" | "unsealed"> {
+  const sealed = records.filter(({ end }) => end >= 0);
+  const unsealed = records.slice(sealed.length);
+  const ranges: EpochRange[] = [];
+  for (const { epoch, start, end, placement, lossPossible, abandoned } of sealed) {
+    const last = ranges.at(-1);
+    const isSame =
+      last?.lossPossible === lossPossible &&
+      last.abandoned?.join() === abandoned?.join() &&
+      samePlacement(last.placement, placement);
+    if (isSame) ranges[ranges.length - 1] = { ...last, epoch, end };
+    else
+      ranges.push({ epoch, start, end, placement, lossPossible, ...(abandoned && { abandoned }) });
   }
-  return undefined;
+  const starts = sealed.map((record) => ({ ...record, start: toOffset(record.start) }));
+  return { ranges: [...ranges, ...unsealed], sealed: EpochStarts.of(starts), unsealed };
+}
+
+function sealedRecordAt({ ranges, sealed }: PartitionEpochs, index: number): EpochRecord {
+  const epoch = sealed.epochAt(index);
+  const olderCount = countLeading(ranges.length, (at) => elementAt(ranges, at).epoch < epoch);
+  const range = elementAt(ranges, olderCount);
+  const record: EpochRecord = {
+    epoch,
+    leader: sealed.leaderAt(index),
+    leaderIncarnation: 0,
+    placement: range.placement,
+    end: range.epoch === epoch ? range.end : sealed.startAt(index + 1),
+    lossPossible: range.lossPossible,
+    state: "sealed",
+    start: sealed.startAt(index),
+  };
+  return range.abandoned === undefined ? record : { ...record, abandoned: range.abandoned };
 }

@@ -118,7 +118,7 @@ export function totalBatchBytes(chunks: readonly Chunk[]): number {
  */
 function placeChunk(epochs: PartitionEpochs, { end }: Chunk) {
   // The epochs of offsets that were once remote are gone.
-  const placement = (epochContaining(epochs, end - 1) ?? epochs.epochs[0])?.placement;
+  const placement = (epochContaining(epochs, end - 1) ?? epochs.ranges[0])?.placement;
   assert(placement !== undefined, "a partition has an epoch");
   const target = reassignedPlacement(epochs, placement);
   return {

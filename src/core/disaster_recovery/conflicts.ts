@@ -2,7 +2,7 @@
 // disk that had lost them. By the metadata alone they are orphans, and other records have their offsets.
 
 import { type LeaderEpoch, leaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
-import type { PartitionEpochs } from "../../contracts/log/epochs.ts";
+import { type PartitionEpochs, packEpochs } from "../../contracts/log/epochs.ts";
 import { type ClusterImage, conflictingReplicas } from "../metadata/metadata.ts";
 
 /** One replica's log, with the highest epoch and high watermark of its batches. */
@@ -39,6 +39,6 @@ export function findConflict(
   if (end <= from) return null;
   const all = image.epochsOf(slot);
   const range = { epoch, start: offset(end), end: -1 } as const;
-  const epochs = all.epochs.slice(-1).map((record) => ({ ...record, ...range }));
-  return { from, logStart, epoch, epochs: { ...all, epochs } };
+  const epochs = all.unsealed.slice(-1).map((record) => ({ ...record, ...range }));
+  return { from, logStart, epoch, epochs: { ...all, ...packEpochs(epochs) } };
 }

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { viewOf } from "../../base/arrays.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
-import type { PartitionEpochs } from "../../contracts/log/epochs.ts";
+import { type PartitionEpochs, packEpochs, type EpochRecord } from "../../contracts/log/epochs.ts";
 import {
   batchBaseOffset,
   batchEndOffset,
@@ -14,12 +14,10 @@ import { buildBatch } from "../../wire/records.ts";
 import { encodeTransactionRecord, type Transaction } from "../coordinator/transactions.ts";
 import { CommittedTransactions, LogRebuilder } from "./disaster_recovery.ts";
 
-const epochs = {
-  epochs: [
-    { epoch: 1, start: 0, end: 10 },
-    { epoch: 3, start: 10, end: -1 },
-  ],
-} as unknown as PartitionEpochs;
+const epochs = packEpochs([
+  { epoch: 1, leader: 1, start: 0, end: 10, lossPossible: false },
+  { epoch: 3, start: 10, end: -1 },
+] as EpochRecord[]) as PartitionEpochs;
 const records = [{ key: null, value: null, timestamp: 1 }];
 const plain = (baseOffset: number, leaderEpoch: number) =>
   buildBatch(records, { baseOffset, leaderEpoch });

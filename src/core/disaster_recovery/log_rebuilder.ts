@@ -176,7 +176,7 @@ export class LogRebuilder {
   #epochContaining(at: number): EpochRecord {
     const containing = epochContaining(
       this.#epochs,
-      Math.max(at, this.#epochs.epochs[0]?.start ?? 0),
+      Math.max(at, this.#epochs.ranges[0]?.start ?? 0),
     );
     assert(containing !== undefined, "a retained offset belongs to an epoch");
     return containing;

@@ -1,7 +1,12 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { nodesetOf } from "../../contracts/log/copyset.ts";
-import { epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import {
+  epochContaining,
+  type PartitionEpochs,
+  listEpochs,
+  packEpochs,
+} from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { leaderEpoch, noTopicId, nodeId, offset, partitionIndex } from "../../base/ids.ts";
 import { placementsKeptMin } from "../../limits/limits.ts";
@@ -57,8 +62,9 @@ class PartitionModel {
   }
 }
 
-function toModel({ epochs }: PartitionEpochs): ModelEpoch[] {
-  return epochs.map(({ epoch, state, start, end, lossPossible }) => ({
+function toModel(epochs: PartitionEpochs): ModelEpoch[] {
+  expect(epochs.ranges).toEqual(packEpochs(listEpochs(epochs)).ranges);
+  return listEpochs(epochs).map(({ epoch, state, start, end, lossPossible }) => ({
     ...{ epoch, state, start, end, lossPossible },
   }));
 }
@@ -140,7 +146,7 @@ describe("metadata: epochs of a partition", () => {
             model.current.epoch,
             model.logStart,
           ] as never);
-          const { leader, leaderIncarnation } = epochs.epochs.at(-1) ?? {};
+          const { leader, leaderIncarnation } = epochs.unsealed.at(-1) ?? {};
           expect(leaderIncarnation).toBe(image.nodeOf(nodeId(leader ?? 0))?.incarnation ?? -1);
         }
       }),
@@ -153,7 +159,7 @@ describe("metadata: epochs of a partition", () => {
     const leaders = new Map<number, number>();
     const copysets = new Set<string>();
     for (let i = 0; i < 20; i += 1) {
-      const { placement, epochs } = fixture.image.epochsOf(fixture.slot("t", i));
+      const { placement, unsealed: epochs } = fixture.image.epochsOf(fixture.slot("t", i));
       const [open] = epochs;
       const nodes = nodesetOf(placement.table);
       expect(open?.placement).toBe(placement);
@@ -174,7 +180,7 @@ describe("metadata: epochs of a partition", () => {
     fixture.create("t", 60);
     const salts = new Set<number>();
     for (let i = 0; i < 60; i += 1) {
-      const { placement, epochs } = fixture.image.epochsOf(fixture.slot("t", i));
+      const { placement, unsealed: epochs } = fixture.image.epochsOf(fixture.slot("t", i));
       expect(nodesetOf(placement.table)).not.toContain(epochs[0]?.leader as never);
       salts.add(placement.salt);
     }

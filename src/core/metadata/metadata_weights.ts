@@ -2,6 +2,7 @@
 // thread and the control thread, a snapshot that is being built, and garbage.
 
 import type { Settings } from "../../contracts/host/settings.ts";
+import type { SealedEpochs } from "./image/sealed_epochs.ts";
 import type { Prefix } from "../../contracts/log/prefix.ts";
 
 /**
@@ -24,10 +25,14 @@ export const partitionWeight = 10_000;
 /** A chunk of a compacted partition. `partitionWeight` covers the first few, and a folded remote log. */
 const chunkWeight = 500;
 const coveredChunksMax = 4;
-/** A tombstone age takes 84 bytes of heap in each image. */
+/** A tombstone age or a range of epochs takes up to 84 bytes of heap in each image. */
 const rangeWeight = 300;
 /** `partitionWeight` covers this many. */
 export const coveredAgesMax = 4;
+/** A sealed epoch takes 16 bytes in each image, and 22 in each copy of a snapshot. */
+const epochWeight = 100;
+/** `partitionWeight` covers this much of a partition's sealed epochs and their ranges. */
+const coveredEpochsWeight = 3000;
 /** Assumes both mechanisms and the longest name and salts, so that a password change adds nothing. */
 export const userWeight = 40_000;
 /** An ACL, a quota entity or a resource with configs, apart from its text. */
@@ -48,6 +53,13 @@ export function chunksWeightOf({ chunks }: Prefix): number {
 
 export function agesWeightOf({ tombstones }: Prefix): number {
   return rangeWeight * Math.max(0, tombstones.length - coveredAgesMax);
+}
+
+export function epochsWeightOf({ starts, ranges }: SealedEpochs): number {
+  return Math.max(
+    0,
+    epochWeight * starts.count + rangeWeight * ranges.length - coveredEpochsWeight,
+  );
 }
 
 export function configsWeightOf(resourceName: string, values: ReadonlyMap<string, string>): number {

@@ -5,7 +5,12 @@
 
 import type { Slot } from "../../base/ids.ts";
 import type { OpenedPartition } from "../../contracts/host/node_contract.ts";
-import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
+import {
+  epochRecord,
+  type PartitionEpochs,
+  unsealedEpoch,
+  epochAfter,
+} from "../../contracts/log/epochs.ts";
 import { replicaProblems } from "../../contracts/operations/partition_problems.ts";
 
 import { type Environment, logPartition } from "./environment.ts";
@@ -115,7 +120,7 @@ export class Conflicts implements PartitionFeature {
 
 /** The first committed offset that the log has lost without a report, or null. */
 function truncatedFrom(epochs: PartitionEpochs, { epoch, end }: Committed): number | null {
-  const next = epochs.epochs.find((each) => each.epoch > epoch && each.start >= 0);
+  const next = epochAfter(epochs, epoch);
   if (next === undefined || end <= Math.max(next.start, epochs.logStart)) return null;
 
   // An epoch that has lost all its batches is not listed.

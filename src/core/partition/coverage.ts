@@ -8,7 +8,7 @@ import {
   samePlacement,
 } from "../../contracts/log/copyset.ts";
 import {
-  type EpochRecord,
+  type EpochRange,
   epochRecord,
   epochContaining,
   type PartitionEpochs,
@@ -16,43 +16,33 @@ import {
 import type { NodeId } from "../../base/ids.ts";
 import { batchBaseOffset, batchLeaderEpoch } from "../../wire/batch.ts";
 
-/** Returns the epochs that own retained offsets in [from, to). */
+/** Returns the ranges of epochs that own retained offsets in [from, to). */
 export function epochsBetween(
-  { epochs, logStart }: PartitionEpochs,
+  { ranges, logStart }: PartitionEpochs,
   from: number,
   to: number,
-): readonly EpochRecord[] {
+): readonly EpochRange[] {
   const first = Math.max(from, logStart);
-  return epochs.filter(({ start, end }) => start >= 0 && start < to && (end < 0 || end > first));
+  return ranges.filter(({ start, end }) => start >= 0 && start < to && (end < 0 || end > first));
 }
 
-export function membersOf(epochs: readonly EpochRecord[]): readonly NodeId[] {
-  return [...new Set(epochs.filter(hasNewReplicas).flatMap((record) => withoutAbandoned(record)))];
-}
-
-/** Every restart adds epochs, but most have the replicas of the one before. */
-function hasNewReplicas(
-  { placement, abandoned }: EpochRecord,
-  at: number,
-  epochs: readonly EpochRecord[],
-): boolean {
-  const previous = at === 0 ? undefined : epochs[at - 1];
-  return previous?.placement !== placement || previous.abandoned !== abandoned;
+export function membersOf(epochs: readonly EpochRange[]): readonly NodeId[] {
+  return [...new Set(epochs.flatMap((record) => withoutAbandoned(record)))];
 }
 
 /** The epoch's nodes, except those that an unclean election has given up on. */
 export function withoutAbandoned(
-  { placement, abandoned }: EpochRecord,
+  { placement, abandoned }: EpochRange,
   nodes = replicaNodesOf(placement),
 ): readonly NodeId[] {
   return abandoned === undefined ? nodes : nodes.filter((node) => !abandoned.includes(node));
 }
 
 export function isCovered(
-  epochs: readonly EpochRecord[],
+  epochs: readonly EpochRange[],
   hasResponded: (node: NodeId) => boolean,
 ): boolean {
-  return epochs.filter(hasNewReplicas).every((record) => {
+  return epochs.every((record) => {
     const { table, spares, writeQuorum } = record.placement;
     const missing = replicaNodesOf(record.placement).filter((node) => !hasResponded(node));
     if (missing.length < writeQuorum) return true;
@@ -75,10 +65,13 @@ export function isCovered(
  * 3. Node 2's response alone would now be a read quorum.
  */
 export function hasMoved(before: PartitionEpochs, after: PartitionEpochs): boolean {
-  return before.epochs.some(({ epoch, placement }, at) => {
-    const latest = after.epochs[at]?.epoch === epoch ? after.epochs[at] : epochRecord(after, epoch);
-    return latest !== undefined && !samePlacement(latest.placement, placement);
-  });
+  // Two ranges that share epochs share the last epoch of one of them.
+  const differs = ({ ranges }: PartitionEpochs, other: PartitionEpochs): boolean =>
+    ranges.some(({ epoch, placement }) => {
+      const record = epochRecord(other, epoch);
+      return record !== undefined && !samePlacement(record.placement, placement);
+    });
+  return differs(before, after) || differs(after, before);
 }
 
 /**

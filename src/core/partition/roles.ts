@@ -315,7 +315,7 @@ export class Roles {
       commitWaiters: null,
     });
     assert(partition.leader === leader, "a partition closes when its leader ends");
-    const { table } = epochs.epochs.at(-1)?.placement ?? epochs.placement;
+    const { table } = epochs.ranges.at(-1)?.placement ?? epochs.placement;
     const isMember = hasMember(table, this.#env.settings.nodeId);
     if (isMember && partition.isStoredElsewhere) this.#logs.reads.recent.drop(slot);
     partition.isStoredElsewhere = !isMember;
@@ -328,8 +328,8 @@ export class Roles {
     assert(this.#logs.endOf(slot) >= leader.end, "every replicated offset was assigned");
   }
 
-  #becomeLeader(slot: Slot, { current, epochs }: PartitionEpochs, end: Offset): void {
-    const sealed = epochs.at(-2);
+  #becomeLeader(slot: Slot, { current, ranges }: PartitionEpochs, end: Offset): void {
+    const sealed = ranges.at(-2);
     if (sealed?.lossPossible === true) {
       const because =
         sealed.abandoned === undefined

@@ -1,6 +1,7 @@
 // Node 0 recovers epoch 1 while members are slow, lose data or follow a later recovery.
 
 import { expect, spyOn, test } from "bun:test";
+import { packEpochs } from "../../contracts/log/epochs.ts";
 import { EpochRecovery } from "./epoch_recovery.ts";
 import { nodeId, offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../limits/limits.ts";
@@ -147,8 +148,8 @@ test.each([
 test("recovery: after an unclean election, a tail that cannot be replicated is kept as it is", () => {
   const node = repairing();
   node.receive(2, batchResponse);
-  const epochs = recovering.epochs.map((epoch) => ({ ...epoch, abandoned: [nodeId(1)] }));
-  node.apply({ ...recovering, epochs });
+  const epochs = recovering.unsealed.map((epoch) => ({ ...epoch, abandoned: [nodeId(1)] }));
+  node.apply({ ...recovering, ...packEpochs(epochs) });
   for (let retry = 0; retry < 4; retry += 1) node.tick();
   expect(node.proposals).toEqual([]);
   node.tick();
@@ -461,7 +462,9 @@ test("recovery: the seal records a spare that only an earlier round used", () =>
 
 const abandoning = {
   ...recovering,
-  epochs: recovering.epochs.map((epoch) => ({ ...epoch, abandoned: [nodeId(0), nodeId(2)] })),
+  ...packEpochs(
+    recovering.unsealed.map((epoch) => ({ ...epoch, abandoned: [nodeId(0), nodeId(2)] })),
+  ),
 };
 
 test.each<[string, (node: Fixture) => void]>([

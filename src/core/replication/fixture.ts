@@ -2,7 +2,12 @@
 
 import { elementAt } from "../../base/arrays.ts";
 import type { Placement } from "../../contracts/log/copyset.ts";
-import type { EpochRecord, PartitionEpochs, VerifiedOffset } from "../../contracts/log/epochs.ts";
+import {
+  type EpochRecord,
+  type PartitionEpochs,
+  type VerifiedOffset,
+  packEpochs,
+} from "../../contracts/log/epochs.ts";
 import {
   leaderEpoch,
   type NodeId,
@@ -56,7 +61,14 @@ export function epochsOf(options: EpochsOptions = {}): PartitionEpochs {
     epochs.push({ ...record, state: "recovering", start: -1, end: -1 });
   }
   const [current, logStart] = [leaderEpoch(epochs.length), offset(options.logStart ?? 0)];
-  return { current, logStart, durability: "fsync", placement, reassignment: null, epochs };
+  return {
+    current,
+    logStart,
+    durability: "fsync",
+    placement,
+    reassignment: null,
+    ...packEpochs(epochs),
+  };
 }
 
 /** A batch of one record. */

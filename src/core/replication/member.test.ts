@@ -293,6 +293,12 @@ test("member: a spare stores nothing before it knows the recovering epoch", () =
   expect(fixture.appended).toEqual([]);
 });
 
+test("member: stores no recovered batch before it knows where its epoch starts", () => {
+  const node = new Fixture(epochsOf({ recoveredBy: 2 }));
+  node.receive(1, { ...recoveryStore, by: e3, target: e2 });
+  expect(node.appended).toEqual([]);
+});
+
 test("member: consecutive batches share an acknowledgment", () => {
   const node = new Fixture(epochsOf());
   for (const base of [0, 1, 2, 4, 5]) node.receive(1, { ...store, ...batchAt(base) });

@@ -8,7 +8,12 @@
 import { dropFirst, elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { hasMember, isSoleMember } from "../../contracts/log/copyset.ts";
-import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
+import {
+  epochRecord,
+  type PartitionEpochs,
+  unsealedEpoch,
+  epochAfter,
+} from "../../contracts/log/epochs.ts";
 import {
   leaderEpoch,
   type LeaderEpoch,
@@ -130,6 +135,7 @@ export class Member {
     replica.raiseFence(Math.max(fence, epoch));
     replica.storedFence = fence;
     replica.storedEpoch = epoch;
+    replica.tailEpoch = epoch;
     replica.raiseHighWatermark(highWatermark);
   }
 
@@ -231,22 +237,19 @@ export class Member {
     );
     this.setEpochs(replica, epochs);
     this.dropDivergence(replica, before, epochs, effects);
-    const known = before?.epochs ?? [];
-    let at = 0;
-    for (const { epoch, start, end } of epochs.epochs) {
-      if (end >= 0) replica.raiseHighWatermark(end);
-      while (at < known.length && elementAt(known, at).epoch < epoch) at += 1;
-      const previous = known[at]?.epoch === epoch ? known[at] : undefined;
-      assert(
-        previous === undefined || previous.end < 0 || previous.end === end,
-        "an epoch's end is set once",
-      );
-      if (start < 0 || epoch === 1 || (previous !== undefined && previous.start >= 0)) continue;
-      replica.soleEnd = start;
-      // Older epochs' batches from this offset on are orphans, even if those epochs are no longer
-      // listed.
-      effects.truncate(slot, leaderEpoch(epoch - 1), offset(start));
+    const unsealed = unsealedEpoch(epochs);
+    assert(unsealed !== undefined, "one epoch has a start and no end");
+    const previous = before === undefined ? undefined : unsealedEpoch(before);
+    if (previous !== undefined) {
+      const { start } = epochRecord(epochs, previous.epoch) ?? previous;
+      assert(start === previous.start, "an epoch's start is set once");
     }
+    if (epochs.sealed.count > 0) replica.raiseHighWatermark(unsealed.start);
+    if (unsealed.epoch !== previous?.epoch) replica.soleEnd = unsealed.start;
+    // Stored batches from the next epoch's start on are orphans, even if their epoch is no longer listed.
+    const next = epochAfter(epochs, Math.max(replica.tailEpoch, 1));
+    if (next !== undefined) effects.truncate(slot, leaderEpoch(next.epoch - 1), offset(next.start));
+    replica.tailEpoch = Math.max(replica.tailEpoch, unsealed.epoch);
     if (epochs.logStart > (before?.logStart ?? 0)) effects.trim(slot, epochs.logStart);
     replica.raiseHighWatermark(epochs.logStart);
     replica.raiseFence(epochs.current);
@@ -255,7 +258,7 @@ export class Member {
 
   /** Derives what every batch needs, so that none has to search the epochs. */
   private setEpochs(replica: Replica, epochs: PartitionEpochs | undefined): void {
-    const newest = epochs?.epochs.at(-1);
+    const newest = epochs?.ranges.at(-1);
     replica.epochs = epochs;
     replica.knownEpoch = epochs === undefined ? -1 : knownEpochOf(epochs);
     replica.isSole = newest !== undefined && isSoleMember(newest.placement.table, this.node);
@@ -409,12 +412,13 @@ export class Member {
     if (this.rejectIfFenced(from, slot, by, effects)) return;
     const { epochs, truncatedHighWatermark } = this.replicaOf(slot);
     if (truncatedHighWatermark > 0) return;
-    // After the epoch is sealed, a late batch would be an orphan that is never truncated.
-    const isRecoveryKnown = epochs !== undefined && epochs.current >= by;
-    if (isRecoveryKnown && unsealedEpoch(epochs)?.epoch !== target) return;
+    // After the epoch is sealed, a late batch would be an orphan that is never truncated. Before its
+    // start is known, the batch would keep the store from truncating the previous epoch.
+    const unsealed = epochs === undefined ? undefined : unsealedEpoch(epochs);
+    if (unsealed?.epoch !== target) return;
     // Metadata that a spare has yet to apply could make it delete the partition with this batch.
-    const table = epochs === undefined ? undefined : epochRecord(epochs, target)?.placement.table;
-    if (!isRecoveryKnown && (table === undefined || !hasMember(table, this.node))) return;
+    const isRecoveryKnown = epochs !== undefined && epochs.current >= by;
+    if (!isRecoveryKnown && !hasMember(unsealed.placement.table, this.node)) return;
     const logPosition =
       this.stageFence(slot, by, effects) === null
         ? null
@@ -640,7 +644,7 @@ function knownEpochOf(epochs: PartitionEpochs): number {
 /** A deposed leader may still commit with abandoned nodes, beyond the end of its epoch. */
 function capAtEnd({ epochs }: Replica, epoch: number, highWatermark: number): Offset {
   if (epochs?.divergedTo === undefined) return offset(highWatermark);
-  const next = epochs.epochs.find((each) => each.epoch > epoch && each.start >= 0);
+  const next = epochAfter(epochs, epoch);
   return offset(Math.min(highWatermark, next?.start ?? Infinity));
 }
 

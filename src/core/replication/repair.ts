@@ -27,6 +27,7 @@ import {
   type PartitionEpochs,
   reassignedPlacement,
   reassignmentNodes,
+  listEpochs,
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
 import type { LogPosition } from "../../base/ids.ts";
@@ -205,7 +206,8 @@ export class Repair {
     const isOpening = !this.coverage.has(slot);
     const coverage = this.coverage.get(slot) ?? new Map<number, Coverage>();
     this.coverage.set(slot, coverage);
-    const oldest = elementAt(epochs.epochs, 0).epoch;
+    const records = listEpochs(epochs);
+    const oldest = elementAt(records, 0).epoch;
     for (const epoch of coverage.keys()) if (epoch < oldest) coverage.delete(epoch);
     for (const job of this.jobsOf(slot)) if (job.end <= epochs.logStart) this.finish(job);
     const pendingByEpoch = Map.groupBy(this.jobsOf(slot), ({ epoch }) => epoch);
@@ -217,7 +219,7 @@ export class Repair {
       const record = epochRecord(epochs, epoch);
       return record === undefined || !samePlacement(record.placement, source);
     });
-    for (const record of epochs.epochs) {
+    for (const record of records) {
       const { epoch, start, end, placement: source, abandoned } = record;
       if (end < 0) continue;
       const target = reassignedPlacement(epochs, source) ?? source;
@@ -694,7 +696,8 @@ export class Repair {
       return;
     }
     // A sealed epoch's end offset is a valid high watermark.
-    const end = this.member.epochsOf(slot)?.epochs.find((each) => each.epoch === epoch)?.end ?? 0;
+    const known = this.member.epochsOf(slot);
+    const end = (known && epochRecord(known, epoch))?.end ?? 0;
     let [count, bytes] = [0, 0];
     for (const batch of effects.splitBatches(replica)) {
       if (batch.base !== range.base || batch.base + batch.count > range.end) break;
@@ -742,8 +745,8 @@ export class Repair {
     return this.jobsOf(slot).every((job) => job.end <= gap.from);
   }
 
-  private isSealed({ epochs }: PartitionEpochs, last: number): boolean {
-    return !epochs.some(
+  private isSealed({ unsealed }: PartitionEpochs, last: number): boolean {
+    return !unsealed.some(
       ({ epoch, end, placement }) => end < 0 && epoch <= last && this.isMemberOf(placement),
     );
   }

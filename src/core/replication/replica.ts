@@ -40,6 +40,8 @@ export class Replica {
   fencePosition = 0;
   /** The highest epoch of a batch that was on disk when the partition opened. */
   storedEpoch = 0;
+  /** The store has no batch of a later epoch, and no orphan of an earlier one. */
+  tailEpoch = 0;
   /** Only while acknowledgments are merged: the index of this replica's last `stored`. */
   rangeIndex = -1;
 

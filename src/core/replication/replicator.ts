@@ -137,7 +137,7 @@ export class Replicator {
     if (known === undefined) return true;
     if (known.reassignment !== null) return false;
     if (this.leaderOf(slot) !== undefined) return true;
-    return known.epochs.some(({ placement }) => hasReplica(placement, this.node));
+    return known.ranges.some(({ placement }) => hasReplica(placement, this.node));
   }
 
   recoveringSlots(): Iterable<Slot> {

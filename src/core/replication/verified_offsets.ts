@@ -13,6 +13,8 @@ import {
   type PartitionEpochs,
   unsealedEpoch,
   type VerifiedOffset,
+  type EpochRange,
+  epochContaining,
 } from "../../contracts/log/epochs.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
@@ -110,11 +112,11 @@ export class VerifiedOffsets {
  * unclean election, and with a trim only if that removes the last epoch of a placement. It is stored
  * on disk, so a release that changes it makes every node compare its partitions once.
  */
-export function placementsHash({ epochs }: PartitionEpochs, to: number): number {
+export function placementsHash(epochs: PartitionEpochs, to: number): number {
   let hash = mix(0, to);
-  let previous: EpochRecord | undefined;
-  for (const record of epochs) {
-    const { start, placement, abandoned } = record;
+  let previous: EpochRange | undefined;
+  for (const range of epochs.ranges) {
+    const { start, end, placement, abandoned = [] } = range;
     if (start < 0 || start >= to) break;
     const { spares } = placement;
     if (previous === undefined) hash = mix(hash, layoutHash(placement));
@@ -123,11 +125,16 @@ export function placementsHash({ epochs }: PartitionEpochs, to: number): number 
       layoutHash(previous.placement) !== layoutHash(placement)
     )
       hash = mix(mix(hash, start), layoutHash(placement));
-    if (spares !== undefined && spares.from < to) hash = spares.nodes.reduce(mix, hash);
-    hash = abandoned?.reduce(mix, hash) ?? hash;
-    previous = record;
+    previous = range;
+    const nodes =
+      spares !== undefined && spares.from < to ? [...spares.nodes, ...abandoned] : abandoned;
+    if (nodes.length === 0) continue;
+    // The stored value includes these nodes once for each epoch.
+    const countBelow = (at: number): number => epochs.sealed.countStartedBy(at - 1);
+    const count = end < 0 ? 1 : countBelow(Math.min(end, to)) - countBelow(start);
+    for (let index = 0; index < count; index += 1) hash = nodes.reduce(mix, hash);
   }
-  return mix(hash, previous?.epoch ?? 0);
+  return mix(hash, epochContaining(epochs, to - 1)?.epoch ?? 0);
 }
 
 const tableHashes = new WeakMap<CopysetList, number>();

@@ -99,7 +99,7 @@ function memoryMetrics({ broker }: MetricSources): Metric[] {
     ),
     gauge(
       "metadata_weight_bytes",
-      "Estimated memory of the cluster's topics, chunks, ranges, configs, ACLs, quotas and users.",
+      "Estimated memory of the cluster's topics, epochs, chunks, ranges, configs, ACLs, quotas and users.",
       () => Object.entries(metadataWeightsOf(broker.image)),
       "kind",
     ),

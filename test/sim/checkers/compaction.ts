@@ -151,7 +151,7 @@ function* chunksOf(cluster: Cluster, image = cluster.image) {
         const label = `chunk ${epoch}-${sequence} of ${topic.name}/${name.partition}`;
         // The oldest epoch stands for those that compaction has removed.
         const epochs = image.epochsOf(slot);
-        const at = Math.max(end - 1, epochs.epochs[0]?.start ?? 0);
+        const at = Math.max(end - 1, epochs.ranges[0]?.start ?? 0);
         const owner = epochContaining(epochs, at) ?? fail(`${label} has no epoch`);
         const copyset = replicasAt(owner.placement, end - 1);
         const { width } = owner.placement.table;

@@ -19,6 +19,7 @@ import {
   epochContaining,
   type PartitionEpochs,
   reassignedPlacement,
+  listEpochs,
 } from "../../../src/contracts/log/epochs.ts";
 import { copysetsOf } from "../../../src/core/metadata/placement/failure_domains.ts";
 import type { Cluster } from "../cluster.ts";
@@ -70,8 +71,10 @@ export function checkStriping(scenario: Scenario): Checker {
   }
 
   function checkSwitch(slot: Slot, before: PartitionEpochs, after: PartitionEpochs): void {
-    const switched = after.epochs.filter(({ epoch, placement }) => {
-      const old = before.epochs.find((each) => each.epoch === epoch && each.state === "sealed");
+    const switched = listEpochs(after).filter(({ epoch, placement }) => {
+      const old = listEpochs(before).find(
+        (each) => each.epoch === epoch && each.state === "sealed",
+      );
       return old !== undefined && !samePlacement(old.placement, placement);
     });
     if (switched.length === 0 || image.uncleanElectionOf(slot) !== undefined) return;

@@ -18,6 +18,8 @@ import {
   epochRecord,
   epochContaining,
   type PartitionEpochs,
+  listEpochs,
+  packEpochs,
 } from "../../../src/contracts/log/epochs.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot } from "../../../src/base/ids.ts";
 import { Random } from "../../../src/base/random.ts";
@@ -227,7 +229,7 @@ export class Explorer implements Registry {
       durability: "fsync",
       placement,
       reassignment: null,
-      epochs: [first],
+      ...packEpochs([first]),
     };
     const log: Change[] = nodes.map((node) => {
       const record = { node, incarnation: node + 1, state: "active", isLimbo: false } as const;
@@ -272,7 +274,7 @@ export class Explorer implements Registry {
 
   #share(epochs: PartitionEpochs): void {
     shared.add(epochs);
-    for (const record of epochs.epochs) shared.add(record);
+    for (const record of epochs.ranges) shared.add(record);
   }
 
   message(from: NodeId, to: NodeId, message: PeerMessage): number {
@@ -473,7 +475,11 @@ export class Explorer implements Registry {
     const metadata = this.#extendLog(state.metadata, "assign", (log) => {
       const epochs = latestEpochs(log);
       const record = epochOf(2, 1, "recovering");
-      const next = { ...epochs, current: record.epoch, epochs: [...epochs.epochs, record] };
+      const next = {
+        ...epochs,
+        current: record.epoch,
+        ...packEpochs([...listEpochs(epochs), record]),
+      };
       return { kind: "partition", slot, epochs: next };
     });
     return { ...state, metadata };
@@ -497,7 +503,7 @@ export class Explorer implements Registry {
       const sealed: EpochRecord = { ...first, state: "sealed", end };
       const opened: EpochRecord = { ...second, state: "open", start: end };
       const retained = end > 0 ? [sealed, opened] : [opened];
-      return { kind: "partition", slot, epochs: { ...epochs, epochs: retained } };
+      return { kind: "partition", slot, epochs: { ...epochs, ...packEpochs(retained) } };
     });
     take({ ...state, metadata });
   }

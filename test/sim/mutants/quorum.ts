@@ -106,7 +106,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "spare-with-stale-metadata",
     description: "a spare stores a batch that its next metadata may delete",
-    edits: [["src/core/replication/member.ts", "if (!isRecoveryKnown && (", "if (false && ("]],
+    edits: [["src/core/replication/member.ts", "if (!isRecoveryKnown &&", "if (false &&"]],
     test: [memberTests, "a spare stores nothing"],
     violation,
   },

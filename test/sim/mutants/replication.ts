@@ -580,8 +580,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "effects.truncate(slot, leaderEpoch(epoch - 1), offset(start));",
-        "void start;",
+        "effects.truncate(slot, leaderEpoch(next.epoch - 1), offset(next.start));",
+        "void next;",
       ],
     ],
     violation: /I12|I7|I6/,

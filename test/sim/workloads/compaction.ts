@@ -130,10 +130,10 @@ function watchOtherPasses(scenario: Scenario, table: Slot): void {
 function isPausedByOutage({ cluster, faultyNodes }: Scenario, slot: Slot): boolean {
   if (faultyNodes.size === 0) return false;
   const healthy = cluster.nodes.filter((node) => !faultyNodes.has(node)).map(({ id }) => id);
-  const { reassignment, placement: target, epochs } = cluster.image.epochsOf(slot);
+  const { reassignment, placement: target, ranges } = cluster.image.epochsOf(slot);
   return (
     (reassignment !== null && nodesetOf(target.table).some((id) => !healthy.includes(id))) ||
-    epochs.some(
+    ranges.some(
       ({ placement }) => minCopysetOverlap(placement.table, healthy) < placement.writeQuorum,
     )
   );

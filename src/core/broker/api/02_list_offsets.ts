@@ -13,6 +13,7 @@ import type {
   ListOffsetsRequest,
   ListOffsetsResponse,
 } from "../../../../proto/kafka/02_list_offsets.ts";
+import { epochContaining } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   type LeaderEpoch,
@@ -305,9 +306,7 @@ function recordResponse(
 
 /** The epoch that owns an offset: the last one that starts at or below it. -1 for old remote offsets. */
 function epochAt(broker: Broker, slot: Slot, at: Offset): LeaderEpoch | None {
-  let owner: LeaderEpoch | None = none;
-  for (const { epoch, start } of broker.image.chainOf(slot)) if (start <= at) owner = epoch;
-  return owner;
+  return epochContaining(broker.image.epochsOf(slot), at)?.epoch ?? none;
 }
 
 export const listOffsets = defineHandler<ListOffsetsRequest, ListOffsetsResponse>(

@@ -9,7 +9,7 @@ import type {
   DescribeCopysetsResponse,
 } from "../../../../proto/kafka/1000_describe_copysets.ts";
 import { type CopysetTable, samePlacement } from "../../../contracts/log/copyset.ts";
-import type { EpochRecord, PartitionEpochs } from "../../../contracts/log/epochs.ts";
+import type { EpochRange, PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
@@ -54,10 +54,10 @@ function handle(
   broker.reply(call, { tables, topics });
 }
 
-function rangesOf({ epochs }: PartitionEpochs, numberOf: NumberOf): readonly Range[] {
+function rangesOf(epochs: PartitionEpochs, numberOf: NumberOf): readonly Range[] {
   const ranges: Range[] = [];
-  let last: EpochRecord | undefined;
-  for (const each of epochs) {
+  let last: EpochRange | undefined;
+  for (const each of epochs.ranges) {
     // A recovering epoch has no start offset yet.
     if (each.start < 0) continue;
     if (last !== undefined && samePlacement(last.placement, each.placement)) continue;

@@ -15,6 +15,8 @@ import {
   type EpochRecord,
   epochContaining,
   type PartitionEpochs,
+  epochAfter,
+  listEpochs,
 } from "../../../contracts/log/epochs.ts";
 import type { NodeId, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
@@ -84,7 +86,11 @@ export interface GatewayApis {
   /** Null: unknown partition. */
   ListEpochs: {
     request: { topicId: TopicId; partition: number };
-    response: PartitionEpochs | null;
+    response:
+      | (Pick<PartitionEpochs, "logStart" | "placement" | "reassignment"> & {
+          epochs: EpochRecord[];
+        })
+      | null;
   };
   DescribeNodes: {
     request: Record<string, never>;
@@ -159,7 +165,7 @@ const handlers: {
     // The epochs of remote offsets are gone.
     const epoch =
       epochContaining(epochs, placementOffset) ??
-      (broker.partitions.reads.prefix.overlaps(slot, offset) ? epochs.epochs[0] : undefined);
+      (broker.partitions.reads.prefix.overlaps(slot, offset) ? epochAfter(epochs, 0) : undefined);
     if (epoch === undefined) return broker.reply(call, null);
     const copyset = copysetAt(epoch.placement, placementOffset);
     const offline = copyset.filter((node) => !isOnline(broker, node));
@@ -182,7 +188,10 @@ const handlers: {
     if (topic === undefined || broker.access.check(call, "Topic", topic.name) !== null)
       return broker.reply(call, null);
     const slot = topic.slotOf(call.request.partition);
-    broker.reply(call, slot === undefined ? null : broker.image.epochsOf(slot));
+    if (slot === undefined) return broker.reply(call, null);
+    const epochs = broker.image.epochsOf(slot);
+    const { logStart, placement, reassignment } = epochs;
+    broker.reply(call, { logStart, placement, reassignment, epochs: listEpochs(epochs) });
   },
   DescribeNodes(broker, call) {
     const { topicCount, partitionCount, index: metadataIndex } = broker.image;

@@ -29,6 +29,6 @@ export function isGracePeriodOver(broker: Broker, slot: Slot): boolean {
   // The newest epoch may use spares, or a lower write quorum.
   return broker.image
     .epochsOf(slot)
-    .epochs.slice(-1)
+    .ranges.slice(-1)
     .every(({ placement }) => lacksQuorum(placement));
 }

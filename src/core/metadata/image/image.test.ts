@@ -2,7 +2,7 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import type { PlannedCommand } from "../../../contracts/host/commands.ts";
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
-import type { PartitionEpochs } from "../../../contracts/log/epochs.ts";
+import { type PartitionEpochs, listEpochs } from "../../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   leaderEpoch,
@@ -234,7 +234,9 @@ function perform(fixture: MetadataFixture, of: Action): void {
 /** Table IDs are local to an image. */
 function withoutTableIds(epochs: PartitionEpochs): unknown {
   return JSON.parse(
-    JSON.stringify(epochs, (name, value: unknown) => (name === "id" ? undefined : value)),
+    JSON.stringify({ ...epochs, sealed: listEpochs(epochs) }, (name, value: unknown) =>
+      name === "id" ? undefined : value,
+    ),
   );
 }
 
@@ -252,7 +254,7 @@ function observableState(image: ClusterImage): unknown {
     partitions: [...topic.slots.keys()].map((i) => {
       const slot = topic.slotOf(i) ?? (-1 as Slot); // proof: below the length
       const epochs = withoutTableIds(image.epochsOf(slot));
-      return { epochs, since: image.leaderSinceOf(slot), chain: image.chainOf(slot) };
+      return { epochs, since: image.leaderSinceOf(slot) };
     }),
   }));
   const names = image.configs.names(ConfigResource.broker);
@@ -441,7 +443,7 @@ describe("metadata: 100,000 partitions", () => {
     return { fixture, bytes: fixture.image.partitionBytes };
   }
 
-  test("a partition costs at most 256 bytes, after a restart with records too", () => {
+  test("a partition takes at most 256 bytes of arrays, after a restart with records too", () => {
     const { fixture, bytes } = createLargeCluster();
     expect(bytes / count).toBeLessThan(128);
     fixture.start();
@@ -459,7 +461,7 @@ describe("metadata: 100,000 partitions", () => {
       })); // proof: constants in range
       fixture.run({ kind: "commit-seals", seals });
     }
-    expect(fixture.image.chainOf(fixture.slot("t9", 7)).length).toBe(2);
+    expect(fixture.image.epochsOf(fixture.slot("t9", 7)).sealed.count).toBe(1);
     expect(fixture.image.partitionBytes / count).toBeLessThan(256);
   });
 
@@ -493,8 +495,8 @@ describe("metadata: 100,000 partitions", () => {
     expect(observableState(buildImage(fixtureSettings, records))).toEqual(
       observableState(fixture.image),
     );
-    const oldest = () => fixture.image.epochsOf(fixture.slot("a", 7)).epochs[0];
-    expect(oldest()).toBe(oldest());
+    const starts = () => fixture.image.epochsOf(fixture.slot("a", 7)).sealed;
+    expect(starts()).toBe(starts());
   });
 
   test("the number of records does not grow with the number of partitions", () => {

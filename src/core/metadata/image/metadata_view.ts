@@ -33,13 +33,8 @@ import { QuotaTable } from "../access/quota_table.ts";
 import { Configs } from "../configs/configs.ts";
 import { Gaps } from "./gaps.ts";
 import { Reassignments } from "./reassignments.ts";
-import { partitionEpochs, renumberPlacements } from "./partition_epochs.ts";
-import {
-  type EpochEnd,
-  type EpochStart,
-  type PartitionState,
-  PartitionTable,
-} from "./partition_table.ts";
+import { partitionEpochs, renumberPlacements, withAbandoned } from "./partition_epochs.ts";
+import { type EpochEnd, type PartitionState, PartitionTable } from "./partition_table.ts";
 import { Placements, PlacementListBuilder } from "../placement/placement_table.ts";
 import { SortedNames } from "./sorted_names.ts";
 import { canCollide, collisionKey } from "./topic_names.ts";
@@ -210,6 +205,9 @@ export abstract class MetadataView {
   get rangesWeight(): number {
     return this.partitionTable.rangesWeight;
   }
+  get epochsWeight(): number {
+    return this.partitionTable.epochsWeight;
+  }
   /** The sum of `textWeightOf` over the topic names. */
   get topicNamesWeight(): number {
     return this.values.topicNamesWeight;
@@ -351,9 +349,6 @@ export abstract class MetadataView {
   isTransactional(slot: Slot): boolean {
     return this.partitionTable.transactional.has(slot);
   }
-  chainOf(slot: Slot): EpochStart[] {
-    return this.partitionTable.chainOf(slot);
-  }
   /** See `PartitionTable.epochEnd`. */
   epochEnd(slot: Slot, epoch: number, logEnd: Offset): EpochEnd {
     return this.partitionTable.epochEnd(slot, epoch, logEnd);
@@ -383,7 +378,7 @@ export abstract class MetadataView {
   placementsOf(slot: Slot): readonly Placement[] {
     const desired = this.placementOf(slot);
     if (!this.partitionTable.needsReassignment(slot)) return [desired];
-    const stored = this.epochsOf(slot).epochs.map(({ placement }) => placement);
+    const stored = this.epochsOf(slot).ranges.map(({ placement }) => placement);
     return [...new Set([desired, ...stored.reverse()])];
   }
   get rebalance(): RebalanceStatus {
@@ -453,7 +448,7 @@ export abstract class MetadataView {
     return this.partitionTable.stateOf(slot);
   }
 
-  /** Returns a copy of the partition's epoch history, for replication. */
+  /** Returns an immutable view of the partition's epochs, at a cost that follows its ranges. */
   epochsOf(slot: Slot): PartitionEpochs {
     const topic = this.slotTopic(slot);
     assert(topic !== undefined, "the partition exists");
@@ -462,7 +457,7 @@ export abstract class MetadataView {
     const reassignment = this.reassignmentTable.of(slot);
     const epochs = partitionEpochs(
       place,
-      this.partitionTable.sealedRecordsOf(slot, this.placementTable),
+      this.partitionTable.sealedOf(slot),
       this.placementTable,
       incarnation,
       topic.durability,
@@ -471,10 +466,7 @@ export abstract class MetadataView {
     const election = this.uncleanElections.get(slot);
     if (election === undefined) return epochs;
     const { epoch, abandoned, divergedTo } = election;
-    const records = epochs.epochs.map((each) =>
-      each.epoch <= epoch ? { ...each, abandoned } : each,
-    );
-    return { ...epochs, divergedTo, epochs: records };
+    return { ...withAbandoned(epochs, epoch, abandoned), divergedTo };
   }
   asEpoch(epoch: number): LeaderEpoch {
     return leaderEpoch(epoch);

@@ -1,19 +1,22 @@
 // Converts a partition's state in the partition table to the epoch history that replication uses.
 
-import type {
-  Durability,
-  EpochRecord,
-  Reassignment,
-  PartitionEpochs,
+import {
+  type Durability,
+  type EpochRecord,
+  type Reassignment,
+  type PartitionEpochs,
+  type EpochRange,
+  epochAfter,
+  epochContaining,
 } from "../../../contracts/log/epochs.ts";
-import { none, offset } from "../../../base/ids.ts";
+import type { SealedEpochs } from "./sealed_epochs.ts";
+import { none, offset, type NodeId } from "../../../base/ids.ts";
 import type { PartitionState } from "./partition_table.ts";
 import type { Placements } from "../placement/placement_table.ts";
 
-/** `epochs` has the sealed ones, and gets the others. */
 export function partitionEpochs(
   partition: Omit<PartitionState, "sealed">,
-  epochs: EpochRecord[],
+  sealed: SealedEpochs,
   placements: Placements,
   leaderIncarnation: number,
   durability: Durability,
@@ -22,8 +25,9 @@ export function partitionEpochs(
   // No spreads here: they are slow, and one record can bring every partition this way.
   const { epoch, leader, target, targetStart: start } = partition;
   const isOpen = target === epoch;
+  const unsealed: EpochRecord[] = [];
   if (!isOpen)
-    epochs.push({
+    unsealed.push({
       epoch: target,
       leader: partition.targetLeader,
       leaderIncarnation: 0,
@@ -33,7 +37,7 @@ export function partitionEpochs(
       state: "open",
       start,
     });
-  epochs.push({
+  unsealed.push({
     epoch,
     leader,
     leaderIncarnation,
@@ -43,12 +47,53 @@ export function partitionEpochs(
     state: isOpen ? "open" : "recovering",
     start: isOpen ? start : none,
   });
+  const ranges: EpochRange[] = [];
+  for (const range of sealed.ranges)
+    ranges.push({
+      epoch: range.epoch,
+      start: ranges.at(-1)?.end ?? sealed.starts.startAt(0),
+      end: range.end,
+      placement: placements.at(range.placement),
+      lossPossible: range.lossPossible,
+    });
+  for (const record of unsealed) ranges.push(record);
   const logStart = offset(
     Math.max(partition.logStart - partition.intoBatch, partition.prefix?.end ?? 0),
   );
   const placement = placements.at(partition.desired);
   const { isTransactional } = partition;
-  return { current: epoch, logStart, durability, isTransactional, placement, reassignment, epochs };
+  return {
+    current: epoch,
+    logStart,
+    durability,
+    isTransactional,
+    placement,
+    reassignment,
+    ranges,
+    sealed: sealed.starts,
+    unsealed,
+  };
+}
+
+/** Marks the epochs up to `epoch`, which may divide a range. */
+export function withAbandoned(
+  partition: PartitionEpochs,
+  epoch: number,
+  abandoned: readonly NodeId[],
+): PartitionEpochs {
+  const mark = <T extends EpochRange>(each: T): T =>
+    each.epoch <= epoch ? { ...each, abandoned } : each;
+  const boundary = epochAfter(partition, epoch)?.start ?? none;
+  const last = epochContaining(partition, boundary - 1);
+  const ranges = partition.ranges.flatMap((range) =>
+    last !== undefined && range.start < boundary && boundary < range.end
+      ? [
+          { ...range, epoch: last.epoch, end: boundary },
+          { ...range, start: boundary },
+        ]
+      : range,
+  );
+  return { ...partition, ranges: ranges.map(mark), unsealed: partition.unsealed.map(mark) };
 }
 
 /** Translates placement numbers between an image and a snapshot record, which has its own list. */

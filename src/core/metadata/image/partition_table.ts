@@ -1,5 +1,5 @@
 // The state of every partition, stored in typed arrays indexed by slot. At 60 bytes and no object
-// per partition, 100,000 idle partitions are cheap and one pass can update all of them. Placements
+// per new partition, 100,000 idle partitions are cheap and one pass can update all of them. Placements
 // are stored as numbers; see `Placements`.
 //
 // The epoch chain of a partition keeps only epochs that contain records:
@@ -39,20 +39,8 @@ import {
   isManifest,
   type RemoteLog,
 } from "../../../contracts/log/remote_log.ts";
-import { agesWeightOf, chunksWeightOf } from "../metadata_weights.ts";
-import type { EpochRecord } from "../../../contracts/log/epochs.ts";
-import type { Placements } from "../placement/placement_table.ts";
-
-export interface EpochStart {
-  readonly epoch: LeaderEpoch;
-  readonly start: Offset;
-}
-
-export interface SealedEpoch extends EpochStart {
-  readonly leader: NodeId;
-  readonly placement: number;
-  readonly lossPossible: boolean;
-}
+import { agesWeightOf, chunksWeightOf, epochsWeightOf } from "../metadata_weights.ts";
+import { type SealedEpoch, SealedEpochs } from "./sealed_epochs.ts";
 
 export interface EpochEnd {
   readonly epoch: LeaderEpoch | None;
@@ -84,9 +72,6 @@ export interface PartitionState {
 
 const undefinedEnd: EpochEnd = { epoch: none, end: none };
 const initialSlots = 64;
-const initialCells = 16;
-/** About 8 MB. With more sealed epochs, cells share an entry. */
-const cachedRecords = 65_536;
 
 export class PartitionTable {
   #count = 0;
@@ -113,21 +98,9 @@ export class PartitionTable {
   /** The weight of all tombstone ages and size ranges. */
   rangesWeight = 0;
   readonly #remoteLogs = new Map<Slot, RemoteLog>();
-  /** The cell of the newest sealed epoch, or -1. */
-  #sealed = new Int32Array(initialSlots);
-
-  // Sealed epochs: cells linked from newest to oldest; free ones are linked from #cellFree.
-  #cellEpoch = new Int32Array(initialCells);
-  #cellStart = new Float64Array(initialCells);
-  #cellLeader = new Int32Array(initialCells);
-  #cellPlacement = new Int32Array(initialCells);
-  /** 1 if `lossPossible`. */
-  #cellLoss = new Uint8Array(initialCells);
-  #cellOlder = new Int32Array(initialCells);
-  #cellCount = 0;
-  #cellFree = -1;
-  /** By cell. A failover lists a partition's epochs a dozen times, and an old partition has hundreds. */
-  readonly #records = new Map<number, EpochRecord>();
+  readonly #sealed: SealedEpochs[] = [];
+  /** The `epochsWeightOf` all partitions. */
+  epochsWeight = 0;
 
   /** One more than the highest slot, including those of deleted topics. */
   get count(): number {
@@ -139,10 +112,10 @@ export class PartitionTable {
     return this.#count - this.#released.length;
   }
 
-  /** Memory used by all columns. */
+  /** Memory used by all columns and epoch starts. */
   get bytes(): number {
-    const perSlot = 11 * 4 + 2 * 8;
-    return this.#topic.length * perSlot + this.#cellEpoch.length * (4 * 4 + 8 + 1);
+    const columnBytes = this.#topic.length * (10 * 4 + 3 * 8);
+    return this.#sealed.reduce((sum, { starts }) => sum + starts.bytes, columnBytes);
   }
 
   /** Adds a partition with epoch 1 open at offset 0. */
@@ -161,14 +134,13 @@ export class PartitionTable {
     this.#placement[at] = placement;
     this.#desired[at] = placement;
     this.#logStart[at] = 0;
-    this.#sealed[at] = -1;
+    this.#sealed[at] = SealedEpochs.empty;
     return slot(at);
   }
 
   remove(at: Slot): void {
     assert(this.topicOf(at) >= 0, "a slot is freed once");
-    this.#releaseFrom(i32At(this.#sealed, at));
-    this.#sealed[at] = -1;
+    this.#setSealed(at, SealedEpochs.empty);
     this.#intoBatch.delete(at);
     this.chunksWeight -= chunksWeightOf(this.prefixOf(at));
     this.rangesWeight -= agesWeightOf(this.prefixOf(at));
@@ -234,7 +206,7 @@ export class PartitionTable {
     this.chunksWeight += chunksWeightOf(retained) - chunksWeightOf(this.prefixOf(at));
     this.rangesWeight += agesWeightOf(retained) - agesWeightOf(this.prefixOf(at));
     this.#prefixes.set(at, retained);
-    if (prefix.isRemote) this.#dropTrimmed(at, f64At(this.#targetStart, at));
+    if (prefix.isRemote) this.#dropTrimmed(at);
   }
 
   remoteLogOf(at: Slot): RemoteLog {
@@ -267,16 +239,13 @@ export class PartitionTable {
    */
   foldEpochs(at: Slot): void {
     const { end, chunks } = this.prefixOf(at);
-    const target = { start: this.targetStartOf(at), placement: this.targetPlacementOf(at) };
-    const chain = [target, ...this.#sealedOf(at)].reverse();
+    const sealed = this.sealedOf(at);
     const firstChunkEnd = chunks[0]?.end ?? end;
-    let oldest = elementAt(chain, 0);
-    for (const next of chain.slice(1)) {
-      if (next.start >= end) break;
-      if (next.start >= firstChunkEnd && next.placement !== oldest.placement) break;
-      oldest = next;
-    }
-    this.#dropEpochs(at, target.start, oldest.start);
+    const kept = sealed.ranges.find((range, index) => {
+      const next = sealed.ranges[index + 1]?.placement ?? this.targetPlacementOf(at);
+      return range.end >= firstChunkEnd && next !== range.placement;
+    });
+    this.#setSealed(at, sealed.from(Math.min(end, kept?.end ?? end) - 1));
   }
 
   isOpen(at: Slot): boolean {
@@ -315,8 +284,7 @@ export class PartitionTable {
       used.add(i32At(this.#placement, at));
       used.add(i32At(this.#desired, at));
       used.add(i32At(this.#targetPlacement, at));
-      for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
-        used.add(i32At(this.#cellPlacement, cell));
+      for (const { placement } of elementAt(this.#sealed, at).ranges) used.add(placement);
     }
     return used;
   }
@@ -325,9 +293,7 @@ export class PartitionTable {
   needsReassignment(at: Slot): boolean {
     const desired = this.#desired[at];
     if (this.#targetPlacement[at] !== desired || this.#placement[at] !== desired) return true;
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
-      if (this.#cellPlacement[cell] !== desired) return true;
-    return false;
+    return this.sealedOf(at).ranges.some(({ placement }) => placement !== desired);
   }
 
   /** Whether the current epoch is open and has the desired placement. */
@@ -338,30 +304,24 @@ export class PartitionTable {
   /** Replaces the placements of the sealed epochs: by `moves`, or else all with the desired one. */
   completeReassignment(at: Slot, moves: ReadonlyMap<number, number> | null): void {
     assert(this.isOpenAsDesired(at), "the open epoch has the desired placement");
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
-      const from = i32At(this.#cellPlacement, cell);
-      this.#cellPlacement[cell] = moves === null ? this.desiredOf(at) : (moves.get(from) ?? from);
-    }
+    const replace = (from: number): number =>
+      moves === null ? this.desiredOf(at) : (moves.get(from) ?? from);
+    this.#setSealed(at, this.sealedOf(at).withPlacements(replace));
   }
 
   /** Whether any epoch has one of these placements. The desired placement does not count. */
   hasAnyPlacement(at: Slot, placements: Pick<ReadonlySet<number>, "has">): boolean {
     if (placements.has(i32At(this.#targetPlacement, at))) return true;
     if (placements.has(i32At(this.#placement, at))) return true;
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
-      if (placements.has(i32At(this.#cellPlacement, cell))) return true;
-    return false;
+    return this.sealedOf(at).ranges.some(({ placement }) => placements.has(placement));
   }
 
   /** The most recent placement that `isFormer` selects, or else the desired one. */
   formerOf(at: Slot, isFormer: (placement: number) => boolean): number {
     const target = i32At(this.#targetPlacement, at);
     if (isFormer(target)) return target;
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
-      const placement = i32At(this.#cellPlacement, cell);
-      if (isFormer(placement)) return placement;
-    }
-    return i32At(this.#desired, at);
+    const former = this.sealedOf(at).ranges.findLast(({ placement }) => isFormer(placement));
+    return former?.placement ?? this.desiredOf(at);
   }
 
   setDesired(at: Slot, placement: number): void {
@@ -420,11 +380,11 @@ export class PartitionTable {
     // At durability "os", a power loss may take records that were already uploaded.
     this.#truncateRemoteLog(at, end);
     if (end > f64At(this.#targetStart, at)) {
-      const { epoch, start } = this.#startOf(at);
+      const [epoch, start] = [this.targetOf(at), this.targetStartOf(at)];
       const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
       const sealed = { epoch, start, leader: nodeId(leader), placement, lossPossible };
-      this.#sealed[at] = this.#allocateCell(sealed, i32At(this.#sealed, at));
-      this.#dropTrimmed(at, end);
+      this.#setSealed(at, this.sealedOf(at).with(sealed, offset(end)));
+      this.#dropTrimmed(at);
     }
     this.#target[at] = i32At(this.#epoch, at);
     this.#targetStart[at] = end;
@@ -439,7 +399,7 @@ export class PartitionTable {
     this.#setLogStart(at, to, intoBatch);
     if (this.#prefixes.has(at)) this.setPrefix(at, this.prefixOf(at));
     if (this.#remoteLogs.has(at)) this.setRemoteLog(at, this.remoteLogOf(at));
-    this.#dropTrimmed(at, f64At(this.#targetStart, at));
+    this.#dropTrimmed(at);
     return true;
   }
 
@@ -447,13 +407,6 @@ export class PartitionTable {
     this.#logStart[at] = to;
     if (intoBatch > 0) this.#intoBatch.set(at, intoBatch);
     else this.#intoBatch.delete(at);
-  }
-
-  /** The epochs that contain retained offsets, oldest first. The last one is unsealed. */
-  chainOf(at: Slot): EpochStart[] {
-    const chain = [this.#startOf(at)];
-    for (const { epoch, start } of this.#sealedOf(at)) chain.push({ epoch, start });
-    return chain.reverse();
   }
 
   /**
@@ -465,57 +418,21 @@ export class PartitionTable {
     if (requested < 0 || requested > current) return undefinedEnd;
     const target = i32At(this.#target, at);
     if (requested >= target) return { epoch: leaderEpoch(target), end: logEnd };
-    let end = f64At(this.#targetStart, at);
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
-      const epoch = i32At(this.#cellEpoch, cell);
-      if (epoch <= requested) return { epoch: leaderEpoch(epoch), end: offset(end) };
-      end = f64At(this.#cellStart, cell);
-    }
+    const { starts } = this.sealedOf(at);
+    const count = starts.countUpTo(requested);
+    const end = count < starts.count ? starts.startAt(count) : this.targetStartOf(at);
+    if (count > 0) return { epoch: starts.epochAt(count - 1), end };
     // The epoch is older than all retained ones, so it ended at or before the oldest start.
     const oldest = Math.max(end, f64At(this.#logStart, at));
     return { epoch: leaderEpoch(requested), end: offset(oldest) };
   }
 
-  /** The sealed epochs, oldest first. A cached record is compared in full, so no change can outdate it. */
-  sealedRecordsOf(at: Slot, placements: Placements): EpochRecord[] {
-    const records: EpochRecord[] = [];
-    let end = this.targetStartOf(at);
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
-      const epoch = leaderEpoch(i32At(this.#cellEpoch, cell));
-      const start = offset(f64At(this.#cellStart, cell));
-      const leader = nodeId(i32At(this.#cellLeader, cell));
-      const placement = placements.at(i32At(this.#cellPlacement, cell));
-      const lossPossible = this.#cellLoss[cell] === 1;
-      let record = this.#records.get(cell % cachedRecords);
-      if (
-        record?.epoch !== epoch ||
-        record.start !== start ||
-        record.end !== end ||
-        record.leader !== leader ||
-        record.placement !== placement ||
-        record.lossPossible !== lossPossible
-      ) {
-        const state = "sealed";
-        record = {
-          epoch,
-          leader,
-          leaderIncarnation: 0,
-          placement,
-          end,
-          lossPossible,
-          state,
-          start,
-        };
-        this.#records.set(cell % cachedRecords, record);
-      }
-      records.push(record);
-      end = start;
-    }
-    return records.reverse();
+  sealedOf(at: Slot): SealedEpochs {
+    return elementAt(this.#sealed, at);
   }
 
   stateOf(at: Slot): PartitionState {
-    return Object.assign(this.unsealedStateOf(at), { sealed: this.#sealedOf(at) });
+    return Object.assign(this.unsealedStateOf(at), { sealed: this.sealedOf(at).list().reverse() });
   }
 
   unsealedStateOf(at: Slot): Omit<PartitionState, "sealed"> {
@@ -538,8 +455,6 @@ export class PartitionTable {
 
   /** Replaces the state of a partition with one from a snapshot. */
   restore(at: Slot, of: PartitionState): void {
-    this.#releaseFrom(i32At(this.#sealed, at));
-    this.#sealed[at] = -1;
     this.#remoteLogs.delete(at);
     this.#leader[at] = of.leader;
     this.#epoch[at] = of.epoch;
@@ -553,82 +468,19 @@ export class PartitionTable {
     this.#targetStart[at] = of.targetStart;
     this.#targetLeader[at] = of.targetLeader;
     this.#targetPlacement[at] = of.targetPlacement;
-    let newest = -1;
-    for (let i = of.sealed.length - 1; i >= 0; i -= 1) {
-      const sealed = of.sealed[i];
-      if (sealed !== undefined) newest = this.#allocateCell(sealed, newest);
-    }
-    this.#sealed[at] = newest;
+    this.#setSealed(at, SealedEpochs.of(of.sealed.toReversed(), of.targetStart));
   }
 
-  #startOf(at: Slot): EpochStart {
-    return { epoch: this.targetOf(at), start: this.targetStartOf(at) };
-  }
-
-  #sealedOf(at: Slot): SealedEpoch[] {
-    const sealed: SealedEpoch[] = [];
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
-      sealed.push({
-        epoch: leaderEpoch(i32At(this.#cellEpoch, cell)),
-        start: offset(f64At(this.#cellStart, cell)),
-        leader: nodeId(i32At(this.#cellLeader, cell)),
-        placement: i32At(this.#cellPlacement, cell),
-        lossPossible: this.#cellLoss[cell] === 1,
-      });
-    }
-    return sealed;
+  #setSealed(at: Slot, sealed: SealedEpochs): void {
+    this.epochsWeight += epochsWeightOf(sealed) - epochsWeightOf(this.sealedOf(at));
+    this.#sealed[at] = sealed;
   }
 
   /** Removes the sealed epochs whose offsets are all deleted, or remote except for the last one. */
-  #dropTrimmed(at: Slot, endOfNewest: number): void {
+  #dropTrimmed(at: Slot): void {
     const prefix = this.prefixOf(at);
     const logStart = Math.max(f64At(this.#logStart, at), prefix.isRemote ? prefix.end - 1 : 0);
-    this.#dropEpochs(at, endOfNewest, logStart);
-  }
-
-  /** Removes the sealed epochs that end at or below `below`. */
-  #dropEpochs(at: Slot, endOfNewest: number, below: number): void {
-    let end = endOfNewest;
-    let newer = -1;
-    let cell = i32At(this.#sealed, at);
-    while (cell >= 0 && end > below) {
-      end = f64At(this.#cellStart, cell);
-      newer = cell;
-      cell = i32At(this.#cellOlder, cell);
-    }
-    if (cell < 0) return;
-    // All older epochs end even earlier.
-    if (newer >= 0) this.#cellOlder[newer] = -1;
-    else this.#sealed[at] = -1;
-    this.#releaseFrom(cell);
-  }
-
-  #releaseFrom(newest: number): void {
-    let cell = newest;
-    while (cell >= 0) {
-      const older = i32At(this.#cellOlder, cell);
-      this.#cellOlder[cell] = this.#cellFree;
-      this.#cellFree = cell;
-      cell = older;
-    }
-  }
-
-  #allocateCell(sealed: SealedEpoch, older: number): number {
-    let cell = this.#cellFree;
-    if (cell >= 0) {
-      this.#cellFree = i32At(this.#cellOlder, cell);
-    } else {
-      cell = this.#cellCount;
-      if (cell === this.#cellEpoch.length) this.#growCells();
-      this.#cellCount += 1;
-    }
-    this.#cellEpoch[cell] = sealed.epoch;
-    this.#cellStart[cell] = sealed.start;
-    this.#cellLeader[cell] = sealed.leader;
-    this.#cellPlacement[cell] = sealed.placement;
-    this.#cellLoss[cell] = sealed.lossPossible ? 1 : 0;
-    this.#cellOlder[cell] = older;
-    return cell;
+    this.#setSealed(at, this.sealedOf(at).from(logStart));
   }
 
   #grow(): void {
@@ -645,16 +497,5 @@ export class PartitionTable {
     this.#placement = ensureCapacity(this.#placement, capacity);
     this.#desired = ensureCapacity(this.#desired, capacity);
     this.#logStart = ensureCapacity(this.#logStart, capacity);
-    this.#sealed = ensureCapacity(this.#sealed, capacity);
-  }
-
-  #growCells(): void {
-    const capacity = this.#cellEpoch.length * 2;
-    this.#cellEpoch = ensureCapacity(this.#cellEpoch, capacity);
-    this.#cellStart = ensureCapacity(this.#cellStart, capacity);
-    this.#cellLeader = ensureCapacity(this.#cellLeader, capacity);
-    this.#cellPlacement = ensureCapacity(this.#cellPlacement, capacity);
-    this.#cellLoss = ensureCapacity(this.#cellLoss, capacity);
-    this.#cellOlder = ensureCapacity(this.#cellOlder, capacity);
   }
 }

@@ -21,12 +21,22 @@ const smallChunksFraction = 1 / 8;
 /** The part of the limit that tombstone ages and size ranges can take. */
 const rangesFraction = 1 / 8;
 
-type MetadataKind = "topics" | "chunks" | "ranges" | "configs" | "acls" | "quotas" | "users";
+type MetadataKind =
+  | "topics"
+  | "epochs"
+  | "chunks"
+  | "ranges"
+  | "configs"
+  | "acls"
+  | "quotas"
+  | "users";
 
 /** The weight of each kind of metadata, in bytes. `topics` includes their partitions. */
 export function metadataWeightsOf(image: ClusterImage): Record<MetadataKind, number> {
   return {
     topics: image.partitionCount * partitionWeight + image.topicNamesWeight,
+    // A failover must not fail, so nothing reserves these. They leave less room for the other kinds.
+    epochs: image.epochsWeight,
     chunks: image.chunksWeight,
     ranges: image.rangesWeight,
     configs: image.configs.weight,

@@ -1,4 +1,5 @@
 import { describe, expect, test } from "bun:test";
+import { listEpochs } from "../../../contracts/log/epochs.ts";
 import { planMemory } from "../../../limits/memory_plan.ts";
 import type { Command, ConfigChange, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -707,7 +708,7 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
       { kind: "epochs-changed", slot: fixture.slot("t", 0) },
       { kind: "epochs-changed", slot: fixture.slot("t", 2) },
     ]);
-    expect(fixture.image.chainOf(fixture.slot("t", 0))).toEqual([
+    expect(listEpochs(fixture.image.epochsOf(fixture.slot("t", 0)))).toMatchObject([
       { epoch: 1, start: 0 },
       { epoch: 2, start: 10 },
     ] as never);

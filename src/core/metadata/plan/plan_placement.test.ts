@@ -339,7 +339,7 @@ describe("metadata: reassignment of sealed epochs", () => {
         incarnation: bootId,
         end: end(),
       };
-      const { placement, epochs } = image.epochsOf(slot);
+      const { placement, ranges: epochs } = image.epochsOf(slot);
       if (epochs.at(-1)?.placement !== placement)
         fixture.run({ kind: "soft-bumps", bumps: [bump] });
       for (const { node } of image.nodes()) {
@@ -406,7 +406,7 @@ describe("metadata: reassignment of sealed epochs", () => {
     )) {
       const slot = fixture.image.topicById(topic)?.slotOf(partition);
       if (slot === undefined) throw new Error("a partition without a slot");
-      for (const { placement } of fixture.image.epochsOf(slot).epochs)
+      for (const { placement } of fixture.image.epochsOf(slot).ranges)
         expect(nodesetOf(placement.table)).toContain(leader);
     }
   });
@@ -471,7 +471,7 @@ describe("metadata: reassignment of sealed epochs", () => {
     const oldest = () =>
       fixture.image
         .epochsOf(slot)
-        .epochs.slice(0, 1)
+        .ranges.slice(0, 1)
         .flatMap(({ placement }) => nodesetOf(placement.table));
     expect(oldest()).toEqual([leader, second, third] as never);
     catchUp(fixture);

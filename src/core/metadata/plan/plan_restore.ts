@@ -8,6 +8,7 @@
 // the node that runs the restore adds their deletion to the second entry.
 
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
+import { epochContaining } from "../../../contracts/log/epochs.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { leaderEpoch, type NodeId, offset, partitionIndex, type Slot } from "../../../base/ids.ts";
 import { metadataEntryBytesMax } from "../../../limits/limits.ts";
@@ -211,8 +212,7 @@ function restoredState(
   const [logStart, end] = [source.logStartOf(slot), offset(source.remoteEndOf(slot))];
   const epoch = leaderEpoch(source.epochOf(slot) + epochGap);
   // Consumers validate their committed offsets against the epoch of the last record (KIP-320).
-  const last =
-    end > logStart ? source.chainOf(slot).findLast(({ start }) => start < end) : undefined;
+  const last = end > logStart ? epochContaining(source.epochsOf(slot), end - 1) : undefined;
   return {
     leader,
     epoch,
@@ -227,6 +227,17 @@ function restoredState(
     targetStart: end,
     targetLeader: leader,
     targetPlacement: placement,
-    sealed: last === undefined ? [] : [{ ...last, leader, placement, lossPossible: false }],
+    sealed:
+      last === undefined
+        ? []
+        : [
+            {
+              epoch: last.epoch,
+              start: offset(last.start),
+              leader,
+              placement,
+              lossPossible: false,
+            },
+          ],
   };
 }

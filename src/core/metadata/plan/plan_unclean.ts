@@ -5,7 +5,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { Command, CommandResult } from "../../../contracts/host/commands.ts";
 import { replicaNodesOf } from "../../../contracts/log/copyset.ts";
-import { chunksOnly, type EpochRecord } from "../../../contracts/log/epochs.ts";
+import { chunksOnly, type EpochRange } from "../../../contracts/log/epochs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { conflictingReplicas, ReplicaStates } from "../image/replica_states.ts";
 import { groupByTopic } from "./plan_partitions.ts";
@@ -44,8 +44,8 @@ export function previewUncleanElection(
 ): UncleanPreview {
   const isOpen = image.epochStateOf(slot) === "open";
   const epoch = image.targetOf(slot) - Number(isOpen);
-  const records = image.epochsOf(slot).epochs.filter((each) => each.epoch <= epoch);
-  const nodes = [...new Set(records.flatMap(({ placement }) => replicaNodesOf(placement)))];
+  const ranges = image.epochsOf(slot).ranges.filter((each) => each.epoch <= epoch);
+  const nodes = [...new Set(ranges.flatMap(({ placement }) => replicaNodesOf(placement)))];
   const abandoned = nodes.filter((node) => !replicas.isOnline(node)).sort((a, b) => a - b);
   const conflicting = conflictingReplicas(image, slot);
   const survivors = nodes
@@ -59,14 +59,14 @@ export function previewUncleanElection(
           from === undefined || from === chunksOnly ? null : Math.max(from, image.logStartOf(slot)),
       };
     });
-  const isIncomplete = ({ placement, abandoned: before }: EpochRecord): boolean =>
+  const isIncomplete = ({ placement, abandoned: before }: EpochRange): boolean =>
     replicas.stateOf(slot, placement).deficit === placement.table.width &&
     replicaNodesOf(placement).some(
       (node) => abandoned.includes(node) && before?.includes(node) !== true,
     );
-  const before = records.at(-1)?.abandoned;
+  const before = ranges.at(-1)?.abandoned;
   const isNeeded = isOpen
-    ? records.some(isIncomplete)
+    ? ranges.some(isIncomplete)
     : before === undefined || abandoned.some((node) => !before.includes(node));
   let result = success;
   if (!replicas.isOnline(image.leaderOf(slot)))

@@ -11,7 +11,7 @@
 
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { run } from "../../../base/steps.ts";
-import type { EpochRecord, PartitionEpochs } from "../../../contracts/log/epochs.ts";
+import type { EpochRange, PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import {
   abortedPerPartitionMax,
   producerLoadsMax,
@@ -320,7 +320,7 @@ export class ProducerLoader implements PartitionFeature {
    * The offset below which no further header is awaited, because a read quorum has passed it. It is
    * also enough that every member has, unless the replay could then skip a lost marker.
    */
-  #settledTo(load: Load, epochs: readonly EpochRecord[], members: readonly NodeId[]): number {
+  #settledTo(load: Load, epochs: readonly EpochRange[], members: readonly NodeId[]): number {
     const ends = members.map((node) => this.#progressOf(load, node).next).sort((a, b) => b - a);
     const hasQuorumAt = (end: number): boolean =>
       isCovered(epochs, (node) => isConclusiveTo(load, node, end)) &&

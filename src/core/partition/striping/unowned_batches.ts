@@ -16,7 +16,7 @@
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { UnownedRule } from "../../../contracts/host/node_contract.ts";
 import { copysetCount, positionOf } from "../../../contracts/log/copyset.ts";
-import type { EpochRecord } from "../../../contracts/log/epochs.ts";
+import type { EpochRange } from "../../../contracts/log/epochs.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 
@@ -82,8 +82,8 @@ export class UnownedBatches implements PartitionFeature {
     const from = this.#disownedTo.get(slot) ?? 0;
     if (from === image.targetStartOf(slot)) return;
     this.#disownedTo.set(slot, image.targetStartOf(slot));
-    for (const epoch of image.epochsOf(slot).epochs) {
-      const rule = epoch.end > from ? ruleOf(epoch, settings.nodeId) : null;
+    for (const range of image.epochsOf(slot).ranges) {
+      const rule = range.end > from ? ruleOf(range, from, settings.nodeId) : null;
       if (rule === null) continue;
       this.#ownedSince.set(slot, image.index);
       effects.disk.disown(slot, rule);
@@ -91,13 +91,11 @@ export class UnownedBatches implements PartitionFeature {
   }
 }
 
-/** Null if the node is a replica of every batch of the sealed epoch. */
-function ruleOf(
-  { start, end: epochEnd, placement }: EpochRecord,
-  node: NodeId,
-): UnownedRule | null {
-  const { table, salt, shift, spares } = placement;
-  const end = spares?.nodes.includes(node) === true ? Math.min(epochEnd, spares.from) : epochEnd;
+/** Null if the node is a replica of every batch of the sealed range from offset `from` on. */
+function ruleOf(range: EpochRange, from: number, node: NodeId): UnownedRule | null {
+  const { table, salt, shift, spares } = range.placement;
+  const start = Math.max(range.start, from);
+  const end = spares?.nodes.includes(node) === true ? Math.min(range.end, spares.from) : range.end;
   const isForeign = Uint8Array.from({ length: copysetCount(table) }, (_, copyset) =>
     Number(positionOf(table, copyset, node) < 0),
   );

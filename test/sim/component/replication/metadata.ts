@@ -14,6 +14,7 @@ import {
   epochRecord,
   type PartitionEpochs,
   unsealedEpoch,
+  listEpochs,
 } from "../../../../src/contracts/log/epochs.ts";
 import { type NodeId, type Offset, partitionIndex, type Slot } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
@@ -144,7 +145,7 @@ export class Metadata {
     this.history[slot] = history;
     const opened = this.opened[slot] ?? new Map<number, Placement>();
     this.opened[slot] = opened;
-    for (const record of epochs.epochs) {
+    for (const record of listEpochs(epochs)) {
       const { epoch, placement, state } = record;
       const previous = history.get(epoch);
       history.set(epoch, record);
