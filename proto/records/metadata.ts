@@ -134,6 +134,9 @@ export const scramUser = {
   }),
 };
 
+/** The node has restarted, and has yet to compare its replicas. Needs feature level 6. */
+const isUnproven = bool.tag(14);
+
 const registration = {
   node,
   /** The advertised Kafka address. */
@@ -163,6 +166,7 @@ const registration = {
   isLimbo: bool,
   /** In limbo, but synced data survived: only topics with durability "os" are affected. */
   isSyncedDataIntact: bool,
+  isUnproven,
 };
 
 /** The first record of every cluster. */
@@ -187,6 +191,7 @@ const NodeStateRecord = record("NodeStateRecord", {
   /** Index in `nodeStates`. */
   state: int8,
   isLimbo: bool,
+  isUnproven,
   ...nodeMarks,
 });
 
@@ -337,6 +342,8 @@ export const gap = {
   limboEpoch: int32.tag(0),
   divergedTo: int64.tag(1),
   conflictEpoch: int32.tag(2),
+  committedTo: int64.tag(3),
+  committedEpoch: int32.tag(4),
 };
 
 /**

@@ -422,8 +422,6 @@ export const recoveryOffsetBytesMax = 16 * 1024 * 1024;
  * Offsets that a repair compares in one round. Each may be a batch, taking 24 bytes in a digest.
  */
 export const repairOffsetsMax = 2 ** 15;
-/** Digests and lists of missing batches that repair jobs keep while they are queued. */
-export const repairWaitingBytesMax = 16 * 1024 * 1024;
 /** Default repair throttle per node and direction: 90 MB/s. */
 export const repairBytesPerMs = 90_000;
 /** A smaller batch counts as this many bytes toward the throttle, because it costs as much CPU. */
@@ -431,8 +429,8 @@ export const repairBatchCostMin = 2048;
 /** The last offsets of an epoch, where a leader that failed may have left an unreported gap. */
 export const repairTailOffsets = 4096;
 /** A small gap takes three round trips, and a node that was away has one in every partition. */
-export const repairUrgentQueues = 16;
-/** The longest time that a repair job runs while others wait. */
+export const repairTasksMax = 16;
+/** The longest time that a repair task runs before it counts as slow. */
 export const repairTurnMs = 1000;
 
 /** Idempotency keys that a partition remembers however old they are, unless memory is short. */

@@ -79,13 +79,17 @@ test("health: a replica that lacks only chunks is out of sync, and copies them u
   cluster.tickUntil(() => chunks.scrubbedBytes > 600_000);
 });
 
-test("health: restarting the follower of an idle partition does not change the ISR", () => {
+test("health: the restarted follower of an idle partition proves itself without a gap", () => {
   const { cluster, victim, isInSync, isReady, stop } = start();
   cluster.fill(3);
+  cluster.tick(2000);
   stop(victim);
   cluster.tick(2000);
   cluster.restart(victim);
-  expect([isInSync(victim), isReady(victim)]).toEqual([true, true]);
+  const { index } = cluster.image;
+  expect([isInSync(victim), isReady(victim)]).toEqual([false, false]);
+  cluster.tick(300);
+  expect([isInSync(victim), isReady(victim), cluster.image.index - index]).toEqual([true, true, 1]);
 });
 
 test("health: a follower that lagged for minutes rejoins the ISR within seconds of recovering", () => {

@@ -292,6 +292,8 @@ test("no spare: a batch that failed early and then commits does not complete its
   cluster.tick(1200, 50);
   cluster.configure("topic", "min.insync.replicas", "2");
   cluster.restart(follower);
+  // The follower was the controller, whose successor has yet to reach the leader.
+  for (let i = 0; i < 100; i += 1) cluster.tickControl();
   cluster.tickUntil(() => cluster.readAll()[0] === 4);
   expect(codesOf(call)).toBeUndefined();
   node.autoSync = true;

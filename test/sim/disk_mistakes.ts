@@ -3,6 +3,7 @@
 
 import { conflictingReplicas } from "../../src/core/metadata/metadata.ts";
 import { findMembershipProblem } from "./checkers/convergence.ts";
+import { awaitCatchUp } from "./checkers/isr.ts";
 import type { SimNode } from "./node/node.ts";
 import { addressOf } from "./node/transport.ts";
 import type { Scenario } from "./scenario.ts";
@@ -126,6 +127,7 @@ export function planDiskMistakes(scenario: Scenario): () => void {
       scenario.nodeWithWrongDisk = name === "clone" ? null : node.id;
       diskMistakes[name]?.(scenario, node, snapshot);
       run(scenario, 200);
+      awaitCatchUp(scenario);
     }
   };
 }

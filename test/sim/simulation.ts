@@ -14,7 +14,7 @@
 import { checkChunks } from "./checkers/compaction.ts";
 import { awaitConvergence, checkUnfencing } from "./checkers/convergence.ts";
 import { checkErrorLogs } from "./checkers/error_logs.ts";
-import { checkIsr } from "./checkers/isr.ts";
+import { awaitCatchUp, checkIsr } from "./checkers/isr.ts";
 import { checkLimbo } from "./checkers/limbo.ts";
 import { checkLogs } from "./checkers/logs.ts";
 import { checkMetadata } from "./checkers/metadata.ts";
@@ -127,6 +127,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
   if (parameters.outage !== "none") countLostDomains(scenario);
   const makeDiskMistakes = planDiskMistakes(scenario);
   injectFaults(scenario);
+  awaitCatchUp(scenario);
   makeDiskMistakes();
   if (parameters.outage !== "none") runOutage(scenario);
 

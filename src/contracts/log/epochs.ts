@@ -95,7 +95,7 @@ export function reassignmentNodes(
 export interface Gap {
   readonly node: NodeId;
   readonly from: number;
-  /** The replica cannot repair the gap before this epoch is sealed. 0 if it need not wait. */
+  /** Until this epoch is sealed, only its leader knows where the gap ends. 0 if the replica knows. */
   readonly epoch: number;
   /**
    * The replica may have lost batches of epochs up to this one, and stays in limbo for this partition
@@ -106,6 +106,14 @@ export interface Gap {
   readonly divergedTo?: number;
   /** The replica keeps committed batches beyond the end of this epoch, and serves nothing. 0: none. */
   readonly conflictEpoch?: number;
+  /** A high watermark that the replica may have acknowledged and lost, and its epoch. 0: none. */
+  readonly committedTo?: number;
+  readonly committedEpoch?: number;
+}
+
+export interface RecordedGap extends Required<Gap> {
+  /** Changes with every report, so that a replica cannot close a gap that it has not seen. */
+  readonly version: number;
 }
 
 /** A replica stores each of its committed batches that starts below `offset` (ADR 132). */
@@ -121,6 +129,9 @@ export const chunksOnly = Number.MAX_SAFE_INTEGER;
 
 /** Returns a gap that includes both. They must be of the same replica. */
 export function mergeGaps(a: Gap, b: Gap = a): Required<Gap> {
+  const committedEpoch = Math.max(a.committedEpoch ?? 0, b.committedEpoch ?? 0);
+  const committedIn = (gap: Gap): number =>
+    gap.committedEpoch === committedEpoch ? (gap.committedTo ?? 0) : 0;
   return {
     node: a.node,
     from: Math.min(a.from, b.from),
@@ -128,6 +139,8 @@ export function mergeGaps(a: Gap, b: Gap = a): Required<Gap> {
     limboEpoch: Math.max(a.limboEpoch ?? 0, b.limboEpoch ?? 0),
     divergedTo: Math.max(a.divergedTo ?? 0, b.divergedTo ?? 0),
     conflictEpoch: Math.max(a.conflictEpoch ?? 0, b.conflictEpoch ?? 0),
+    committedTo: Math.max(committedIn(a), committedIn(b)),
+    committedEpoch,
   };
 }
 

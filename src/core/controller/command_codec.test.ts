@@ -223,6 +223,8 @@ const commands: ByKind<Command> = {
         from: Number.MAX_SAFE_INTEGER,
         epoch,
         conflictEpoch: 1,
+        committedTo: 0,
+        committedEpoch: 0,
         limboEpoch: 2,
         divergedTo: 5,
       },

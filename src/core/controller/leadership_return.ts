@@ -15,6 +15,7 @@ import {
   type ClusterImage,
   hasOnlineQuorum,
   hasRecords,
+  isCaughtUp,
   leaderPool,
   type Node,
 } from "../metadata/metadata.ts";
@@ -106,7 +107,7 @@ function canMoveStripes(image: ClusterImage, slot: Slot): boolean {
 function isReady(image: ClusterImage, slot: Slot, node: NodeId): boolean {
   if (image.epochStateOf(slot) !== "open" || !hasOnlineQuorum(image, slot)) return false;
   if (preferredLeaderOf(image, slot) !== null) return hasRecords(image, slot, node);
-  return image.gaps.find(slot, node) === undefined;
+  return isCaughtUp(image, slot, node);
 }
 
 /** Takes partitions from the nodes that lead more than the mean, spread over the topics. */

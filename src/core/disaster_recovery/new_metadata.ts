@@ -55,6 +55,7 @@ export function newClusterImage(
     bootCount: 0,
     logPosition: toLogPosition(0),
     isLimbo: false,
+    isUnproven: false,
     isDiskImpaired: false,
     isCoordinatorOnly: false,
     fullness: 0,

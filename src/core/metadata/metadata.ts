@@ -80,6 +80,7 @@ export {
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   describeOldLevel,
+  catchUpLevel,
   featureLevelMax,
   featureLevelMin,
   featureName,
@@ -98,6 +99,7 @@ export {
 export {
   hasOnlineQuorum,
   hasRecords,
+  isCaughtUp,
   minIsrOf,
   conflictingReplicas,
   ReplicaStates,

@@ -2,7 +2,7 @@
 // or in its own replicas, and reports its own gaps closed once repair has finished.
 
 import type { PartitionName } from "../../contracts/host/commands.ts";
-import { type Gap, mergeGaps } from "../../contracts/log/epochs.ts";
+import { type Gap, mergeGaps, type RecordedGap } from "../../contracts/log/epochs.ts";
 import type { Slot } from "../../base/ids.ts";
 import { retryIntervalMs } from "../../limits/limits.ts";
 import type { Environment } from "./environment.ts";
@@ -11,14 +11,14 @@ const partitionsPerCommandMax = 2048;
 
 export class IsrReporter {
   readonly #env: Environment;
-  readonly #hasClosed: (slot: Slot, gap: Gap) => boolean;
+  readonly #hasClosed: (slot: Slot, gap: RecordedGap) => boolean;
   readonly #unreported = new Map<string, { readonly slot: Slot; readonly gap: Required<Gap> }>();
   /** Partitions in which this node has a gap, in the order of their next check. */
   readonly #outOfSync = new Set<Slot>();
   /** Infinite while a command is in flight. */
   #nextReportAt = 0;
 
-  constructor(env: Environment, hasClosed: (slot: Slot, gap: Gap) => boolean) {
+  constructor(env: Environment, hasClosed: (slot: Slot, gap: RecordedGap) => boolean) {
     this.#env = env;
     this.#hasClosed = hasClosed;
   }

@@ -20,7 +20,7 @@
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { RetentionLimits } from "../../contracts/host/commands.ts";
-import type { Gap } from "../../contracts/log/epochs.ts";
+import type { RecordedGap } from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   type LeaderEpoch,
@@ -171,7 +171,9 @@ export class Partitions {
     const bucket = features.register(new RemoteIo(env, lease));
     this.chunks = features.register(new ChunkReplicas(env, peers, lease, this));
     const prefix = new PrefixReads(env, this.chunks, lease, bucket);
-    this.timeLookups = features.register(new TimeLookups(env, peers, prefix));
+    this.timeLookups = features.register(
+      new TimeLookups(env, peers, prefix, (slot) => this.isProven(slot)),
+    );
     // A former leader that is no longer a replica does not learn of a truncation.
     const committedTo = (slot: Slot): Offset =>
       this.isOpen(slot) || this.isStored(slot) ? this.highWatermarkOf(slot) : offset(0);
@@ -237,6 +239,10 @@ export class Partitions {
   isInLimbo(slot: Slot): boolean {
     return this.roles.started.member.limboEpochOf(slot) !== 0;
   }
+  /** Whether the local replica is known to have every batch that it has ever acknowledged. */
+  isProven(slot: Slot): boolean {
+    return !this.isInLimbo(slot) && this.roles.started.catchUp.isProven(slot);
+  }
   /** Whether this process has stored a batch of the partition from an idempotent producer. */
   hasStoredProducers(slot: Slot): boolean {
     return this.#host.idempotent.has(slot);
@@ -295,7 +301,7 @@ export class Partitions {
   /** Null until this boot is registered. */
   get replication(): Pick<
     Replicator,
-    "repair" | "repairSource" | "windows" | "blockedSlots"
+    "catchUp" | "repair" | "repairSource" | "windows" | "blockedSlots"
   > | null {
     return this.roles.replicator;
   }
@@ -510,14 +516,12 @@ export class Partitions {
     );
   }
 
-  #hasClosed(slot: Slot, gap: Gap): boolean {
+  #hasClosed(slot: Slot, gap: RecordedGap): boolean {
     if (!this.isStored(slot))
-      return !((gap.conflictEpoch ?? 0) > 0
-        ? this.#keepsStream(slot)
-        : this.streams.isAssigned(slot));
+      return !(gap.conflictEpoch > 0 ? this.#keepsStream(slot) : this.streams.isAssigned(slot));
     const hasBatches = this.isLocal(slot)
       ? !this.isInLimbo(slot)
-      : this.roles.started.repair.hasClosed(slot, gap);
+      : this.roles.started.catchUp.hasClosed(slot, gap, this.#host);
     return hasBatches && this.chunks.isComplete(slot);
   }
 

@@ -16,6 +16,7 @@ import {
   flag,
   type Frame,
   type MessagesOf,
+  isProven,
   mapped,
   numberAt,
   numbers,
@@ -92,7 +93,7 @@ export const messageTables = {
   /** Requests the newest producer snapshot. */
   "snapshot-request": { type: 18, fields: { request } },
   /** `at` is 0 if there is none. Unless `isConclusive`, the member may have lost a newer one. */
-  "snapshot-response": { type: 19, fields: { request, isConclusive: flag, ...snapshot } },
+  "snapshot-response": { type: 19, fields: { request, isConclusive: flag, isProven, ...snapshot } },
   /** Requests the headers of the batches with base offsets in [from, limit). */
   "headers-request": { type: 20, fields: { request, ...range } },
   /** One page, as in `HeadersOutcome`. The next starts at `next`, which is 0 after an I/O error. */
@@ -114,7 +115,10 @@ export const messageTables = {
     },
   },
   /** `batch` is decompressed, or empty if nothing matches. */
-  "lookup-response": { type: 23, fields: { request, isConclusive: flag, batch: payload } },
+  "lookup-response": {
+    type: 23,
+    fields: { request, isConclusive: flag, isProven, batch: payload },
+  },
 
   // broker/leader_probes.ts
   ping: { type: 24, fields: { request } },

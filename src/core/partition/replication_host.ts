@@ -21,6 +21,8 @@ import {
   hasProducer,
 } from "../../wire/batch.ts";
 import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
+import { catchUpLevel } from "../metadata/metadata.ts";
+import { isOrphan } from "./coverage.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
 import type { IsrReporter } from "./isr_reporter.ts";
@@ -61,6 +63,10 @@ export class ReplicationHost implements ReplicationEffects {
     this.#peers = peers;
     this.#disk = disk;
     this.#streams = streams;
+  }
+
+  get repairsByOffsets(): boolean {
+    return this.#env.image.featureLevel >= catchUpLevel;
   }
 
   get isProposing(): boolean {
@@ -138,9 +144,11 @@ export class ReplicationHost implements ReplicationEffects {
     this.#env.effects.disk.replicas.readBatches(request, slot, at, limit, bytesMax, purpose);
   }
 
-  *splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch> {
+  *splitBatches(slot: Slot, run: ReplicaBatch): Iterable<ReplicaBatch> {
+    const epochs = this.#env.image.epochsOf(slot);
     for (const batch of batchesOf(run.batch)) {
       const view = viewOf(batch);
+      if (isOrphan(epochs, view, 0)) return;
       const base = offset(batchBaseOffset(view, 0));
       yield { base, count: batchEndOffset(view, 0) - base, checksum: batchCrc(view, 0), batch };
     }

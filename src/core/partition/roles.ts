@@ -157,7 +157,7 @@ export class Roles {
     if (change.kind === "isr-changed") {
       this.#logs.isr.onIsrChange(change.slot);
       if (this.#logs.isStored(change.slot)) this.#applyGap(change.slot);
-      return this.#prioritizeGap(change.slot);
+      return this.#catchUp(change.slot);
     }
     if (keepsEpochs && "slot" in change && this.#isIdle(change.slot)) {
       this.#reconfigured.add(change.slot);
@@ -191,10 +191,13 @@ export class Roles {
     this.replicator = replicator;
     this.#parts.onStarted();
     for (const each of image.nodes()) replicator.applyNode(each, this.#host);
+    const hasRestarted = record.bootCount > 1 && image.nodeCount > 1;
     for (let index = 0; index < image.slotCount; index += 1) {
       const slot = slotOf(index);
       if (record.isLimbo && this.#logs.streams.isAssigned(slot))
         this.#epochsAtRegistration.set(slot, image.epochsOf(slot));
+      if (hasRestarted && this.#logs.streams.isAssigned(slot) && !this.#logs.isLocal(slot))
+        replicator.catchUp.requireProof(slot, image.targetOf(slot));
       this.#logs.streams.openEventually(slot, Infinity);
     }
     for (const feature of this.#logs.features.all) feature.onNodeRegistered?.();
@@ -239,9 +242,9 @@ export class Roles {
     if (gap !== undefined) this.started.applyGap(slot, gap);
   }
 
-  #prioritizeGap(slot: Slot): void {
+  #catchUp(slot: Slot): void {
     const gap = this.#env.image.gaps.find(slot, this.#env.settings.nodeId);
-    if (gap !== undefined) this.replicator?.repair.prioritize(slot, gap.from);
+    if (gap !== undefined) this.replicator?.catchUp.applyGap(slot, gap);
   }
 
   #isIdle(slot: Slot): boolean {
@@ -273,8 +276,12 @@ export class Roles {
       return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     }
     if (!this.#logs.isStored(slot)) {
-      if (this.#epochsAtRegistration.has(slot) && !this.#logs.streams.isAssigned(slot))
+      const { catchUp } = this.replicator;
+      const isAwaited = this.#epochsAtRegistration.has(slot) || catchUp.unproven.has(slot);
+      if (isAwaited && !this.#logs.streams.isAssigned(slot)) {
         this.#epochsAtRegistration.delete(slot);
+        catchUp.remove(slot);
+      }
       return this.#logs.streams.openEventually(slot);
     }
     // Before the assignment, which a seal ends if it leaves this node's epoch empty.
@@ -299,7 +306,7 @@ export class Roles {
     const epochs = this.#env.image.epochsOf(slot);
     const previous = this.#leaderships[slot]?.leader;
     this.started.applyEpochs(slot, epochs, this.#host);
-    this.#prioritizeGap(slot);
+    this.#catchUp(slot);
     const leader = this.started.leaderOf(slot);
     const isSame =
       previous === undefined

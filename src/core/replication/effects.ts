@@ -56,10 +56,12 @@ export type Proposal =
       readonly slot: Slot;
       readonly since: number;
     }
-  /** This node has pulled every batch that it may have lost, and can leave limbo. */
+  /** This node has pulled every batch that it may have lost, or has a gap for it. */
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number };
 
 export interface ReplicationEffects {
+  /** Whether the feature level lets repair span epochs and work in the open one. */
+  readonly repairsByOffsets: boolean;
   /** Equal for the nodes that share a machine. */
   machineOf(node: NodeId): NodeId;
   /** `to` may be this node. */
@@ -80,7 +82,7 @@ export interface ReplicationEffects {
   /** Stages a fence after everything staged so far. Returns null if there is no space. */
   fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
   /**
-   * Lists the epoch's durable batches with base offsets in [from, to); completed by `onDigest`.
+   * Lists the durable batches of `epoch`, or `anyEpoch`, that start in [from, to); see `onDigest`.
    * With a `shift` of 0 it verifies and lists each batch. Otherwise it joins those of a block of
    * 2^shift offsets, from the indexes. Batches known to be corrupt are omitted and make it uncertain.
    */
@@ -108,8 +110,8 @@ export interface ReplicationEffects {
     bytesMax: number,
     purpose: ReadPurpose,
   ): void;
-  /** Splits the result of `readBatches` into single batches. */
-  splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch>;
+  /** Splits the result of `readBatches` into single batches. Ends before an orphan. */
+  splitBatches(slot: Slot, run: ReplicaBatch): Iterable<ReplicaBatch>;
   /** Discards orphans: batches at or above `from` that belong to `epoch` or an older one. */
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
   trim(slot: Slot, logStart: Offset): void;

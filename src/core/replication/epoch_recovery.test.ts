@@ -24,7 +24,14 @@ const batchResponse = {
 
 function sealed(...bases: number[]) {
   const digest = digestOf(...bases);
-  return { ...response, kind: "sealed", highWatermark: offset(0), limbo: false, digest } as const;
+  return {
+    ...response,
+    kind: "sealed",
+    highWatermark: offset(0),
+    limbo: false,
+    isProven: true,
+    digest,
+  } as const;
 }
 
 /** Only node 2 has offset 0, and the recovery has requested it from there. */

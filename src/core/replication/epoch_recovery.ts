@@ -42,6 +42,7 @@ import {
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../limits/limits.ts";
+import { type Evidence, evidenceOf, isAbsenceBelieved } from "./absence.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import {
   countAt,
@@ -130,7 +131,7 @@ export class EpochRecovery {
   private readonly offline: ReadonlySet<NodeId>;
   private readonly memory: RecoveryMemory;
   private readonly restarts: Restarts;
-  /** The absences of a member that has restarted after this time need confirmation. */
+  /** Below feature level 6, a member counts as proven if it last restarted before this time. */
   private readonly trustedUntil: number;
   /** When the end was first known only through the absences of restarted members. */
   private unconfirmedAt: number | null = null;
@@ -168,7 +169,7 @@ export class EpochRecovery {
     offline: ReadonlySet<NodeId>,
     memory: RecoveryMemory,
     restarts: Restarts,
-    restartEpoch: number,
+    trustedUntil: number,
   ) {
     const own = epochRecord(epochs, by);
     assert(own !== undefined, "the recovering epoch is in the chain");
@@ -182,7 +183,7 @@ export class EpochRecovery {
     this.offline = offline;
     this.memory = memory;
     this.restarts = restarts;
-    this.trustedUntil = restarts.now - (target.epoch > restartEpoch ? 0 : limits.restartWaitMs);
+    this.trustedUntil = trustedUntil;
     this.spareCandidates = nodesetOf(own.placement.table);
     this.epochs = epochs;
   }
@@ -435,18 +436,26 @@ export class EpochRecovery {
     const { restarts, responses } = this;
     const { placement } = this.target;
     const members = copysetAt(placement, at);
-    const absent = members.filter((node) => {
+    const needed = negativeQuorum(placement);
+    const evidenceFrom = (node: NodeId): Evidence => {
       const response = responses.get(node);
-      return response?.limbo === false && at < response.omittedFrom;
-    });
-    // The decision relies on the members that have been running the longest.
-    const times = Float64Array.from(absent, (node) => restarts.timeOf(node)).sort();
-    const restartedAt = elementAt(times, negativeQuorum(placement) - 1);
-    if (restartedAt <= this.trustedUntil) return true;
-    const since = (this.unconfirmedAt ??= restarts.now);
-    return (
-      !isOmitted &&
-      members.every((node) => responses.has(node) || !restarts.isAwaited(node, since, restartedAt))
+      if (response === undefined || at >= response.omittedFrom) return "none";
+      const isProven = response.isProven || restarts.timeOf(node) <= this.trustedUntil;
+      return evidenceOf(!response.limbo, isProven);
+    };
+    const isAnyAwaited = (): boolean => {
+      // The decision relies on the members that have been running the longest.
+      const absent = members.filter((node) => evidenceFrom(node) !== "none");
+      const times = Float64Array.from(absent, (node) => restarts.timeOf(node)).sort();
+      const since = (this.unconfirmedAt ??= restarts.now);
+      const isAwaited = (node: NodeId): boolean =>
+        !responses.has(node) && restarts.isAwaited(node, since, elementAt(times, needed - 1));
+      return isOmitted || members.some(isAwaited);
+    };
+    return isAbsenceBelieved(
+      evidenceFrom,
+      (counts) => members.filter(counts).length >= needed,
+      isAnyAwaited,
     );
   }
 

@@ -4,6 +4,7 @@ import { elementAt } from "../../base/arrays.ts";
 import type { Placement } from "../../contracts/log/copyset.ts";
 import {
   type EpochRecord,
+  type Gap,
   type PartitionEpochs,
   type VerifiedOffset,
   packEpochs,
@@ -85,6 +86,7 @@ export function digestOf(...bases: number[]): Float64Array {
 export class Fixture {
   readonly replicator: Replicator;
   readonly proposals: Proposal[] = [];
+  readonly gaps: Gap[] = [];
   /** The base offset of each staged batch. */
   readonly appended: number[] = [];
   /** Disk reads in flight, oldest first. */
@@ -102,7 +104,8 @@ export class Fixture {
   #staged = 0;
   #now = 0;
 
-  readonly effects: ReplicationEffects = {
+  readonly effects: ReplicationEffects & { repairsByOffsets: boolean } = {
+    repairsByOffsets: true,
     machineOf: (node) => node,
     send: (node, message) => this.#sent.push({ ...message, node }),
     canSend: (_, bytes) => bytes <= this.sendBufferRoom,
@@ -116,13 +119,13 @@ export class Fixture {
       this.reads.push({ request, from, to, shift }),
     readBatch: (request, _slot, _epoch, from) => this.reads.push({ request, from, to: from + 1 }),
     readBatches: (request, _slot, from, to) => this.reads.push({ request, from, to }),
-    splitBatches: (run) => [run],
+    splitBatches: (_slot, run) => [run],
     setVerified: (_slot, _epoch, verified) => (this.verified = verified),
     truncate: () => {},
     trim: () => {},
     propose: (proposal) => this.proposals.push(proposal),
-    reportGap: () => {},
-    isGapRecorded: () => true,
+    reportGap: (_slot, gap) => this.gaps.push(gap),
+    isGapRecorded: (_slot, node) => this.gaps.some((gap) => gap.node === node),
     pullMetadata: () => (this.metadataPulls += 1),
   };
 
@@ -131,6 +134,11 @@ export class Fixture {
     this.replicator = new Replicator(self, { ...replicationLimits, ...limits }, []);
     for (let node = 0; node < 6; node += 1) this.register(node, 1);
     if (epochs !== null) this.apply(epochs);
+  }
+
+  /** The partitions that have repair left. */
+  get pendingCount(): number {
+    return this.replicator.repair.backlog().partitions;
   }
 
   register(node: number, incarnation: number, state: "active" | "fenced" = "active"): void {

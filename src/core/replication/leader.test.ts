@@ -202,9 +202,10 @@ test("leader: a slow member gets one window of batches, and the rest after its u
   expect(node.replicator.windows.resentBytes).toBe(0);
 });
 
-/** Member 2 has missed offset 0. */
+/** Member 2 has missed offset 0, below feature level 6. */
 function withGap() {
   const { node, produce, acknowledge } = leading({ laggingMs: 100, gapEpochMsMin: 100 });
+  node.effects.repairsByOffsets = false;
   produce();
   acknowledge(0, [0, 1]);
   node.tick(100);

@@ -65,9 +65,15 @@ interface InFlight {
   sentAt: number;
 }
 
-/** The committed batches of the open epoch that the leader dropped before a member acknowledged them. */
+/**
+ * A member may lack committed batches of the open epoch in [from, to), because the leader dropped them
+ * unacknowledged or the member restarted. A `catch-up-request` that reaches `to` removes the entry.
+ */
 interface Missed {
   readonly from: Offset;
+  readonly to: Offset;
+  /** A restart alone is not reported as a gap. */
+  readonly isReported: boolean;
   readonly firstAt: number;
   readonly lastAt: number;
   /** The end of the member's send window at `lastAt`. */
@@ -93,7 +99,8 @@ export class Leader {
   /** Members too far behind to retain batches for. Any acknowledgment removes a member. */
   private lagging: readonly NodeId[] = noNodes;
   private readonly missed = new Map<NodeId, Missed>();
-  /** A member may have lost committed batches of the open epoch, which starts at `start`. */
+  /** Below feature level 6, a member can repair what it missed or lost only after a bump. */
+  private hasLaggedMember = false;
   private hasRestartedMember = false;
   private start: Offset;
   private openedAt: number;
@@ -310,12 +317,15 @@ export class Leader {
         if (!isOverdue && this.isAwaited(oldest)) return;
         for (const node of unacknowledgedBy(oldest)) {
           if (!this.isLagging(node)) this.lagging = [...this.lagging, node].sort((a, b) => a - b);
-          if (!this.missed.has(node))
+          if (this.missed.get(node)?.isReported !== true)
             effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
           if (oldest.epoch !== this.epoch) continue;
-          const { from = oldest.base, firstAt = now } = this.missed.get(node) ?? {};
+          const { from = oldest.base, to = 0, firstAt = now } = this.missed.get(node) ?? {};
+          this.hasLaggedMember = !effects.repairsByOffsets;
           this.missed.set(node, {
             from,
+            to: offset(Math.max(to, oldest.end)),
+            isReported: true,
             firstAt,
             lastAt: now,
             mark: this.windows.lastMarkOf(node),
@@ -398,7 +408,7 @@ export class Leader {
     if (this.hasRestartedMember) return true;
     if (!this.isAppending || this.isReleaseUrgent || this.lagging.length > 0) return true;
     const waitedMs = now - (this.window[0]?.firstSentAt ?? now);
-    return waitedMs >= Math.min(probeMs, laggingMs, leaderResignAfterMs) || this.missed.size > 0;
+    return waitedMs >= Math.min(probeMs, laggingMs, leaderResignAfterMs) || this.hasLaggedMember;
   }
 
   tick(now: number, effects: ReplicationEffects, heldBytesMax = Infinity): void {
@@ -407,7 +417,8 @@ export class Leader {
       this.propose(now, effects);
     this.evict(now, effects, heldBytesMax);
     this.resend(now, effects);
-    for (const [node, { mark }] of this.missed)
+    if (effects.repairsByOffsets) [this.hasLaggedMember, this.hasRestartedMember] = [false, false];
+    for (const [node, { mark }] of this.hasLaggedMember ? this.missed : [])
       this.windows.probe(node, this.slot, mark, now, effects);
     if (this.isReleaseUrgent && now - this.releasedAt >= this.limits.highWatermarkDelayMs)
       this.release(now, effects);
@@ -446,7 +457,7 @@ export class Leader {
   /** Whether ticks have no effect until the next input. */
   get isIdle(): boolean {
     if (this.isReleaseUrgent || this.hasRestartedMember) return false;
-    return this.window.length === 0 && this.missed.size === 0 && this.isAppending;
+    return this.window.length === 0 && !this.hasLaggedMember && this.isAppending;
   }
 
   /** Whether commits have stalled for so long that another replica should try to lead. */
@@ -492,14 +503,14 @@ export class Leader {
   }
 
   /**
-   * Whether an online member has missed batches. It can repair them only once the epoch is sealed.
+   * Whether an online member has missed batches, and the feature level requires a bump for their repair.
    * A gap counts once it is recorded: if the controller has failed too, a bump would stop all writes.
    *
    * A slow member first gets time to store what it was sent. The next epoch would fence those batches
    * off, and repair would pull them again.
    */
   hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
-    if (!this.isAppending) return false;
+    if (!this.isAppending || effects.repairsByOffsets) return false;
     if (this.hasRestartedMember) return true;
     const isDue = now - this.openedAt >= this.gapEpochMs;
     const { gapRecoveredMs } = this.limits;
@@ -528,9 +539,7 @@ export class Leader {
     this.releasedAt = now;
     const evictedTo = this.window[0]?.base ?? highWatermark;
     for (const to of recipients) {
-      const storedTo = this.hasRestartedMember
-        ? this.start
-        : (this.missed.get(to)?.from ?? evictedTo);
+      const storedTo = this.missed.get(to)?.from ?? evictedTo;
       const incarnation = this.incarnations.get(to) ?? 0;
       effects.send(to, { kind: "release", slot, epoch, highWatermark, storedTo, incarnation });
     }
@@ -605,6 +614,7 @@ export class Leader {
     this.isSoleReplica = isSoleMember(next.placement.table, this.node);
     this.state = "open";
     this.missed.clear();
+    this.hasLaggedMember = false;
     this.hasRestartedMember = false;
     this.start = this.highWatermark;
     this.openedAt = now;
@@ -639,13 +649,37 @@ export class Leader {
   }
 
   /**
-   * The node may run on an earlier copy of its disk, and can compare only sealed epochs. Returns whether
-   * a tick has to bump the epoch for that.
+   * The node may run on an earlier copy of its disk. Call with `discardAcks`, after which only its new
+   * process commits batches. Returns whether a tick has to bump the epoch.
    */
-  onRestart(node: NodeId): boolean {
-    this.hasRestartedMember ||=
-      this.highWatermark > this.start && hasMember(this.placement.table, node);
+  onRestart(node: NodeId, effects: ReplicationEffects): boolean {
+    const { start: from, highWatermark: to } = this;
+    if (to === from || !hasMember(this.placement.table, node)) return false;
+    const isReported = this.missed.get(node)?.isReported ?? false;
+    const never = { firstAt: -Infinity, lastAt: -Infinity, mark: unsent };
+    this.missed.set(node, { from, to, isReported, ...never });
+    this.hasRestartedMember = !effects.repairsByOffsets;
     return this.hasRestartedMember;
+  }
+
+  /** The message must be from the member's current incarnation; see `catch_up.ts`. */
+  onCatchUpRequest(
+    from: NodeId,
+    { slot, epoch, plannedTo, version, incarnation }: MessageOf<"catch-up-request">,
+    now: number,
+    effects: ReplicationEffects,
+  ): void {
+    if (epoch !== this.epoch) return;
+    const { to = 0, mark = unsent, firstAt = -Infinity } = this.missed.get(from) ?? {};
+    // A slow member first gets time to store what it was sent, or repair would pull that again.
+    if (now - firstAt < this.limits.gapRecoveredMs && this.windows.isPending(from, mark))
+      return this.windows.probe(from, slot, mark, now, effects);
+    // Otherwise the next batch would be dropped as soon as the others have committed it.
+    this.lagging = this.lagging.filter((node) => node !== from);
+    if (plannedTo >= to) this.missed.delete(from);
+    const target = offset(plannedTo >= to ? 0 : to);
+    assert(target <= this.highWatermark, "a target is committed");
+    effects.send(from, { kind: "catch-up-response", slot, epoch, target, version, incarnation });
   }
 
   /** Fails every uncommitted batch. The next leader may still recover them. */

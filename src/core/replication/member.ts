@@ -8,11 +8,13 @@
 import { dropFirst, elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { hasMember, isSoleMember } from "../../contracts/log/copyset.ts";
+import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import {
+  epochAfter,
+  epochContaining,
   epochRecord,
   type PartitionEpochs,
   unsealedEpoch,
-  epochAfter,
 } from "../../contracts/log/epochs.ts";
 import {
   leaderEpoch,
@@ -56,7 +58,7 @@ type Request<Kind extends PeerMessage["kind"]> = {
 type PendingRead =
   | Request<"seal">
   | Request<"batch-request">
-  | Request<"digest-request">
+  | (Request<"digest-request"> & { readonly isInLimbo: boolean; readonly isProven: boolean })
   | (Request<"read"> & {
       readonly epoch: number;
       readonly deadline: number;
@@ -136,6 +138,7 @@ export class Member {
     replica.storedFence = fence;
     replica.storedEpoch = epoch;
     replica.tailEpoch = epoch;
+    replica.storedHighWatermark = highWatermark;
     replica.raiseHighWatermark(highWatermark);
   }
 
@@ -187,10 +190,10 @@ export class Member {
     return this.replicas[slot]?.epochs;
   }
 
-  /** Whether a batch from the epoch's leader is staged, but not yet acknowledged. */
-  isStoring(slot: Slot, epoch: LeaderEpoch): boolean {
+  /** Whether a leader's batch that starts in [from, to) is staged, but not yet acknowledged. */
+  isStoring(slot: Slot, from: number, to: number): boolean {
     const isMatch = (ack: Ack): boolean =>
-      ack.slot === slot && ack.epoch === epoch && ack.kind !== "recovery-stored";
+      ack.slot === slot && ack.base >= from && ack.base < to && ack.kind !== "recovery-stored";
     return this.syncAcks.some(isMatch) || this.writeAcks.some(isMatch);
   }
 
@@ -382,6 +385,17 @@ export class Member {
     return true;
   }
 
+  /** Stages a batch that repair has pulled, which may pass the fence. Returns null if it cannot now. */
+  storeCommitted(slot: Slot, batch: ReplicaBatch, effects: ReplicationEffects): LogPosition | null {
+    const { epochs, highWatermark, truncatedHighWatermark } = this.replicaOf(slot);
+    const record = epochs === undefined ? undefined : epochContaining(epochs, batch.base);
+    assert(record !== undefined, "a committed batch has an epoch");
+    if (record.end < 0 && truncatedHighWatermark > 0) return null;
+    const committedTo = record.end < 0 ? highWatermark : record.end;
+    assert(batch.base + batch.count <= committedTo, "repair stores only committed batches");
+    return effects.append(slot, record.epoch, offset(committedTo), batch);
+  }
+
   private onProbe(
     from: NodeId,
     message: MessageOf<"window-probe">,
@@ -490,6 +504,8 @@ export class Member {
       target,
       highWatermark: isBehind ? offset(0) : this.highWatermarkOf(slot),
       limbo: !isConclusive || this.limboEpochOf(slot) >= target,
+      // Recovery looks only above the high watermark, so it needs no proof of the batches below.
+      isProven: target > this.replicaOf(slot).unprovenEpoch,
       incarnation: this.incarnation,
       digest,
     });

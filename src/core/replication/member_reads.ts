@@ -16,16 +16,20 @@ import {
   transferBytesPerMs,
 } from "../../limits/limits.ts";
 import { isReplicaAt } from "../../contracts/log/copyset.ts";
-import { epochRecord, epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import { epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
-import { type MessageOf, oneBlockShift, type ReadResult } from "./messages.ts";
+import { anyEpoch, type MessageOf, oneBlockShift, type ReadResult } from "./messages.ts";
 
 /** A read from disk returns at most about this much, unless its first batch is larger. */
 const expectedBytesMax = 1024 * 1024;
 /** No further waiting read starts while those on the disk expect this much for the same node. */
 const reservedBytesMax = 8 * expectedBytesMax;
+
+interface Proofs {
+  isProven(slot: Slot): boolean;
+}
 
 interface Read {
   readonly from: NodeId;
@@ -50,6 +54,7 @@ interface Backlog {
 export class MemberReads {
   private readonly node: NodeId;
   private readonly member: Member;
+  private readonly proofs: Proofs;
   /**
    * Milliseconds left for each batch that is being read or sent, by `transferKey`. A requester does
    * not know the batch's size and retries early, so its retries are ignored until then.
@@ -58,7 +63,8 @@ export class MemberReads {
   private readonly backlogs = new Map<NodeId, Backlog>();
   private now = 0;
 
-  constructor(node: NodeId, member: Member) {
+  constructor(node: NodeId, member: Member, proofs: Proofs) {
+    this.proofs = proofs;
     this.node = node;
     this.member = member;
   }
@@ -85,7 +91,7 @@ export class MemberReads {
     effects.readBatch(request, slot, epoch, base);
   }
 
-  /** Serves consecutive batches of a sealed epoch to repair. Returns the id of the disk read. */
+  /** Serves consecutive batches to repair. Returns the id of the disk read. */
   serveRun(
     from: NodeId,
     message: MessageOf<"batch-request">,
@@ -93,9 +99,7 @@ export class MemberReads {
     effects: ReplicationEffects,
   ): number | null {
     const { slot, epoch, base, end, by } = message;
-    const epochs = this.member.epochsOf(slot);
-    const containing = epochs === undefined ? undefined : epochContaining(epochs, base);
-    if (containing?.epoch !== epoch || end > containing.end || end <= base) {
+    if (end <= base || !this.hasSameLog(slot, epoch, end)) {
       effects.send(from, { kind: "batch-response", slot, epoch, base, by, replica: null });
       return null;
     }
@@ -106,26 +110,40 @@ export class MemberReads {
   }
 
   /**
-   * Serves repair, for sealed epochs only: without the end offset, the digest could list orphans.
-   * Returns the id of the disk read.
+   * Whether this node's metadata also has the offset before `end` in `epoch`. Its store then has no orphan
+   * below `end`: those of earlier epochs are truncated, and the requester knows the rest to be committed.
    */
+  private hasSameLog(slot: Slot, epoch: number, end: number): boolean {
+    const epochs = this.member.epochsOf(slot);
+    return epochs !== undefined && epochContaining(epochs, end - 1)?.epoch === epoch;
+  }
+
+  /** Serves repair. Returns the id of the disk read. */
   serveDigest(
     from: NodeId,
     message: MessageOf<"digest-request">,
     effects: ReplicationEffects,
   ): number | null {
-    const { slot, epoch } = message;
+    const { slot, epoch, to } = message;
     const epochs = this.member.epochsOf(slot);
-    const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
-    if (epochs === undefined || record === undefined || record.end < 0) {
+    if (epochs === undefined || !this.hasSameLog(slot, epoch, to)) {
       effects.pullMetadata();
       return null;
     }
-    const request = this.member.startRead({ kind: "digest-request", from, message });
-    const start = Math.max(record.start, epochs.logStart, message.from);
-    const end = Math.min(record.end, message.to);
+    const start = offset(Math.min(Math.max(epochs.logStart, message.from), to));
+    const firstEpoch = epochContaining(epochs, start)?.epoch ?? epoch;
+    // Repair may finish during the read, with batches that the digest has passed.
+    const isInLimbo = this.member.limboEpochOf(slot) >= firstEpoch;
+    const isProven = this.proofs.isProven(slot);
+    const request = this.member.startRead({
+      kind: "digest-request",
+      from,
+      message,
+      isInLimbo,
+      isProven,
+    });
     const shift = Math.min(message.shift, oneBlockShift);
-    effects.readDigest(request, slot, epoch, offset(start), offset(Math.max(start, end)), shift);
+    effects.readDigest(request, slot, firstEpoch === epoch ? epoch : anyEpoch, start, to, shift);
     return request;
   }
 
@@ -145,8 +163,12 @@ export class MemberReads {
       const { slot, epoch, from, to } = pending.message;
       if (this.member.epochsOf(slot) === undefined) return; // The replica was removed during the read.
       if (digest === null) return;
-      const limbo = !isConclusive || this.member.limboEpochOf(slot) >= epoch;
-      effects.send(pending.from, { kind: "digest-response", slot, epoch, from, to, limbo, digest });
+      const result = {
+        limbo: !isConclusive || pending.isInLimbo,
+        isProven: pending.isProven,
+        digest,
+      };
+      effects.send(pending.from, { kind: "digest-response", slot, epoch, from, to, ...result });
       return;
     }
     assert(pending.kind === "seal", "only seals and repairs read digests");

@@ -7,15 +7,20 @@ import { copysetIndex, type Placement } from "../../contracts/log/copyset.ts";
 import { digestStride, type MessageOf } from "./messages.ts";
 
 export interface MemberTail
-  extends Pick<MessageOf<"sealed">, "highWatermark" | "limbo" | "digest"> {
+  extends Pick<MessageOf<"sealed">, "highWatermark" | "limbo" | "isProven" | "digest"> {
   /** The entries of `digest` from this offset on are runs. Infinity if it has only batches. */
   readonly runsFrom: number;
   /** From this offset on, a batch that `digest` lacks is not known to be absent. */
   readonly omittedFrom: number;
 }
 
-export function memberTailOf({ highWatermark, limbo, digest }: MessageOf<"sealed">): MemberTail {
-  return { highWatermark, limbo, digest, runsFrom: Infinity, omittedFrom: Infinity };
+export function memberTailOf({
+  highWatermark,
+  limbo,
+  isProven,
+  digest,
+}: MessageOf<"sealed">): MemberTail {
+  return { highWatermark, limbo, isProven, digest, runsFrom: Infinity, omittedFrom: Infinity };
 }
 
 /** The bytes of the digest, or 0 if `summarize` would leave it as it is. */

@@ -1,12 +1,14 @@
 // The messages of the replication protocol. The decoder checks ranges; the receiving state machine
 // checks epochs and fences. `partition/peer_messages.ts` encodes them and uses the types 17 to 35.
 
+import { leaderEpoch } from "../../base/ids.ts";
 import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import {
   countAt,
   epochAt,
   type Field,
   flag,
+  isProven,
   isUnsigned,
   type MessagesOf,
   numberAt,
@@ -25,6 +27,8 @@ import {
 export const digestStride = 3;
 /** The block shift that puts all offsets into one block. */
 export const oneBlockShift = 53;
+/** Makes a digest list the batches of all epochs. */
+export const anyEpoch = leaderEpoch(0);
 export const noDigest = new Float64Array(0);
 
 const epoch = epochAt(24);
@@ -34,6 +38,7 @@ const base = offsetAt(32);
 const count = countAt(48);
 const highWatermark = offsetAt(40);
 const incarnation = numberAt(56);
+const version = numberAt(40);
 const range = { from: offsetAt(32), to: offsetAt(40) };
 
 /** A batch is not empty, and it ends at a valid offset. */
@@ -84,8 +89,8 @@ export const replicationTables = {
   "in-limbo": { type: 4, fields: { epoch } },
   /**
    * Leader to member: the high watermark has advanced. Follower to leader: a probe for the current one
-   * (`FollowerFetch.respondToProbe`). The recipient's `incarnation` has acknowledged all its batches of
-   * the epoch below `storedTo`. Both are 0 if that is unknown, and from 0.4.0.
+   * (`FollowerFetch.respondToProbe`). The recipient's `incarnation` has acknowledged, or reported that it
+   * repairs, all its batches of the epoch below `storedTo`. Both are 0 if that is unknown.
    */
   release: { type: 5, fields: { epoch, highWatermark, storedTo: base, incarnation } },
   /** Leader to member, for all partitions; see `send_windows.ts`. `incarnation` is the leader's. */
@@ -101,7 +106,7 @@ export const replicationTables = {
    */
   sealed: {
     type: 7,
-    fields: { by, target, highWatermark, limbo: flag, incarnation, digest: triples },
+    fields: { by, target, highWatermark, limbo: flag, isProven, incarnation, digest: triples },
   },
   /** Rejects a request of an epoch recovery whose epoch is below the member's fence. */
   preempted: { type: 8, fields: { by, fence: epochAt(28) } },
@@ -110,7 +115,7 @@ export const replicationTables = {
 
   /**
    * Requests the batches in [base, end), and may get only the first few. `by` is 0 for repair.
-   * `bytesMax` is a soft limit, or 0 for none.
+   * `epoch` is that of the last offset. `bytesMax` is a soft limit, or 0 for none.
    */
   "batch-request": {
     type: 11,
@@ -119,12 +124,23 @@ export const replicationTables = {
   /** `replica` is null if the member has lost the batch or cannot read it. */
   "batch-response": { type: 12, fields: { by, epoch: target, base, replica: replicaOrNull } },
   /**
-   * Requests the digest of a sealed epoch's batches with base offsets in [from, to), in blocks of
-   * 2^`shift` offsets. 0.4.0 sends 0, and responds as if it had received 0: it lists every batch.
+   * Requests the digest of the committed batches with base offsets in [from, to), in blocks of
+   * 2^`shift` offsets. `epoch` is that of the last offset.
    */
   "digest-request": { type: 13, fields: { epoch, ...range, shift: count } },
   /** If `limbo`, the digest may be incomplete. */
-  "digest-response": { type: 14, fields: { epoch, ...range, limbo: flag, digest: triples } },
+  "digest-response": {
+    type: 14,
+    fields: { epoch, ...range, limbo: flag, isProven, digest: triples },
+  },
+
+  /**
+   * Member to leader: it repairs whatever it lacks below `plannedTo`; see `catch_up.ts`. `version` is that
+   * of its gap, or 0. The response repeats it, and the member's `incarnation`.
+   */
+  "catch-up-request": { type: 43, fields: { epoch, plannedTo: base, version, incarnation } },
+  /** The member may lack committed batches up to `target`. 0 if it has missed nothing more. */
+  "catch-up-response": { type: 44, fields: { epoch, target: base, version, incarnation } },
 
   /** `bytesMax` is a soft limit: at least one batch is returned. */
   read: {

@@ -8,7 +8,15 @@ import type { ReplicationLimits } from "./settings.ts";
 
 function digestResponse(to: number, digest: Float64Array, limbo = false) {
   const window = { from: offset(0), to: offset(to) };
-  return { kind: "digest-response", slot, epoch: e1, ...window, limbo, digest } as const;
+  return {
+    kind: "digest-response",
+    slot,
+    epoch: e1,
+    ...window,
+    limbo,
+    isProven: true,
+    digest,
+  } as const;
 }
 
 function batchResponse(base: number) {
@@ -40,37 +48,38 @@ test("replication: repair stops requesting batches once they are trimmed", () =>
   expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 0, end: 3 }]);
   node.apply(epochsOf({ ends: [3], logStart: 2 }));
   node.tick(1);
-  expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 2, end: 3 }]);
+  node.finishDigest(digestOf());
+  node.receive(1, { ...digestResponse(3, digestOf(2)), from: offset(2) });
+  expect(node.takeSent("batch-request")).toMatchObject([
+    { kind: "batch-request", base: 2, end: 3 },
+  ]);
   node.apply(epochsOf({ ends: [3], logStart: 3 }));
   node.tick();
   expect(node.takeSent()).toEqual([]);
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  expect(node.pendingCount).toBe(0);
 });
 
 test("repair: a gap that starts below the log start is compared from the log start", () => {
   const node = new Fixture(epochsOf({ ends: [4] }));
   node.apply(epochsOf({ ends: [4], logStart: 3 }));
-  node.replicator.repair.prioritize(slot, 2);
   node.tick();
   expect(node.reads).toMatchObject([{ from: 3, to: 4 }]);
   node.finishDigest(digestOf(3));
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  expect(node.pendingCount).toBe(0);
 });
 
 test("repair: a complete replica queries no peer, even if a batch spans windows", () => {
   const node = new Fixture(epochsOf({ ends: [6] }), { repairOffsetsMax: 2 });
   node.tick();
-  // The second window takes the rest of the first batch, however many offsets that is.
   for (const [from, to, digest] of [
     [0, 2, Float64Array.of(0, 5, 7)],
-    [2, 5, digestOf()],
     [5, 6, digestOf(5)],
   ] as const) {
     expect(node.reads).toMatchObject([{ from, to }]);
     node.finishDigest(digest);
   }
   expect(node.takeSent()).toEqual([]);
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  expect(node.pendingCount).toBe(0);
 });
 
 test("repair: the local digest is not read until the epoch's staged batches are synced", () => {
@@ -101,6 +110,7 @@ test("repair: a batch that its source has lost is pulled from another replica", 
   node.receive(1, digestResponse(1, digestOf(0)));
   node.receive(1, { ...batchResponse(0), replica: null });
   node.tick();
+  node.finishDigest(digestOf());
   expect(node.takeSent("digest-request")).toMatchObject([{ node: 1 }, { node: 2 }]);
   node.receive(2, digestResponse(1, digestOf(0)));
   expect(node.takeSent()).toMatchObject([{ node: 2, kind: "batch-request", base: 0 }]);
@@ -134,9 +144,10 @@ test("repair: a partition that waits for a sync does not delay the next one", ()
     node.receive(1, { ...digestResponse(1, digestOf(0)), slot: each });
     node.receive(1, { ...batchResponse(0), slot: each });
   }
-  expect(node.replicator.repair.pendingCount).toBe(3);
+  expect(node.pendingCount).toBe(3);
   node.sync();
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  node.tick();
+  expect(node.pendingCount).toBe(0);
 });
 
 test.each([1, 2])("repair: a removed replica does not replace a digest (node %d)", (removed) => {
@@ -168,7 +179,11 @@ test("repair: a reassignment away from a removed node compares both remaining re
 test("repair: an epoch that is reassigned before it was compared is compared with its new replicas", () => {
   const placement = placementOf([[0, 3, 4]]);
   const reassignment = { since: 1, caughtUp: [] };
-  const node = new Fixture({ ...epochsOf({ ends: [1] }), placement, reassignment });
+  const node = new Fixture({
+    ...epochsOf({ ends: [1], placement: placementOf([[1, 2, 3]]) }),
+    placement,
+    reassignment,
+  });
   node.apply(epochsOf({ ends: [1], placement }));
   node.tick();
   node.finishDigest(digestOf());
@@ -197,7 +212,7 @@ test.each([
     node.tick();
     node.finishDigest(digestOf(0, 1));
     node.replicator.onCorruption(slotOf(1));
-    expect(node.replicator.repair.pendingCount).toBe(0);
+    expect(node.pendingCount).toBe(0);
     node.replicator.onCorruption(slot);
     node.tick();
     expect(node.reads).toMatchObject([{ from: 0, to: 2 }]);
@@ -230,8 +245,9 @@ test("repair: a pulled batch that extends into the next window is no hole in it"
   node.receive(1, { ...batchResponse(0), replica: { ...batchAt(0), count: 3 } });
   node.finishDigest(digestOf(3));
   node.sync();
+  node.tick();
   expect(node.takeSent("digest-request")).toMatchObject([{ from: 0 }, { from: 0 }]);
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  expect(node.pendingCount).toBe(0);
 });
 
 test("repair: one peer can serve several copysets, but only with batches that are placed on it", () => {
@@ -248,18 +264,6 @@ test("repair: one peer can serve several copysets, but only with batches that ar
   node.receive(1, digestResponse(4, digestOf(0, 1, 2)));
   node.receive(5, digestResponse(4, digestOf(2, 3)));
   expect(node.takeSent()).toMatchObject([{ node: 5, kind: "batch-request", base: 2, end: 3 }]);
-});
-
-test("repair: a job whose source stops responding looks for another, and lets the next job run", () => {
-  const node = comparing(1);
-  node.apply(epochsOf({ ends: [2] }), slotOf(1));
-  node.receive(1, digestResponse(1, digestOf(0)));
-  for (let retry = 0; retry < 4; retry += 1) {
-    expect(node.reads).toEqual([]);
-    node.tick(1000);
-  }
-  expect(node.takeSent("digest-request")).toMatchObject([{ node: 2, slot }]);
-  expect(node.reads).toMatchObject([{ from: 0, to: 2 }]);
 });
 
 test("repair: the target of a move reports even if retention has deleted that epoch", () => {
@@ -292,10 +296,10 @@ test("repair: a move of striped batches costs a node reads only for the blocks t
   node.finishDigest(digestOf(0));
   expect(queried()).toEqual([1, 2]);
   for (const peer of [1, 2]) node.receive(peer, digestResponse(2, digestOf(0)));
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  expect(node.pendingCount).toBe(0);
 
   node.apply(moveTo(epochs, blocks([0, 1, 3], [3, 4, 2])));
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  expect(node.pendingCount).toBe(0);
 
   node.apply(moveTo(epochs, blocks([0, 1, 2], [3, 4, 0])));
   node.tick();
@@ -321,7 +325,7 @@ test("repair: a node verifies its stripes before the replication factor is lower
   node.tick();
   node.finishDigest(digestOf(0));
   for (const peer of [1, 2]) node.receive(peer, digestResponse(2, digestOf(0)));
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  expect(node.pendingCount).toBe(0);
   node.apply(
     moveTo(epochs, [
       [0, 1],
@@ -332,9 +336,9 @@ test("repair: a node verifies its stripes before the replication factor is lower
   expect(node.reads).toHaveLength(1);
 });
 
-/** Node 0 lacks the second batch of each partition. The limit has room for one compared window. */
+/** Node 0 lacks the second batch of each partition, and runs two tasks at once. */
 function crowded(count = 10): Fixture {
-  const node = new Fixture(null, { repairWaitingBytesMax: 320 });
+  const node = new Fixture(null, { repairTasksMax: 2 });
   const epochs = epochsOf({ ends: [2], placement: placementOf([[0, 1]]) });
   for (let index = 0; index < count; index += 1) node.apply(epochs, slotOf(index));
   return node;
@@ -354,58 +358,56 @@ function runTicks(node: Fixture, count: number, digest: Float64Array, respond = 
 function respondTo(node: Fixture, requests: ReturnType<Fixture["takeSent"]>): void {
   for (const request of requests) {
     if (request.kind === "digest-request")
-      node.receive(1, { ...digestResponse(2, digestOf(0, 1)), slot: request.slot });
+      node.receive(1, {
+        ...digestResponse(2, digestOf(0, 1)),
+        slot: request.slot,
+        from: request.from,
+      });
     if (request.kind === "batch-request")
       node.receive(1, { ...batchResponse(request.base), slot: request.slot });
   }
   node.sync();
 }
 
-/** The bytes of digests and the missing batches in all unfinished jobs. */
-function held(node: Fixture): { digestBytes: number; missing: number } {
-  const total = { digestBytes: 0, missing: 0 };
-  for (const jobs of node.replicator.repair["jobs"].values())
-    for (const { localDigest, digests, missing } of jobs) {
-      total.digestBytes += localDigest?.byteLength ?? 0;
-      for (const { digest } of digests.values()) total.digestBytes += digest.byteLength;
-      total.missing += missing.length;
-    }
-  return total;
+function windowCount(node: Fixture): number {
+  return [...node.replicator.repair.tasks.values()].filter(({ window }) => window !== null).length;
 }
 
 test.each<[string, (node: Fixture) => void, number]>([
   ["returns", (node) => node.register(1, 1), 10],
-  ["responds anyway", () => {}, 10],
   ["is removed", (node) => node.replicator.removeNode(nodeId(1)), 0],
-])("repair: blocked jobs hold and read little until the offline node %s", (_, unblock, pulled) => {
-  const node = new Fixture(null, { repairWaitingBytesMax: 48 });
-  node.register(1, 1, "fenced");
-  const epochs = epochsOf({ ends: [2], placement: placementOf([[0, 1]]) });
-  for (let index = 0; index < 10; index += 1) node.apply(epochs, slotOf(index));
-  expect(runTicks(node, 100, digestOf(0))).toBe(10);
-  expect(held(node).digestBytes).toBeLessThanOrEqual(48 + 2 * 24);
-  node.takeSent();
-  unblock(node);
-  runTicks(node, 100, digestOf(0), () => respondTo(node, node.takeSent()));
-  expect(node.appended).toEqual(Array(pulled).fill(1));
-  expect(node.replicator.repair.pendingCount).toBe(0);
-});
+])(
+  "repair: blocked tasks hold nothing and read once until the offline node %s",
+  (_, unblock, pulled) => {
+    const node = new Fixture(null);
+    node.register(1, 1, "fenced");
+    const epochs = epochsOf({ ends: [2], placement: placementOf([[0, 1]]) });
+    for (let index = 0; index < 10; index += 1) node.apply(epochs, slotOf(index));
+    expect(runTicks(node, 100, digestOf(0))).toBe(10);
+    expect(windowCount(node)).toBe(0);
+    node.takeSent();
+    unblock(node);
+    runTicks(node, 100, digestOf(0), () => respondTo(node, node.takeSent()));
+    expect(node.appended).toEqual(Array(pulled).fill(1));
+    expect(node.pendingCount).toBe(0);
+  },
+);
 
-test("repair: jobs that cannot store their batches keep few lists, and lose no batch", () => {
+test("repair: tasks that cannot store their batches keep few windows, and lose no batch", () => {
   const node = crowded();
   const respond = () => respondTo(node, node.takeSent());
   node.isDiskFull = true;
   runTicks(node, 200, digestOf(0), () => {
     respond();
-    expect(held(node).missing).toBeLessThanOrEqual(3);
+    expect(windowCount(node)).toBeLessThanOrEqual(2);
   });
   node.isDiskFull = false;
   runTicks(node, 100, digestOf(0), respond);
   expect(node.appended).toEqual(Array(10).fill(1));
-  expect(node.replicator.repair.pendingCount).toBe(0);
+  expect(node.pendingCount).toBe(0);
 });
 
-test("repair: a peer that is slower than a turn suffices, even if stuck jobs took the room", () => {
+test("repair: a peer that is slower than a turn suffices, even beside stuck tasks", () => {
   const node = crowded();
   const delayed: ReturnType<Fixture["takeSent"]>[] = Array(8).fill([]);
   runTicks(node, 2000, digestOf(0), () => {
@@ -414,33 +416,7 @@ test("repair: a peer that is slower than a turn suffices, even if stuck jobs too
     respondTo(node, delayed.shift() ?? []);
   });
   expect(node.appended).toEqual(Array(5).fill(1));
-  expect(node.replicator.repair.pendingCount).toBe(5);
-});
-
-test("repair: jobs that wait for a sync keep no digests", () => {
-  const node = comparing(2);
-  node.receive(1, digestResponse(2, digestOf(0, 1)));
-  for (const base of [0, 1]) node.receive(1, batchResponse(base));
-  node.receive(2, digestResponse(2, digestOf(0, 1)));
-  node.replicator.repair.prioritize(slot, 0);
-  node.tick();
-  expect([held(node).digestBytes, node.reads]).toEqual([0, []]);
-  expect(node.replicator.repair.pendingCount).toBe(1);
-  node.sync();
-  expect(node.replicator.repair.pendingCount).toBe(0);
-});
-
-test("repair: jobs that become urgent keep few digests", () => {
-  const node = crowded(30);
-  node.tick();
-  for (let index = 0; index < 30; index += 1) {
-    node.finishDigest(digestOf(0));
-    node.receive(1, { ...digestResponse(2, digestOf(0, 1)), slot: slotOf(index) });
-    node.replicator.repair.prioritize(slotOf(index), 0);
-    node.tick(0);
-  }
-  // One for each urgent queue, one within the limit, and the first that exceeds it.
-  expect(held(node).missing).toBe(18);
+  expect(node.pendingCount).toBe(5);
 });
 
 /**
@@ -448,12 +424,12 @@ test("repair: jobs that become urgent keep few digests", () => {
  * the second in which each partition is complete, and the number of local digests.
  */
 function repairAll(ends: readonly number[], limits: Partial<ReplicationLimits>) {
-  const node = new Fixture(null, limits);
+  const node = new Fixture(null, { repairTasksMax: 2, ...limits });
   for (const [index, end] of ends.entries())
     node.apply(epochsOf({ ends: [end], placement: placementOf([[0, 1]]) }), slotOf(index));
   const seconds = ends.map(() => 0);
   let reads = 0;
-  for (let tick = 1; tick < 2000 && node.replicator.repair.pendingCount > 0; tick += 1) {
+  for (let tick = 1; tick < 2000 && node.pendingCount > 0; tick += 1) {
     node.tick(100);
     for (; node.reads.length > 0; reads += 1) node.finishDigest(digestOf());
     for (const request of node.takeSent()) {
@@ -462,7 +438,13 @@ function repairAll(ends: readonly number[], limits: Partial<ReplicationLimits>) 
       if (request.kind !== "digest-request") continue;
       const bases = Array.from({ length: request.to - request.from }, (_, i) => request.from + i);
       const digest = digestOf(...bases);
-      node.receive(1, { ...request, kind: "digest-response", limbo: false, digest });
+      node.receive(1, {
+        ...request,
+        kind: "digest-response",
+        limbo: false,
+        isProven: true,
+        digest,
+      });
     }
     node.sync();
     for (const index of ends.keys())
@@ -472,13 +454,10 @@ function repairAll(ends: readonly number[], limits: Partial<ReplicationLimits>) 
   return { seconds, reads };
 }
 
-test.each([
-  ["within a window", {}, 4],
-  ["after a window that has no room", { repairOffsetsMax: 20, repairWaitingBytesMax: 0 }, 32],
-])("repair: small gaps pass large ones %s, and no window is read twice", (_, limits, readCount) => {
-  const { seconds, reads } = repairAll([300, 300, 2, 2], { retryIntervalMs: 1000, ...limits });
+test("repair: small gaps pass large ones, of which only the interrupted one is read twice", () => {
+  const { seconds, reads } = repairAll([300, 300, 2, 2], { retryIntervalMs: 1000 });
   expect(Math.max(...seconds.slice(2))).toBeLessThan(10);
-  expect(reads).toBe(readCount);
+  expect(reads).toBe(5);
 });
 
 test("repair: large gaps do not all stay open until the last one closes", () => {
@@ -486,15 +465,31 @@ test("repair: large gaps do not all stay open until the last one closes", () => 
   expect(Math.min(...seconds)).toBeLessThan(0.3 * Math.max(...seconds));
 });
 
-test("repair: an epoch that is sealed later follows the other epochs of its partition", () => {
-  const node = new Fixture(null, { repairUrgentQueues: 1 });
-  for (const ends of [[], [1], [1, 2]])
-    for (const each of [0, 1, 2]) node.apply(epochsOf({ ends }), slotOf(each));
+test.each([
+  [true, [3]],
+  [false, [1, 2, 3]],
+])("repair: a window spans epochs if the feature level allows it (%p)", (isAllowed, ends) => {
+  const node = new Fixture(epochsOf({ ends: [1, 2, 3] }));
+  node.effects.repairsByOffsets = isAllowed;
   node.tick();
-  const pendingCounts = [];
-  for (let read = node.reads[0]; read !== undefined; read = node.reads[0]) {
-    node.finishDigest(digestOf(read.from));
-    pendingCounts.push(node.replicator.repair.pendingCount);
+  for (const to of ends) {
+    expect(node.reads).toMatchObject([{ to }]);
+    node.finishDigest(digestOf(...[0, 1, 2].slice(node.reads[0]?.from, to)));
   }
-  expect(pendingCounts).toEqual([3, 2, 2, 1, 1, 0]);
+  expect(node.pendingCount).toBe(0);
+});
+
+test("repair: a blocked window holds back the verified offset, but not the later windows", () => {
+  const node = new Fixture(epochsOf({ ends: [2] }), { repairOffsetsMax: 1 });
+  node.register(2, 1, "fenced");
+  node.tick();
+  node.finishDigest(digestOf());
+  node.receive(1, digestResponse(1, digestOf(), true));
+  node.finishDigest(digestOf());
+  node.receive(1, { ...digestResponse(2, digestOf(1), true), from: offset(1) });
+  node.receive(1, batchResponse(1));
+  node.sync();
+  node.tick(1000);
+  expect([node.appended, node.pendingCount, node.verified.offset]).toEqual([[1], 1, 0]);
+  expect(node.gaps).toMatchObject([{ node: 0, from: 0 }]);
 });

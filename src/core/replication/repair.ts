@@ -1,102 +1,45 @@
-// Pulls the batches of sealed epochs that this node should store but lacks, whether it was offline,
-// lagged, lost data or is the target of a reassignment. It compares its own digest with those of
-// other replicas and requests the difference (ADR 41).
+// Runs the repair tasks of one node. A task pulls the committed batches that its replica lacks, whether
+// the node was offline, lagged, lost data or is the target of a reassignment. One window of offsets at a
+// time, it compares its own digest with those of its peers and requests the difference (ADR 41).
 //
-// It starts at the replica's verified offset (verified_offsets.ts). Several urgent queues run side by
-// side, for ranges that probably lack batches. A routine queue slowly compares the rest.
-// Within a queue, a job that takes long lets the others pass (`endTurn`).
-//
-// Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; a range is
-// complete only when the digests cover every committed batch and all pulled batches are durable; a
-// node that may have lost data gives up on an offset only with a digest from every other member of
-// its copyset; at most `readsInFlightMax` local digests are in flight, and none times out; the
-// windows of all jobs but the active ones and one more take at most `repairWaitingBytesMax`.
+// Invariants: offsets leave a backlog only if the digests list all of them or their holes are believed,
+// and every listed batch of this node is staged; only running tasks have a window, and at most
+// `repairTasksMax` run; at most `readsInFlightMax` local digests are in flight, and none times out.
 
-import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import {
-  hasMember,
-  hasReplica,
-  isSoleMember,
-  type Placement,
-  samePlacement,
-} from "../../contracts/log/copyset.ts";
-import {
-  epochRecord,
-  type Gap,
-  type PartitionEpochs,
-  reassignedPlacement,
-  reassignmentNodes,
-  listEpochs,
-} from "../../contracts/log/epochs.ts";
-import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
-import type { LogPosition } from "../../base/ids.ts";
+import { leaderEpoch, type LogPosition, type NodeId, offset, type Slot } from "../../base/ids.ts";
+import { replicaNodesOf } from "../../contracts/log/copyset.ts";
+import { epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import { evidenceOf, isAbsenceBelieved } from "./absence.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
-import { type MessageOf, noDigest } from "./messages.ts";
-import {
-  addSource,
-  closeWindow,
-  digestShift,
-  findMissing,
-  isFullyListed,
-  type Job,
-  type MissingRange,
-  newJob,
-  openWindow,
-  runBatchesMax,
-  windowBytes,
-} from "./repair_job.ts";
-import { type Coverage, isCovered } from "./repair_coverage.ts";
+import { anyEpoch, type MessageOf, noDigest } from "./messages.ts";
+import type { Status } from "./repair_backlog.ts";
 import { readsInFlightMax, runBytesMax } from "./repair_source.ts";
-import { RepairPeers } from "./repair_peers.ts";
+import { RepairTask } from "./repair_task.ts";
+import { type MissingRun, type RepairWindow, runBatchesMax } from "./repair_window.ts";
+import type { Restarts } from "./restarts.ts";
 import type { ReplicationLimits } from "./settings.ts";
 import { Throttle } from "./throttle.ts";
-import type { Restarts } from "./restarts.ts";
 import { VerifiedOffsets } from "./verified_offsets.ts";
 
-/** A stalled job moves to the back of the queue after this many retries. */
-const retriesBeforeYield = 4;
-/** The longest backoff, in retry intervals. */
-const backoffMax = 10;
-/** The index of the routine queue. The urgent ones follow it. */
-const routine = 0;
-/** A job starts a second request only while the node has fewer than this many in flight. */
+/** In retry intervals: a window's first timeout, and the longest time between two requests. */
+const timeoutIntervals = 10;
+/** The timeout then exceeds `restartWaitMs`, so that a window can outwait an unresponsive peer. */
+const failuresMax = 4;
+/** A task starts a second request only while the node has fewer than this many in flight. */
 const requestsInFlightTarget = 8;
-/** A job requests its first ranges at once. More of them would store batches far out of order. */
-const requestsPerJob = 2;
-/** After a digest, the routine queue rests this many times as long as it took. */
-const restRatio = 4;
-const restMsMax = 1000;
-/** The length of a turn while an interrupted job waits to continue. */
-const shortTurnFraction = 1 / 4;
-
-interface Queue {
-  readonly index: number;
-  /** The first job is the active one. A job whose queue has changed is dropped when it is next. */
-  readonly jobs: Job[];
-  digestRead: {
-    readonly request: number;
-    readonly job: Job;
-    readonly from: number;
-    readonly to: number;
-    readonly startedAt: number;
-  } | null;
-  restUntil: number;
-  /** When the active job last made progress or retried. */
-  progressAt: number;
-  /** The timeout in retry intervals. A retry raises it, and progress lowers it. */
-  backoff: number;
-  /** The last job that made progress while another waited, and when it must let that one run. */
-  turn: { readonly job: Job; readonly endsAt: number } | null;
-  /** The long job that gets every second turn. */
-  interrupted: Job | null;
-}
+/** More of them would store a partition's batches far out of order. */
+const requestsPerTask = 2;
+/** In requests. The disk of a run's last source has read ahead, and a switch wastes that. */
+const switchCost = 2.5;
 
 export class Repair {
   /** Incoming repair traffic. */
   readonly throttle: Throttle;
-  readonly verified: VerifiedOffsets;
+  readonly verified = new VerifiedOffsets();
+  /** One for each replica whose metadata is applied. */
+  readonly tasks = new Map<Slot, RepairTask>();
   /** Requests that were repeated since this process started. */
   retryCount = 0;
   /** Increases whenever the repair of an epoch in limbo advances. */
@@ -105,24 +48,20 @@ export class Repair {
   private readonly limits: ReplicationLimits;
   private readonly member: Member;
   private readonly offline: ReadonlySet<NodeId>;
-  private readonly peers: RepairPeers;
-  private readonly queues: readonly Queue[];
-  /** The unfinished jobs of each partition that has any. */
-  private readonly jobs = new Map<Slot, readonly Job[]>();
-  /** Jobs that wait only for a sync. They leave their queue, so that one sync finishes many. */
-  private readonly unsynced = new Set<Job>();
-  private readonly coverage = new Map<Slot, Map<number, Coverage>>();
-  /** Possibly still open epochs of which this node may have lost batches. */
-  private readonly suspects = new Map<Slot, LeaderEpoch>();
-  private bumpsRequestedAt = -Infinity;
-  /** Finished jobs that lacked a peer's digest. They run again when their peers are back. */
-  private readonly unconfirmed = new Map<Slot, readonly Job[]>();
-  /** The sum of `Job.waitingBytes`. */
-  private waitingBytes = 0;
-  /** Jobs that found no room for their window, oldest first. The first needs none, so none starves. */
-  private readonly overflowed = new Set<Job>();
+  private readonly restarts: Restarts;
+  /** The registered nodes, and when each last sent batches. */
+  private readonly peers = new Map<NodeId, number>();
+  /** The tasks that are not idle. */
+  private readonly unfinished = new Set<RepairTask>();
+  /** Queued tasks that have yet to get a turn, and those that have used one up or have failed. */
+  private readonly fresh = new Set<RepairTask>();
+  private readonly slow = new Set<RepairTask>();
+  /** With the start of their turns, oldest first. */
+  private readonly running = new Map<RepairTask, number>();
+  /** By request id, which is negative to distinguish it from those of the member. */
+  private readonly localReads = new Map<number, { slot: Slot; window: RepairWindow }>();
   private now = 0;
-  private lastRequestId = 0;
+  private sweptAt = -Infinity;
   private durable = 0;
 
   constructor(
@@ -132,526 +71,196 @@ export class Repair {
     offline: ReadonlySet<NodeId>,
     restarts: Restarts,
   ) {
-    this.queues = Array.from({ length: 1 + limits.repairUrgentQueues }, (_, at) => newQueue(at));
-    this.peers = new RepairPeers(node, member, offline, restarts);
-    this.verified = new VerifiedOffsets(member);
-    this.offline = offline;
     this.node = node;
     this.limits = limits;
     this.member = member;
+    this.offline = offline;
+    this.restarts = restarts;
     this.throttle = new Throttle(limits.repairBytesPerMs);
   }
 
-  /** Partitions with unfinished jobs of either priority. */
-  get pendingCount(): number {
-    return this.jobs.size;
+  /** The partitions with work left, those of them that lack more than a move, and the offsets. */
+  backlog(): Readonly<Record<"partitions" | "ownPartitions" | "offsets", number>> {
+    const total = { partitions: 0, ownPartitions: 0, offsets: 0 };
+    for (const { slot, own, moving, window } of this.unfinished) {
+      if (!this.isPending(slot)) continue;
+      total.partitions += 1;
+      total.ownPartitions += Number(own.isPending());
+      for (const { from, to } of [...own.intervals, ...moving.intervals])
+        total.offsets += to - Math.max(from, from === window?.from ? window.cursor : 0);
+    }
+    return total;
   }
 
-  /** The urgent work that is left: partitions, and offsets to compare or pull. */
-  backlog(): { readonly partitions: number; readonly offsets: number } {
-    const jobs = this.queues
-      .slice(1)
-      .flatMap((queue) => queue.jobs)
-      .filter(isUrgent);
-    let offsets = 0;
-    for (const { from, end, missing } of jobs) offsets += end - (missing[0]?.base ?? from);
-    return { partitions: new Set(jobs.map(({ slot }) => slot)).size, offsets };
+  isPending(slot: Slot): boolean {
+    const task = this.tasks.get(slot);
+    return task !== undefined && (task.own.isPending() || task.moving.isPending());
   }
 
   /** Call when a node changes state. Repair does not wait for an unregistered one. */
   setRegistered(node: NodeId, isRegistered: boolean): void {
-    if (isRegistered) this.peers.registered.add(node);
-    else this.peers.registered.delete(node);
-    this.peers.unresponsiveSince.delete(node);
-    const isReady = (job: Job): boolean =>
-      !this.peers.of(job).some((peer) => this.offline.has(peer));
-    for (const slot of this.unconfirmed.keys())
-      for (const job of this.takeUnconfirmed(slot, isReady))
-        this.add(newJob({ ...job, target: null, from: job.unconfirmedFrom }), routine);
+    if (isRegistered) this.peers.set(node, -Infinity);
+    else this.peers.delete(node);
+    for (const { own, moving, window } of this.unfinished) {
+      own.wake();
+      moving.wake();
+      if (window?.outcome) window.outcome = { ...window.outcome, retryAt: 0 };
+    }
   }
 
-  private takeUnconfirmed(slot: Slot, isTaken: (job: Job) => boolean): readonly Job[] {
-    const jobs = this.unconfirmed.get(slot) ?? [];
-    const rest = jobs.filter((job) => !isTaken(job));
-    if (rest.length === 0) this.unconfirmed.delete(slot);
-    else this.unconfirmed.set(slot, rest);
-    return jobs.filter(isTaken);
-  }
-
-  private unverifiedFrom(slot: Slot): number {
-    const jobs = [...this.jobsOf(slot), ...(this.unconfirmed.get(slot) ?? [])];
-    return jobs.reduce((from, job) => Math.min(from, job.nextBase, job.unconfirmedFrom), Infinity);
-  }
-
-  /**
-   * Batches of epochs up to `epoch` may be lost, so the next `applyEpochs` queues every epoch
-   * again.
-   */
-  markSuspect(slot: Slot, epoch: LeaderEpoch): void {
-    this.remove(slot);
-    this.suspects.set(slot, epoch);
-    this.verified.markSuspect(slot, epoch);
-  }
-
+  /** Forgets what was verified, so that the next `applyEpochs` plans the whole partition. */
   remove(slot: Slot): void {
-    this.suspects.delete(slot);
-    this.coverage.delete(slot);
-    for (const job of this.jobsOf(slot)) this.finish(job);
-    this.unconfirmed.delete(slot);
+    const task = this.tasks.get(slot);
     this.verified.remove(slot);
+    this.tasks.delete(slot);
+    if (task === undefined) return;
+    for (const each of [this.unfinished, this.fresh, this.slow, this.running]) each.delete(task);
   }
 
-  /** Queues every sealed epoch that is placed on this node and has not been compared yet. */
   applyEpochs(slot: Slot, epochs: PartitionEpochs): void {
-    const isOpening = !this.coverage.has(slot);
-    const coverage = this.coverage.get(slot) ?? new Map<number, Coverage>();
-    this.coverage.set(slot, coverage);
-    const records = listEpochs(epochs);
-    const oldest = elementAt(records, 0).epoch;
-    for (const epoch of coverage.keys()) if (epoch < oldest) coverage.delete(epoch);
-    for (const job of this.jobsOf(slot)) if (job.end <= epochs.logStart) this.finish(job);
-    const pendingByEpoch = Map.groupBy(this.jobsOf(slot), ({ epoch }) => epoch);
-    const isSuspect = this.suspects.has(slot) || this.member.limboEpochOf(slot) > 0;
-    const restored = this.verified.takeRestored(slot, epochs);
-    this.verified.markChanged(slot);
-    // A reassignment has compared the epoch again, and its former replicas have deleted it.
-    this.takeUnconfirmed(slot, ({ epoch, source }) => {
-      const record = epochRecord(epochs, epoch);
-      return record === undefined || !samePlacement(record.placement, source);
-    });
-    for (const record of records) {
-      const { epoch, start, end, placement: source, abandoned } = record;
-      if (end < 0) continue;
-      const target = reassignedPlacement(epochs, source) ?? source;
-      const before = coverage.get(epoch);
-      const abandonedCount = abandoned?.length ?? 0;
-      const isSame = before?.source === source && before.target === target;
-      if (isSame && before.abandonedCount === abandonedCount) continue;
-      const pending = pendingByEpoch.get(epoch) ?? [];
-      // A placement that no longer applies is forgotten, because the store may drop its batches.
-      coverage.set(epoch, { source, target, abandonedCount });
-      const isKnown = before !== undefined && abandonedCount >= before.abandonedCount;
-      if (isKnown && isCovered(before, pending.length > 0, source, target, this.node)) continue;
-      for (const job of pending) this.finish(job);
-      const isMember = this.isMemberOf(source) || this.isMemberOf(target);
-      if (!isMember && !hasReplica(source, this.node)) continue;
-      const moveTo = samePlacement(source, target) ? null : target;
-      const isRoutine = before === undefined && moveTo === null;
-      const first = isRoutine
-        ? Math.max(restored, this.verified.acknowledgedTo(slot, record))
-        : start;
-      const from = Math.max(first, epochs.logStart, isMember ? 0 : (source.spares?.from ?? 0));
-      if (from >= end || isSoleMember(source.table, this.node)) continue;
-      this.add(newJob({ slot, epoch, source, target: moveTo, from, end }), routine);
-      if (!isOpening) this.prioritize(slot, Math.max(from, end - this.limits.repairTailOffsets));
+    const task =
+      this.tasks.get(slot) ??
+      new RepairTask(this.node, slot, epochs, this.verified.takeRestored(slot, epochs));
+    this.tasks.set(slot, task);
+    this.plan(task, () => task.applyEpochs(epochs));
+  }
+
+  /** Runs a change of the task's backlogs. A new gap does not wait for the turn of a long move. */
+  plan(task: RepairTask, change: () => void): void {
+    const couldRun = task.own.next(this.now) !== undefined;
+    change();
+    this.verified.markChanged(task.slot);
+    if (!couldRun && task.own.next(this.now) !== undefined && this.slow.delete(task))
+      this.fresh.add(task);
+    this.schedule(task, this.fresh);
+  }
+
+  /** Derives the state of a task that is not running from its backlogs. */
+  private schedule(task: RepairTask, queue = task.failures > 0 ? this.slow : this.fresh): void {
+    const backlogs = [task.own, task.moving];
+    for (const each of backlogs) if (each.unsyncedTo <= this.durable) each.unsyncedTo = 0;
+    if (!task.own.isPending()) task.reportAt = Infinity;
+    if (this.running.has(task)) return;
+    assert(task.window === null, "only a running task has a window");
+    if (task.canRun(this.now)) {
+      if (!this.fresh.has(task) && !this.slow.has(task)) queue.add(task);
+      this.unfinished.add(task);
+      return task.enter("queued");
     }
-    const isTarget = reassignmentNodes(epochs.reassignment, epochs.placement).includes(this.node);
-    if (isSuspect || isTarget) this.prioritize(slot, 0);
+    this.fresh.delete(task);
+    this.slow.delete(task);
+    if (backlogs.some(({ start, unsyncedTo }) => start < Infinity || unsyncedTo > 0))
+      return task.enter("waiting");
+    this.unfinished.delete(task);
+    [task.failures, task.failedSource] = [0, null];
+    task.enter("idle");
   }
 
-  /** Makes the partition's queued work from this offset on urgent. */
-  prioritize(slot: Slot, from: number): void {
-    for (const job of this.jobsOf(slot)) {
-      if (isUrgent(job) || job.end <= from) continue;
-      if (from > job.to) {
-        this.add(newJob({ ...job, from }), this.urgentQueueOf(slot));
-        job.end = from;
-      } else {
-        this.enqueue(job, this.urgentQueueOf(slot));
-        this.limitWindow(job);
-      }
-    }
+  onDiskProgress(durable: LogPosition): void {
+    this.durable = durable;
   }
 
-  /** A partition's jobs share a queue, so that its batches are stored nearly in order. */
-  private urgentQueueOf(slot: Slot): number {
-    const shortest = this.queues.slice(1).reduce((a, b) => (b.jobs.length < a.jobs.length ? b : a));
-    return this.jobsOf(slot).find(isUrgent)?.queue ?? shortest.index;
-  }
-
-  private jobsOf(slot: Slot): readonly Job[] {
-    return this.jobs.get(slot) ?? [];
-  }
-
-  private add(job: Job, queue: number): void {
-    this.jobs.set(job.slot, [...this.jobsOf(job.slot), job]);
-    this.enqueue(job, queue);
-  }
-
-  /** An epoch that a move seals late would otherwise keep its partition waiting for all the others. */
-  private enqueue(job: Job, queue: number): void {
-    const { jobs } = elementAt(this.queues, queue);
-    const previous = this.jobsOf(job.slot).findLast(
-      (each) => each.queue === queue && isUrgent(each),
-    );
-    const at = previous === undefined ? -1 : jobs.lastIndexOf(previous);
-    jobs.splice(at < 0 ? jobs.length : at + 1, 0, job);
-    job.queue = queue;
-  }
-
-  private finish(job: Job): void {
-    job.queue = null;
-    this.verified.markChanged(job.slot);
-    this.overflowed.delete(job);
-    this.release(job);
-    this.unsynced.delete(job);
-    const rest = this.jobsOf(job.slot).filter((each) => each !== job);
-    if (rest.length === 0) this.jobs.delete(job.slot);
-    else this.jobs.set(job.slot, rest);
-  }
-
-  private release(job: Job): void {
-    closeWindow(job);
-    this.setWaitingBytes(job, 0);
-  }
-
-  private setWaitingBytes(job: Job, bytes: number): void {
-    this.waitingBytes += bytes - job.waitingBytes;
-    job.waitingBytes = bytes;
-  }
-
-  /**
-   * A waiting job keeps its window if there is room, because it needs that to accept late responses.
-   * Without them, a peer that takes longer than one turn to respond could never help.
-   */
-  private limitWindow(job: Job): void {
-    this.setWaitingBytes(job, this.queueOf(job).jobs[0] === job ? 0 : windowBytes(job));
-    if (this.waitingBytes <= this.limits.repairWaitingBytesMax) return;
-    this.overflowed.add(job);
-    if (this.isFirstOverflowed(job)) this.setWaitingBytes(job, 0);
-    else this.release(job);
-  }
-
-  private isFirstOverflowed(job: Job): boolean {
-    return this.overflowed.values().next().value === job;
-  }
-
-  /** Moves the active job to the back. If room is short, stalled jobs use it in round robin. */
-  private yieldTurn(job: Job, queue: Queue, isBlocked: boolean): void {
-    queue.jobs.shift();
-    queue.jobs.push(job);
-    const isContended = this.overflowed.size > 0 && queue.jobs.length > 1;
-    if (job.blockedInputs !== null || (job.isStalled && isContended)) {
-      this.release(job);
-      if (this.isFirstOverflowed(job)) this.overflowed.delete(job);
-    } else {
-      job.isStalled = true;
-      this.limitWindow(job);
-    }
-    if (!isBlocked || job.to > job.from) return;
-    job.blockedInputs = this.inputsOf(job);
-    this.overflowed.delete(job);
-  }
-
-  /**
-   * Call after the job has made progress. Returns whether it has moved to the back of the queue.
-   *
-   * If long jobs simply rotated, the partitions of a rebuild would all stay under-replicated until
-   * its end. So one of them gets every second turn, and a longer one. A job whose window has no
-   * room to wait finishes that window first, because both nodes would have to read it again.
-   */
-  private endTurn(job: Job, queue: Queue): boolean {
-    const { jobs } = queue;
-    const { repairTurnMs, repairWaitingBytesMax } = this.limits;
-    if (jobs.length < 2 || jobs[0] !== job) return false;
-    const interrupted = queue.interrupted?.queue === queue.index ? queue.interrupted : job;
-    const turnMs = interrupted === job ? repairTurnMs : repairTurnMs * shortTurnFraction;
-    if (queue.turn?.job !== job) queue.turn = { job, endsAt: this.now + turnMs };
-    if (this.now < queue.turn.endsAt) return false;
-    const bytes = this.waitingBytes - job.waitingBytes + windowBytes(job);
-    if (bytes > repairWaitingBytesMax) return false;
-    jobs.shift();
-    const at = jobs.indexOf(interrupted);
-    if (at >= 0) jobs.unshift(...jobs.splice(at, 1));
-    jobs.push(job);
-    queue.interrupted = at >= 0 ? null : job;
-    queue.turn = null;
-    this.limitWindow(job);
-    return true;
-  }
-
-  /**
-   * What a comparison depends on, other than the digests. A blocked job does not read its window from
-   * disk again until this changes or an offline node responds.
-   */
-  private inputsOf(job: Job): string {
-    const peers = this.peers
-      .of(job)
-      .map((node) => `${node}:${this.offline.has(node)}:${this.peers.isAwaited(job, node)}`);
-    const logStart = this.member.epochsOf(job.slot)?.logStart;
-    return [logStart, job.end, this.member.limboEpochOf(job.slot), ...peers].join();
-  }
-
-  private isMemberOf({ table }: Placement): boolean {
-    return hasMember(table, this.node);
-  }
-
-  /** Refills the throttle and retries requests that got no response. */
   tick(now: number, effects: ReplicationEffects): void {
     this.throttle.tick(now - this.now);
     this.now = now;
-    if (this.suspects.size > 0 && now - this.bumpsRequestedAt >= this.limits.gapEpochMsMin)
-      this.requestBumps(effects);
-    for (const queue of this.queues) if (queue.jobs.length > 0) this.tickQueue(queue, effects);
-    this.verified.tick(now, (slot) => this.unverifiedFrom(slot), effects);
+    this.verified.tick(now, this.tasks, effects);
+    if (this.unfinished.size === 0) return;
+    if (now - this.sweptAt >= this.limits.retryIntervalMs) this.sweep(effects);
+    for (const task of this.running.keys()) this.retry(task, effects);
+    this.advanceAll(effects);
   }
 
-  private tickQueue(queue: Queue, effects: ReplicationEffects): void {
-    this.advance(queue, effects);
-    const [job] = queue.jobs;
-    if (job === undefined) return;
-    if (job.reportAt !== null && this.now >= job.reportAt && job.missing.length > 0) {
-      job.reportAt = Infinity;
-      effects.reportGap(job.slot, { node: this.node, from: job.from, epoch: 0 });
-    }
-    const wasBlocked = job.blockedInputs !== null;
-    const awaitsPeer = job.isCompared
-      ? inFlightOf(job).length > 0
-      : job.localDigest !== null || wasBlocked;
-    if (!awaitsPeer) queue.progressAt = this.now;
-    if (this.now - queue.progressAt < this.limits.retryIntervalMs * queue.backoff) return;
-    queue.progressAt = this.now;
-    this.retryCount += 1;
-    job.retries += 1;
-    this.retryRanges(job, effects);
-    const { unresponsiveSince } = this.peers;
-    for (const node of job.queried)
-      if (!job.digests.has(node) && !unresponsiveSince.has(node))
-        unresponsiveSince.set(node, this.now);
-    job.queried.clear();
-    const awaited = job.isCompared
-      ? []
-      : this.peers
-          .of(job)
-          .filter((node) => (wasBlocked ? this.offline.has(node) : !job.digests.has(node)));
-    // Backing off protects a slow node. Waiting for an offline one would only delay other jobs.
-    const isBlocked = awaited.length > 0 && awaited.every((node) => this.offline.has(node));
-    queue.backoff = isBlocked ? 1 : Math.min(queue.backoff + 1, backoffMax);
-    // The nodes whose digests were compared may have failed since. Others may have the batches too.
-    if (job.isCompared && job.retries % retriesBeforeYield === 0)
-      this.requestDigests(job, this.peers.of(job), effects);
-    if (!job.isCompared)
-      this.requestDigests(job, isBlocked ? awaited : this.peers.of(job), effects);
-    if (isBlocked || job.retries % retriesBeforeYield === 0) this.yieldTurn(job, queue, isBlocked);
-    this.advance(queue, effects);
-  }
-
-  /** Only sealed epochs can be compared, so this prompts the leaders of open ones to bump them. */
-  private requestBumps(effects: ReplicationEffects): void {
-    this.bumpsRequestedAt = this.now;
-    for (const [slot, epoch] of this.suspects) {
-      const epochs = this.member.epochsOf(slot);
-      const current = epochs === undefined ? undefined : epochRecord(epochs, epochs.current);
-      if (current === undefined || current.epoch > epoch) this.suspects.delete(slot);
-      else if (current.state === "open" && this.isMemberOf(current.placement))
-        effects.send(current.leader, { kind: "in-limbo", slot, epoch });
+  /** Ends the waits for retries and syncs, and reports the gaps that did not close in an instant. */
+  private sweep(effects: ReplicationEffects): void {
+    const { now, node } = this;
+    this.sweptAt = now;
+    for (const task of this.unfinished) {
+      if (task.state !== "queued" || task.own.unsyncedTo > 0) this.schedule(task);
+      if (now < task.reportAt || task.own.start === Infinity) continue;
+      task.reportAt = now + this.limits.laggingMs;
+      if (!effects.isGapRecorded(task.slot, node))
+        effects.reportGap(task.slot, { node, from: task.own.start, epoch: 0 });
     }
   }
 
-  private advance(queue: Queue, effects: ReplicationEffects): void {
-    for (let job = queue.jobs[0]; job !== undefined; job = queue.jobs[0]) {
-      if (job.queue === queue.index) {
-        if (!this.runJob(job, queue, effects)) return;
-        if (job.unconfirmedFrom < Infinity && !this.unsynced.has(job))
-          this.unconfirmed.set(job.slot, [...(this.unconfirmed.get(job.slot) ?? []), job]);
-        if (job.logPosition > this.durable) this.awaitSync(job);
-        else this.finish(job);
+  /**
+   * Slow tasks get only half of the places, and keep them until they finish. So a small gap passes a
+   * rebuild, whose partitions still become complete one after another instead of all at its end.
+   */
+  private advanceAll(effects: ReplicationEffects): void {
+    const { running, limits } = this;
+    for (const task of running.keys()) this.advance(task, effects);
+    for (const queue of [this.fresh, this.slow])
+      for (const task of queue) {
+        if (running.size >= limits.repairTasksMax / (queue === this.slow ? 2 : 1)) break;
+        queue.delete(task);
+        running.set(task, this.now);
+        this.advance(task, effects);
       }
-      queue.jobs.shift();
-    }
   }
 
-  /** Leaves the job with an empty, finished window, in case `prioritize` queues it again. */
-  private awaitSync(job: Job): void {
-    this.overflowed.delete(job);
-    this.release(job);
-    job.to = job.end;
-    job.localDigest = noDigest;
-    job.isCompared = true;
-    this.unsynced.add(job);
+  private isTurnOver(task: RepairTask): boolean {
+    const { repairTurnMs, repairTasksMax } = this.limits;
+    const startedAt = this.running.get(task);
+    assert(startedAt !== undefined, "only a running task has a turn");
+    if (this.fresh.size === 0 || this.now - startedAt < repairTurnMs) return false;
+    return task.failures > 0 || [...this.running.keys()].indexOf(task) >= repairTasksMax / 2;
   }
 
-  /** Returns true once every missing batch is staged. */
-  private runJob(job: Job, queue: Queue, effects: ReplicationEffects): boolean {
-    const logStart = this.member.epochsOf(job.slot)?.logStart;
-    if (logStart === undefined || job.end <= logStart) return true;
-    const from = Math.max(job.from, logStart);
-    if (job.to <= from) openWindow(job, from, this.limits.repairOffsetsMax);
-    while (this.compare(job, queue, effects) && this.pull(job, logStart, effects)) {
-      this.countProgress(job);
-      if (job.to === job.end) return true;
-      this.verified.markChanged(job.slot);
-      openWindow(job, job.to, this.limits.repairOffsetsMax);
-      if (this.endTurn(job, queue)) break;
-    }
-    return false;
-  }
-
-  /** Returns true once the missing batches of the window are known. */
-  private compare(job: Job, queue: Queue, effects: ReplicationEffects): boolean {
-    const { slot, epoch, from, to } = job;
-    if (job.isCompared) return true;
-    if (job.blockedInputs !== null && job.blockedInputs === this.inputsOf(job)) return false;
-    job.blockedInputs = null;
-    if (job.localDigest === null) {
-      if (queue.digestRead !== null || this.now < queue.restUntil) return false;
-      if (this.queues.filter((each) => each.digestRead !== null).length >= readsInFlightMax)
-        return false;
-      // The digest would omit these batches, and they would be pulled again.
-      if (this.member.isStoring(slot, epoch)) return false;
-      this.lastRequestId -= 1; // Negative, to distinguish it from the member's request ids.
-      queue.digestRead = { request: this.lastRequestId, job, from, to, startedAt: this.now };
-      effects.readDigest(
-        this.lastRequestId,
-        slot,
-        epoch,
-        offset(from),
-        offset(to),
-        digestShift(job),
-      );
-      return false;
-    }
-    const isLimbo = job.isCorrupt || this.member.limboEpochOf(slot) >= epoch;
-    if (!isFullyListed(job, job.localDigest)) {
-      const peers = this.peers.of(job);
-      const pending = peers.filter((node) => !job.digests.has(node));
-      // The quorum may include a disk that went back in time, so the other peers can still fill a hole.
-      if (
-        !this.peers.hasQuorum(job, isLimbo) ||
-        pending.some((node) => this.peers.isAwaited(job, node))
-      ) {
-        if (job.queried.size === 0) this.requestDigests(job, peers, effects);
-        return false;
+  /** Takes a running task as far as it can go without a response. */
+  private advance(task: RepairTask, effects: ReplicationEffects): void {
+    if (task.window === null) {
+      if (!task.canRun(this.now) || this.isTurnOver(task)) {
+        this.running.delete(task);
+        return this.schedule(task, this.slow);
       }
-      if (pending.length > 0) job.unconfirmedFrom = Math.min(job.unconfirmedFrom, job.nextBase);
+      task.openWindow(this.now, this.limits.repairOffsetsMax, effects.repairsByOffsets);
     }
-    job.isCompared = true;
-    job.missing = findMissing(job, job.localDigest, this.node);
-    // The target of a reassignment is not in the ISR yet, and a small gap closes in an instant.
-    if (job.missing.length > 0 && job.target === null)
-      job.reportAt ??= this.now + this.limits.laggingMs;
-    this.onProgress(job);
-    return true;
+    const { window } = task;
+    assert(window !== null, "a running task has a window");
+    if (task.state === "reading") this.readLocal(task, window, effects);
+    if (task.state !== "pulling") return;
+    if (window.missing.length > 0) return this.pull(task, window, effects);
+    if (window.outcome === null) task.failures = Math.max(0, task.failures - 1);
+    this.closeWindow(task, window);
+    this.advance(task, effects);
   }
 
-  /** Returns true once no batch of the window is missing. */
-  private pull(job: Job, logStart: number, effects: ReplicationEffects): boolean {
-    const { missing } = job;
-    if ((missing[0]?.base ?? logStart) < logStart) {
-      missing.splice(0, missing.findLastIndex(({ end }) => end <= logStart) + 1);
-      const [first] = missing;
-      if (first !== undefined && first.base < logStart)
-        [first.base, first.isRequested] = [logStart, false];
-    }
-    for (const range of missing.slice(0, requestsPerJob)) {
-      if (range.isRequested || !this.throttle.hasCredit) continue;
-      const inFlight = this.inFlight();
-      if (range !== missing[0] && inFlight.length >= requestsInFlightTarget) break;
-      this.requestRange(job, range, this.peers.chooseSource(job, range, inFlight), effects);
-    }
-    return missing.length === 0;
+  private readLocal({ slot }: RepairTask, window: RepairWindow, effects: ReplicationEffects): void {
+    if (window.sentAt > -Infinity || this.localReads.size >= readsInFlightMax) return;
+    const { from, to, firstEpoch, epoch, shift } = window;
+    // The digest would omit these batches, and they would be pulled again.
+    if (this.member.isStoring(slot, from, to)) return;
+    const request = Math.min(0, ...this.localReads.keys()) - 1;
+    this.localReads.set(request, { slot, window });
+    window.sentAt = this.now;
+    const only = firstEpoch === epoch ? epoch : anyEpoch;
+    effects.readDigest(request, slot, only, offset(from), offset(to), shift);
   }
 
-  private inFlight(): readonly MissingRange[] {
-    return this.queues.flatMap(({ jobs }) => inFlightOf(jobs[0]));
-  }
-
-  /** A request may only be queued at its source, and another node would read the same bytes again. */
-  private retryRanges(job: Job, effects: ReplicationEffects): void {
-    for (const range of inFlightOf(job)) {
-      const { source } = range;
-      assert(source !== null, "a request has a recipient");
-      range.isRequested = false;
-      if (job.retries % retriesBeforeYield === 0 || this.offline.has(source))
-        job.failedSources.add(source);
-      else this.requestRange(job, range, source, effects);
-    }
-  }
-
-  /** Skips nodes that have a request in flight or have already sent a complete digest. */
-  private requestDigests(job: Job, nodes: readonly NodeId[], effects: ReplicationEffects): void {
-    const { slot, epoch, digests, queried } = job;
-    const [from, to] = [offset(job.from), offset(job.to)];
-    for (const node of nodes) {
-      if (queried.has(node) || digests.get(node)?.limbo === false) continue;
-      queried.add(node);
-      effects.send(node, {
-        kind: "digest-request",
-        slot,
-        epoch,
-        from,
-        to,
-        shift: digestShift(job),
-      });
-    }
-  }
-
-  private requestRange(
-    job: Job,
-    range: MissingRange,
-    to: NodeId,
-    effects: ReplicationEffects,
-  ): void {
-    // The throttle is charged afterward, so all requests in flight share one burst.
-    const credit =
-      this.throttle.burstBytes / Math.max(requestsInFlightTarget, this.inFlight().length + 1);
-    const countMax = Math.min(runBatchesMax, credit / this.limits.repairBatchCostMin);
-    range.source = to;
-    range.isRequested = true;
-    effects.send(to, {
-      kind: "batch-request",
-      slot: job.slot,
-      epoch: job.epoch,
-      base: offset(range.base),
-      end: offset(range.end),
-      by: leaderEpoch(0),
-      bytesMax: Math.ceil(Math.min(credit, countMax * job.batchBytes, runBytesMax)),
-    });
-  }
-
-  /** Returns false if the request id is not one of repair's. */
+  /** Returns false if the request id is not one of repair's. After a failed read, `digest` is null. */
   onDigest(
     request: number,
     digest: Float64Array | null,
     isConclusive: boolean,
     effects: ReplicationEffects,
   ): boolean {
-    for (const queue of this.queues) {
-      if (queue.digestRead?.request !== request) continue;
-      const { job, from, to, startedAt } = queue.digestRead;
-      queue.digestRead = null;
-      if (queue.index === routine)
-        queue.restUntil = this.now + Math.min(restRatio * (this.now - startedAt), restMsMax);
-      queue.progressAt = this.now;
-      if (job.from === from && job.to === to && job.localDigest === null) {
-        // After a failed read, every batch of the window counts as possibly lost.
-        job.localDigest = digest ?? noDigest;
-        job.isCorrupt = !isConclusive;
-        job.isCompared =
-          isConclusive && job.digests.size === 0 && isFullyListed(job, job.localDigest);
-        this.limitWindow(job);
-      }
-      // The queues take turns at the disk.
-      const next = queue.index + 1;
-      for (const each of [...this.queues.slice(next), ...this.queues.slice(0, next)])
-        this.advance(each, effects);
+    const read = this.localReads.get(request);
+    if (read === undefined) return false;
+    this.localReads.delete(request);
+    const { slot, window } = read;
+    const task = this.tasks.get(slot);
+    if (task?.window === window) {
+      const isIntact = isConclusive && this.member.limboEpochOf(slot) < window.firstEpoch;
+      // The local disk is the one in question, so it never counts as proven.
+      window.addDigest(this.node, digest ?? noDigest, evidenceOf(isIntact, false));
+      window.progressAt = this.now;
+      task.enter("comparing");
+      this.compare(task, window);
+      if (task.state === "comparing") this.resend(task, window, effects);
     }
-    return request < 0;
-  }
-
-  private onProgress(job: Job): void {
-    const queue = this.queueOf(job);
-    job.isStalled = false;
-    queue.progressAt = this.now;
-    queue.backoff = Math.ceil(queue.backoff / 2);
-  }
-
-  private countProgress({ slot, epoch }: Job): void {
-    if (epoch <= this.member.limboEpochOf(slot)) this.limboProgress += 1;
-  }
-
-  private queueOf({ queue }: Job): Queue {
-    return elementAt(this.queues, queue ?? routine);
+    this.advanceAll(effects);
+    return true;
   }
 
   onDigestResponse(
@@ -659,116 +268,208 @@ export class Repair {
     message: MessageOf<"digest-response">,
     effects: ReplicationEffects,
   ): void {
-    const { slot, epoch, limbo, digest } = message;
-    this.peers.unresponsiveSince.delete(from);
-    const job = this.jobsOf(slot).find(
-      (each) => each.epoch === epoch && each.from === message.from,
+    const task = this.tasks.get(message.slot);
+    const window = task?.window;
+    if (task === undefined || window?.epoch !== message.epoch) return;
+    if (window.from !== message.from || window.to !== message.to) return;
+    window.addDigest(from, message.digest, evidenceOf(!message.limbo, message.isProven));
+    if (task.state === "comparing") this.compare(task, window);
+    this.advanceAll(effects);
+  }
+
+  /** Those of `nodes` that owe a digest. None is expected from a removed or abandoned node. */
+  private pendingOf({ digests, range }: RepairWindow, nodes: readonly NodeId[]): NodeId[] {
+    return [...new Set(nodes)].filter(
+      (node) =>
+        !digests.has(node) && this.peers.has(node) && range.abandoned?.includes(node) !== true,
     );
-    if (job === undefined || this.unsynced.has(job)) return;
-    if (this.offline.has(from)) job.blockedInputs = null;
-    if (job.to !== message.to) return;
-    if (job.isCompared && !job.digests.has(from)) addSource(job, from, digest);
-    job.digests.set(from, { limbo, digest });
-    this.limitWindow(job);
-    this.advance(this.queueOf(job), effects);
+  }
+
+  /** While a peer is away, the rest of a striped nodeset can show that a hole is in other blocks. */
+  private recipientsOf(window: RepairWindow): readonly NodeId[] {
+    const pending = this.pendingOf(window, window.copysets().flat());
+    if (pending.every((node) => this.restarts.isResponsive(node))) return pending;
+    return this.pendingOf(window, replicaNodesOf(window.range.placement));
+  }
+
+  /** Starts pulling, unless another digest is worth the wait. */
+  private compare(task: RepairTask, window: RepairWindow): void {
+    if (!window.isFullyListed(task.failedSource)) {
+      const { restarts, offline } = this;
+      const restartedAt = Math.max(...window.digests.keys().map((node) => restarts.timeOf(node)));
+      const pending = this.recipientsOf(window);
+      const isAwaited = pending.some((node) =>
+        restarts.isAwaited(node, window.progressAt, restartedAt),
+      );
+      const canRespond = isAwaited || pending.some((node) => !offline.has(node));
+      if (!this.areHolesBelieved(window, true)) {
+        const kind = this.areHolesBelieved(window, isAwaited) ? "unconfirmed" : "blocked";
+        if (kind === "blocked" && canRespond && !this.isOverdue(task, window.progressAt)) return;
+        if (!window.isFullyListed(null))
+          window.outcome = { kind, retryAt: canRespond ? this.backOff(task) : Infinity };
+      }
+    }
+    window.findMissing();
+    window.progressAt = this.now;
+    task.enter("pulling");
+    // The target of a reassignment is not in the ISR yet.
+    if (window.target === null && (window.missing.length > 0 || window.outcome?.kind === "blocked"))
+      task.reportAt = Math.min(task.reportAt, this.now + this.limits.laggingMs);
+  }
+
+  /**
+   * Whether no peer can have a batch that the digests lack. A committed batch is on W nodes of its
+   * copyset, unless this node was one of them and has lost it: then every peer has to respond.
+   */
+  private areHolesBelieved(window: RepairWindow, isAnyAwaited: boolean): boolean {
+    const evidenceFrom = (node: NodeId) => window.digests.get(node)?.evidence ?? "none";
+    return window.copysets().every((copyset) => {
+      if (this.pendingOf(window, copyset).length === 0) return true;
+      if (copyset.includes(this.node) && evidenceFrom(this.node) === "none") return false;
+      const isQuorum = (counts: (node: NodeId) => boolean): boolean =>
+        copyset.filter((node) => !counts(node)).length < window.range.placement.writeQuorum &&
+        copyset.some((node) => node !== this.node && counts(node));
+      return isAbsenceBelieved(evidenceFrom, isQuorum, () => isAnyAwaited);
+    });
+  }
+
+  private pull(task: RepairTask, window: RepairWindow, effects: ReplicationEffects): void {
+    for (const run of window.missing.slice(0, requestsPerTask)) {
+      if (run.isRequested || !this.throttle.hasCredit) continue;
+      const inFlight = [...this.running.keys()].flatMap((each) => inFlightOf(each.window));
+      if (run !== window.missing[0] && inFlight.length >= requestsInFlightTarget) break;
+      const costOf = (node: NodeId): number => {
+        if (this.offline.has(node)) return Infinity;
+        if (node === task.failedSource) return Number.MAX_VALUE;
+        const load = inFlight.filter(({ source }) => source === node).length;
+        return node === run.source ? load - switchCost : load;
+      };
+      run.source = run.sources.reduce((best, node) => (costOf(node) < costOf(best) ? node : best));
+      run.isRequested = true;
+      window.progressAt = this.now;
+      this.requestRun(task, window, run, effects);
+    }
+  }
+
+  private requestRun(
+    { slot, epochs }: RepairTask,
+    window: RepairWindow,
+    run: MissingRun,
+    effects: ReplicationEffects,
+  ): void {
+    // The throttle is charged afterward, so all requests in flight share one burst.
+    const credit = this.throttle.burstBytes / Math.max(requestsInFlightTarget, this.running.size);
+    const countMax = Math.min(runBatchesMax, credit / this.limits.repairBatchCostMin);
+    const bytesMax = Math.ceil(Math.min(credit, countMax * window.batchBytes, runBytesMax));
+    const [base, end, by] = [offset(run.base), offset(run.end), leaderEpoch(0)];
+    const epoch = epochContaining(epochs, end - 1)?.epoch;
+    assert(run.source !== null && epoch !== undefined, "a request has a recipient and an epoch");
+    window.sentAt = this.now;
+    effects.send(run.source, { kind: "batch-request", slot, epoch, base, end, by, bytesMax });
   }
 
   onBatchResponse(
     from: NodeId,
-    message: MessageOf<"batch-response">,
+    { slot, epoch, base, replica }: MessageOf<"batch-response">,
     effects: ReplicationEffects,
   ): void {
-    const { slot, epoch, base, replica } = message;
-    const rangeOf = ({ missing }: Job) =>
-      missing.slice(0, requestsPerJob).find((each) => each.base === base);
-    const job = this.jobsOf(slot).find(
-      (each) => each.epoch === epoch && rangeOf(each) !== undefined,
-    );
-    const range = job === undefined ? undefined : rangeOf(job);
-    if (job === undefined || range === undefined) return;
-    if (replica === null) {
-      // That node's digest is out of date. The next retry requests a new one.
-      job.digests.delete(from);
-      job.queried.add(from);
-      job.isCompared = false;
-      job.missing = [];
-      job.failedSources.add(from);
-      return;
-    }
-    // A sealed epoch's end offset is a valid high watermark.
-    const known = this.member.epochsOf(slot);
-    const end = (known && epochRecord(known, epoch))?.end ?? 0;
+    const task = this.tasks.get(slot);
+    const window = task?.window;
+    const run = window?.missing.slice(0, requestsPerTask).find((each) => each.base === base);
+    if (task === undefined || !window || run === undefined) return;
+    if (epoch !== epochContaining(task.epochs, run.end - 1)?.epoch) return;
+    if (replica === null) return this.failWindow(task, window, from);
+    const backlog = task.backlogOf(window);
     let [count, bytes] = [0, 0];
-    for (const batch of effects.splitBatches(replica)) {
-      if (batch.base !== range.base || batch.base + batch.count > range.end) break;
-      const logPosition = effects.append(slot, epoch, offset(Math.max(end, 0)), batch);
+    for (const batch of effects.splitBatches(slot, replica)) {
+      if (batch.base !== run.base || batch.base + batch.count > run.end) break;
+      const logPosition = this.member.storeCommitted(slot, batch, effects);
       if (logPosition === null) break;
       this.throttle.take(batch.batch.byteLength, this.limits.repairBatchCostMin);
       // A batch that was already staged returns its earlier position.
-      job.logPosition = Math.max(job.logPosition, logPosition);
-      range.base += batch.count;
+      backlog.unsyncedTo = Math.max(backlog.unsyncedTo, logPosition);
+      run.base += batch.count;
       count += 1;
       bytes += batch.batch.byteLength;
     }
     if (count === 0) return;
-    range.isRequested = false;
-    if (range.base === range.end) job.missing.splice(job.missing.indexOf(range), 1);
-    job.nextBase = job.missing[0]?.base ?? range.end;
-    job.batchBytes = bytes / count;
-    job.retries = 0;
-    this.countProgress(job);
-    this.onProgress(job);
-    if (job.missing.length > 0) this.endTurn(job, this.queueOf(job));
-    this.advance(this.queueOf(job), effects);
+    run.isRequested = false;
+    if (run.base === run.end) window.missing.splice(window.missing.indexOf(run), 1);
+    window.batchBytes = bytes / count;
+    if (this.peers.has(from)) this.peers.set(from, this.now);
+    this.countProgress(task, window);
+    const hasNewGap = backlog === task.moving && task.own.next(this.now)?.kind === "due";
+    if (hasNewGap || this.isTurnOver(task)) this.closeWindow(task, window);
+    this.advanceAll(effects);
   }
 
-  onDiskProgress(durable: LogPosition): void {
-    this.durable = durable;
-    if (this.unsynced.size === 0) return;
-    for (const job of this.unsynced) if (job.logPosition <= durable) this.finish(job);
-  }
-
-  isPending(slot: Slot): boolean {
-    return this.jobs.has(slot);
-  }
-
-  /** Whether every epoch up to `last` has been repaired. */
-  isComplete(slot: Slot, last: number, epochs: PartitionEpochs): boolean {
-    return this.isSealed(epochs, last) && !this.jobsOf(slot).some((job) => job.epoch <= last);
-  }
-
-  /** Whether this node has its batches of all sealed epochs from the start of the gap on. */
-  hasClosed(slot: Slot, gap: Gap): boolean {
-    const epochs = this.member.epochsOf(slot);
-    const last = Math.max(gap.epoch, this.suspects.get(slot) ?? 0);
-    if (epochs === undefined || !this.isSealed(epochs, last)) return false;
-    return this.jobsOf(slot).every((job) => job.end <= gap.from);
-  }
-
-  private isSealed({ unsealed }: PartitionEpochs, last: number): boolean {
-    return !unsealed.some(
-      ({ epoch, end, placement }) => end < 0 && epoch <= last && this.isMemberOf(placement),
+  /** Repeats the requests of a running task, less often the longer they take, or gives up on them. */
+  private retry(task: RepairTask, effects: ReplicationEffects): void {
+    const { window } = task;
+    if (window === null || task.state === "reading") return;
+    const { retryIntervalMs } = this.limits;
+    const backoffMs = Math.min(
+      window.sentAt - window.progressAt,
+      timeoutIntervals * retryIntervalMs,
     );
+    if (this.now - window.sentAt < Math.max(retryIntervalMs, backoffMs / 2)) return;
+    for (const { source } of inFlightOf(window)) {
+      assert(source !== null, "a request has a recipient");
+      // The request may only be queued at a busy source, and another would read the same bytes again.
+      const since = Math.max(window.progressAt, this.peers.get(source) ?? 0);
+      if (this.offline.has(source) || this.isOverdue(task, since))
+        return this.failWindow(task, window, source);
+    }
+    if (task.state === "comparing") this.compare(task, window);
+    if (task.state === "comparing" || inFlightOf(window).length > 0) this.retryCount += 1;
+    this.resend(task, window, effects);
+  }
+
+  private resend(task: RepairTask, window: RepairWindow, effects: ReplicationEffects): void {
+    const { epoch, shift } = window;
+    const [from, to] = [offset(window.from), offset(window.to)];
+    window.sentAt = this.now;
+    for (const run of inFlightOf(window)) this.requestRun(task, window, run, effects);
+    for (const node of task.state === "comparing" ? this.recipientsOf(window) : [])
+      effects.send(node, { kind: "digest-request", slot: task.slot, epoch, from, to, shift });
+  }
+
+  private isOverdue({ failures }: RepairTask, since: number): boolean {
+    return this.now - since >= timeoutIntervals * this.limits.retryIntervalMs * 2 ** failures;
+  }
+
+  /** Counts a failure, and returns when to try again. */
+  private backOff(task: RepairTask): number {
+    const retryAt = this.now + this.limits.retryIntervalMs * 2 ** task.failures;
+    task.failures = Math.min(task.failures + 1, failuresMax);
+    return retryAt;
+  }
+
+  private failWindow(task: RepairTask, window: RepairWindow, source: NodeId): void {
+    const status: Status = { kind: "blocked", retryAt: this.backOff(task) };
+    task.failedSource = source;
+    task.backlogOf(window).set(window.cursor, window.end, status);
+    this.closeWindow(task, window);
+  }
+
+  /** Settles the offsets below the first batch that is still missing. */
+  private closeWindow(task: RepairTask, window: RepairWindow): void {
+    assert(task.state === "pulling", "only compared offsets are settled");
+    const { from, missing, outcome, digests } = window;
+    // If no peer has responded, the following windows would fare no better.
+    const end = outcome?.kind === "blocked" && digests.size === 1 ? window.limit : window.end;
+    const start = Math.max(from, task.epochs.logStart);
+    task.backlogOf(window).set(start, missing[0]?.base ?? end, outcome);
+    if (outcome === null && missing.length === 0) this.countProgress(task, window);
+    this.verified.markChanged(task.slot);
+    task.dropWindow();
+  }
+
+  private countProgress({ slot }: RepairTask, { firstEpoch }: RepairWindow): void {
+    if (firstEpoch <= this.member.limboEpochOf(slot)) this.limboProgress += 1;
   }
 }
 
-function newQueue(index: number): Queue {
-  return {
-    index,
-    jobs: [],
-    digestRead: null,
-    restUntil: 0,
-    progressAt: 0,
-    backoff: 1,
-    turn: null,
-    interrupted: null,
-  };
-}
-
-function isUrgent({ queue }: Job): boolean {
-  return queue !== null && queue !== routine;
-}
-
-function inFlightOf(job: Job | undefined): readonly MissingRange[] {
-  return job?.missing.slice(0, requestsPerJob).filter(({ isRequested }) => isRequested) ?? [];
+function inFlightOf(window: RepairWindow | null): readonly MissingRun[] {
+  return window?.missing.slice(0, requestsPerTask).filter(({ isRequested }) => isRequested) ?? [];
 }

@@ -20,6 +20,7 @@ function listing(...bounds: number[]) {
     from: offset(0),
     to: offset(30),
     limbo: false,
+    isProven: true,
     digest,
   } as const;
 }
@@ -54,11 +55,13 @@ test("repair: two ranges are in flight, on different peers, and each continues w
   expect(requests(node)).toEqual(["1: 14-20", "2: 20-30"]);
 });
 
-test("repair: retries go to the same peer, until it has missed four requests", () => {
+test("repair: retries go to the same peer, until it has sent nothing for a second", () => {
   const node = comparing();
   for (const peer of [1, 2]) node.receive(peer, listing(0, 30));
-  for (let retry = 0; retry < 4; retry += 1) node.tick(1000);
-  expect(requests(node)).toEqual([...Array(4).fill("1: 0-30"), "2: 0-30"]);
+  for (let retry = 0; retry < 5; retry += 1) node.tick(400);
+  node.finishDigest(digestOf());
+  for (const peer of [1, 2]) node.receive(peer, listing(0, 30));
+  expect(requests(node).join()).toMatch(/^(1: 0-30,){3,}2: 0-30$/);
 });
 
 test("repair: if a peer cannot read a batch that its index lists, another continues from there", () => {
@@ -66,7 +69,9 @@ test("repair: if a peer cannot read a batch that its index lists, another contin
   for (const peer of [1, 2]) node.receive(peer, listing(0, 30));
   send(node, 1, 0, 12);
   node.receive(1, { ...response, base: offset(12), replica: null });
-  node.receive(1, listing(0, 30));
+  node.tick();
+  node.finishDigest(digestOf());
+  for (const peer of [1, 2]) node.receive(peer, { ...listing(12, 30), from: offset(12) });
   expect(requests(node)).toEqual(["1: 0-30", "1: 12-30", "2: 12-30"]);
 });
 
@@ -75,7 +80,6 @@ test("repair: sixteen partitions with gaps are pulled at once, and compared four
   const slots = Array.from({ length: 17 }, (_, index) => slotOf(index));
   for (const each of slots) {
     node.apply(sealed, each);
-    node.replicator.repair.prioritize(each, 0);
   }
   node.tick();
   for (const each of slots.slice(0, 16)) {
@@ -94,16 +98,22 @@ test("repair: a slow local digest is not read again", () => {
 
 test("repair: a hole waits a bounded time for an online peer, and stays unverified without it", () => {
   const node = comparing();
-  const { repair } = node.replicator;
-  node.receive(1, listing());
-  node.tick();
-  node.tick(replicationLimits.restartWaitMs - 1);
-  expect(repair.pendingCount).toBe(1);
-  node.tick(1000);
+  const run = (ms: number): void => {
+    for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 500) {
+      if (node.reads.length > 0) node.finishDigest(digestOf());
+      node.receive(1, listing());
+      node.tick(500);
+    }
+  };
+  run(replicationLimits.restartWaitMs);
+  expect(node.pendingCount).toBe(1);
+  run(3 * replicationLimits.restartWaitMs);
+  expect(node.pendingCount).toBe(0);
   node.register(2, 1, "fenced");
+  run(2000);
   node.apply(sealed);
   node.tick(1000);
-  expect([repair.pendingCount, node.verified.offset]).toEqual([0, 0]);
+  expect([node.pendingCount, node.verified.offset]).toEqual([0, 0]);
   node.register(2, 2);
   node.tick();
   node.finishDigest(digestOf());
@@ -125,7 +135,7 @@ test.each(["offline", "removed"])(
     for (const peer of [2, 3]) node.register(peer, 1, "fenced");
     if (state === "removed") node.replicator.removeNode(nodeId(3));
     node.receive(1, listing());
-    expect(node.replicator.repair.pendingCount).toBe(1);
+    expect(node.pendingCount).toBe(1);
   },
 );
 
@@ -141,7 +151,6 @@ test("repair: a partition requests a second range only while fewer than eight ar
   const node = new Fixture(null);
   const counts = [0, 1, 2, 3, 4, 5].map((index) => {
     node.apply(sealed, slotOf(index));
-    node.replicator.repair.prioritize(slotOf(index), 0);
     node.tick(1);
     node.finishDigest(digestOf());
     node.receive(1, { ...listing(0, 15, 30), slot: slotOf(index) });

@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { leaderEpoch, offset } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../limits/limits.ts";
-import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
+import { batchAt, digestOf, e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 
 const digestRequest = {
   kind: "digest-request",
@@ -25,10 +25,13 @@ const batchRequest = {
 /** As the sole replica, node 0 reads nothing for its own repair. */
 const sealed = epochsOf({ ends: [2], placement: placementOf([[0]], 1) });
 
-test("repair source: an epoch is not served until this node knows its end", () => {
-  const node = new Fixture(epochsOf());
-  node.receive(1, digestRequest);
-  node.receive(1, batchRequest);
+test.each([
+  ["has yet to learn of", [], e2],
+  ["knows to end earlier", [1], e1],
+])("repair source: it serves no offsets of an epoch that it %s", (_, ends, epoch) => {
+  const node = new Fixture(epochsOf({ ends }));
+  node.receive(1, { ...digestRequest, epoch });
+  node.receive(1, { ...batchRequest, epoch });
   expect(node.takeSent()).toMatchObject([{ kind: "batch-response", replica: null }]);
   expect([node.reads, node.metadataPulls]).toEqual([[], 1]);
 });

@@ -29,6 +29,10 @@ export class Replica {
   highWatermark = 0;
   /** Batches of epochs up to this one may have been lost. 0 unless the replica is in limbo. */
   limboEpoch = 0;
+  /** An earlier process may have acknowledged more of this epoch than this one knows of, or 0. */
+  unprovenEpoch = 0;
+  /** The last version of this replica's gap for which the leader had no further target. */
+  confirmedVersion = 0;
   /** The high watermark of truncated records until the metadata has it, or 0; see `dropDivergence`. */
   truncatedHighWatermark = 0;
   /** While this node leads as the sole replica: the offset up to which it has staged every batch. */
@@ -42,6 +46,8 @@ export class Replica {
   storedEpoch = 0;
   /** The store has no batch of a later epoch, and no orphan of an earlier one. */
   tailEpoch = 0;
+  /** The high watermark that was on disk then. */
+  storedHighWatermark = 0;
   /** Only while acknowledgments are merged: the index of this replica's last `stored`. */
   rangeIndex = -1;
 

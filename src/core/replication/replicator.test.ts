@@ -83,9 +83,10 @@ class Cluster {
       truncate: (...orphans) => store.drop(...orphans),
       trim: (...trimmed) => store.trim(...trimmed),
       propose: (proposal) => this.proposals.push(proposal),
+      repairsByOffsets: true,
       reportGap: () => {},
       isGapRecorded: () => true,
-      splitBatches: (run) => [run],
+      splitBatches: (_, run) => [run],
       pullMetadata: () => {},
     };
   }
@@ -257,7 +258,7 @@ test("replication: unused slots and removed partitions do not keep a node in lim
   replicator.tick(1, effects);
   expect(proposals).toEqual([]);
   replicator.remove(slotOf(1));
-  replicator.tick(2, effects);
+  replicator.tick(1 + replicationLimits.retryIntervalMs, effects);
   expect(proposals).toMatchObject([{ kind: "repaired", node: 0 }]);
 });
 

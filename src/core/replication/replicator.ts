@@ -21,9 +21,10 @@ import {
   reassignmentNodes,
   unsealedEpoch,
 } from "../../contracts/log/epochs.ts";
-import { leaderEpoch, type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
+import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
 import { tickLateMsMax } from "../../limits/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
+import { CatchUp } from "./catch_up.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
 import { MemberReads } from "./member_reads.ts";
@@ -46,6 +47,8 @@ export interface NodeRecord {
   readonly isLimbo: boolean;
   /** In limbo, only topics with durability "os" are affected. Defaults to false. */
   readonly isSyncedDataIntact?: boolean;
+  /** The node has restarted, and is outside the ISR until it has proven its replicas. */
+  readonly isUnproven?: boolean;
   /** How often its data directory was opened. Defaults to 1. */
   readonly bootCount?: number;
   readonly isDiskImpaired?: boolean;
@@ -68,6 +71,7 @@ export class Replicator {
   readonly member: Member;
   readonly reads: MemberReads;
   readonly repair: Repair;
+  readonly catchUp: CatchUp;
   readonly repairSource: RepairSource;
   readonly windows: SendWindows;
   private readonly node: NodeId;
@@ -88,6 +92,7 @@ export class Replicator {
     holders: new Set(),
   };
   private isLimbo = false;
+  private isUnproven: boolean;
   private readonly isSyncedDataIntact: boolean;
   /**
    * The clock for all timeouts, in milliseconds. It excludes time in which this process was paused,
@@ -98,6 +103,8 @@ export class Replicator {
   private limboCheckedAt = -Infinity;
   /** The last value of `Repair.limboProgress`, and when it changed. */
   private limboProgress = { count: -1, at: 0 };
+  /** The number of unproven replicas without a gap, and when it changed. */
+  private proofProgress = { count: -1, at: 0 };
   /** The `limboEpoch` of this node's gaps in the metadata, until those epochs are repaired. */
   private readonly limboGaps = new Map<Slot, number>();
   /** Partitions being reassigned to this node for which it has not reported completion. */
@@ -110,11 +117,13 @@ export class Replicator {
     this.incarnation = self.incarnation;
     this.limits = limits;
     this.isLimbo = self.isLimbo;
+    this.isUnproven = self.isUnproven ?? false;
     this.isSyncedDataIntact = self.isSyncedDataIntact ?? false;
     this.member = new Member(self.node, self.incarnation, limits);
-    this.reads = new MemberReads(self.node, this.member);
     this.restarts = new Restarts(limits);
     this.repair = new Repair(self.node, limits, this.member, this.offline, this.restarts);
+    this.catchUp = new CatchUp(self.node, self.incarnation, limits, this.member, this.repair);
+    this.reads = new MemberReads(self.node, this.member, this.catchUp);
     this.repairSource = new RepairSource(this.reads, limits.repairBytesPerMs);
     this.windows = new SendWindows(self.node, self.incarnation, limits);
     for (const stream of streams) this.member.restore(stream);
@@ -161,7 +170,7 @@ export class Replicator {
     const isIntact = this.isSyncedDataIntact && epochs.durability === "fsync";
     if (this.isLimbo && !isIntact) {
       this.member.enterLimbo(slot, epochs.current);
-      this.repair.markSuspect(slot, epochs.current);
+      this.catchUp.markSuspect(slot, epochs.current);
     }
     this.applyEpochs(slot, epochs, effects);
   }
@@ -172,7 +181,7 @@ export class Replicator {
     this.limboGaps.set(slot, limboEpoch);
     if (this.member.epochsOf(slot) !== undefined) return;
     this.member.enterLimbo(slot, limboEpoch);
-    this.repair.markSuspect(slot, leaderEpoch(limboEpoch));
+    this.catchUp.markSuspect(slot, limboEpoch);
   }
 
   /** Has the partition's leader continue in a new epoch. */
@@ -190,7 +199,7 @@ export class Replicator {
   onCorruption(slot: Slot): void {
     const epochs = this.member.epochsOf(slot);
     if (epochs === undefined) return;
-    this.repair.markSuspect(slot, epochs.current);
+    this.catchUp.markSuspect(slot, epochs.current);
     this.repair.applyEpochs(slot, epochs);
   }
 
@@ -208,7 +217,9 @@ export class Replicator {
     const hasRestarted = before !== incarnation && (record.bootCount ?? 1) > 1;
     if (hasRestarted) this.restarts.add(node);
     if (node === this.node) {
-      if (incarnation !== this.incarnation || isLimbo || !this.isLimbo) return;
+      if (incarnation !== this.incarnation) return;
+      this.isUnproven = record.isUnproven ?? false;
+      if (isLimbo || !this.isLimbo) return;
       this.isLimbo = false;
       this.member.leaveLimbo((slot) => this.limboGaps.has(slot));
       return;
@@ -219,7 +230,7 @@ export class Replicator {
       if (!hasRestarted || replica?.epochs === undefined) continue;
       // A metadata snapshot lists the nodes first, and so may have later epochs from before the restart.
       replica.restartEpoch = isSnapshot ? Infinity : replica.epochs.current;
-      if (replica.leader?.onRestart(node) === true) this.markBusy(replica);
+      if (replica.leader?.onRestart(node, effects) === true) this.markBusy(replica);
     }
     for (const recovery of this.recoveries.values()) recovery.discardResponses(node, effects);
   }
@@ -315,6 +326,7 @@ export class Replicator {
       const target = unsealedEpoch(epochs);
       assert(target !== undefined, "a recovering epoch has an unsealed predecessor");
       replica.recoveredEpoch = current.epoch;
+      const distrustMs = target.epoch > replica.restartEpoch ? 0 : this.limits.restartWaitMs;
       const recovery = new EpochRecovery(
         slot,
         current.epoch,
@@ -324,7 +336,7 @@ export class Replicator {
         this.offline,
         this.recoveryMemory,
         this.restarts,
-        replica.restartEpoch,
+        effects.repairsByOffsets ? -Infinity : this.now - distrustMs,
       );
       this.recoveries.set(slot, recovery);
       recovery.tick(this.now, effects);
@@ -346,6 +358,7 @@ export class Replicator {
     replica.recoveredEpoch = 0;
     this.reassigning.delete(slot);
     this.repair.remove(slot);
+    this.catchUp.remove(slot);
     this.member.remove(slot);
   }
 
@@ -391,9 +404,13 @@ export class Replicator {
           this.leaderOf(slot)?.sendWaiting(from, this.now, effects),
         );
       case "release":
-        if (message.incarnation === this.incarnation)
-          this.repair.verified.acknowledge(message.slot, message.epoch, message.storedTo);
+        this.catchUp.onRelease(message);
         return this.member.receive(from, message, effects);
+      case "catch-up-request":
+        if (this.incarnations.get(from) !== message.incarnation) return;
+        return this.leaderOf(message.slot)?.onCatchUpRequest(from, message, this.now, effects);
+      case "catch-up-response":
+        return this.catchUp.onResponse(message, effects);
       case "fenced-off":
       case "in-limbo":
         this.markBusy(this.member.replicaOf(message.slot));
@@ -446,9 +463,13 @@ export class Replicator {
     this.releaseRound(effects);
     this.recover(now, effects);
     this.repair.tick(now, effects);
+    this.catchUp.tick(now, effects);
     this.repairSource.tick(elapsedMs, effects);
-    if (this.isLimbo) this.proposeRepaired(effects);
-    else this.closeLimboGaps();
+    if (now - this.limboCheckedAt >= this.limits.retryIntervalMs) {
+      this.limboCheckedAt = now;
+      if (this.isLimbo || this.isUnproven) this.proposeRepaired(effects);
+      if (!this.isLimbo) this.closeLimboGaps();
+    }
     this.proposeCaughtUp(effects);
   }
 
@@ -528,39 +549,61 @@ export class Replicator {
     }
   }
 
+  private proposeRepaired(effects: ReplicationEffects): void {
+    if (this.isLimbo && !this.recordLimbo(effects)) return;
+    if (this.isUnproven && !this.recordUnproven(effects)) return;
+    effects.propose({ kind: "repaired", node: this.node, incarnation: this.incarnation });
+  }
+
   /**
+   * Returns whether each replica is proven or has a gap, which it cannot close without a proof. Those
+   * that take long get one, so that the others can return to the ISR.
+   */
+  private recordUnproven(effects: ReplicationEffects): boolean {
+    const { now, node, catchUp } = this;
+    const slots = [...catchUp.unproven].filter(
+      (slot) => !catchUp.isProven(slot) && !effects.isGapRecorded(slot, node),
+    );
+    const count = slots.length;
+    if (count !== this.proofProgress.count) this.proofProgress = { count, at: now };
+    if (now - this.proofProgress.at >= this.limits.limboStallMs)
+      for (const slot of slots)
+        effects.reportGap(slot, {
+          node,
+          from: this.repair.tasks.get(slot)?.verifiedTo ?? 0,
+          epoch: 0,
+        });
+    return count === 0;
+  }
+
+  /**
+   * Returns whether the node can leave limbo.
+   *
    * A partition whose seal or repair is stuck must not keep the whole node in limbo. Its limbo moves
    * into a gap, which has to be in the metadata first, because it must survive a restart.
    */
-  private proposeRepaired(effects: ReplicationEffects): void {
+  private recordLimbo(effects: ReplicationEffects): boolean {
     const { now, node, limits } = this;
     const count = this.repair.limboProgress;
     if (count !== this.limboProgress.count) this.limboProgress = { count, at: now };
-    if (now - this.limboCheckedAt < limits.retryIntervalMs) return;
     const isStalled = now - this.limboProgress.at >= limits.limboStallMs;
     let isRecorded = true;
     for (const replica of this.member.replicas) {
       if (replica?.epochs === undefined) continue;
-      const { slot, epochs, limboEpoch } = replica;
-      if (this.repair.isComplete(slot, limboEpoch, epochs)) continue;
+      const { slot, limboEpoch } = replica;
+      if (this.catchUp.isRepaired(slot, limboEpoch)) continue;
       if ((this.limboGaps.get(slot) ?? 0) >= limboEpoch) continue;
-      if (!isStalled) return;
+      if (!isStalled) return false;
       effects.reportGap(slot, { node, from: 0, epoch: limboEpoch, limboEpoch });
       isRecorded = false;
     }
-    this.limboCheckedAt = now;
-    if (isRecorded) effects.propose({ kind: "repaired", node, incarnation: this.incarnation });
+    return isRecorded;
   }
 
   private closeLimboGaps(): void {
     const { size } = this.limboGaps;
-    if (size === 0 || this.now - this.limboCheckedAt < this.limits.retryIntervalMs) return;
-    this.limboCheckedAt = this.now;
-    for (const [slot, limboEpoch] of this.limboGaps) {
-      const epochs = this.member.epochsOf(slot);
-      if (epochs === undefined || this.repair.isComplete(slot, limboEpoch, epochs))
-        this.limboGaps.delete(slot);
-    }
+    for (const [slot, limboEpoch] of this.limboGaps)
+      if (this.catchUp.isRepaired(slot, limboEpoch)) this.limboGaps.delete(slot);
     if (this.limboGaps.size < size) this.member.leaveLimbo((slot) => this.limboGaps.has(slot));
   }
 

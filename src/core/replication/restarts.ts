@@ -40,6 +40,10 @@ export class Restarts {
     else this.responsive.delete(node);
   }
 
+  isResponsive(node: NodeId): boolean {
+    return this.responsive.has(node);
+  }
+
   /** When the node last restarted, or -Infinity. */
   timeOf(node: NodeId): number {
     return this.restartedAt.get(node) ?? -Infinity;

@@ -29,11 +29,10 @@ export interface ReplicationLimits {
   readonly recoveryBytesMax: number;
   readonly recoveryOffsetBytesMax: number;
   readonly repairOffsetsMax: number;
-  readonly repairWaitingBytesMax: number;
   readonly repairBytesPerMs: number;
   readonly repairBatchCostMin: number;
   readonly repairTailOffsets: number;
-  readonly repairUrgentQueues: number;
+  readonly repairTasksMax: number;
   readonly repairTurnMs: number;
 }
 
@@ -63,11 +62,10 @@ export const replicationLimits: ReplicationLimits = {
   recoveryBytesMax: limits.recoveryBytesMax,
   recoveryOffsetBytesMax: limits.recoveryOffsetBytesMax,
   repairOffsetsMax: limits.repairOffsetsMax,
-  repairWaitingBytesMax: limits.repairWaitingBytesMax,
   repairBytesPerMs: limits.repairBytesPerMs,
   repairBatchCostMin: limits.repairBatchCostMin,
   repairTailOffsets: limits.repairTailOffsets,
-  repairUrgentQueues: limits.repairUrgentQueues,
+  repairTasksMax: limits.repairTasksMax,
   repairTurnMs: limits.repairTurnMs,
 };
 
@@ -81,6 +79,5 @@ export function replicationLimitsOf(memory: MemoryPlan | undefined): Replication
     earlyBytesMax: Math.max(earlyBytesMin, scaleToLimit(limits.earlyBytesMax, memory)),
     recoveryBytesMax: scaleToLimit(limits.recoveryBytesMax, memory),
     recoveryOffsetBytesMax: scaleToLimit(limits.recoveryOffsetBytesMax, memory),
-    repairWaitingBytesMax: scaleToLimit(limits.repairWaitingBytesMax, memory),
   };
 }

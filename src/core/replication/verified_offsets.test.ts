@@ -1,7 +1,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import type { PartitionEpochs } from "../../contracts/log/epochs.ts";
-import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
+import { digestOf, e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import { placementsHash } from "./verified_offsets.ts";
 
 const release = {
@@ -12,8 +12,11 @@ const release = {
   storedTo: offset(7),
   incarnation: 1,
 } as const;
-const moved = placementOf([[0, 1, 3]]);
-const withSpare = { ...epochsOf().placement, spares: { nodes: [nodeId(3)], from: 5 } };
+const moved = placementOf([
+  [0, 1, 3],
+  [0, 1, 4],
+]);
+const withSpare = { ...epochsOf().placement, spares: { nodes: [nodeId(0)], from: 5 } };
 
 function comparedFrom(node: Fixture, epochs: PartitionEpochs): number | undefined {
   node.apply(epochs);
@@ -24,7 +27,7 @@ function comparedFrom(node: Fixture, epochs: PartitionEpochs): number | undefine
 test.each([
   ["the rest", release, {}, 7],
   ["nothing if it has acknowledged all", { ...release, storedTo: offset(9) }, {}, undefined],
-  ["what spares store", release, { placement: withSpare }, 5],
+  ["what it stores as a spare", release, { placement: withSpare }, 5],
   ["all that its last process acknowledged", { ...release, incarnation: 0 }, {}, 0],
   ["all after a report for another epoch", { ...release, epoch: e2 }, {}, 0],
   ["all if the epoch has also moved", release, { placement: moved }, 0],
@@ -83,7 +86,7 @@ test("verified offsets: a leader reports nothing past a missed batch, or after a
   commit(3, [0, 1, 2]);
   const restarted = { node: nodeId(1), incarnation: 2, bootCount: 2, isLimbo: false };
   node.replicator.applyNode({ ...restarted, state: "active" }, node.effects);
-  expect(reports()).toEqual([0, 0, 0]);
+  expect(reports()).toEqual([4, 0, 1]);
 });
 
 test("verified offsets: a replica reads every batch before the replication factor is lowered", () => {
@@ -95,6 +98,7 @@ test("verified offsets: a replica reads every batch before the replication facto
     placement: placementOf([[0]], 1),
     reassignment,
   });
+  node.finishDigest(digestOf(7, 8));
   expect(node.reads).toMatchObject([{ from: 0, to: 9, shift: 0 }]);
 });
 

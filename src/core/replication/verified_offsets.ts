@@ -1,48 +1,32 @@
 // Where a replica's first gap can be, so that repair compares nothing before it (ADR 132).
 //
-// In a sealed epoch, repair advances the verified offset. In the open one the leader does, because a
-// replica of a striped partition cannot tell which batches it was sent. The store keeps the offset with
-// the batches, so a restored disk has the offset of its time.
+// Repair advances the verified offset, and so does the leader, because a replica of a striped partition
+// cannot tell which batches it was sent. The store keeps the offset with the batches, so a restored
+// disk has the offset of its time.
 //
 // Invariant: a replica stores each of its committed batches that starts below its verified offset.
 
-import type { LeaderEpoch, Slot } from "../../base/ids.ts";
+import type { Slot } from "../../base/ids.ts";
 import type { CopysetList, Placement } from "../../contracts/log/copyset.ts";
 import {
-  type EpochRecord,
   type PartitionEpochs,
-  unsealedEpoch,
   type VerifiedOffset,
   type EpochRange,
   epochContaining,
 } from "../../contracts/log/epochs.ts";
 import type { ReplicationEffects } from "./effects.ts";
-import type { Member } from "./member.ts";
+import type { RepairTask } from "./repair_task.ts";
 
 const saveIntervalMs = 1000;
 const savesPerTick = 256;
 
-/** This node stores its batches of the epoch below `to`. */
-interface Acknowledged {
-  readonly record: EpochRecord;
-  readonly to: number;
-}
-
 export class VerifiedOffsets {
-  private readonly member: Member;
   /** What the store had when the partition opened, until its metadata is applied. */
   private readonly restored = new Map<Slot, VerifiedOffset>();
-  private readonly acknowledged = new Map<Slot, Acknowledged>();
-  /** This node may have lost what it has acknowledged in epochs up to this one. */
-  private readonly suspectEpochs = new Map<Slot, LeaderEpoch>();
   private readonly changed = new Set<Slot>();
   /** What is left of the current round of saves. */
   private saving: Slot[] = [];
   private saveAt = 0;
-
-  constructor(member: Member) {
-    this.member = member;
-  }
 
   restore(slot: Slot, verified: VerifiedOffset): void {
     if (verified.offset > 0) this.restored.set(slot, verified);
@@ -52,32 +36,8 @@ export class VerifiedOffsets {
   takeRestored(slot: Slot, epochs: PartitionEpochs): number {
     const stored = this.restored.get(slot);
     this.restored.delete(slot);
-    if (stored === undefined || stored.hash !== placementsHash(epochs, stored.offset)) return 0;
-    this.acknowledge(slot, unsealedEpoch(epochs)?.epoch ?? 0, stored.offset);
-    return stored.offset;
-  }
-
-  /** This node stores all its batches of the unsealed epoch below `to`. */
-  acknowledge(slot: Slot, epoch: number, to: number): void {
-    const epochs = this.member.epochsOf(slot);
-    const record = epochs === undefined ? undefined : unsealedEpoch(epochs);
-    if (record?.epoch !== epoch || epoch <= (this.suspectEpochs.get(slot) ?? 0)) return;
-    if (to <= this.acknowledgedTo(slot, record)) return;
-    this.acknowledged.set(slot, { record, to });
-    this.markChanged(slot);
-  }
-
-  /** Returns the epoch's start if nothing is known. */
-  acknowledgedTo(slot: Slot, { epoch, start, placement }: EpochRecord): number {
-    const known = this.acknowledged.get(slot);
-    if (known?.record.epoch !== epoch) return start;
-    // A metadata snapshot can seal and move an epoch at once.
-    if (layoutHash(known.record.placement) !== layoutHash(placement)) return start;
-    return Math.min(known.to, placement.spares?.from ?? Infinity);
-  }
-
-  markSuspect(slot: Slot, epoch: LeaderEpoch): void {
-    this.suspectEpochs.set(slot, epoch);
+    const isValid = stored !== undefined && stored.hash === placementsHash(epochs, stored.offset);
+    return isValid ? stored.offset : 0;
   }
 
   markChanged(slot: Slot): void {
@@ -85,12 +45,10 @@ export class VerifiedOffsets {
   }
 
   remove(slot: Slot): void {
-    for (const each of [this.restored, this.acknowledged, this.suspectEpochs, this.changed])
-      each.delete(slot);
+    this.restored.delete(slot);
   }
 
-  /** `unverifiedFrom` returns the lowest offset that repair has yet to verify, or Infinity. */
-  tick(now: number, unverifiedFrom: (slot: Slot) => number, effects: ReplicationEffects): void {
+  tick(now: number, tasks: ReadonlyMap<Slot, RepairTask>, effects: ReplicationEffects): void {
     if (this.saving.length === 0) {
       if (now < this.saveAt || this.changed.size === 0) return;
       this.saveAt = now + saveIntervalMs;
@@ -98,11 +56,10 @@ export class VerifiedOffsets {
       this.changed.clear();
     }
     for (const slot of this.saving.splice(-savesPerTick)) {
-      const epochs = this.member.epochsOf(slot);
-      const record = epochs === undefined ? undefined : unsealedEpoch(epochs);
-      if (epochs === undefined || record === undefined) continue;
-      const offset = Math.min(unverifiedFrom(slot), this.acknowledgedTo(slot, record));
-      effects.setVerified(slot, record.epoch, { offset, hash: placementsHash(epochs, offset) });
+      const task = tasks.get(slot);
+      if (task === undefined) continue;
+      const { epochs, unsealed, verifiedTo: offset } = task;
+      effects.setVerified(slot, unsealed.epoch, { offset, hash: placementsHash(epochs, offset) });
     }
   }
 }

@@ -54,6 +54,7 @@ export function findMembershipProblem({ nodes, image, options }: Cluster): strin
     if (control.leader === null) return `node ${id} has no controller`;
     if (registration?.state !== "active") return `node ${id} is ${registration?.state}`;
     if (registration.isLimbo) return `node ${id} is in limbo`;
+    if (registration.isUnproven) return `node ${id} is unproven`;
     const [problem] = process.data.node.broker.clusterHealth.problems("cluster");
     if (problem?.code.match(/^(leader|failover)/))
       return `node ${id} reports that ${problem.partitions[0]} ${problem.reason}`;

@@ -1,9 +1,11 @@
 // The ISR tells the truth: a replica that misses a committed batch leaves it promptly, and returns only
-// once the batch is on its disk. Its verified offset never passes that batch.
+// once the batch is on its disk. Its verified offset never passes that batch. A replica that has
+// restarted is in the ISR only with all its batches that were committed before that.
 
 import { copysetAt } from "../../../src/contracts/log/copyset.ts";
-import { type Gap, epochContaining } from "../../../src/contracts/log/epochs.ts";
+import { type RecordedGap, epochContaining } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
+import { catchUpLevel, isCaughtUp } from "../../../src/core/metadata/metadata.ts";
 import { placementsHash } from "../../../src/core/replication/verified_offsets.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";
@@ -11,6 +13,7 @@ import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";
 
 const sampleMs = 200;
+const catchUpMsMax = 30_000;
 /** Well above the time that a leader with a controller needs to report a gap. */
 const unreportedSamplesMax = 7;
 
@@ -24,7 +27,7 @@ interface MissingBatch {
 export function checkIsr(scenario: Scenario): Checker {
   const { cluster } = scenario;
   const { image, clock } = cluster;
-  let gaps = new Map<Slot, readonly Gap[]>();
+  let gaps = new Map<Slot, readonly (RecordedGap & { knownTo: number })[]>();
   let unreported = new Map<string, number>();
   const checked = new WeakSet<object>();
   // A node that loses data enters limbo instead.
@@ -42,18 +45,119 @@ export function checkIsr(scenario: Scenario): Checker {
     clock.schedule(sampleMs, sample);
   };
   clock.schedule(sampleMs, sample);
+  const checkProofs = watchProofs(scenario);
   return {
     onCommitted() {
+      checkProofs();
       for (const [slot, before] of gaps)
         for (const gap of before) {
           if (image.gaps.find(slot, gap.node) !== undefined || !isLossless()) continue;
           scenario.count("isrExpansions");
-          for (const { node, epoch, base, description } of missingBatches(cluster, slot, Infinity))
+          for (const { node, epoch, base, description } of missingBatches(
+            cluster,
+            slot,
+            gap.knownTo,
+          ))
             if (node === gap.node && base >= gap.from && epoch <= gap.epoch)
               fail(`ISR: ${description}, but rejoined`);
         }
-      gaps = new Map(image.gaps.slots().map((slot) => [slot, image.gaps.of(slot)]));
+      const seen = gaps;
+      gaps = new Map(
+        image.gaps.slots().map((slot) => [
+          slot,
+          image.gaps.of(slot).map(
+            (gap) =>
+              seen
+                .get(slot)
+                ?.find(({ node, version }) => node === gap.node && version === gap.version) ?? {
+                ...gap,
+                knownTo: knownEndOf(cluster, slot, gap),
+              },
+          ),
+        ]),
+      );
     },
+  };
+}
+
+/** Call after the faults and while the clients still write: each replica must get into the ISR once. */
+export function awaitCatchUp(scenario: Scenario): void {
+  const { image, nodes } = scenario.cluster;
+  if (scenario.mayHaveLostData) return;
+  let behind = [...image.topics()].flatMap((topic) =>
+    [...topic.partitionSlots()].flatMap((slot) => nodes.map(({ id }) => ({ topic, slot, id }))),
+  );
+  scenario.runUntil(catchUpMsMax, () => {
+    behind = behind.filter(
+      ({ topic, slot, id }) => image.slotTopic(slot) === topic && !isCaughtUp(image, slot, id),
+    );
+    const [first] = behind;
+    if (first === undefined) return null;
+    return `node ${first.id} does not catch up on ${first.topic.name}/${image.slotPartition(first.slot)}`;
+  });
+}
+
+/**
+ * The offset up to which a gap that has just been recorded must be filled. In an open epoch, that is what
+ * the leader no longer retains. A batch that it drops later makes a gap of its own.
+ */
+function knownEndOf(cluster: Cluster, slot: Slot, gap: RecordedGap): number {
+  const { image } = cluster;
+  if (gap.epoch < image.targetOf(slot)) return Infinity;
+  const view = viewOf(cluster, image.leaderOf(slot), slot);
+  const leader = view?.partitions.roles.leaderOf(view.slot);
+  const droppedTo =
+    leader?.currentEpoch === gap.epoch ? (leader["window"][0]?.base ?? leader.committedTo) : 0;
+  return Math.max(image.targetStartOf(slot), droppedTo);
+}
+
+/** A running node's partitions, and its own slot for the partition. */
+function viewOf(cluster: Cluster, node: NodeId, slot: Slot) {
+  const { process } = cluster.node(node);
+  const topic = cluster.image.slotTopic(slot);
+  const local =
+    topic && process?.data.image.topicById(topic.id)?.slotOf(cluster.image.slotPartition(slot));
+  if (process === null || local === undefined || process.data.image.isLoadingSnapshot) return null;
+  return { partitions: process.data.node.broker.partitions, slot: local };
+}
+
+/** Returns a check to run after each commit. It applies after lost and restored disks too. */
+function watchProofs(scenario: Scenario): () => void {
+  const { cluster } = scenario;
+  const { image } = cluster;
+  const incarnations = new Map<NodeId, number>();
+  const owed = new Set<{ node: NodeId; bootId: number; slot: Slot; topic: object; to: number }>();
+  const committedTo = (slot: Slot): number => {
+    const key = `${image.slotTopic(slot)?.id}/${image.slotPartition(slot)}`;
+    const known = cluster.nodes.flatMap(({ id, drive }) => {
+      const view = viewOf(cluster, id, slot);
+      const stored = drive.log.streams.get(key)?.batches.at(-1)?.highWatermark ?? 0;
+      return [stored, view?.partitions.roles.leaderOf(view.slot)?.committedTo ?? 0];
+    });
+    return Math.max(image.targetStartOf(slot), ...known);
+  };
+  return () => {
+    for (const { node, incarnation, bootId } of image.nodes()) {
+      const before = incarnations.get(node) ?? incarnation;
+      incarnations.set(node, incarnation);
+      if (before === incarnation || image.featureLevel < catchUpLevel) continue;
+      for (const topic of image.topics())
+        for (const slot of topic.partitionSlots())
+          owed.add({ node, bootId, slot, topic, to: committedTo(slot) });
+    }
+    for (const each of owed) {
+      const { node, bootId, slot, topic, to } = each;
+      const isRunning = cluster.node(node).process?.data.image.settings.bootId === bootId;
+      if (!isRunning || image.slotTopic(slot) !== topic || scenario.mayHaveLostData)
+        owed.delete(each);
+      else if (image.nodeOf(node)?.isLimbo === false && isCaughtUp(image, slot, node)) {
+        owed.delete(each);
+        scenario.count("replicasProven");
+        for (const batch of missingBatches(cluster, slot, to))
+          if (batch.node === node)
+            fail(`ISR: ${batch.description} from before its start, but is in sync`);
+      }
+    }
   };
 }
 

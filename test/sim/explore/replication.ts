@@ -75,7 +75,7 @@ const limits = {
   ...replicationLimits,
   earlyMessagesMax: 2,
   sendWindowBytes: Infinity,
-  repairUrgentQueues: 1,
+  repairTasksMax: 1,
 };
 
 function epochOf(epoch: number, leader: number, state: EpochRecord["state"]): EpochRecord {

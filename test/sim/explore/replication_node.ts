@@ -31,6 +31,7 @@ export class Machine {
 
 /** Records one step's effects: messages are interned and disk reads complete in the same step. */
 export class Recorder implements ReplicationEffects {
+  readonly repairsByOffsets = true;
   readonly #registry: Registry;
   readonly #node: NodeId;
   readonly #machine: Machine;
@@ -118,7 +119,7 @@ export class Recorder implements ReplicationEffects {
   }
 
   /** The model store reads one batch at a time. */
-  splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch> {
+  splitBatches(_slot: Slot, run: ReplicaBatch): Iterable<ReplicaBatch> {
     return [run];
   }
 

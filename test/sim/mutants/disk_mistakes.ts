@@ -8,9 +8,29 @@ export const diskMistakeBugs: readonly PlantedBug[] = [
   {
     name: "restarted-replica-ends-epoch",
     description: "a recovery trusts the absences of a node that has just restarted",
-    edits: [["src/core/replication/epoch_recovery.ts", "restartedAt <= this.trustedUntil", "true"]],
+    edits: [["src/core/replication/epoch_recovery.ts", "response.isProven ||", "true ||"]],
     violation: /replica-conflict|changed from|were lost|fell/,
     overrides: { ...small, diskMistakes: "restoreAfterPowerCut", replicationFactor: 2 },
+  },
+  {
+    name: "in-sync-without-proof",
+    description: "a restarted node is in the ISR before it has compared its replicas",
+    edits: [["src/core/replication/replicator.ts", "return count === 0;", "return true;"]],
+    violation: /from before its start/,
+    overrides: { ...small, upgrade: 0, diskMistakes: "restore" },
+  },
+  {
+    name: "leader-vouches-for-restored-disk",
+    description: "a leader relies on what a follower acknowledged before its restart",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "this.missed.set(node, { from, to, isReported, ...never });",
+        "",
+      ],
+    ],
+    violation: /from before its start/,
+    overrides: { ...small, upgrade: 0, strategy: "per_partition", diskMistakes: "restore" },
   },
   {
     name: "any-restart-delays-recovery",

@@ -31,22 +31,62 @@ export const operationsBugs: readonly PlantedBug[] = [
   {
     name: "gap-not-reported",
     description: "a replica that misses batches stays in the ISR",
-    edits: [[`${replication}/leader.ts`, "if (!this.missed.has(node))", "if (false)"]],
+    edits: [
+      ["src/core/replication/leader.ts", "this.missed.get(node)?.isReported !== true", "false"],
+    ],
     violation: /has no recorded gap/,
     overrides: crashes,
   },
   {
     name: "rejoins-before-repair",
     description: "a replica rejoins the ISR before it has pulled what it missed",
-    edits: [[`${replication}/repair.ts`, "job.end <= gap.from", "true"]],
+    edits: [
+      [
+        "src/core/replication/catch_up.ts",
+        "task.own.isPending() || this.isSuspect(task)",
+        "this.isSuspect(task)",
+      ],
+      [
+        "src/core/replication/catch_up.ts",
+        "effects.repairsByOffsets && !this.isProven(slot)",
+        "false",
+      ],
+    ],
     violation: /but rejoined/,
     overrides: { ...crashes, diskMsMax: 40 },
+  },
+  {
+    name: "catch-up-chases-high-watermark",
+    description: "a follower under steady writes never reaches the leader's target",
+    edits: [
+      [
+        `${replication}/leader.ts`,
+        "offset(plannedTo >= to ? 0 : to)",
+        "offset(plannedTo >= this.highWatermark ? 0 : this.highWatermark)",
+      ],
+    ],
+    violation: /does not catch up/,
+    overrides: {
+      nodes: 3,
+      partitions: 1,
+      strategy: "per_partition",
+      workloads: "",
+      faults: "crash",
+      thinkMs: 5,
+      upgrade: 0,
+    },
   },
   {
     name: "rejoins-in-open-epoch",
     description:
       "a replica rejoins the ISR while its gap is in an epoch that it cannot compare yet",
-    edits: [[`${replication}/repair.ts`, "Math.max(gap.epoch, this.suspects.get(slot) ?? 0)", "0"]],
+    edits: [
+      [
+        "src/core/replication/catch_up.ts",
+        "this.member.replicaOf(slot).confirmedVersion === version",
+        "true",
+      ],
+    ],
     violation: /but rejoined/,
     overrides: { ...crashes, faults: "crash,diskFull" },
   },
@@ -62,13 +102,7 @@ export const operationsBugs: readonly PlantedBug[] = [
   {
     name: "verified-before-repair",
     description: "the verified offset passes epochs that repair has yet to compare",
-    edits: [
-      [
-        "src/core/replication/verified_offsets.ts",
-        "Math.min(unverifiedFrom(slot),",
-        "Math.min(Infinity,",
-      ],
-    ],
+    edits: [["src/core/replication/repair_task.ts", "this.own.start === Infinity", "true"]],
     violation: /below its verified offset/,
     overrides: { ...crashes, faults: "crash,diskFull" },
   },

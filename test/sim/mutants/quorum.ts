@@ -66,7 +66,10 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "repair-ignores-spares",
     description: "repair neither asks spares nor runs on them",
-    edits: [["src/core/replication/repair_peers.ts", "of spares?.nodes ?? [])", "of [])"]],
+    edits: [
+      ["src/core/replication/repair_window.ts", "of spares?.nodes ?? [])", "of [])"],
+      ["src/core/replication/repair.ts", "replicaNodesOf(window.range.placement)", "pending"],
+    ],
     test: [quorumTests, "members repair from the spare"],
     violation,
   },
@@ -75,9 +78,9 @@ export const quorumBugs: readonly ScriptedBug[] = [
     description: "a spare that lost its disk does not copy its batches again",
     edits: [
       [
-        "src/core/replication/repair.ts",
-        "!isMember && !hasReplica(source, this.node)",
-        "!isMember",
+        "src/core/replication/repair_task.ts",
+        "return spares?.nodes.includes(node) === true ? spares.from : Infinity;",
+        "return Infinity;",
       ],
     ],
     test: [quorumTests, "a spare that lost its disk"],
@@ -147,7 +150,9 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "limbo-waits-for-every-partition",
     description: "one stuck partition keeps its node in limbo",
-    edits: [["src/core/replication/replicator.ts", "if (!isStalled) return;", "return;"]],
+    edits: [
+      ["src/core/replication/replicator.ts", "if (!isStalled) return false;", "return false;"],
+    ],
     test: [quorumTests, "holds up neither"],
     violation,
   },

@@ -149,8 +149,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       ],
       [
         "src/core/replication/epoch_recovery.ts",
-        "times, negativeQuorum(placement) - 1",
-        "times, 0",
+        "needed = negativeQuorum(placement)",
+        "needed = 1",
       ],
     ],
     violation: /I2|I6/,
@@ -568,8 +568,13 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/replicator.ts",
-        "if (this.repair.isComplete(slot, limboEpoch, epochs)) continue;",
-        "continue;",
+        "if (this.isLimbo && !this.recordLimbo(effects)) return;",
+        "",
+      ],
+      [
+        "src/core/replication/replicator.ts",
+        "this.isUnproven && !this.recordUnproven(effects)",
+        "false",
       ],
     ],
     violation: /I10|I2|I6|I20/,
@@ -621,9 +626,9 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "repair skips the first missing batch",
     edits: [
       [
-        "src/core/replication/repair_job.ts",
-        "if (sources.length === 0) continue;",
-        "if (base <= job.from || sources.length === 0) continue;",
+        "src/core/replication/repair_window.ts",
+        "if (sources.length === 0 ||",
+        "if (base <= this.from || sources.length === 0 ||",
       ],
     ],
     violation: /I14|I20/,
@@ -631,13 +636,7 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "no-repair",
     description: "a replica never fetches the batches that it missed",
-    edits: [
-      [
-        "src/core/replication/repair.ts",
-        "const { missing } = job;",
-        "const missing = (job.missing = []);",
-      ],
-    ],
+    edits: [["src/core/replication/repair.ts", "window.findMissing();", ""]],
     violation: /I14|I20/,
   },
   {
@@ -651,15 +650,15 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "limbo-waits-for-a-write",
     description: "a replaced disk gets the open epoch's batches only after the next write",
-    edits: [["src/core/replication/repair.ts", "this.suspects.set(slot, epoch);", ""]],
+    edits: [
+      ["src/core/replication/catch_up.ts", "task.unsealed.epoch === task.epochs.current", "false"],
+    ],
     violation: /I20/,
   },
   {
     name: "reassigned-before-durable",
     description: "a new replica reports a reassignment complete before syncing",
-    edits: [
-      ["src/core/replication/repair.ts", "if (job.logPosition > this.durable)", "if (false)"],
-    ],
+    edits: [["src/core/replication/repair.ts", "each.unsyncedTo <= this.durable", "true"]],
     violation: /I14|I2|I20/,
   },
   {
@@ -738,8 +737,8 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
     name: "omitted-is-absent",
     description: "recovery takes a batch that a summary omits for absent",
     edits: [
-      ["src/core/replication/epoch_recovery.ts", "at >= response.omittedFrom", "false"],
-      ["src/core/replication/epoch_recovery.ts", "at < response.omittedFrom", "true"],
+      ["src/core/replication/epoch_recovery.ts", "if (at >= response.omittedFrom)", "if (false)"],
+      ["src/core/replication/epoch_recovery.ts", "|| at >= response.omittedFrom", ""],
     ],
     test: ["src/core/replication/epoch_recovery.test.ts", "finds the same end"],
     violation: /error: expect\(received\)/,
@@ -802,7 +801,7 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
   {
     name: "corruption-is-no-loss",
     description: "repair treats a corrupt batch as one that the node never stored",
-    edits: [["src/core/replication/repair.ts", "job.isCorrupt || this.member", "this.member"]],
+    edits: [["src/core/replication/repair.ts", "isConclusive && this.member", "this.member"]],
     test: ["src/core/replication/repair.test.ts", "waits for its whole copyset"],
     violation: /error: expect\(received\)/,
   },
@@ -812,8 +811,7 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/replication/replicator.ts",
-        `this.repair.markSuspect(slot, epochs.current);
-    this.repair.applyEpochs(slot, epochs);`,
+        "this.catchUp.markSuspect(slot, epochs.current); this.repair.applyEpochs(slot, epochs);",
         "",
       ],
     ],
@@ -823,13 +821,7 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
   {
     name: "reassigned-before-compared",
     description: "a node that is reassigned twice treats unchecked epochs as complete",
-    edits: [
-      [
-        "src/core/replication/repair_coverage.ts",
-        "if (isPending) return samePlacement(covered.source, source) && samePlacement(covered.target, target);",
-        "void isPending;",
-      ],
-    ],
+    edits: [["src/core/replication/repair_task.ts", "|| this.moving.isPending(from, to)", ""]],
     test: ["src/core/replication/repair.test.ts", "reassigned before it was compared"],
     violation: /\+ +"node": 1/,
   },

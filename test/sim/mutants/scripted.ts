@@ -179,9 +179,9 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     description: "repair counts a removed node toward the digests that it needs",
     edits: [
       [
-        "src/core/replication/repair_peers.ts",
-        "if (response?.limbo",
-        "if (isGone || response?.limbo",
+        "src/core/replication/repair.ts",
+        'window.digests.get(node)?.evidence ?? "none"',
+        'window.digests.get(node)?.evidence ?? (this.peers.has(node) ? "none" : "proven")',
       ],
     ],
     test: ["src/core/replication/repair_peers.test.ts", "the third is removed"],
@@ -292,10 +292,24 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /timed out waiting for the node to register/,
   },
   {
+    name: "target-not-recorded",
+    description: "a restored follower forgets in a second restart how far the log was committed",
+    edits: [["src/core/replication/catch_up.ts", "target > replica.storedHighWatermark", "false"]],
+    violation: /error: expect\(received\)/,
+    test: ["test/broker/restored_disks.test.ts", "do not end the epoch"],
+  },
+  {
+    name: "unproven-absence-believed",
+    description: "a seek by time takes a restored replica's word that it has no match",
+    edits: [["src/core/replication/absence.ts", "&& !isAnyAwaited()", ""]],
+    violation: /error: expect\(received\)/,
+    test: ["test/broker/restored_disks.test.ts", "a seek by time"],
+  },
+  {
     name: "verified-by-last-process",
     description: "a restored disk relies on what the previous process acknowledged",
     edits: [
-      ["src/core/replication/replicator.ts", "message.incarnation === this.incarnation", "true"],
+      ["src/core/replication/catch_up.ts", "message.incarnation !== this.incarnation", "false"],
     ],
     test: ["src/core/replication/verified_offsets.test.ts", "its last process"],
     violation: /error: expect\(received\)/,
@@ -306,8 +320,8 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/replication/verified_offsets.ts",
-        "stored.hash !== placementsHash(epochs, stored.offset)",
-        "false",
+        "stored.hash === placementsHash(epochs, stored.offset)",
+        "true",
       ],
     ],
     test: ["src/core/replication/verified_offsets.test.ts", "after a reassignment"],
@@ -316,7 +330,13 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   {
     name: "unconfirmed-hole-verified",
     description: "a hole is never compared with a replica that was unreachable",
-    edits: [["src/core/replication/repair.ts", "if (pending.length > 0)", "if (false)"]],
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "!this.areHolesBelieved(window, true)",
+        "!this.areHolesBelieved(window, isAwaited)",
+      ],
+    ],
     test: ["src/core/replication/repair_peers.test.ts", "stays unverified"],
     violation: /error: expect\(received\)/,
   },
@@ -326,8 +346,8 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "queue.digestRead !== null ||",
-        "(queue.digestRead !== null && this.now < queue.digestRead.startedAt + 100) ||",
+        "window.sentAt > -Infinity",
+        "this.now < window.sentAt + 100",
       ],
     ],
     test: ["src/core/replication/repair_peers.test.ts", "is not read again"],
@@ -343,7 +363,13 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   {
     name: "reassigned-from-too-few",
     description: "a new replica takes one replica's digest as complete",
-    edits: [["src/core/replication/repair_peers.ts", ": width - writeQuorum + 1;", ": 1;"]],
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "copyset.filter((node) => !counts(node)).length < window.range.placement.writeQuorum &&",
+        "",
+      ],
+    ],
     test: ["src/core/replication/repair_peers.test.ts", "the third is offline"],
     violation: /error: expect\(received\)/,
   },
@@ -352,9 +378,9 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     description: "digests count as complete although an offset is not listed",
     edits: [
       [
-        "src/core/replication/repair_job.ts",
+        "src/core/replication/repair_window.ts",
         "({ isStored, sources }) => isStored ||",
-        "({ isStored, sources, base }) => base > job.nextBase || isStored ||",
+        "({ isStored, sources, base }) => base > this.from || isStored ||",
       ],
     ],
     test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],

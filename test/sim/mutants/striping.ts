@@ -57,9 +57,9 @@ export const stripingBugs: readonly PlantedBug[] = [
     description: "a node reports that it caught up without the batches of its new copysets",
     edits: [
       [
-        "src/core/replication/repair.ts",
-        "reassignedPlacement(epochs, source) ?? source",
-        "epochs.reassignment?.moves ? source : (reassignedPlacement(epochs, source) ?? source)",
+        "src/core/replication/repair_task.ts",
+        "end < 0 ? null",
+        "end < 0 || epochs.reassignment?.moves ? null",
       ],
     ],
     violation: /N4/,
@@ -70,7 +70,7 @@ export const stripingBugs: readonly PlantedBug[] = [
     description: "a node that has compared its own blocks skips those that a move adds",
     edits: [
       [
-        "src/core/replication/repair_coverage.ts",
+        "src/core/replication/repair_task.ts",
         "positionOf(before.table, copyset, node) < 0",
         "!before.table.members.includes(node)",
       ],
@@ -127,9 +127,9 @@ export const scriptedStripingBugs: readonly ScriptedBug[] = [
     description: "a node reports that it caught up because it once copied the same batches",
     edits: [
       [
-        "src/core/replication/repair.ts",
-        "coverage.set(epoch, { source, target, abandonedCount });",
-        "if (before === undefined || !samePlacement(source, target)) coverage.set(epoch, { source, target, abandonedCount });",
+        "src/core/replication/repair_task.ts",
+        "const copied = oldTarget === null || this.moving.isPending(from, to) ? [] : [oldTarget];",
+        "const copied = (this.copied ??= []); if (oldTarget !== null) copied.push(oldTarget);",
       ],
     ],
     test: [tests, "a canceled drain frees"],

@@ -316,7 +316,10 @@ export class LogStore extends Store {
     const limit = level === "os" ? this.written : this.durable;
     const batches = stream.batches.filter(
       (each) =>
-        each.epoch === epoch && each.base >= from && each.base < to && each.position <= limit,
+        (epoch === 0 || each.epoch === epoch) &&
+        each.base >= from &&
+        each.base < to &&
+        each.position <= limit,
     );
     this.batchesListed += batches.length;
     // The engine reads a run that crosses the end of a block or of the range.

@@ -107,15 +107,23 @@ export class NodeHealth {
     return this.#host.image.nodeOf(this.#host.settings.nodeId)?.isLimbo === true;
   }
 
+  get #isUnproven(): boolean {
+    return this.#host.image.nodeOf(this.#host.settings.nodeId)?.isUnproven === true;
+  }
+
+  /** Below feature level 6, the metadata does not show that a restarted node is still comparing. */
   get #isCatchingUp(): boolean {
-    return this.#isLimbo || this.#host.partitions.isr.outOfSync.size > 0;
+    const { isr, replication } = this.#host.partitions;
+    if (this.#isLimbo || this.#isUnproven || isr.outOfSync.size > 0) return true;
+    return (replication?.repair.backlog().ownPartitions ?? 0) > 0;
   }
 
   repairProgress() {
     const { isr, chunks, replication } = this.#host.partitions;
     const { partitions = 0, offsets = 0 } = replication?.repair.backlog() ?? {};
+    const unproven = this.#isUnproven ? (replication?.catchUp.unproven.size ?? 0) : 0;
     return {
-      outOfSyncReplicas: Math.max(isr.outOfSync.size, this.#isLimbo ? partitions : 0),
+      outOfSyncReplicas: Math.max(isr.outOfSync.size, unproven, this.#isLimbo ? partitions : 0),
       repairPartitions: partitions,
       repairRemainingOffsets: offsets,
       repairRemainingChunkBytes: totalBytes(chunks.missing()),
@@ -148,7 +156,9 @@ export class NodeHealth {
     const isBlocked =
       this.#repair.samples >= stallSamples &&
       ([...image.nodes()].some(({ state }) => isOffline(state)) ||
-        (!this.#isLimbo && partitions.isr.outOfSync.values().every(isRecovering)));
+        (!this.#isLimbo &&
+          !this.#isUnproven &&
+          partitions.isr.outOfSync.values().every(isRecovering)));
     return isBlocked ? reasons : [...reasons, this.#describeCatchUp()];
   }
 

@@ -222,9 +222,17 @@ export class Rebalancer {
   }
 
   #findFencedNode(): string | null {
-    for (const { node, state, isLimbo, isDiskImpaired, isIsolated } of this.#env.image.nodes()) {
+    for (const {
+      node,
+      state,
+      isLimbo,
+      isUnproven,
+      isDiskImpaired,
+      isIsolated,
+    } of this.#env.image.nodes()) {
       if (state === "fenced") return `node ${node} to return or be drained`;
       if (state === "active" && isLimbo) return `node ${node} to rebuild its replicas`;
+      if (state === "active" && isUnproven) return `node ${node} to compare its replicas`;
       if (state === "active" && isDiskImpaired) return `the disk of node ${node} to recover`;
       if (state === "active" && isIsolated) return `the replication port of node ${node} to open`;
     }

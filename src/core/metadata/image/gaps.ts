@@ -1,13 +1,8 @@
 // The replicas that are out of sync (ADR 40). Storing these instead of the ISR means that a healthy or
 // idle partition takes no memory and no records, even when a node restarts.
 
-import { type Gap, mergeGaps } from "../../../contracts/log/epochs.ts";
+import { mergeGaps, type RecordedGap } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-
-export interface RecordedGap extends Required<Gap> {
-  /** Changes with every report, so that a replica cannot close a gap that it has not seen. */
-  readonly version: number;
-}
 
 const noGaps: readonly RecordedGap[] = [];
 

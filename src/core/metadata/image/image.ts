@@ -22,7 +22,7 @@ import { epochRulesLevel } from "../plan/plan_features.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import { textWeightOf } from "../metadata_weights.ts";
 import { EpochMoves } from "./epoch_moves.ts";
-import type { RecordedGap } from "./gaps.ts";
+import type { RecordedGap } from "../../../contracts/log/epochs.ts";
 import { sparesOf, type PlacementList } from "../placement/placement_table.ts";
 import { renumberPlacements } from "./partition_epochs.ts";
 import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
@@ -301,10 +301,11 @@ export class ClusterImage extends MetadataView {
   #changeNode(record: MetadataRecordOf<"node-state">, onChange: OnChange): boolean {
     const known = this.nodesById.get(record.node);
     if (known?.incarnation !== record.incarnation) return false;
-    const { isLimbo, isDiskImpaired, isIsolated, fullness } = record;
+    const { isLimbo, isUnproven, isDiskImpaired, isIsolated, fullness } = record;
     this.nodesById.set(record.node, {
       ...known,
       isLimbo,
+      isUnproven,
       isDiskImpaired,
       isIsolated,
       fullness,
@@ -757,6 +758,7 @@ function fieldsOf(
     ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact },
     machine: record.machine === none ? node : record.machine,
     isCoordinatorOnly: record.isCoordinatorOnly,
+    isUnproven: record.isUnproven,
     version: record.version,
     featureLevelMax: record.featureLevelMax,
     fileDefaults: record.fileDefaults,

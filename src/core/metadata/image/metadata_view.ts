@@ -79,6 +79,8 @@ export interface Node {
   readonly isLimbo: boolean;
   /** In limbo, but synced data survived: only topics with durability "os" are affected. */
   readonly isSyncedDataIntact: boolean;
+  /** The node has restarted, and is in sync only as a sole replica until it has compared the others. */
+  readonly isUnproven: boolean;
   /** The disk is stalled, slow or full, unlike those of most other nodes (ADR 66). */
   readonly isDiskImpaired: boolean;
   /** A dedicated coordinator: it leads `per_record_coordinator` partitions and stores no replicas. */

@@ -35,9 +35,20 @@ interface CopysetState {
   readonly isReadable: boolean;
 }
 
-/** Whether the node has no gap, and is a replica of every epoch or has finished copying them. */
-export function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boolean {
+/** Whether the node has no gap, and has proven since its start that it lacks nothing else. */
+export function isCaughtUp(image: ClusterImage, slot: Slot, node: NodeId): boolean {
   if (image.gaps.find(slot, node) !== undefined) return false;
+  return image.nodeOf(node)?.isUnproven !== true || isUnreplicated(image, slot);
+}
+
+/** A sole replica has no peer to compare with. */
+function isUnreplicated(image: ClusterImage, slot: Slot): boolean {
+  return image.placementsOf(slot).every(({ table }) => table.width === 1);
+}
+
+/** Whether the node is caught up, and is a replica of every epoch or has finished copying them. */
+export function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boolean {
+  if (!isCaughtUp(image, slot, node)) return false;
   if (image.reassignmentOf(slot)?.caughtUp.includes(node) === true) return true;
   return image.placementsOf(slot).every(({ table }) => hasMember(table, node));
 }
@@ -76,6 +87,7 @@ export function minIsrOf(image: ClusterImage, slot: Slot, placement: Placement):
 export class ReplicaStates {
   readonly #image: ClusterImage;
   readonly #offline: readonly NodeId[];
+  readonly #hasUnproven: boolean;
   /** By placement and by the nodes that have a gap. */
   readonly #cache = new Map<Placement, Map<string, CopysetState>>();
 
@@ -83,6 +95,7 @@ export class ReplicaStates {
   constructor(image: ClusterImage, offline: readonly NodeId[] = []) {
     this.#image = image;
     this.#offline = offline;
+    this.#hasUnproven = [...image.nodes()].some(({ isUnproven }) => isUnproven);
   }
 
   isOnline(node: NodeId): boolean {
@@ -91,7 +104,7 @@ export class ReplicaStates {
 
   #isInSync(slot: Slot, node: NodeId): boolean {
     if (!this.isOnline(node) || this.#image.nodeOf(node)?.isLimbo === true) return false;
-    return this.#image.gaps.find(slot, node) === undefined;
+    return isCaughtUp(this.#image, slot, node);
   }
 
   of(slot: Slot): Replicas {
@@ -159,7 +172,7 @@ export class ReplicaStates {
   }
 
   stateOf(slot: Slot, placement: Placement): CopysetState {
-    let key = "";
+    let key = this.#hasUnproven && isUnreplicated(this.#image, slot) ? "sole," : "";
     for (const { node } of this.#image.gaps.of(slot)) key += `${node},`;
     const byGaps = this.#cache.get(placement) ?? new Map<string, CopysetState>();
     let state = byGaps.get(key);

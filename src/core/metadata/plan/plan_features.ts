@@ -23,6 +23,9 @@ export const featureLevelMin = 5;
  */
 export const epochRulesLevel = 3;
 
+/** From this level, repair works on offsets, and a restarted node proves its replicas (ADR 40). */
+export const catchUpLevel = 6;
+
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {
   return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.5.0 on every node, and then "pyralog cluster upgrade finalize"`;

@@ -22,7 +22,7 @@ import {
   validateEpochsLeft,
 } from "./plan_partitions.ts";
 import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
-import { featureLevelMax } from "./plan_features.ts";
+import { catchUpLevel, featureLevelMax } from "./plan_features.ts";
 import { formatAddress } from "../../../base/address.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
@@ -91,6 +91,8 @@ export function planRegister(
     logPosition: toLogPosition(command.logPosition),
     isLimbo,
     isSyncedDataIntact: lost === "unsynced",
+    isUnproven:
+      image.featureLevel >= catchUpLevel && image.nodeCount > 1 && image.nodeOf(node) !== undefined,
   });
   for (const user of command.bootstrapUsers)
     if (image.users.get(user.name) === undefined) records.push({ kind: "user", ...user });
@@ -243,7 +245,7 @@ const stateAfter: Readonly<
 };
 
 type NodeChange = Partial<
-  Pick<Node, "state" | "isLimbo" | "isDiskImpaired" | "isIsolated" | "fullness">
+  Pick<Node, "state" | "isLimbo" | "isUnproven" | "isDiskImpaired" | "isIsolated" | "fullness">
 >;
 
 /** Moves partitions first. The nodes' states change only once nothing is left to move. */
@@ -258,6 +260,7 @@ function planNodeChanges(
       ({ before, after }) =>
         before.state !== after.state ||
         before.isLimbo !== after.isLimbo ||
+        before.isUnproven !== after.isUnproven ||
         before.fullness !== after.fullness ||
         before.isDiskImpaired !== after.isDiskImpaired ||
         before.isIsolated !== after.isIsolated,
@@ -276,12 +279,13 @@ function planNodeChanges(
       incarnation,
       state,
       isLimbo,
+      isUnproven,
       isDiskImpaired,
       isIsolated,
       fullness,
     }): MetadataRecord => ({
       kind: "node-state",
-      ...{ node, incarnation, state: nodeStates.indexOf(state), isLimbo },
+      ...{ node, incarnation, state: nodeStates.indexOf(state), isLimbo, isUnproven },
       ...{ isDiskImpaired, isIsolated, fullness },
     }),
   );
@@ -301,7 +305,10 @@ export function planLiveness(
 ): Plan {
   const existing = image.nodeOf(node);
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
-  const to = kind === "repaired" ? { isLimbo: false } : { state: stateAfter[kind][existing.state] };
+  const to =
+    kind === "repaired"
+      ? { isLimbo: false, isUnproven: false }
+      : { state: stateAfter[kind][existing.state] };
   return { records: planNodeChanges(image, [existing], () => to), outcome: { kind } };
 }
 

@@ -423,6 +423,10 @@ describe("metadata: reassignment of sealed epochs", () => {
     fence(fixture, 2);
     fixture.start(2);
     catchUp(fixture, live);
+    expect(
+      findLeaderTransfers(fixture.image, 100, () => true).filter(({ leader }) => leader === 2),
+    ).toEqual([]);
+    fixture.run({ kind: "repaired", node: nodeId(2), incarnation: incarnation(fixture, 2) });
     fixture.run({
       kind: "transfer",
       partitions: findLeaderTransfers(fixture.image, 100, () => true),

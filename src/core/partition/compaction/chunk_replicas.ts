@@ -178,12 +178,16 @@ export class ChunkReplicas implements PartitionFeature {
     return true;
   }
 
-  /** A partition that stays in limbo by itself does not count. */
+  /** A partition does not count if its gap can take over from the node's limbo or missing proof. */
   get isRepaired(): boolean {
     const { image, settings } = this.#env;
-    const isInLimbo = (slot: Slot): boolean =>
-      (image.gaps.find(slot, settings.nodeId)?.limboEpoch ?? 0) > 0;
-    return this.#unsettled.values().every((slot) => isInLimbo(slot) || this.isComplete(slot));
+    const isLimbo = image.nodeOf(settings.nodeId)?.isLimbo === true;
+    const isRecorded = (slot: Slot): boolean => {
+      const gap = image.gaps.find(slot, settings.nodeId);
+      if (isLimbo) return (gap?.limboEpoch ?? 0) > 0;
+      return gap !== undefined || image.reassignmentOf(slot) !== null;
+    };
+    return this.#unsettled.values().every((slot) => isRecorded(slot) || this.isComplete(slot));
   }
 
   /** The nodes to read a committed chunk from: this one, its rack, and impaired or offline ones last. */

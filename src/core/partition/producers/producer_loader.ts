@@ -21,6 +21,7 @@ import type { PrefixReads } from "../compaction/prefix_reads.ts";
 import { epochsBetween, hasMoved, isCovered, membersOf } from "../coverage.ts";
 import { type Environment, isOnline, isResponsive, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
+import { type Evidence, evidenceOf, isAbsenceBelieved } from "../../replication/replication.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { MessageOf } from "../peer_messages.ts";
 import type { PeerRequest } from "../peer_requests.ts";
@@ -270,11 +271,8 @@ export class ProducerLoader implements PartitionFeature {
     countPages(load);
     // A replica's first request starts where the replay is by then.
     for (const node of replicas.keys()) if (!load.attempts.has(node)) replicas.delete(node);
-    const { epochs, members, isDone, isPending, hasQuorum, isExhausted } = this.#tally(load);
-    if (
-      load.replay.contiguousTo >= limit ||
-      (hasQuorum && this.#haveAllPassed(load, members, limit))
-    ) {
+    const { epochs, members, isDone, isPending, isExhausted } = this.#tally(load);
+    if (load.replay.contiguousTo >= limit || this.#areHolesBelieved(load, epochs, limit)) {
       this.#replay(load, limit);
       this.#finish(load, true);
     } else if (members.every(isDone)) {
@@ -322,21 +320,25 @@ export class ProducerLoader implements PartitionFeature {
    */
   #settledTo(load: Load, epochs: readonly EpochRange[], members: readonly NodeId[]): number {
     const ends = members.map((node) => this.#progressOf(load, node).next).sort((a, b) => b - a);
-    const hasQuorumAt = (end: number): boolean =>
-      isCovered(epochs, (node) => isConclusiveTo(load, node, end)) &&
-      this.#haveAllPassed(load, members, end);
-    const settled = ends.find((end) => end > load.replay.replayedTo && hasQuorumAt(end));
+    const settled = ends.find(
+      (end) => end > load.replay.replayedTo && this.#areHolesBelieved(load, epochs, end),
+    );
     if (settled !== undefined || this.#env.image.isTransactional(load.slot)) return settled ?? 0;
     return Math.min(...members.map((node) => reachedBy(load, node)));
   }
 
-  /** A quorum with a hole may include a disk that went back in time, so the others count too (ADR 130). */
-  #haveAllPassed(load: Load, members: readonly NodeId[], end: number): boolean {
-    return members.every(
-      (node) =>
-        reachedBy(load, node) >= end ||
-        load.replicas.get(node)?.hasFailed === true ||
-        !isResponsive(this.#env, node),
+  /** A hole is rare, and a wrong one can hide a marker. So no replica counts as proven here. */
+  #areHolesBelieved(load: Load, epochs: readonly EpochRange[], end: number): boolean {
+    const evidenceFrom = (node: NodeId): Evidence =>
+      evidenceOf(isConclusiveTo(load, node, end), false);
+    const isAwaited = (node: NodeId): boolean =>
+      reachedBy(load, node) < end &&
+      load.replicas.get(node)?.hasFailed !== true &&
+      isResponsive(this.#env, node);
+    return isAbsenceBelieved(
+      evidenceFrom,
+      (counts) => isCovered(epochs, counts),
+      () => membersOf(epochs).some(isAwaited),
     );
   }
 
@@ -348,10 +350,9 @@ export class ProducerLoader implements PartitionFeature {
     // A member whose first page would start at the limit is done without a request.
     for (const node of members) this.#progressOf(load, node);
     const isDone = (node: NodeId): boolean => reachedBy(load, node) >= limit;
-    const hasQuorum = isCovered(epochs, (node) => isConclusiveTo(load, node, limit));
     const isPending = (node: NodeId): boolean =>
       !isDone(node) && replicas.get(node)?.hasFailed !== true && isOnline(this.#env, node);
-    return { epochs, members, isDone, isPending, hasQuorum, isExhausted: !members.some(isPending) };
+    return { epochs, members, isDone, isPending, isExhausted: !members.some(isPending) };
   }
 
   /** Continues from the end of the prefix. */

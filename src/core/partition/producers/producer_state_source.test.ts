@@ -15,7 +15,7 @@ test("producer state source: a read of a removed replica does not answer a reque
       effects: { disk: { readHeaders: (_: number, from: number) => reads.push(from) } },
     } as never,
     { send: (_: number, { request, next }: never) => responses.push([request, next]) } as never,
-    { isInLimbo: () => false, recentHeaders: { read: () => null } } as never,
+    { isInLimbo: () => false, isProven: () => true, recentHeaders: { read: () => null } } as never,
     { overlaps: () => false } as never,
   );
   const request = (from: number): void =>

@@ -25,6 +25,7 @@ interface LocalReplica {
   readonly disk: DiskCredit;
   readonly recentHeaders: RecentHeaders;
   isInLimbo(slot: Slot): boolean;
+  isProven(slot: Slot): boolean;
   isLocal(slot: Slot): boolean;
 }
 
@@ -151,7 +152,8 @@ export class ProducerStateSource implements PartitionFeature {
     snapshot: Snapshot | null,
   ): void {
     const isConclusive = snapshot !== null && !this.#replica.isInLimbo(slot);
-    const fields = { slot, request, isConclusive, ...(snapshot ?? noSnapshot) };
+    const isProven = this.#replica.isProven(slot);
+    const fields = { slot, request, isConclusive, isProven, ...(snapshot ?? noSnapshot) };
     this.#peers.send(to, { kind: "snapshot-response", ...fields });
   }
 

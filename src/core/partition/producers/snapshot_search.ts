@@ -4,6 +4,7 @@
 import type { NodeId, Offset, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../limits/limits.ts";
 import { epochsBetween, isCovered, membersOf } from "../coverage.ts";
+import { type Evidence, evidenceOf, isAbsenceBelieved } from "../../replication/replication.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { MessageOf } from "../peer_messages.ts";
@@ -29,10 +30,9 @@ interface Search {
 export function searchSnapshot(env: Environment, peers: PeerChannel, search: Search): PeerRequest {
   const { slot, limit } = search;
   const { nodeId } = env.settings;
-  /** Whether each response was conclusive. */
-  const responses = new Map<NodeId, boolean>();
+  const responses = new Map<NodeId, Evidence>();
   let newest = 0;
-  const isConclusive = (node: NodeId): boolean => responses.get(node) === true;
+  const evidenceFrom = (node: NodeId): Evidence => responses.get(node) ?? "none";
   const isPending = (node: NodeId): boolean => !responses.has(node) && search.canRespond(env, node);
 
   /** Ends the search, or returns the nodes to query. */
@@ -40,9 +40,14 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
     if (newest > 0 && newest === limit) return end();
     const epochs = epochsBetween(env.image.epochsOf(slot), newest, limit);
     const members = membersOf(epochs);
-    const hasEnough = isCovered(epochs, isConclusive) || !members.some(isPending);
+    const hasEnough =
+      isAbsenceBelieved(
+        evidenceFrom,
+        (counts) => isCovered(epochs, counts),
+        () => members.some(isPending),
+      ) || !members.some(isPending);
     if (hasEnough && responses.has(nodeId)) return end();
-    return [...new Set([nodeId, ...members])].filter((node) => !isConclusive(node));
+    return [...new Set([nodeId, ...members])].filter((node) => evidenceFrom(node) === "none");
   };
   const end = (): readonly NodeId[] => {
     request.end();
@@ -68,7 +73,7 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
     },
     onResponse: (from, message: MessageOf<"snapshot-response">) => {
       offer(message);
-      responses.set(from, message.isConclusive);
+      responses.set(from, evidenceOf(message.isConclusive, message.isProven));
       advance();
     },
   });

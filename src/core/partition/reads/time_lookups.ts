@@ -10,6 +10,7 @@ import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import { hashOwner, type MessageOf } from "../peer_messages.ts";
 import type { PrefixReads } from "../compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import { type Evidence, evidenceOf, isAbsenceBelieved } from "../../replication/replication.ts";
 import { epochsBetween, hasMoved, isCovered, isOrphan, membersOf } from "../coverage.ts";
 import { type Environment, isResponsive } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
@@ -33,11 +34,18 @@ export class TimeLookups implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
+  readonly #isProven: (slot: Slot) => boolean;
   /** The owners of lookups, by request id. Other replicas learn only a hash. */
   readonly #owners = new Map<number, string>();
   readonly local = new Callbacks<ReadOutcome>();
 
-  constructor(env: Environment, peers: PeerChannel, prefix: PrefixReads) {
+  constructor(
+    env: Environment,
+    peers: PeerChannel,
+    prefix: PrefixReads,
+    isProven: (slot: Slot) => boolean,
+  ) {
+    this.#isProven = isProven;
     this.#prefix = prefix;
     this.#env = env;
     this.#peers = peers;
@@ -90,7 +98,11 @@ export class TimeLookups implements PartitionFeature {
     const { image, settings } = this.#env;
     const { slot, by, from, limit } = query;
     /** `reading` applies only to this node, whose requests are never lost and so never resent. */
-    const replicas = new Map<NodeId, "reading" | "ok" | "failed">();
+    const replicas = new Map<NodeId, "reading" | Evidence>();
+    const evidenceFrom = (node: NodeId): Evidence => {
+      const state = replicas.get(node);
+      return state === undefined || state === "reading" ? "none" : state;
+    };
     let best: Uint8Array = noBytes;
     const ownerHash = hashOwner(this.#env.effects, owner);
     const finish = (result: Uint8Array | null): void => {
@@ -102,15 +114,12 @@ export class TimeLookups implements PartitionFeature {
     /** Finishes the lookup if it is decided. Returns the replicas that it still waits for. */
     const advance = (): readonly NodeId[] => {
       const epochs = epochsBetween(image.epochsOf(slot), from, limit);
-      const missing = membersOf(epochs).filter((node) => replicas.get(node) !== "ok");
-      // A node in limbo may have lost the match, so it counts only if no other can respond.
-      const isPending = missing.some(
-        (node) => replicas.get(node) !== "failed" && isResponsive(this.#env, node),
-      );
-      const counts = (node: NodeId): boolean =>
-        !missing.includes(node) && !(isPending && image.nodeOf(node)?.isLimbo === true);
-      if (isCovered(epochs, counts)) finish(best);
-      else if (missing.every((node) => replicas.get(node) === "failed")) finish(null);
+      const missing = membersOf(epochs).filter((node) => evidenceFrom(node) === "none");
+      const pending = missing.filter((node) => replicas.get(node) !== "none");
+      const isAnyAwaited = (): boolean => pending.some((node) => isResponsive(this.#env, node));
+      if (isAbsenceBelieved(evidenceFrom, (counts) => isCovered(epochs, counts), isAnyAwaited))
+        finish(best);
+      else if (pending.length === 0) finish(null);
       else return missing;
       return [];
     };
@@ -131,12 +140,12 @@ export class TimeLookups implements PartitionFeature {
           });
         }
       },
-      onResponse: (node, { isConclusive, batch }: MessageOf<"lookup-response">) => {
+      onResponse: (node, { isConclusive, isProven, batch }: MessageOf<"lookup-response">) => {
         const hasBatch = isConclusive && batch.byteLength > 0;
         // An orphan may hide that replica's real match, so the request is repeated.
         if (hasBatch && isOrphan(image.epochsOf(slot), viewOf(batch), 0))
           return void replicas.delete(node);
-        replicas.set(node, isConclusive ? "ok" : "failed");
+        replicas.set(node, evidenceOf(isConclusive, isProven));
         if (hasBatch && isBetter(by, batch, best)) best = batch;
         if (advance().length > 0 && best === batch) best = new Uint8Array(batch);
       },
@@ -163,6 +172,8 @@ export class TimeLookups implements PartitionFeature {
     message: MessageOf<"lookup-request">,
   ): Steps<MessageOf<"lookup-response">> {
     const { slot, request, by, value, from, limit } = message;
+    // Before the search, which may miss the batches that complete the proof.
+    const isProven = this.#isProven(slot);
     const isOwn = sender === this.#env.settings.nodeId;
     const { status, records } = yield* waitFor<ReadOutcome>((done) =>
       this.#env.effects.disk.lookup(this.local.add(done, stalledLookup), {
@@ -178,7 +189,7 @@ export class TimeLookups implements PartitionFeature {
     );
     const isConclusive =
       (status === "ok" || status === "absent") && !this.#prefix.overlaps(slot, from);
-    return { kind: "lookup-response", slot, request, isConclusive, batch: records };
+    return { kind: "lookup-response", slot, request, isConclusive, isProven, batch: records };
   }
 }
 

@@ -147,7 +147,7 @@ export class ReplicaStore {
     );
   }
 
-  /** Lists the stored batches of `epoch` with base offsets in [from, to). */
+  /** Lists the stored batches of `epoch`, or of any if it is 0, with base offsets in [from, to). */
   readDigest(
     request: number,
     slot: Slot,
@@ -159,7 +159,19 @@ export class ReplicaStore {
   ): void {
     const stream = this.#streams.of(slot);
     const initial = { shift, isConclusive: true, pages: [] };
-    this.#enqueue({ kind: "digest", request, slot, stream, epoch, from, to, level, ...initial });
+    const query: DigestQuery = {
+      kind: "digest",
+      request,
+      slot,
+      stream,
+      epoch,
+      from,
+      to,
+      level,
+      ...initial,
+    };
+    if (epoch === 0 && this.hasPendingTruncation(slot)) this.#fail(query);
+    else this.#enqueue(query);
   }
 
   /** Reads the batch of `epoch` that contains the offset. */

@@ -231,7 +231,10 @@ export class EngineStore extends ModelStore {
     const expected = digestOf(
       [...this.batchesOf(slot).values()].filter(
         ({ epoch: of, replica: { base }, logPosition, first }) =>
-          of === epoch && base >= from && base < to && (logPosition <= limit || first !== null),
+          (epoch === 0 || of === epoch) &&
+          base >= from &&
+          base < to &&
+          (logPosition <= limit || first !== null),
       ),
     );
     if (isConclusive && digest.join() !== expected.join())

@@ -22,6 +22,7 @@ import {
   featureLevelMax,
   ClusterImage,
   type MetadataChange,
+  type Node,
   plan,
 } from "../../../../src/core/metadata/metadata.ts";
 import type { Proposal } from "../../../../src/core/replication/effects.ts";
@@ -311,6 +312,7 @@ export class Metadata {
   }
 }
 
-function recordOf({ node, incarnation, state, isLimbo }: NodeRecord): NodeRecord {
-  return { node, incarnation, state, isLimbo };
+function recordOf(record: Node): NodeRecord {
+  const { node, incarnation, state, isLimbo, isUnproven } = record;
+  return { node, incarnation, state, isLimbo, isUnproven, bootCount: record.bootCount };
 }

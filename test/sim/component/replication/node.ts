@@ -2,7 +2,13 @@
 // network. After a crash, the next process starts when its registration is applied.
 
 import type { ReplicaBatch, BatchOutcome } from "../../../../src/contracts/log/replica_batch.ts";
-import { isAssignedTo, type PartitionEpochs } from "../../../../src/contracts/log/epochs.ts";
+import {
+  type Gap,
+  isAssignedTo,
+  type PartitionEpochs,
+  type RecordedGap,
+  unsealedEpoch,
+} from "../../../../src/contracts/log/epochs.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../../src/core/replication/effects.ts";
 import type { StoredStream } from "../../../../src/core/replication/member.ts";
@@ -21,6 +27,11 @@ export interface Environment {
   schedule(host: Host, delay: number, run: () => void): void;
   send(from: Host, to: NodeId, message: PeerMessage): void;
   propose(from: Host, proposal: Proposal): void;
+  readonly repairsByOffsets: boolean;
+  /** Reports a gap, or closes a version of the host's own. */
+  alterIsr(from: Host, slot: Slot, change: Gap | number): void;
+  /** Undefined while the host has metadata to apply. */
+  gapOf(host: Host, slot: Slot, node: NodeId): RecordedGap | undefined;
   pull(host: Host): void;
   diskDelay(host: Host): DiskLatency;
   readDelay(): number;
@@ -73,7 +84,10 @@ export class Host implements ReplicationEffects {
     replicator.onDiskProgress(written as LogPosition, durable as LogPosition, this);
     for (const record of nodes) replicator.applyNode(record, this);
     partitions.forEach((epochs, slot) => {
-      if (isAssignedTo(epochs, this.node)) replicator.applyRegistration(slot as Slot, epochs, this);
+      if (!isAssignedTo(epochs, this.node)) return;
+      if (this.bootCount > 0)
+        replicator.catchUp.requireProof(slot as Slot, unsealedEpoch(epochs)?.epoch ?? 0);
+      replicator.applyRegistration(slot as Slot, epochs, this);
     });
   }
 
@@ -107,6 +121,13 @@ export class Host implements ReplicationEffects {
     const { replicator } = this;
     if (replicator === null) return;
     replicator.tick(now + this.clockAhead, this);
+    for (const slot of replicator.repair.tasks.keys()) {
+      const gap = this.#environment.gapOf(this, slot, this.node);
+      if (gap === undefined) continue;
+      replicator.catchUp.applyGap(slot, gap);
+      if (replicator.catchUp.hasClosed(slot, gap, this))
+        this.#environment.alterIsr(this, slot, gap.version);
+    }
     for (const slot of this.#staleSlots)
       if (replicator.member.epochsOf(slot) !== undefined || this.store.remove(slot))
         this.#staleSlots.delete(slot);
@@ -199,18 +220,23 @@ export class Host implements ReplicationEffects {
   }
 
   /** The model store reads one batch at a time. */
-  splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch> {
+  splitBatches(_slot: Slot, run: ReplicaBatch): Iterable<ReplicaBatch> {
     return [run];
   }
 
-  /** The protocol does not depend on the ISR, which the cluster simulator checks. */
-  reportGap(): void {}
+  get repairsByOffsets(): boolean {
+    return this.#environment.repairsByOffsets;
+  }
+
+  reportGap(slot: Slot, gap: Gap): void {
+    this.#environment.alterIsr(this, slot, gap);
+  }
 
   /** The cluster simulator stores it. Here a restart compares everything. */
   setVerified(): void {}
 
-  isGapRecorded(): boolean {
-    return true;
+  isGapRecorded(slot: Slot, node: NodeId): boolean {
+    return this.#environment.gapOf(this, slot, node) !== undefined;
   }
 
   pullMetadata(): void {

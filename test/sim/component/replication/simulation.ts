@@ -7,7 +7,12 @@
 
 import { isLeaving, isOffline } from "../../../../src/contracts/host/commands.ts";
 import { type CopysetStrategy } from "../../../../src/contracts/log/copyset.ts";
-import type { Durability } from "../../../../src/contracts/log/epochs.ts";
+import {
+  type Durability,
+  type Gap,
+  mergeGaps,
+  type RecordedGap,
+} from "../../../../src/contracts/log/epochs.ts";
 import { type NodeId, offset, type Slot } from "../../../../src/base/ids.ts";
 import type { Proposal } from "../../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../../src/core/replication/messages.ts";
@@ -76,6 +81,8 @@ const messagesPerNodeSecondMax = 20_000;
 
 export class Simulation implements Environment {
   readonly limits = limits;
+  /** Every fourth seed repairs as below feature level 6. */
+  readonly repairsByOffsets: boolean;
   readonly #random: SimRandom;
   readonly #clock = new Clock();
   readonly #rates: Rates;
@@ -104,6 +111,7 @@ export class Simulation implements Environment {
     const { seed, strategy, knobs, disk = () => new ModelStore() } = options;
     const random = new SimRandom(seed);
     this.#random = random;
+    this.repairsByOffsets = seed % 4 !== 0;
     this.#strategy = strategy ?? random.pick(strategies);
     this.#rates = { ...drawRates((of) => random.pick(of)), ...knobs };
     this.#network = new Network(this.#clock, random, () => this.#delay());
@@ -204,6 +212,22 @@ export class Simulation implements Environment {
       this.#metadata.apply(proposal);
       this.#broadcast(before);
     });
+  }
+
+  alterIsr(from: Host, slot: Slot, change: Gap | number): void {
+    const { node } = from;
+    const incarnation = this.#metadata.node(node)?.incarnation ?? 0;
+    const name = this.#metadata.nameOf(slot);
+    const gaps = typeof change === "number" ? [] : [{ ...name, ...mergeGaps(change) }];
+    const closed = typeof change === "number" ? [{ ...name, version: change }] : [];
+    this.schedule(from, this.#metadataDelay(node), () =>
+      this.#metadata.run({ kind: "alter-isr", node, incarnation, gaps, closed }),
+    );
+  }
+
+  gapOf(host: Host, slot: Slot, node: NodeId): RecordedGap | undefined {
+    const { log, image } = this.#metadata;
+    return host.applied < log.length ? undefined : image.gaps.find(slot, node);
   }
 
   pull(host: Host): void {
@@ -559,7 +583,7 @@ export class Simulation implements Environment {
 
   #awaitRepair(): void {
     this.#until("a repair never finishes", () =>
-      this.#hosts.every(({ replicator }) => replicator?.repair.pendingCount === 0),
+      this.#hosts.every(({ replicator }) => replicator?.repair.backlog().partitions === 0),
     );
     const isLimbo = ({ isLimbo: limbo }: { readonly isLimbo: boolean }): boolean => limbo;
     this.#until("a node stays in limbo", () => !this.#metadata.nodes().some(isLimbo));

@@ -146,7 +146,7 @@ export class ModelStore {
     const found: StoredBatch[] = [];
     let isConclusive = true;
     for (const entry of this.batchesOf(slot).values()) {
-      if (entry.epoch !== epoch) continue;
+      if (epoch !== 0 && entry.epoch !== epoch) continue;
       const isStored = entry.logPosition <= limit;
       if (entry.isCorrupt || (entry.first !== null && !isStored)) isConclusive = false;
       else if (entry.replica.base >= from && entry.replica.base < to && isStored) found.push(entry);
