@@ -200,8 +200,7 @@ class Node {
         rack: config.kafkaSettings.get("broker.rack") ?? null,
         machine: isFirstOnMachine(config) ? none : nodeId(elementAt(config.machineNodes, 0).id),
         isCoordinatorOnly: config.server.coordinator_only,
-        // Corruption does not count: the store tracks corrupt ranges and never reports them as
-        // absent.
+        // Corruption counts only if it may hide fences or the end of a partition.
         failedBoot: opened.failedBoot,
         lostCache: opened.bootKind === "power-cut",
         isReplacement: config.cluster.replace_node,
@@ -582,7 +581,6 @@ class Node {
 
   #reportCorruption(at: Completion, slot: Slot | null): void {
     const { image } = this.#host.node.broker;
-    if (slot !== null) this.#host.input({ kind: "corrupt", slot });
     this.#log.error("corruption", {
       topic: (slot === null ? undefined : image.slotTopic(slot)?.name) ?? "",
       partition: slot === null ? -1 : image.slotPartition(slot),

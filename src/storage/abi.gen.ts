@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x166023a7;
+export const abiHash = 0x4912eec2;
 
 export const Status = {
   ok: 0,
@@ -187,7 +187,8 @@ export const layouts = {
     streams_deleted: 288,
     unsorted_bytes: 296,
     summary_bytes: 304,
-    size: 312,
+    segments_corrupt: 312,
+    size: 320,
   },
   Snapshot: {
     index: 0,

@@ -25,6 +25,7 @@ export const CompletionKind = {
   replica_read: 8,
   digest: 9,
   spans: 10,
+  repair_needed: 11,
 } as const;
 
 /** The `file` of a corruption event in a segment's index rather than in the segment. */

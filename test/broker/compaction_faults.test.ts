@@ -50,6 +50,22 @@ describe("compaction: faults", () => {
     expect(table.awaitFetchError(stale)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
   });
 
+  test("a corrupt chunk is replaced after a restart, without another read", () => {
+    const table = new Table({}, 3);
+    table.write("a=1 a=2");
+    table.wait();
+    const follower = elementAt(table.followers, 0);
+    const intact = structuredClone(filesOf(follower));
+    elementAt(filesOf(follower), 0).fill(7, 30, 40);
+    spyOn(follower.node.broker.partitions.chunks, "tick").mockImplementation(() => {});
+    expect(table.read(follower)).toBe("1:a");
+    table.cluster.kill(follower.machine.id);
+    table.cluster.fence(follower.machine.id);
+    const restarted = table.cluster.restart(follower.machine.id);
+    table.wait(3000);
+    expect(filesOf(restarted)).toEqual(intact);
+  });
+
   test("a corrupt chunk is read from another replica and replaced", () => {
     const table = new Table({}, 3);
     table.write("a=1 a=2");

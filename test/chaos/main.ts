@@ -62,6 +62,7 @@ try {
 }
 installBackend(plan.backend);
 if (plan.isThrottled) compileThrottledDevice();
+if (plan.faults.includes("extents")) needTool("gcc", "gcc libc6-dev");
 needTool("ip", "iproute2");
 needTool("mkfs.ext4", "e2fsprogs");
 await enterNamespace();

@@ -124,6 +124,12 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ volumeSize: "1G", isInMemory: true },
     full: { minutes: 10 },
   },
+  extents: {
+    description: "zeroed, unreadable, truncated and deleted files on one machine at a time",
+    ...{ workloads: "records,table", faults: "extents=2", volumeSize: "1G", isInMemory: true },
+    settings: { ...slowTimeouts, "storage.scrub_interval_ms": 2000, "storage.scrub_rate": 200e6 },
+    full: { minutes: 10 },
+  },
   transactions: {
     description: "power cuts of the whole cluster tear no transaction",
     ...{ workloads: "transactions", faults: "blackout", sizes: { clients: 8, restMs: 0 } },

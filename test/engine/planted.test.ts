@@ -127,6 +127,18 @@ const bugs: readonly PlantedBug[] = [
     replacement: "if (BUG or series.is_time_ordered)",
   },
   {
+    name: "drops a repaired batch as a duplicate",
+    file: "zig/store/read/digest.zig",
+    original: "if (store.segments.segments[ref.table.file_id].health",
+    replacement: "if (!BUG and store.segments.segments[ref.table.file_id].health",
+  },
+  {
+    name: "forgets a lost range while a stream has a gap",
+    file: "zig/store/background/lost_ranges.zig",
+    original: "if (state.offset < state.end",
+    replacement: "if (!BUG and state.offset < state.end",
+  },
+  {
     name: "skips truncated segments in a usage pass",
     file: "zig/store/write/append.zig",
     original: "store.usage_scan.invalidate(header.stream, .{ .start = header.base });",
@@ -156,6 +168,8 @@ async function compile(): Promise<void> {
   const paths = ["--cache-dir", join(copy, "cache"), `-femit-bin=${binary}`];
   const filter = [
     "model: the store",
+    "extents: thousands",
+    "extents: the only",
     "merge: a corrupt",
     "merge: a read",
     "merge: an unsynced",

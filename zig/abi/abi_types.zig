@@ -141,6 +141,8 @@ pub const CompletionKind = enum(u32) {
     replica_read = 8,
     digest = 9,
     spans = 10,
+    /// The stream lacks batches that it had. `corruption` only gives details, and may be dropped.
+    repair_needed = 11,
 };
 
 /// Whether a completion is anything other than the result of a read request.
@@ -148,7 +150,7 @@ pub fn is_event(kind: u32) bool {
     const known: CompletionKind = @fromBackingInt(kind);
     return switch (known) {
         .read, .lookup, .headers, .producer_snapshot, .replica_read, .digest, .spans => false,
-        .snapshot, .corruption => true,
+        .snapshot, .corruption, .repair_needed => true,
     };
 }
 
@@ -205,6 +207,8 @@ pub const Stats = extern struct {
     unsorted_bytes: f64 = 0,
     /// Memory of the summaries of the sealed indexes.
     summary_bytes: f64 = 0,
+    /// Segments with known corruption that are still part of the log.
+    segments_corrupt: f64 = 0,
 };
 
 /// An entry returned by `stream_list`.

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x166023a7u
+#define PYRALOG_ABI_HASH 0x4912eec2u
 
 typedef int32_t pyralog_status;
 
@@ -296,6 +296,7 @@ struct pyralog_stats {
   double streams_deleted;
   double unsorted_bytes;
   double summary_bytes;
+  double segments_corrupt;
 };
 
 static_assert(offsetof(struct pyralog_stats, appends) == 0, "offset");
@@ -340,7 +341,8 @@ static_assert(offsetof(struct pyralog_stats, positions_exhausted) == 280, "offse
 static_assert(offsetof(struct pyralog_stats, streams_deleted) == 288, "offset");
 static_assert(offsetof(struct pyralog_stats, unsorted_bytes) == 296, "offset");
 static_assert(offsetof(struct pyralog_stats, summary_bytes) == 304, "offset");
-static_assert(sizeof(struct pyralog_stats) == 312, "size");
+static_assert(offsetof(struct pyralog_stats, segments_corrupt) == 312, "offset");
+static_assert(sizeof(struct pyralog_stats) == 320, "size");
 
 struct pyralog_snapshot {
   double index;

@@ -43,7 +43,7 @@ const BootFile = extern struct {
     boot_count: u64,
     log_tail: u64,
     meta_tail: u64,
-    /// The last boot in which a write or sync failed, or 0. Later boots keep it, because any of
+    /// The last boot that may have lost synced writes, or 0. Later boots keep it, because any of
     /// them may exit before it has reported the failure to the controller.
     failed_boot: u32,
     crc: u32 = 0,
@@ -156,6 +156,11 @@ pub fn DataDirType(comptime IO: type) type {
             try dir.open_store(&dir.log, .log, "log", options, previous, out.boot_kind);
             errdefer dir.log.deinit();
 
+            // Lost frames after the checkpoint may have been fences, new streams or a stream's last
+            // batches. Like a failed sync, that puts the node into limbo.
+            if (dir.log.corruption.has_range_after(dir.log.checkpoint.position)) {
+                dir.failed_boot = std.math.lossyCast(u32, dir.boot_count - 1);
+            }
             _ = dir.reserve.restore() catch false;
             try dir.open_store(&dir.meta, .meta, "meta", options, previous, out.boot_kind);
             errdefer dir.meta.deinit();

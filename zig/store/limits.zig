@@ -39,10 +39,10 @@ pub const truncations_max: u32 = 1 << 16;
 /// and the copysets that a rule can tell apart. The store keeps the batches beyond either limit.
 pub const rules_max: u32 = 1 << 19;
 pub const rule_copysets_max: u32 = 512;
-/// Corrupt ranges that a store can track. A store with more fails to open.
+/// Corrupt ranges that no index describes. A store with more fails to open.
 pub const corrupt_ranges_max: u32 = 4096;
-/// Positions of corrupt frames that are tracked so that a resent batch can replace them.
-pub const corrupt_frames_max: u32 = 1024;
+/// Further ranges of one segment are joined.
+pub const segment_corrupt_ranges_max: u32 = 4;
 /// How many offsets a lost batch is assumed to span, at most, past its stream's known end.
 pub const lost_offsets_max: i64 = 1 << 24;
 /// Reader threads of one store, and requests in flight.

@@ -41,6 +41,14 @@ pub const State = enum(u8) {
     foreign,
 };
 
+/// See background/audit.zig. Checkpoints store which segments are not intact.
+pub const Health = enum(u8) { intact, corrupt, repaired };
+
+/// Whether an error is a fault of the file, unlike a lack of descriptors or permissions.
+pub fn is_file_fault(failure: anyerror) bool {
+    return failure == error.Corrupt or failure == error.Io or failure == error.NotFound;
+}
+
 /// What the usage scan found in a sealed segment. Sizes are in bytes and include frame headers.
 pub const Usage = struct {
     /// Runs that are not trimmed, truncated, deleted or unowned, and their size.
@@ -116,8 +124,11 @@ pub const Segment = struct {
     witness_end: i64,
     /// Once its batches are dead, the lowest stream id whose producer snapshot may keep it. Else 0.
     snapshot_witness: u32 = 0,
-    /// The index file failed a checksum and must be rebuilt.
+    /// The index file is corrupt, unreadable or missing, and must be rebuilt.
     index_corrupt: bool,
+    health: Health = .intact,
+    /// An audit of all its streams has begun since corruption was last found.
+    is_audited: bool = false,
     /// For the output of a merge, the `span` of its last input. Otherwise 0.
     merged_span: u32 = 0,
     /// Streams that this process deleted in it. Their ids are not reused until it is sealed.
@@ -163,6 +174,10 @@ pub const Segment = struct {
         var segment: Segment = .none;
         segment.file_id = file_id;
         return segment;
+    }
+
+    pub fn on_index_error(segment: *Segment, failure: anyerror) void {
+        if (is_file_fault(failure)) segment.index_corrupt = true;
     }
 
     pub fn allocated(segment: *const Segment) u32 {
@@ -256,6 +271,13 @@ pub const Table = struct {
     pub fn count_in(table: *const Table, state: State) u32 {
         var count: u32 = 0;
         for (table.segments[0..table.file_count]) |*segment| count += @intFromBool(segment.state == state);
+        return count;
+    }
+
+    /// Counts the live segments with this health.
+    pub fn count_with(table: *const Table, health: Health) u32 {
+        var count: u32 = 0;
+        for (table.live[0..table.live_count]) |file_id| count += @intFromBool(table.segments[file_id].health == health);
         return count;
     }
 

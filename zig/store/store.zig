@@ -115,6 +115,8 @@ pub fn StoreType(comptime IO: type) type {
         const Store = @This();
         pub const Io = IO;
         pub const Allocation = @import("background/allocation.zig").AllocationType(Store);
+        pub const Audit = @import("background/audit.zig").AuditType(Store);
+        pub const LostRanges = @import("background/lost_ranges.zig").LostRangesType(Store);
         pub const Append = @import("write/append.zig").AppendType(Store);
         pub const Tail = @import("read/tail.zig").TailType(Store);
         pub const Writer = @import("write/writer.zig").WriterType(Store);
@@ -205,7 +207,8 @@ pub fn StoreType(comptime IO: type) type {
         read_hints: search.ReadHints,
         /// The last corruption reported, used to suppress duplicates.
         last_corruption: corruption.Report,
-        corrupt_frames: corruption.CorruptFrames,
+        audit: Audit,
+        lost_ranges: LostRanges,
         counters: Counters,
 
         wake_lock: stdx.Mutex,
@@ -279,6 +282,7 @@ pub fn StoreType(comptime IO: type) type {
             store.lock.lock();
             defer store.lock.unlock();
 
+            LostRanges.begin(store);
             store.open = true;
         }
 
@@ -307,7 +311,7 @@ pub fn StoreType(comptime IO: type) type {
             store.corruption.count = 0;
             store.read_hints = .{};
             store.last_corruption = .{ .position = std.math.maxInt(u64) };
-            store.corrupt_frames = .{};
+            store.lost_ranges = .{};
             store.counters = .{};
             store.threads = @splat(null);
             store.allocation = .{};
@@ -371,6 +375,9 @@ pub fn StoreType(comptime IO: type) type {
             try store.erasure.init(options.streams_max);
             errdefer store.erasure.deinit();
 
+            try store.audit.init(options.streams_max);
+            errdefer store.audit.deinit();
+
             try store.prezero.init();
             errdefer store.prezero.deinit();
 
@@ -398,6 +405,7 @@ pub fn StoreType(comptime IO: type) type {
             if (store.writer.aligner) |*aligner| aligner.deinit();
             store.prezero.deinit();
             store.erasure.deinit();
+            store.audit.deinit();
             store.trim_scan.deinit();
             store.usage_scan.deinit();
             store.maintenance.deinit();
@@ -553,6 +561,7 @@ pub fn StoreType(comptime IO: type) type {
                 if (abi.is_event(completion.kind)) store.events_count -= 1;
             }
             store.completions_count -= count;
+            const repairs_count = Audit.take_events(store, completions[count..]);
             // The caller exits on failure, so report it only after the boot record is updated.
             const is_recorded = store.maintenance.failure_recorded.load(.acquire);
             const failure = if (is_recorded) store.failure.load(.seq_cst) else 0;
@@ -563,8 +572,8 @@ pub fn StoreType(comptime IO: type) type {
                 .tail = @floatFromInt(store.staged.load(.seq_cst)),
                 .credit = @floatFromInt(store.credit_granted),
                 .disk_state = if (failure != 0) 2 else @intFromBool(store.out_of_space),
-                .completions = count,
-                .more = @intFromBool(store.completions_count > 0),
+                .completions = count + repairs_count,
+                .more = @intFromBool(store.completions_count + store.audit.events_count > 0),
                 .failure = failure,
             };
             return .ok;
@@ -593,6 +602,7 @@ pub fn StoreType(comptime IO: type) type {
             out.* = store.stats;
             Writer.stats_add(store, out);
             out.segments_live = store.segments.live_count;
+            out.segments_corrupt = store.segments.live_count - store.segments.count_with(.intact);
             out.segments_free = store.segments.count_in(.free);
             out.segments_unsealed = store.segments.count_in(.closed);
             out.files_foreign = store.segments.count_in(.foreign);
@@ -747,19 +757,14 @@ pub fn StoreType(comptime IO: type) type {
             return store.truncations.visible_end(stream.truncations, end, position);
         }
 
-        /// Queues a corruption event, unless it repeats the last one or the queue is full.
+        /// Queues an event for the node's log, unless it repeats the last one or the queue is full.
         pub fn report_corruption(store: *Store, stream: u32, report: corruption.Report) void {
             store.lock.lock();
             defer store.notify();
             defer store.lock.unlock();
 
-            if (store.streams.get(stream)) |entry| {
-                if (!report.unreadable) entry.set("corrupt", true);
-                store.checkpoint.has_unlogged_changes.store(true, .monotonic);
-            }
-            if (report.file == .segment) store.corrupt_frames.add(report.position);
             const newest = &store.last_corruption;
-            if (newest.position == report.position and newest.file == report.file) return;
+            if (newest.position == report.position and newest.file == report.file and newest.end == report.end) return;
             if (store.is_event_queue_full()) return;
             newest.* = report;
             store.complete(.{

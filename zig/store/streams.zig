@@ -14,6 +14,7 @@ pub const Flags = packed struct(u32) {
     used: bool = false,
     /// The id cannot be reused until no segment contains a frame of the deleted stream.
     deleted: bool = false,
+    /// A batch was unreadable, and no audit has found all of them readable since.
     corrupt: bool = false,
     /// Batches were appended out of offset order. Used only in checkpoints.
     backfilled: bool = false,

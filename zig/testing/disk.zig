@@ -45,8 +45,8 @@ pub const Inode = struct {
     is_direct: bool = false,
     /// Number of partial writes to uncached blocks, each of which needs a read-modify-write.
     read_modify_writes: u64 = 0,
-    /// Index of a block that fails every read.
-    bad_block: ?u64 = null,
+    /// Bytes that fail every read.
+    bad_range: ?Range = null,
 
     pub fn deinit(inode: *Inode) void {
         for (inode.blocks.items) |*block| inode.free(block);
@@ -63,10 +63,10 @@ pub const Inode = struct {
         block.* = .{};
     }
 
-    /// Returns whether the range overlaps the bad block.
+    /// Returns whether the range overlaps the bad range.
     pub fn has_bad_block(inode: *const Inode, position: u64, count: usize) bool {
-        const block = inode.bad_block orelse return false;
-        return block >= position / block_size and block * block_size < position + count;
+        const bad = inode.bad_range orelse return false;
+        return bad.end > position and bad.start < position + count;
     }
 
     pub fn read(inode: *const Inode, view: View, buffer: []u8, position: u64) usize {

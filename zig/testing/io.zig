@@ -201,7 +201,8 @@ pub const Disk = struct {
         defer disk.mutex.unlock();
 
         const inode = disk.names.find(path).?.inode.?;
-        inode.bad_block = if (position) |at| at / model.block_size else null;
+        const start = std.mem.alignBackward(u64, position orelse 0, model.block_size);
+        inode.bad_range = if (position == null) null else .{ .start = start, .end = start + model.block_size };
     }
 
     pub fn hash(disk: *Disk) u64 {

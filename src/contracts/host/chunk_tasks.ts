@@ -94,13 +94,20 @@ export type CleanerTask =
 export interface ChunkError {
   readonly kind: "error";
   readonly status: "absent" | "corrupt" | "failed";
+  /** The task failed because the disk cannot read the chunk file. */
+  readonly isUnreadable?: boolean;
   readonly message: string;
 }
 
 /** The core owns a result's buffers. */
 export type ChunkResult =
   | ChunkError
-  | { readonly kind: "list"; readonly chunks: readonly ChunkName[] }
+  /** `corrupt` has those of the chunks that have failed a read, even before a restart. */
+  | {
+      readonly kind: "list";
+      readonly chunks: readonly ChunkName[];
+      readonly corrupt?: readonly ChunkName[];
+    }
   | { readonly kind: "read"; readonly bytes: Uint8Array }
   | { readonly kind: "verify" | "import" | "delete" | "check-space" | "begin-pass" | "end-pass" }
   /** Fewer bytes than were passed mean that the map is full. The first batch always counts. */

@@ -205,6 +205,8 @@ export interface DigestOutcome {
   readonly digest: Float64Array | null;
   /** False if a read failed, or if corruption may have hidden batches. */
   readonly isConclusive: boolean;
+  /** It omits batches because of an I/O error, so they may be intact. */
+  readonly hasReadError?: boolean;
 }
 
 /** Space in the node's segments: retained data, and what a merge can free. */

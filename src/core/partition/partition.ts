@@ -406,8 +406,14 @@ export class Partitions {
       case "opened":
         return this.roles.onStreamOpened(input.slot, input.partition);
       case "digest-read": {
-        const { digest, isConclusive } = input.outcome;
-        return this.roles.started.onDigest(input.request, digest, isConclusive, this.#host);
+        const { digest, isConclusive, hasReadError } = input.outcome;
+        return this.roles.started.onDigest(
+          input.request,
+          digest,
+          isConclusive,
+          this.#host,
+          hasReadError,
+        );
       }
       case "batch-read":
         return this.roles.started.onBatchRead(input.request, input.outcome, this.#host);

@@ -636,9 +636,11 @@ export class Replicator {
     digest: Float64Array | null,
     isConclusive: boolean,
     effects: ReplicationEffects,
+    hasReadError = false,
   ): void {
     if (this.repair.onDigest(request, digest, isConclusive, effects)) return;
-    this.reads.onDigest(request, digest, isConclusive, effects);
+    // A peer would give up on the omitted batches, although the error may pass.
+    this.reads.onDigest(request, hasReadError ? null : digest, isConclusive, effects);
     this.repairSource.onRead(request, 0, effects);
   }
 

@@ -126,7 +126,9 @@ export class OfflineStore {
   async #complete(submitted: number): Promise<Completion & { readonly data: Uint8Array }> {
     if (submitted !== Status.ok) throw this.#failure(submitted);
     for (;;) {
-      const done = this.#poll().completions.find(({ kind }) => kind !== CompletionKind.corruption);
+      const done = this.#poll().completions.find(
+        ({ kind }) => kind !== CompletionKind.corruption && kind !== CompletionKind.repair_needed,
+      );
       if (done !== undefined)
         return {
           ...done,

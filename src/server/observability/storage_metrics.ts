@@ -34,6 +34,11 @@ const engineMetrics = [
     "Space in sealed segments that retained batches do not use.",
   ],
   ["unsorted_bytes", "unsorted_bytes", "Retained bytes in segments that wait to be sorted."],
+  [
+    "segments_corrupt",
+    "segments_corrupt",
+    "Corrupt or unreadable segments that are not replaced yet.",
+  ],
   ["index_summary_bytes", "summary_bytes", "Memory of the summaries of the segment indexes."],
   ["merges_total", "merges", "Completed segment merges."],
   ["merge_errors_total", "merge_errors", "Merges abandoned because of corruption or an I/O error."],

@@ -11,6 +11,7 @@ import type { Random } from "../payload.ts";
 import { report, waitFor } from "../tasks.ts";
 import type { Fault, Round } from "../workload.ts";
 import { ExitCode } from "../../../src/server/process/exit.ts";
+import { loseExtents } from "./extents.ts";
 
 /** No machine of a plan has this ID or its address. */
 const spareId = 99;
@@ -23,6 +24,8 @@ export const diskFaults = {
     report(`  flipped ${victim.flipBits(random, 10)} bits on machine ${victim.id}`);
     await victim.server.start();
   },
+
+  extents: loseExtents,
 
   /** Blocks all writes, every other time the controller's, until every workload has continued. */
   async freeze({ access, members, random, inTurn, hold, waitForProgress }) {

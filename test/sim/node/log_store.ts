@@ -312,7 +312,9 @@ export class LogStore extends Store {
     shift: number,
   ): DigestOutcome {
     const stream = this.#open.get(slot);
-    if (stream === undefined || this.failsDigests) return { digest: null, isConclusive: false };
+    if (stream === undefined) return { digest: null, isConclusive: false };
+    if (this.failsDigests)
+      return { digest: new Float64Array(0), isConclusive: false, hasReadError: true };
     const limit = level === "os" ? this.written : this.durable;
     const batches = stream.batches.filter(
       (each) =>

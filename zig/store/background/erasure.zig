@@ -209,7 +209,7 @@ pub fn ErasureType(comptime Store: type) type {
         fn erase_tail(store: *Store, segment: *Segment) io_layer.Error!void {
             store.lock.lock();
             const end = segment.first_position + segment.bytes;
-            const is_intact = !segment.index_corrupt and store.corruption.count_within(segment.first_position, end) == 0;
+            const is_intact = segment.health == .intact and !segment.index_corrupt and store.corruption.count_within(segment.first_position, end) == 0;
             store.lock.unlock();
             if (!is_intact) return;
             const size = std.mem.alignForward(u32, segment.used, io_layer.direct_bytes);

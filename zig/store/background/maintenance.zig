@@ -1,6 +1,6 @@
 //! A store's maintenance thread. Each step does one bounded unit of work, in priority order:
 //! metadata snapshots, sealing, preparing the next segment, checkpoints, readahead, recycling,
-//! trims, summaries, erasure, merging, prezeroing and scrubbing. An error is retried later and does
+//! trims, summaries, erasure, audits, merging, prezeroing and scrubbing. An error is retried later and does
 //! not fail the store. Recycling takes at most half of the steps while later tasks have work.
 
 const std = @import("std");
@@ -74,7 +74,7 @@ pub fn MaintenanceType(comptime Store: type) type {
 
         fn sleep_ns(store: *Store) u64 {
             var next = limits.never_ns;
-            inline for (.{ Store.Merge, Store.Prezero, Store.Scrub }) |Task| {
+            inline for (.{ Store.Audit, Store.Merge, Store.Prezero, Store.Scrub }) |Task| {
                 next = @min(next, Task.next_time(store) orelse limits.never_ns);
             }
             return std.math.clamp(next -| store.io.now_ns(), 1, sleep_ns_max);
@@ -149,6 +149,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (try Store.Recycle.shrink(store, try Store.Allocation.spares_max(store))) return true;
             // A file that cannot be erased must not block the work below. The next pass tries again.
             if (Store.Erasure.step(store) catch false) return true;
+            if (Store.Audit.step(store)) return true;
             // Merges that are slower than their rate limit never pause, and a client can keep them due.
             if (Store.Scrub.is_overdue(store) and (Store.Scrub.step(store) catch false)) return true;
             if (Store.Merge.step(store)) return true;
@@ -215,8 +216,10 @@ pub fn MaintenanceType(comptime Store: type) type {
             defer store.unpin(file_id);
             defer maintenance.spare.discard_pages();
 
-            try Store.Replay.fill_table(store, file_id, &maintenance.spare);
-            try Store.SealedIndex.write(store, file_id, &maintenance.spare, maintenance.order, maintenance.buffer);
+            // The active index is complete even if the segment is corrupt too.
+            if (segment.is_evicted()) try Store.Replay.fill_table(store, file_id, &maintenance.spare);
+            const table = if (segment.is_evicted()) &maintenance.spare else &store.active_index.tables[segment.table];
+            try Store.SealedIndex.write(store, file_id, table, maintenance.order, maintenance.buffer);
             Store.FdCache.expire(store, file_id);
             store.lock.lock();
             defer store.lock.unlock();
@@ -224,6 +227,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             segment.index_corrupt = false;
             segment.is_usage_stale = true;
             segment.witness = 0;
+            if (segment.health != .intact) Store.Audit.mark_segment(store, segment);
             return true;
         }
 

@@ -263,6 +263,7 @@ pub fn MergeType(comptime Store: type) type {
         /// A log that is sorted as it grows would otherwise always write to new files, which sync more
         /// slowly. A merge that was to free space or erase records must not keep the file.
         fn is_reusable(input: *const segments.Segment) bool {
+            if (input.health != .intact) return false;
             const usage = input.usage orelse return false;
             return usage.is_fragmented() and usage.reclaimable < input.allocated() / 10 and input.erase_at_ms == segments.never_ms;
         }

@@ -15,6 +15,7 @@ const merge_policy = @import("merge_policy.zig");
 const segment_file = @import("../format/segment_file.zig");
 const Rule = @import("unowned.zig").Rule;
 const Segment = @import("../segments.zig").Segment;
+const is_file_fault = @import("../segments.zig").is_file_fault;
 const Stamp = @import("../index/sealed.zig").Stamp;
 
 /// `Blocked` means that an input is unreadable or does not fit. The policy skips it for a while.
@@ -256,7 +257,9 @@ pub fn CopyType(comptime Store: type) type {
                 copy.progress = .{ .stream = run.stream, .epoch = run.epoch, .rule = rule };
             }
             if (copy.next_offset(run) >= run.live_end) return;
-            const bytes = copy.read(run.input, run.position, run.length) catch return copy.salvage_run(run);
+            const bytes = copy.read(run.input, run.position, run.length) catch |failure| {
+                return if (is_file_fault(failure)) copy.salvage_run(run) else copy.block(run.input);
+            };
             var at: u32 = 0;
             while (copy.next_offset(run) < run.live_end) {
                 const header = copy.valid_header(run.input, run.position + at, bytes[at..]) orelse break;
@@ -274,6 +277,12 @@ pub fn CopyType(comptime Store: type) type {
         /// Reads the rest of a corrupt run as a consumer would. That finds the batches that
         /// replication has repaired, and reports the others.
         fn salvage_run(copy: *Copy, run: *const Run) Error!void {
+            Store.Audit.suspect_segment(copy.store, run.input.file_id);
+            if (copy.progress.rule) |*rule| if (rule.are_all_unowned(run.base, run.live_end)) {
+                copy.progress.end = run.live_end;
+                copy.has_dropped = true;
+                return;
+            };
             var cursor: Store.Reader.Cursor = .init(copy.store, .{
                 .stream = run.stream,
                 .epoch = run.epoch,
@@ -315,15 +324,26 @@ pub fn CopyType(comptime Store: type) type {
             const relocation = copy.relocations.addOneAssumeCapacity();
             relocation.* = .{ .stream = id, .from = position, .to = 0 };
             const offset: u32 = @intCast(position - input.first_position);
-            const head = copy.read(input, offset, frame.header_bytes) catch return copy.block(input);
+            const head = copy.read(input, offset, frame.header_bytes) catch |failure| return copy.skip_snapshot(input, failure);
             const header = copy.valid_header(input, offset, head) orelse return;
             if (header.kind != .producer_snapshot or header.stream != id) return;
-            const payload = copy.read(input, offset + frame.header_bytes, header.length) catch return copy.block(input);
+            const payload = copy.read(input, offset + frame.header_bytes, header.length) catch |failure| return copy.skip_snapshot(input, failure);
             if (!frame.is_payload_valid(&header, payload)) return;
             try copy.add_frame(&header, payload);
             copy.index.states[copy.index.states_count] = copy.previous.offset;
             copy.index.states_count += 1;
             relocation.to = copy.last_input().first_position + copy.previous.offset;
+        }
+
+        /// The first error may pass, so it only delays the merge until the segment has been audited.
+        fn skip_snapshot(copy: *Copy, input: *Segment, failure: io_layer.Error) error{Blocked}!void {
+            if (!is_file_fault(failure)) return copy.block(input);
+            copy.store.lock.lock();
+            const is_known = input.health != .intact;
+            copy.store.lock.unlock();
+            if (is_known) return;
+            Store.Audit.suspect_segment(copy.store, input.file_id);
+            return copy.block(input);
         }
 
         /// The result is valid until the next call.

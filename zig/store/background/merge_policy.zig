@@ -3,6 +3,7 @@
 //!    per byte freed. When space is low a quarter is enough, and on a full disk a tenth.
 //!    So is a tenth of unowned batches, which retention would not free any sooner than the rest.
 //! 2. A segment with dead batches that have reached their erasure deadline, earliest first.
+//!    A corrupt segment whose batches are repaired counts as due now.
 //! 3. A segment that keeps truncations or deleted stream ids in use, when those are running out.
 //!    This takes turns with 2, because a client can keep either from ever ending.
 //!    The same goes for 1, so 2 or 3 goes first once sparse merges have copied a whole segment,
@@ -161,7 +162,8 @@ pub const Policy = struct {
         var before_ms = policy.wall_ms + 1;
         for (0..policy.table.live_count) |index| {
             const single: Inputs = .{ .first = @intCast(index), .end = @intCast(index + 1) };
-            const deadline_ms = policy.at(index).erase_at_ms;
+            const segment = policy.at(index);
+            const deadline_ms = @min(segment.erase_at_ms, if (segment.health == .repaired) policy.wall_ms else segments.never_ms);
             if (deadline_ms >= before_ms or !policy.can_merge(single)) continue;
             best = single;
             before_ms = deadline_ms;

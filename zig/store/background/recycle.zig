@@ -13,7 +13,7 @@
 //! 3. Once no reader has the segment pinned, mark its header free and sync it.
 //! 4. Delete the index file. The segment file can now be reused.
 //!
-//! A merged segment has the wrong size for reuse, so after step 2 it is retired (see merge.zig).
+//! A merged or corrupt file is not fit for reuse, so after step 2 it is retired (see merge.zig).
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -79,7 +79,7 @@ pub fn RecycleType(comptime Store: type) type {
                 return true;
             }
             assert(segment.end_position() <= store.checkpoint.position);
-            if (claim(store, file_id) and !segment.is_merged()) try free(store, file_id);
+            if (claim(store, file_id) and segment.state == .recycling) try free(store, file_id);
             return true;
         }
 
@@ -177,7 +177,7 @@ pub fn RecycleType(comptime Store: type) type {
             }
             if (segment.snapshot_witness != 0 and is_kept_by_snapshot(store, segment)) return false;
             const are_batches_dead = advance_witness(store, file_id) catch |failure| switch (failure) {
-                error.Corrupt => {
+                error.Corrupt, error.Io, error.NotFound => {
                     store.lock.lock();
                     defer store.lock.unlock();
 
@@ -275,7 +275,7 @@ pub fn RecycleType(comptime Store: type) type {
             );
             segment.state = .recycling;
             store.segments.live_remove(file_id);
-            if (segment.is_merged()) Store.Merge.retire(store, segment);
+            if (segment.is_merged() or segment.health != .intact) Store.Merge.retire(store, segment);
             return true;
         }
 
@@ -283,7 +283,14 @@ pub fn RecycleType(comptime Store: type) type {
         pub fn free(store: *Store, file_id: u32) io_layer.Error!void {
             const segment = &store.segments.segments[file_id];
             Store.FdCache.forget(store, file_id);
-            try SegmentFile.write_free(store, file_id);
+            SegmentFile.write_free(store, file_id) catch |failure| {
+                if (!segments.is_file_fault(failure)) return failure;
+                store.lock.lock();
+                defer store.lock.unlock();
+
+                segment.health = .corrupt;
+                return Store.Merge.retire(store, segment);
+            };
             var buffer: Store.PathBuffer = undefined;
             try remove(store, store.path_of(&buffer, "{d:0>10}.index", .{file_id}));
             store.lock.lock();

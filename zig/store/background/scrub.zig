@@ -18,6 +18,7 @@ const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const sealed = @import("../index/sealed.zig");
 const segment_file = @import("../format/segment_file.zig");
+const is_file_fault = @import("../segments.zig").is_file_fault;
 const stdx = @import("../../os/stdx.zig");
 
 /// Retry delay while no corruption can be reported.
@@ -197,7 +198,7 @@ pub fn ScrubType(comptime Store: type) type {
             } catch |failure| return report_file_error(store, target, failure);
         }
 
-        /// Reports a missing or unreadable file and skips the rest of it.
+        /// Reports a missing or unreadable file and leaves the rest of it to the audit.
         fn report_file_error(store: *Store, target: *const Target, failure: io_layer.Error) u64 {
             const scrub = &store.scrub;
             const is_index = scrub.part == .index;
@@ -206,8 +207,7 @@ pub fn ScrubType(comptime Store: type) type {
                 .offset = 0,
                 .unreadable = failure != error.NotFound,
             });
-            if (!is_index and failure == error.NotFound) report_streams(store, target, .{ .offset = 0 }, target.used) catch {};
-            if (is_index and failure == error.NotFound) schedule_rebuild(store, target);
+            if (is_index and is_file_fault(failure)) schedule_rebuild(store, target);
             scrub.part = .index;
             scrub.offset = 0;
             if (is_index) scrub.enter(target.generation + 1);
@@ -284,27 +284,8 @@ pub fn ScrubType(comptime Store: type) type {
             if (second == null and !read_failed) return;
             var finding: Finding = second orelse .{ .offset = offset };
             finding.unreadable = read_failed;
-            // The pass reaches the index next, and reports it if it is unreadable too.
-            if (finding.stream == 0) report_streams(store, target, finding, scan.offset) catch {};
             report(store, target, finding);
             scan.forget();
-        }
-
-        /// Reports each stream that the index lists between the finding and the file offset `end`.
-        /// Repair trusts the index, and would otherwise never replace those batches.
-        fn report_streams(store: *Store, target: *const Target, finding: Finding, end: u32) !void {
-            const cached = try Store.FdCache.acquire(store, .index, target.file_id, target.generation);
-            defer Store.FdCache.release(store, cached);
-
-            var headers = try Store.SealedIndex.HeaderIterator.init(store, target.file_id, target.generation, cached.file.?);
-            while (try headers.next()) |header| for (0..header.entry_count) |nth| {
-                const run = try headers.entry(&header, @intCast(nth));
-                if (run.position >= end or run.position + run.length <= finding.offset) continue;
-                const offset = @max(run.position, finding.offset);
-                report(store, target, .{ .stream = header.stream, .offset = offset, .unreadable = finding.unreadable });
-                // One checksum error marks the whole stream.
-                if (!finding.unreadable) break;
-            };
         }
 
         /// Whether a read failed in the range scanned so far.
@@ -359,7 +340,7 @@ pub fn ScrubType(comptime Store: type) type {
             const end: u32 = header.blocks_count() * blocks.block_bytes;
             const size = @min(end - start, limits.scrub_chunk_bytes);
             const done = try store.io.pread(file, bytes[0..size], start);
-            @memset(bytes[done..size], 0);
+            if (done < size) return report_corrupt_index(store, target, @intCast(start + done));
             const read: []const blocks.Block = @ptrCast(@alignCast(bytes[0..size]));
             for (read, start / blocks.block_bytes..) |*block, index| {
                 const nth: u32 = @intCast(index);
@@ -392,6 +373,14 @@ pub fn ScrubType(comptime Store: type) type {
 
         fn report(store: *Store, target: *const Target, finding: Finding) void {
             if (finding.unreadable) count(store, "scrub_errors", 1) else count(store, "scrub_corruptions", 1);
+            if (finding.file == .segment) {
+                store.lock.lock();
+                defer store.lock.unlock();
+
+                // A merge is about to read all of a repaired segment.
+                const segment = &store.segments.segments[target.file_id];
+                if (segment.health != .repaired or store.options.merge_bytes_per_s == 0) Store.Audit.mark_segment(store, segment);
+            }
             store.report_corruption(finding.stream, corruption.Report{
                 .first = finding.first,
                 .end = finding.end,

@@ -29,6 +29,17 @@ pub const Rule = struct {
         if (copyset < limits.rule_copysets_max) rule.foreign[copyset / 8] |= @as(u8, 1) << @intCast(copyset % 8);
     }
 
+    /// Whether a batch is unowned wherever in [start, end) it begins.
+    pub fn are_all_unowned(rule: *const Rule, start: i64, end: i64) bool {
+        var base = start;
+        for (0..rule.copyset_count) |_| {
+            if (!rule.is_unowned(base)) return false;
+            if (base >> rule.shift == (end - 1) >> rule.shift) break;
+            base = ((base >> rule.shift) + 1) << rule.shift;
+        }
+        return end <= rule.end;
+    }
+
     /// Must agree with `copysetIndex` in src/contracts/log/copyset.ts.
     pub fn is_unowned(rule: *const Rule, base: i64) bool {
         if (base < rule.start or base >= rule.end) return false;

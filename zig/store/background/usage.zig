@@ -175,7 +175,7 @@ pub fn UsageScanType(comptime Store: type) type {
             defer store.lock.unlock();
 
             const usage = result catch |failure| {
-                if (failure == error.Corrupt) segment.index_corrupt = true;
+                segment.on_index_error(failure);
                 segment.usage = null;
                 return;
             };

@@ -37,6 +37,9 @@ const FileHeader = extern struct {
     ids_count: u32,
     /// The earliest erasure deadline in Unix seconds, or 0.
     erase_at_s: u32,
+    /// The generations of the segments that are not intact. 0.5.0 ignores them, and writes none.
+    corrupt_segments_count: u32,
+    unused: u32 = 0,
 
     const magic_expected = "PYRCHKP\n".*;
 };
@@ -91,10 +94,11 @@ const Section = struct {
     const truncations: u16 = 13;
     const segments: u16 = 14;
     const corruptions: u16 = 15;
+    const corrupt_segments: u16 = 16;
 };
 
 comptime {
-    assert(@sizeOf(FileHeader) == 80);
+    assert(@sizeOf(FileHeader) == 88);
     assert(@sizeOf(StreamRecord) == 136);
     assert(@offsetOf(StreamRecord, "producer_snapshot") == 128);
     assert(@sizeOf(TruncationRecord) == 24);
@@ -128,6 +132,15 @@ pub fn CheckpointType(comptime Store: type) type {
         /// A stream has changed without a frame. Written under the store's lock, which orders it.
         has_unlogged_changes: std.atomic.Value(bool) = .init(false),
 
+        /// Like `requested`, but any thread may set it under the store's lock.
+        has_new_corruption: std.atomic.Value(bool) = .init(false),
+
+        /// Call it when the record of corruption has changed. Requires the lock.
+        pub fn request_for_corruption(checkpoint: *Checkpoint) void {
+            checkpoint.has_new_corruption.store(true, .monotonic);
+            checkpoint.has_unlogged_changes.store(true, .monotonic);
+        }
+
         pub fn is_current(store: *Store) bool {
             const checkpoint = &store.checkpoint;
             return store.staged.load(.acquire) == checkpoint.position and !checkpoint.has_unlogged_changes.load(.monotonic);
@@ -138,7 +151,7 @@ pub fn CheckpointType(comptime Store: type) type {
             if (checkpoint.pending) return false;
             if (checkpoint.sealed_since >= limits.checkpoint_segments) return true;
             const age_ns = store.io.now_ns() -% checkpoint.installed_ns;
-            if (checkpoint.requested) {
+            if (checkpoint.requested or checkpoint.has_new_corruption.load(.monotonic)) {
                 return store.out_of_space or age_ns >= limits.checkpoint_interval_min_ns;
             }
             if (is_current(store)) return false;
@@ -157,11 +170,14 @@ pub fn CheckpointType(comptime Store: type) type {
             store.lock.lock();
             const position = store.staged.load(.acquire);
             checkpoint.has_unlogged_changes.store(false, .monotonic);
+            if (checkpoint.has_new_corruption.swap(false, .monotonic)) checkpoint.requested = true;
+            const is_listed = store.audit.unlocated_through == 0 and store.segments.count_with(.intact) < store.segments.live_count;
             const counts: Counts = .{
                 .streams = store.streams.count,
                 .truncations = store.truncations.count,
                 .segments = store.segments.live_count,
                 .corruptions = store.corruption.count,
+                .corrupt_segments = if (is_listed) store.segments.live_count else 0,
             };
             store.lock.unlock();
             var writer: Writer = .{
@@ -185,7 +201,7 @@ pub fn CheckpointType(comptime Store: type) type {
         }
 
         /// Table sizes including free entries, which may be filled before they are written.
-        const Counts = struct { streams: u32, truncations: u32, segments: u32, corruptions: u32 };
+        const Counts = struct { streams: u32, truncations: u32, segments: u32, corruptions: u32, corrupt_segments: u32 };
 
         fn write_half(store: *Store, writer: *Writer, position: u64, counts: Counts) io_layer.Error!void {
             try writer.put(Section.file, &FileHeader{
@@ -199,11 +215,13 @@ pub fn CheckpointType(comptime Store: type) type {
                 .corruptions_count = counts.corruptions,
                 .ids_count = counts.streams,
                 .erase_at_s = Store.Erasure.save(store),
+                .corrupt_segments_count = counts.corrupt_segments,
             });
             try write_section(store, writer, Section.streams, counts.streams, stream_at);
             try write_section(store, writer, Section.truncations, counts.truncations, truncation_at);
             try write_section(store, writer, Section.segments, counts.segments, segment_at);
             try write_section(store, writer, Section.corruptions, counts.corruptions, corruption_at);
+            try write_section(store, writer, Section.corrupt_segments, counts.corrupt_segments, corrupt_segment_at);
             try writer.finish();
         }
 
@@ -302,6 +320,11 @@ pub fn CheckpointType(comptime Store: type) type {
                 .deducted = @intFromBool(segment.deducted),
                 .merged_span = segment.merged_span,
             };
+        }
+
+        fn corrupt_segment_at(store: *Store, nth: u32) ?u32 {
+            const segment = &store.segments.segments[store.segments.live[nth]];
+            return if (segment.health == .intact) null else segment.generation;
         }
 
         fn corruption_at(store: *Store, nth: u32) ?corruption.Range {
@@ -408,6 +431,13 @@ pub fn CheckpointType(comptime Store: type) type {
                 if (range.end == 0) continue;
                 if (!store.corruption.add(range.*)) return error.Corrupt;
             }
+            first += blocks.blocks_of(corruption.Range, header.corruptions_count);
+            for (0..header.corrupt_segments_count) |nth| {
+                const generation = try halves.record(u32, Section.corrupt_segments, first, @intCast(nth));
+                const file_id = store.segments.by_generation(generation.*) orelse continue;
+                Store.Audit.mark_segment(store, &store.segments.segments[file_id]);
+            }
+            if (header.corrupt_segments_count == 0) Store.Audit.locate_flagged(store);
             store.erasure.restore(header.erase_at_s);
             store.checkpoint.position = header.position;
             store.checkpoint.installed_ns = store.io.now_ns();
@@ -449,6 +479,7 @@ pub fn CheckpointType(comptime Store: type) type {
             if (!store.streams.restore(record.id, &record.topic_id, record.partition)) return false;
             const stream = &store.streams.streams[record.id];
             stream.flags = @bitCast(flags);
+            if (flags.corrupt) store.audit.has_changes = true;
             stream.epoch = record.epoch;
             stream.fence = record.fence;
             stream.verified_to = record.verified_to;

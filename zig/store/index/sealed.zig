@@ -142,6 +142,8 @@ pub const Query = struct {
     minimum_timestamp: i64 = std.math.minInt(i64),
     /// 0 matches any epoch.
     epoch: u32 = 0,
+    /// Skips the runs at or after this file offset.
+    before: u64 = std.math.maxInt(u64),
     /// Size limit for merging adjacent runs.
     bytes_max: u32,
 };
@@ -432,6 +434,7 @@ pub fn SealedIndexType(comptime Store: type) type {
                 const entry = (try entry_at(reader, file, header, nth)).*;
                 const base = header.first + entry.base_delta;
                 const end = base + entry.extent;
+                if (entry.position >= query.before) continue;
                 const is_too_old = @max(entry.max_timestamp, -1) < query.minimum_timestamp;
                 if (end <= query.offset or (is_too_old and nth < step_end)) continue;
                 const position = store.segments.segments[file.file_id].append_position(entry.position);

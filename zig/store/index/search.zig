@@ -2,8 +2,8 @@
 //!
 //! At or above a stream's `ordered_from`, log order equals offset order, so the first match is the
 //! result. Below it, the lowest offset wins among the segments that walk.zig selects. If a batch is
-//! stored twice, either frame will do. Once a cursor has met one that it cannot read, the later frame
-//! wins, because repair may have replaced the other.
+//! stored twice, either frame will do. While a cursor retries a batch that it could not read, the
+//! latest frame that it has not tried wins.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -58,6 +58,7 @@ pub fn SearchType(comptime Store: type) type {
                 .past_end => return finish_not_found(cursor, stream),
                 .inside => {},
             }
+            if (cursor.is_retrying()) return .search;
             if (!stream.is_ordered(cursor.next_offset)) {
                 if (cursor.minimum_timestamp != timestamp_any) return .search;
                 const containing = Store.Tail.find_containing(store, stream, query.epoch, cursor.next_offset) orelse
@@ -84,6 +85,11 @@ pub fn SearchType(comptime Store: type) type {
             if (cursor.query.epoch != 0 and ref.run.epoch != cursor.query.epoch) return false;
             const stream = cursor.store.streams.get(cursor.query.stream).?;
             return Store.Tail.visible_end(cursor.store, stream, ref) > @max(ref.run.base, cursor.next_offset);
+        }
+
+        fn is_untried(cursor: *const Cursor, ref: active.RunRef) bool {
+            const retry = &cursor.retry.?;
+            return ref.run.epoch == retry.epoch and ref.table.first_position + ref.run.position < retry.before and matches(cursor, ref);
         }
 
         fn finish(cursor: *Cursor, outcome: Cursor.Outcome) Plan {
@@ -120,6 +126,7 @@ pub fn SearchType(comptime Store: type) type {
         /// tie.
         fn memory_best(cursor: *const Cursor, stream: *const streams.Stream) ?active.RunRef {
             const index = &cursor.store.active_index;
+            if (cursor.is_retrying()) return index.find_containing(stream, cursor.next_offset, cursor, is_untried);
             if (cursor.minimum_timestamp != timestamp_any) {
                 return index.find_by_timestamp(stream, cursor.next_offset, cursor.minimum_timestamp, cursor, matches);
             }
@@ -151,7 +158,7 @@ pub fn SearchType(comptime Store: type) type {
             best_pinned: bool = false,
 
             fn needs_latest(scan: *const Scan) bool {
-                return scan.cursor.suspect_position != null;
+                return scan.cursor.is_retrying();
             }
 
             fn is_exact(scan: *const Scan) bool {
@@ -174,11 +181,12 @@ pub fn SearchType(comptime Store: type) type {
                 const may_be_corrupt = store.corruption.covers(cursor.query.stream, cursor.next_offset) != null;
                 var scan: Scan = .{
                     .cursor = cursor,
-                    .is_ordered = stream.is_ordered(cursor.next_offset),
+                    .is_ordered = stream.is_ordered(cursor.next_offset) and !cursor.is_retrying(),
                     .version = store.summaries.version,
                     .unsummarized_from = store.summaries.end_generation,
                     .limit = if (may_be_corrupt) std.math.maxInt(i64) else cursor.query.limit,
                 };
+                if (cursor.is_retrying()) scan.limit = cursor.next_offset + 1;
                 if (memory_best(cursor, stream)) |ref| {
                     cursor.select_run(stream, ref);
                     scan.best = cursor.chunk;
@@ -186,7 +194,7 @@ pub fn SearchType(comptime Store: type) type {
                     cursor.chunk = null;
                 }
                 const nearer_start = cursor.next_offset - stream.log_start < stream.end - cursor.next_offset;
-                const hint = if (cursor.suspect_position == null)
+                const hint = if (!cursor.is_retrying())
                     store.read_hints.find(cursor.query.stream, cursor.next_offset)
                 else
                     null;
@@ -195,6 +203,10 @@ pub fn SearchType(comptime Store: type) type {
                 switch (accept_best(&scan)) {
                     .done => return cursor.pinned,
                     .retry => {},
+                    .unreadable => {
+                        cursor.finish_unreadable();
+                        return false;
+                    },
                 }
             }
         }
@@ -229,7 +241,7 @@ pub fn SearchType(comptime Store: type) type {
                 .store = cursor.store,
                 .stream = cursor.query.stream,
                 .offset = cursor.next_offset,
-                .minimum_timestamp = cursor.minimum_timestamp,
+                .minimum_timestamp = if (cursor.is_retrying()) timestamp_any else cursor.minimum_timestamp,
                 .generation = range.hint orelse 0,
                 // A sequential read continues in the same segment or in the stream's next one.
                 .linear_count = if (range.hint == null) 0 else 2,
@@ -278,12 +290,13 @@ pub fn SearchType(comptime Store: type) type {
             const result = Store.SealedIndex.find(store, file_id, segment.generation, .{
                 .stream = cursor.query.stream,
                 .offset = cursor.next_offset,
-                .minimum_timestamp = cursor.minimum_timestamp,
-                .epoch = cursor.query.epoch,
+                .minimum_timestamp = if (cursor.is_retrying()) timestamp_any else cursor.minimum_timestamp,
+                .epoch = if (cursor.is_retrying()) cursor.retry.?.epoch else cursor.query.epoch,
+                .before = if (cursor.is_retrying()) cursor.retry.?.before -| segment.first_position else std.math.maxInt(u64),
                 .bytes_max = cursor.joined_bytes_max(),
             }) catch |failure| {
                 if (scan.best_pinned) store.unpin(scan.best.?.file_id);
-                fail_on_index_error(cursor, file_id, failure == error.Corrupt);
+                fail_on_index_error(cursor, file_id, failure);
                 store.unpin(file_id);
                 return error.Unreadable;
             };
@@ -312,13 +325,13 @@ pub fn SearchType(comptime Store: type) type {
             return result;
         }
 
-        fn fail_on_index_error(cursor: *Cursor, file_id: u32, corrupt: bool) void {
+        fn fail_on_index_error(cursor: *Cursor, file_id: u32, failure: anyerror) void {
             const store = cursor.store;
             store.lock.lock();
             defer store.lock.unlock();
 
             const segment = &store.segments.segments[file_id];
-            if (corrupt) segment.index_corrupt = true;
+            segment.on_index_error(failure);
             const end = if (store.streams.get(cursor.query.stream)) |stream| stream.end else 0;
             cursor.finish_corrupt(.{
                 .position = segment.first_position,
@@ -328,12 +341,12 @@ pub fn SearchType(comptime Store: type) type {
                 .segment = file_id,
             }, end);
             cursor.corruption.file = .index;
-            if (!corrupt) cursor.outcome = .io_error;
+            if (failure != error.Corrupt) cursor.outcome = .io_error;
             store.maintenance_wakeup.notify();
         }
 
         /// Hands the best chunk to the cursor, or requests a retry if its segment was recycled.
-        fn accept_best(scan: *Scan) enum { done, retry } {
+        fn accept_best(scan: *Scan) enum { done, retry, unreadable } {
             const cursor = scan.cursor;
             const store = cursor.store;
             store.lock.lock();
@@ -345,6 +358,15 @@ pub fn SearchType(comptime Store: type) type {
                 if (scan.best_pinned) store.segments.segments[scan.best.?.file_id].pins -= 1;
                 return .done;
             }
+            if (cursor.is_retrying() and !scan.is_exact()) {
+                if (scan.best_pinned) store.segments.segments[scan.best.?.file_id].pins -= 1;
+                const retry = cursor.retry.?;
+                if (retry.before != std.math.maxInt(u64) and retry.version == scan.version) return .unreadable;
+                // The batch was deleted or moved in the meantime.
+                cursor.retry = null;
+                return .done;
+            }
+            if (cursor.is_retrying() and cursor.retry.?.before == std.math.maxInt(u64)) cursor.retry.?.version = scan.version;
             const chunk = scan.best orelse {
                 if (store.streams.get(cursor.query.stream)) |stream| {
                     _ = finish_not_found(cursor, stream);

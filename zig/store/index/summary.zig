@@ -258,7 +258,7 @@ pub fn SummariesType(comptime Store: type) type {
             const result = read_index(store, summary, segment);
             store.lock.lock();
             result catch |failure| {
-                if (failure == error.Corrupt) segment.index_corrupt = true;
+                segment.on_index_error(failure);
                 summary.unknown.set(summary.count);
             };
             summary.generations[summary.count] = segment.generation;

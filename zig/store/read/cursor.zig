@@ -3,6 +3,9 @@
 //!
 //! The cursor loads one chunk of adjacent runs at a time, and pins that chunk's segment so that it
 //! cannot be recycled.
+//!
+//! After a failure, it tries every run that has the offset, newest first and one at a time. Repair may
+//! have stored the batch again, or the error may belong to a neighbor in the same read.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -14,6 +17,7 @@ const limits = @import("../limits.zig");
 const lookahead = @import("lookahead.zig");
 const memory = @import("../../os/memory.zig");
 const search = @import("../index/search.zig");
+const segments = @import("../segments.zig");
 const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
 const tail = @import("tail.zig");
@@ -67,8 +71,9 @@ pub fn CursorType(comptime Store: type) type {
         chunk: ?Chunk = null,
         pinned: bool = false,
         mapped: ?*Store.FdCache.Entry = null,
-        /// Log position of an unreadable frame that may have a valid duplicate later in the log.
-        suspect_position: ?u64 = null,
+        /// The last offset that failed. Its runs below the log position `before` are still to be tried,
+        /// as of this `Summaries.version`.
+        retry: ?struct { offset: i64, epoch: u32, before: u64 = std.math.maxInt(u64), version: u64 = 0 } = null,
         /// A read has waited for the disk, so the following ones probably would too.
         is_uncached: bool = false,
         /// Searches of sealed indexes. Those for the first batch do not count, because the next
@@ -103,7 +108,7 @@ pub fn CursorType(comptime Store: type) type {
 
         /// The size up to which adjacent runs are joined into one chunk. A single run can be larger.
         pub fn joined_bytes_max(cursor: *const Cursor) u32 {
-            if (cursor.defers_reads) return 0;
+            if (cursor.defers_reads or cursor.is_retrying()) return 0;
             // Where the lookahead continues the chunk, it makes better reads.
             const has_lookahead = cursor.minimum_timestamp == std.math.minInt(i64);
             const bytes_max = @min(cursor.scratch.len, cursor.query.bytes_max, cursor.store.reader.slot_bytes);
@@ -133,7 +138,7 @@ pub fn CursorType(comptime Store: type) type {
 
         /// Resumes after a corrupt range and returns the new offset.
         pub fn skip_corruption(cursor: *Cursor) i64 {
-            assert(cursor.outcome == .corrupt);
+            assert(cursor.outcome == .corrupt or cursor.outcome == .io_error);
             const next_offset = @max(cursor.corruption.end, cursor.next_offset + 1);
             cursor.release_chunk();
             cursor.outcome = .running;
@@ -222,11 +227,9 @@ pub fn CursorType(comptime Store: type) type {
         fn on_corrupt_frame(cursor: *Cursor, offset: u32) ?Found {
             const chunk = &cursor.chunk.?;
             const frame_position = chunk.first_position + offset;
-            if (cursor.retry_with_duplicate(frame_position)) return null;
-            cursor.outcome = .corrupt;
-            cursor.corruption = .{
+            var report: corruption.Report = .{
                 .first = @min(cursor.base_next, cursor.next_offset),
-                .end = @max(chunk.end, cursor.next_offset + 1),
+                .end = @max(@min(chunk.end, chunk.visible_end), cursor.next_offset + 1),
                 .position = frame_position,
                 .segment = chunk.file_id,
                 .file_offset = offset,
@@ -236,20 +239,48 @@ pub fn CursorType(comptime Store: type) type {
                 const header: *const frame.Header = @ptrCast(@alignCast(cursor.bytes[at..].ptr));
                 const seed = cursor.store.seed;
                 if (!header.is_valid(seed, chunk.generation, chunk.offset + at)) continue;
-                if (header.base > cursor.next_offset) cursor.corruption.end = header.base;
+                if (header.base > @max(cursor.next_offset, chunk.base)) report.end = header.base;
                 break;
             }
-            _ = cursor.store.counters.corrupt_frames.fetchAdd(1, .monotonic);
-            cursor.store.report_corruption(cursor.query.stream, cursor.corruption);
+            cursor.on_failure(report);
             return null;
         }
 
-        /// Returns true if the cursor will search again, for a later frame with the same batch.
-        fn retry_with_duplicate(cursor: *Cursor, frame_position: u64) bool {
-            if (cursor.suspect_position == frame_position or !cursor.may_have_duplicate(cursor.next_offset)) return false;
-            cursor.suspect_position = frame_position;
+        pub fn is_retrying(cursor: *const Cursor) bool {
+            return cursor.retry != null and cursor.retry.?.offset == cursor.next_offset;
+        }
+
+        /// Gives up the chunk. The next `load` looks for another run with the same batch.
+        fn on_failure(cursor: *Cursor, report: corruption.Report) void {
+            const chunk = &cursor.chunk.?;
+            const last = cursor.corruption;
+            cursor.corruption = report;
+            if (cursor.is_retrying()) {
+                cursor.retry.?.before = chunk.first_position + chunk.offset;
+                cursor.corruption.end = @min(report.end, last.end);
+                cursor.corruption.unreadable = report.unreadable or last.unreadable;
+                Store.Audit.suspect_segment(cursor.store, chunk.file_id);
+            } else {
+                // A search by timestamp or epoch may have skipped offsets.
+                cursor.next_offset = @max(cursor.next_offset, chunk.base);
+                cursor.retry = .{ .offset = cursor.next_offset, .epoch = chunk.epoch };
+                cursor.corruption.unreadable = false;
+            }
             cursor.release_chunk();
-            return true;
+        }
+
+        /// Called when no run of the batch is left to try. The caller must not hold the lock.
+        pub fn finish_unreadable(cursor: *Cursor) void {
+            const store = cursor.store;
+            cursor.outcome = if (cursor.corruption.unreadable) .io_error else .corrupt;
+            _ = store.counters.corrupt_frames.fetchAdd(1, .monotonic);
+            store.lock.lock();
+            if (store.segment_at(cursor.corruption.position)) |segment| {
+                if (segment.health == .repaired) Store.Audit.mark_segment(store, segment);
+            }
+            Store.Audit.mark_stream(store, cursor.query.stream);
+            store.lock.unlock();
+            store.report_corruption(cursor.query.stream, cursor.corruption);
         }
 
         /// Whether the batch at `offset` may be stored more than once.
@@ -311,12 +342,19 @@ pub fn CursorType(comptime Store: type) type {
         }
 
         pub fn read_chunk(cursor: *Cursor) void {
-            cursor.read_file() catch {
-                if (cursor.retry_with_duplicate(cursor.chunk.?.first_position + cursor.chunk.?.offset)) return;
+            cursor.read_file() catch |failure| {
+                const chunk = &cursor.chunk.?;
+                const report: corruption.Report = .{
+                    .first = chunk.base,
+                    .end = @min(chunk.end, chunk.visible_end),
+                    .position = chunk.first_position + chunk.offset,
+                    .segment = chunk.file_id,
+                    .file_offset = chunk.offset,
+                    .unreadable = true,
+                };
+                if (segments.is_file_fault(failure)) return cursor.on_failure(report);
                 cursor.outcome = .io_error;
-                cursor.corruption.end = cursor.chunk.?.end;
-                cursor.corruption.position = cursor.chunk.?.first_position + cursor.chunk.?.offset;
-                cursor.corruption.segment = cursor.chunk.?.file_id;
+                cursor.corruption = report;
             };
         }
 

@@ -3,7 +3,7 @@
 //!
 //! With a `block_shift` of 0, a digest reads and verifies every batch. Otherwise it lists ranges of
 //! batches from the indexes, and reads only where it needs the boundaries inside a run or where
-//! corruption is known (ADR 41).
+//! the segment is not intact (ADR 41).
 //!
 //! A digest never reports an unreadable batch as absent. It is marked inconclusive instead.
 
@@ -20,6 +20,9 @@ pub const Level = enum(u32) { fsync = 0, os = 1 };
 /// Base offset, offset count and CRC of one batch. A range of consecutive batches that start in one
 /// block has 0 for the CRC.
 pub const Entry = [3]f64;
+
+/// The first number of a page. After a read error, the batches that the page omits may be intact.
+const Verdict = enum(u8) { inconclusive = 0, conclusive = 1, read_error = 2 };
 
 /// A range ends at this size, so that repair can request its neighbors from other nodes.
 const range_bytes_max = 4 << 20;
@@ -47,6 +50,8 @@ pub fn DigestType(comptime Store: type) type {
 
             if (!store.open) return .closed;
             const stream = store.streams.get(id) orelse return .stale;
+            // The caller has yet to learn that it lacks batches.
+            if (store.audit.accounts[id].is_event_due) return .ok;
             if (stream.verified_to == verified.offset and stream.verified_hash == verified.hash) return .ok;
             stream.verified_to = verified.offset;
             stream.verified_hash = verified.hash;
@@ -55,19 +60,17 @@ pub fn DigestType(comptime Store: type) type {
             return .ok;
         }
 
-        /// Returns a log position after the batch if it is in the active index and not known to be
-        /// corrupt. A duplicate of an older batch is harmlessly stored again. Requires the lock.
+        /// Returns a log position after the batch if it is in the active index and its segment is
+        /// intact. A duplicate of an older batch is harmlessly stored again. Requires the lock.
         pub fn find_duplicate(store: *Store, stream: *const streams.Stream, epoch: u32, base: i64) ?u64 {
             if (base >= stream.end) return null;
             const ref = Store.Tail.find_containing(store, stream, epoch, base) orelse return null;
-            const start = ref.table.first_position + ref.run.position;
-            const end = start + ref.run.length;
-            return if (store.corrupt_frames.within(start, end)) null else end;
+            if (store.segments.segments[ref.table.file_id].health != .intact) return null;
+            return ref.table.first_position + ref.run.position + ref.run.length;
         }
 
-        /// Writes one page: an f64 that is 1 if the page is conclusive and 0 if batches may be missing
-        /// from it, then the entries for the stored batches that start in the range. Fails with
-        /// `io` if a file cannot be read.
+        /// Writes one page: its `Verdict` as an f64, then the entries for the readable batches that
+        /// start in the range.
         pub fn serve_digest(
             cursor: *Cursor,
             level: Level,
@@ -82,6 +85,7 @@ pub fn DigestType(comptime Store: type) type {
                 .os => store.written.load(.seq_cst),
             };
             var is_conclusive = true;
+            var has_read_error = false;
             const capacity = (target.len - @sizeOf(f64)) / @sizeOf(Entry);
             const entries = std.mem.bytesAsSlice(Entry, target[@sizeOf(f64)..][0 .. capacity * @sizeOf(Entry)]);
             const shift = query.block_shift;
@@ -92,9 +96,10 @@ pub fn DigestType(comptime Store: type) type {
             while (result.batches < capacity and scanned_bytes < limits.headers_page_bytes) {
                 if (cursor.is_turn_over()) break;
                 const found = next_piece(cursor, to, stored) orelse switch (cursor.outcome) {
-                    // The batches may be intact. If the page skipped them, a reassignment would too.
-                    .io_error => return .io,
-                    .corrupt => {
+                    .corrupt, .io_error => {
+                        if (cursor.outcome == .io_error or cursor.corruption.file == .index) has_read_error = true;
+                        // A failed read can be slow, and the page must end even if every read fails.
+                        scanned_bytes += limits.efficient_read_bytes;
                         is_conclusive = false;
                         result.next = cursor.skip_corruption();
                         if (result.next < store.end_of(query.stream)) continue;
@@ -146,7 +151,8 @@ pub fn DigestType(comptime Store: type) type {
                     @floatFromInt(if (shift == 0) range.crc.? else 0),
                 };
             }
-            const flag: f64 = @floatFromInt(@intFromBool(is_conclusive));
+            const verdict: Verdict = if (has_read_error) .read_error else if (is_conclusive) .conclusive else .inconclusive;
+            const flag: f64 = @backingInt(verdict);
             stdx.copy(target[0..@sizeOf(f64)], std.mem.asBytes(&flag));
             result.bytes = @sizeOf(f64) + result.batches * @sizeOf(Entry);
             return .ok;
@@ -188,15 +194,15 @@ pub fn DigestType(comptime Store: type) type {
             return (is_inside and run.base >> shift == (run.end - 1) >> shift) or is_one_batch(cursor);
         }
 
-        /// The positions of corrupt frames are bounded and lost in a restart, but the flag is not.
         fn is_suspect(cursor: *Cursor) bool {
             const store = cursor.store;
             store.lock.lock();
             defer store.lock.unlock();
 
             const stream = store.streams.get(cursor.query.stream) orelse return true;
-            const start = cursor.chunk.?.first_position + cursor.chunk.?.offset;
-            return stream.flag().corrupt or store.corrupt_frames.within(start, start + cursor.chunk.?.length);
+            const segment = &store.segments.segments[cursor.chunk.?.file_id];
+            if (segment.health != .intact or cursor.is_retrying()) return true;
+            return stream.flag().corrupt and segment.generation <= store.audit.unlocated_through;
         }
 
         /// Reads only the run's first header. After an error, the read of the whole run reports it.

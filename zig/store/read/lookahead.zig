@@ -111,7 +111,7 @@ pub const Lookahead = struct {
             defer store.lock.unlock();
 
             const stream = store.streams.get(cursor.query.stream) orelse return;
-            if (chunk.end < stream.log_start or cursor.suspect_position != null) return;
+            if (chunk.end < stream.log_start or cursor.retry != null) return;
             const limit = @min(cursor.query.limit, stream.end);
             lookahead.limit = store.truncations.visible_end(stream.truncations, limit, chunk.first_position);
             if (chunk.end >= lookahead.limit) return;

@@ -7,6 +7,7 @@ const std = @import("std");
 const crc32c = @import("../../codec/crc32c.zig").crc32c;
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
+const segments = @import("../segments.zig");
 const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
 const Status = @import("../../abi/status.zig").Status;
@@ -60,7 +61,12 @@ pub fn ProducerSnapshotType(comptime Store: type) type {
             store.lock.unlock();
             defer store.unpin(location.file_id);
 
-            return read_from_file(store, id, location, target, scratch, result) catch .io;
+            const status = read_from_file(store, id, location, target, scratch, result) catch |failure| {
+                if (segments.is_file_fault(failure)) Store.Audit.suspect_segment(store, location.file_id);
+                return .io;
+            };
+            if (status == .corrupt) Store.Audit.suspect_segment(store, location.file_id);
+            return status;
         }
 
         /// Requires the lock.

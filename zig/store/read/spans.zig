@@ -139,10 +139,9 @@ pub fn SpansType(comptime Store: type) type {
                 store.lock.lock();
                 segment.pins -= 1;
                 outcome catch |failure| {
-                    if (failure != error.Corrupt) return .io;
-                    segment.index_corrupt = true;
+                    segment.on_index_error(failure);
                     store.maintenance_wakeup.notify();
-                    return .corrupt;
+                    return if (failure == error.Corrupt) .corrupt else .io;
                 };
             }
             const status = add_active(store, page);

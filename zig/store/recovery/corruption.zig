@@ -20,7 +20,8 @@ pub fn end_of_lost(end: i64) i64 {
 pub const Range = extern struct {
     position: u64,
     end: u64,
-    unused: u64 = 0,
+    /// 1 if an I/O error hid the frames, so that a later scan may find them.
+    may_return: u64 = 0,
     /// Exclusive upper bound on the lost offsets, if `stream` is not 0.
     end_offset: i64,
     /// 0 if the range may contain frames of any stream.
@@ -45,27 +46,6 @@ pub const Report = struct {
     unreadable: bool = false,
 };
 
-/// Log positions of recently found corrupt frames. Duplicate detection ignores these frames, so a
-/// resent batch replaces them.
-pub const CorruptFrames = struct {
-    positions: [limits.corrupt_frames_max]u64 = @splat(0),
-    next: u32 = 0,
-
-    pub fn add(frames: *CorruptFrames, position: u64) void {
-        if (frames.within(position, position + 1)) return;
-        frames.positions[frames.next] = position;
-        frames.next = (frames.next + 1) % limits.corrupt_frames_max;
-    }
-
-    pub fn within(frames: *const CorruptFrames, start: u64, end: u64) bool {
-        if (frames.next == 0 and frames.positions[0] == 0) return false;
-        for (frames.positions) |position| {
-            if (position >= start and position < end) return true;
-        }
-        return false;
-    }
-};
-
 pub const Table = struct {
     ranges: [limits.corrupt_ranges_max]Range = undefined,
     count: u32 = 0,
@@ -73,16 +53,35 @@ pub const Table = struct {
     /// Returns false if the table is full. The caller must fail, or lost data would look absent.
     pub fn add(table: *Table, range: Range) bool {
         assert(range.position < range.end);
+        if (table.contains(range)) return true;
+        var neighbors: u32 = 0;
         for (table.ranges[0..table.count]) |*existing| {
-            if (existing.position == range.position and existing.stream == range.stream) {
-                existing.end = @max(existing.end, range.end);
-                return true;
-            }
+            neighbors += @intFromBool(existing.segment == range.segment);
+            const is_same = existing.position == range.position and existing.stream == range.stream;
+            if (!is_same and neighbors < limits.segment_corrupt_ranges_max) continue;
+            existing.position = @min(existing.position, range.position);
+            existing.end = @max(existing.end, range.end);
+            existing.may_return |= range.may_return;
+            if (!is_same) existing.stream = 0;
+            return true;
         }
         if (table.count == table.ranges.len) return false;
         table.ranges[table.count] = range;
         table.count += 1;
         return true;
+    }
+
+    pub fn contains(table: *const Table, range: Range) bool {
+        for (table.ranges[0..table.count]) |*existing| {
+            if (existing.stream != 0 and existing.stream != range.stream) continue;
+            if (existing.position <= range.position and range.end <= existing.end) return true;
+        }
+        return false;
+    }
+
+    pub fn has_range_after(table: *const Table, position: u64) bool {
+        for (table.ranges[0..table.count]) |*range| if (range.end > position) return true;
+        return false;
     }
 
     /// A range that may hold offsets of the stream at or above `first`.
@@ -152,4 +151,12 @@ test "corruption: a range covers its stream, or all streams if the stream is unk
     try testing.expectEqual(300, table.within(0, 400, 1).position);
     table.forget_within(250, 400);
     try testing.expect(table.covers(8, 0) == null);
+}
+
+test "corruption: one segment cannot fill the table" {
+    var table: Table = .{};
+    for (0..2 * limits.corrupt_ranges_max) |nth| {
+        const range: Range = .{ .position = 2 * nth, .end = 2 * nth + 1, .end_offset = 1, .stream = @intCast(1 + nth), .segment = 0 };
+        try testing.expect(table.add(range) and table.contains(range));
+    }
 }

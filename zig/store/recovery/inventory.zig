@@ -3,10 +3,12 @@
 //! are `ready`. The files that an interrupted merge left behind are deleted.
 
 const std = @import("std");
+const blocks = @import("../format/blocks.zig");
 const checkpoint_file = @import("../format/checkpoint.zig");
 const corruption = @import("corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
+const sealed = @import("../index/sealed.zig");
 const segments = @import("../segments.zig");
 const segment_file = @import("../format/segment_file.zig");
 
@@ -19,6 +21,7 @@ pub fn InventoryType(comptime Store: type) type {
         pub fn load(store: *Store) OpenError!u64 {
             const has_merge_output = try find_files(store);
             const position = try Store.Checkpoint.read(store, store, restore_listed);
+            try adopt_indexed(store, position orelse 0);
             try adopt_headerless(store);
             if (position) |checkpoint| {
                 drop_unlisted(store, checkpoint);
@@ -31,6 +34,14 @@ pub fn InventoryType(comptime Store: type) type {
             if (has_merge_output) try SegmentFile.delete_merge_output(store);
             try delete_retired(store);
             return position orelse 0;
+        }
+
+        /// Whether an I/O error has kept a file from being identified.
+        pub fn has_unreadable_file(store: *const Store) bool {
+            for (store.segments.segments[0..store.segments.file_count]) |*segment| {
+                if (segment.state == .foreign and segment.health != .intact) return true;
+            }
+            return false;
         }
 
         fn delete_retired(store: *Store) io_layer.Error!void {
@@ -77,7 +88,12 @@ pub fn InventoryType(comptime Store: type) type {
             segment.state = .foreign;
             const size = try store.io.size(file);
             segment.bytes = @intCast(@min(size, std.math.maxInt(u32)));
-            switch (try SegmentFile.read_header(store, file)) {
+            const result: SegmentFile.HeaderResult = SegmentFile.read_header(store, file) catch |failure| unreadable: {
+                if (failure != error.Io) return failure;
+                segment.health = .corrupt;
+                break :unreadable .bad;
+            };
+            switch (result) {
                 .good => |header| {
                     if (!std.mem.eql(u8, &header.disk_id, &store.identity.disk_id)) return;
                     if (header.file_id != file_id) return;
@@ -110,6 +126,7 @@ pub fn InventoryType(comptime Store: type) type {
 
         fn add_live(store: *Store, file_id: u32, listed: checkpoint_file.ListedSegment) OpenError!void {
             const segment = &store.segments.segments[file_id];
+            if (segment.state == .headerless) Store.Audit.mark_segment(store, segment);
             segment.generation = listed.generation;
             segment.first_position = listed.first_position;
             const size = segment.allocated();
@@ -178,7 +195,8 @@ pub fn InventoryType(comptime Store: type) type {
             const segment = store.segments.at(listed.file_id);
             switch (segment.state) {
                 .absent => {},
-                .headerless => {},
+                // The file of a dead segment may have been reused since the checkpoint.
+                .headerless => if (listed.deducted != 0) return,
                 // The file was replaced externally, so its data is lost.
                 .foreign => return add_lost(store, listed),
                 .retired => if (listed.merged_span == 0 or segment.generation != listed.generation) return error.Corrupt,
@@ -205,6 +223,41 @@ pub fn InventoryType(comptime Store: type) type {
                 .segment = listed.file_id,
             });
             if (!added) return error.Corrupt;
+        }
+
+        /// Identifies sealed segments newer than the checkpoint by their index, if their header is lost.
+        fn adopt_indexed(store: *Store, checkpoint: u64) OpenError!void {
+            for (store.segments.segments[0..store.segments.file_count]) |*segment| {
+                if (segment.state != .headerless) continue;
+                const header = read_index_header(store, segment.file_id) catch |failure| {
+                    if (segments.is_file_fault(failure)) continue;
+                    return failure;
+                };
+                if (header.first_position < checkpoint or store.segments.by_generation(header.generation) != null) continue;
+                const span = if (store.segments.by_generation(header.generation + 1)) |after|
+                    std.math.lossyCast(u32, store.segments.segments[after].first_position -| header.first_position)
+                else
+                    store.options.segment_bytes;
+                try add_live(store, segment.file_id, .{
+                    .file_id = segment.file_id,
+                    .generation = header.generation,
+                    .first_position = header.first_position,
+                    .used = 0,
+                    .bytes = @max(span, segment.bytes, header.used),
+                    .deducted = 0,
+                });
+            }
+        }
+
+        fn read_index_header(store: *Store, file_id: u32) Store.SealedIndex.Reader.Error!sealed.FileHeader {
+            var buffer: Store.PathBuffer = undefined;
+            const file = try store.io.open(store.path_of(&buffer, "{d:0>10}.index", .{file_id}), .read);
+            defer store.io.close(file);
+
+            var head = std.mem.zeroes(blocks.BlockHeader);
+            _ = try store.io.pread(file, std.mem.asBytes(&head), 0);
+            var reader = Store.SealedIndex.reader_of(store, file, head.generation);
+            return Store.SealedIndex.file_header(&reader, store, file_id);
         }
 
         /// Recovers segments newer than the checkpoint whose header is lost. The first frame gives
@@ -241,7 +294,7 @@ pub fn InventoryType(comptime Store: type) type {
             for (table.segments[0..table.file_count], 0..) |*segment, file_id| {
                 if (segment.state != .headerless) continue;
                 // A blank file is left by a crash before the header was written.
-                segment.state = if (try is_blank(store, @intCast(file_id))) .free else .foreign;
+                segment.state = if (segment.health == .intact and try is_blank(store, @intCast(file_id))) .free else .foreign;
             }
         }
 
@@ -261,7 +314,11 @@ pub fn InventoryType(comptime Store: type) type {
             defer store.io.close(file);
 
             var block: [frame.header_bytes]u8 align(8) = @splat(0);
-            _ = try store.io.pread(file, &block, frame.segment_header_bytes);
+            _ = store.io.pread(file, &block, frame.segment_header_bytes) catch |failure| {
+                if (failure != error.Io) return failure;
+                store.segments.segments[file_id].health = .corrupt;
+                return null;
+            };
             const header = frame.as_header(&block);
             const generation = header.generation;
             if (!header.is_valid(store.seed, generation, frame.segment_header_bytes)) return null;

@@ -50,7 +50,9 @@ pub fn RecoveryType(comptime Store: type) type {
 
             recovery.* = .{ .store = store };
             recovery.checkpoint = try Store.Inventory.load(store);
-            if (store.segments.live_count == 0) return recovery.open_first();
+            if (store.segments.live_count == 0) {
+                return if (Store.Inventory.has_unreadable_file(store)) error.Io else recovery.open_first();
+            }
             try recovery.load_indexes();
             recovery.durable = @max(store.boot.previous_tail, recovery.checkpoint);
             if (store.boot.clean) {
@@ -60,7 +62,8 @@ pub fn RecoveryType(comptime Store: type) type {
                 try recovery.discard_torn_tail();
             }
             try recovery.replay_all();
-            try recovery.check_file_sizes();
+            try recovery.check_sequence();
+            try recovery.check_files();
             recovery.bound_corruption();
             try recovery.finish();
         }
@@ -75,21 +78,44 @@ pub fn RecoveryType(comptime Store: type) type {
                     segment.state = .sealed;
                     continue;
                 } else |failure| switch (failure) {
-                    error.NotFound, error.Corrupt => {},
+                    error.NotFound, error.Corrupt, error.Io => {},
                     else => |other| return other,
                 }
                 try recovery.open_file(file_id);
             }
         }
 
+        /// Records the segments after the checkpoint that have left no trace. Fails if a file that could
+        /// not be identified may be one of them, or the end of the log.
+        fn check_sequence(recovery: *Recovery) OpenError!void {
+            const store = recovery.store;
+            const table = &store.segments;
+            var is_complete = table.live_count > 0;
+            for (table.live[0..table.live_count], 1..) |file_id, next| {
+                const segment = &table.segments[file_id];
+                if (next == table.live_count) {
+                    if (segment.state != .closed or recovery.padded) is_complete = false;
+                    break;
+                }
+                const position = @max(recovery.checkpoint, segment.first_position + segment.span());
+                const end = table.segments[table.live[next]].first_position;
+                if (position >= end) continue;
+                is_complete = false;
+                try Store.LostRanges.add(store, .{ .position = position, .end = end, .end_offset = corruption.end_unknown, .stream = 0, .segment = file_id });
+            }
+            if (!is_complete and Store.Inventory.has_unreadable_file(store)) return error.Io;
+        }
+
         /// Repair trusts the indexes, so it must learn of an index whose segment is short or missing.
-        fn check_file_sizes(recovery: *Recovery) OpenError!void {
-            const table = &recovery.store.segments;
+        fn check_files(recovery: *Recovery) OpenError!void {
+            const store = recovery.store;
+            const table = &store.segments;
             for (table.live[0..table.live_count]) |file_id| {
                 const segment = &table.segments[file_id];
                 if (segment.state != .sealed or segment.allocated() >= segment.used) continue;
+                Store.Audit.mark_segment(store, segment);
                 recovery.mark_streams_corrupt(file_id) catch |failure| switch (failure) {
-                    error.NotFound, error.Corrupt => try recovery.record_lost(file_id, frame.segment_header_bytes),
+                    error.NotFound, error.Corrupt, error.Io => try recovery.record_lost(file_id, frame.segment_header_bytes),
                     else => |other| return other,
                 };
             }
@@ -347,11 +373,11 @@ pub fn RecoveryType(comptime Store: type) type {
 
             var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, segment.generation, entry.file.?);
             replay.run_sealed(&iterator) catch |failure| switch (failure) {
-                error.Corrupt => {
+                error.Corrupt, error.Io => {
                     // Fall back to scanning the segment.
                     segment.index_corrupt = true;
                     replay.scan = recovery.scan_of(file_id, frame.segment_header_bytes);
-                    try replay.run();
+                    try replay.run_to_end();
                 },
                 else => |other| return other,
             };
@@ -362,6 +388,8 @@ pub fn RecoveryType(comptime Store: type) type {
             const segment = &store.segments.segments[file_id];
             if (segment.file == null) {
                 segment.state = .lost;
+                // It may have grown after the checkpoint.
+                if (!last or recovery.end > recovery.checkpoint or !store.boot.clean) segment.used = segment.bytes;
                 return recovery.record_lost(file_id, frame.segment_header_bytes);
             }
             const index = store.active_index.find_free() orelse return error.Corrupt;
@@ -381,7 +409,14 @@ pub fn RecoveryType(comptime Store: type) type {
             else
                 segment.bytes;
             if (segment.used < written_end) {
-                try recovery.record_lost(file_id, segment.used);
+                try Store.LostRanges.add(store, .{
+                    .position = segment.end_position(),
+                    .end = segment.first_position + written_end,
+                    .may_return = @intFromBool(replay.may_return(@intCast(written_end))),
+                    .end_offset = corruption.end_unknown,
+                    .stream = 0,
+                    .segment = file_id,
+                });
                 segment.used = @intCast(written_end);
                 recovery.link = .{};
             }

@@ -213,6 +213,7 @@ pub fn ReplayType(comptime Store: type) type {
                 .end_offset = corruption.end_unknown,
                 .stream = evidence.link.stream,
                 .segment = replay.file_id,
+                .may_return = @intFromBool(replay.may_return(end)),
             };
             if (replay.spare != null) store.lock.lock();
             defer if (replay.spare != null) store.lock.unlock();
@@ -229,7 +230,34 @@ pub fn ReplayType(comptime Store: type) type {
             } else {
                 range.stream = 0;
             }
-            if (!store.corruption.add(range)) return error.Corrupt;
+            try Store.LostRanges.add(store, range);
+        }
+
+        /// Whether a later scan may add the frames before `end` that this one could not read. After the
+        /// checkpoint, their offsets may be assigned again.
+        pub fn may_return(replay: *const Replay, end: u32) bool {
+            if (replay.scan.unreadable == null) return false;
+            return replay.spare != null or replay.current_segment().first_position + end <= replay.from;
+        }
+
+        /// Like `run`, for a segment whose last frame is known.
+        pub fn run_to_end(replay: *Replay) Error!void {
+            try replay.run();
+            const used = replay.current_segment().used;
+            if (!replay.scan.finished and replay.scan.offset < used) try replay.add_corruption(replay.scan.offset, used, .{});
+        }
+
+        /// The index still lists the batches that the scan misses, so their offsets must stay assigned.
+        fn scan_sealed(replay: *Replay, iterator: *Store.SealedIndex.HeaderIterator) !void {
+            try replay.run_to_end();
+            const store = replay.store;
+            const segment = replay.current_segment();
+            if (store.corruption.count_within(segment.first_position, segment.end_position()) == 0) return;
+            while (try iterator.next()) |header| {
+                const stream = store.streams.get(header.stream) orelse continue;
+                stream.end = @max(stream.end, store.truncations.visible_end(stream.truncations, header.end, segment.first_position));
+                stream.mark_unordered();
+            }
         }
 
         /// Returns a lower bound on the stream's end offset at this point of the replay.
@@ -261,9 +289,9 @@ pub fn ReplayType(comptime Store: type) type {
             for (0..iterator.file.states_count) |nth| {
                 const offset = try iterator.state(@intCast(nth));
                 if (segment.first_position + offset < replay.from) continue;
-                const header = replay.scan.header_at(offset) orelse return replay.run();
+                const header = replay.scan.header_at(offset) orelse return replay.scan_sealed(iterator);
                 // A truncation affects only the batches before it.
-                if (header.kind == .truncate) return replay.run();
+                if (header.kind == .truncate) return replay.scan_sealed(iterator);
             }
             // Create and delete streams first, because batches refer to them and a name may be
             // reused. Trims and fences are monotonic, so they can be applied last.
@@ -358,14 +386,28 @@ pub fn ReplayType(comptime Store: type) type {
         /// Scans a sealed segment into `table` to rebuild its index file.
         pub fn fill_table(store: *Store, file_id: u32, table: *active.Table) !void {
             const segment = &store.segments.segments[file_id];
-            const entry = try Store.FdCache.acquire(store, .segment, file_id, segment.generation);
-            defer Store.FdCache.release(store, entry);
 
             table.generation = segment.generation;
             table.file_id = file_id;
             table.first_position = segment.first_position;
             table.count = 0;
             table.states_count = 0;
+            const entry = Store.FdCache.acquire(store, .segment, file_id, segment.generation) catch |failure| {
+                if (!segments.is_file_fault(failure)) return failure;
+                store.lock.lock();
+                defer store.lock.unlock();
+
+                return Store.LostRanges.add(store, .{
+                    .position = segment.first_position + frame.segment_header_bytes,
+                    .end = segment.end_position(),
+                    .may_return = 1,
+                    .end_offset = corruption.end_unknown,
+                    .stream = 0,
+                    .segment = file_id,
+                }) catch error.Io;
+            };
+            defer Store.FdCache.release(store, entry);
+
             var replay: Replay = .{
                 .store = store,
                 .file_id = file_id,
@@ -385,7 +427,7 @@ pub fn ReplayType(comptime Store: type) type {
                 .end = segment.end_position(),
                 .spare = table,
             };
-            replay.run() catch return error.Io;
+            replay.run_to_end() catch return error.Io;
         }
     };
 }

@@ -134,8 +134,13 @@ fn check_unreadable_file(site: Site) !void {
     for (0..3) |nth| {
         model.disk.schedule_fault(.{ .site = site, .fault = .io, .nth = nth, .suffix = "77.seg" });
         // The suffix matches the file's original name for reads, and the given path for opens.
-        try testing.expectEqual(.io, model.start());
+        const starts = site == .pread and nth < 2;
+        try testing.expectEqual(@as(@TypeOf(model.start()), if (starts) .ok else .io), model.start());
         try testing.expectEqual(0, model.disk.scheduled_count);
+        if (!starts) continue;
+        try testing.expectEqual(.foreign, model.dir.log.segments.segments[77].state);
+        try testing.expectEqual(.ok, model.dir.close(true));
+        model.is_open = false;
     }
     try testing.expectEqual(.ok, model.start());
     const state = model.dir.log.segments.segments[77].state;

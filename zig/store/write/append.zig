@@ -81,6 +81,7 @@ pub fn AppendType(comptime Store: type) type {
                 .link_stream = store.link_stream,
                 .link_length = store.link_length,
             };
+            if (batch.base < stream.end and !is_intact(store, batch.stream)) store.audit.has_changes = true;
             const max_timestamp = frame.Batch.max_timestamp(payload);
             store.active_index.add(claim.segment.table, batch.stream, stream, .{
                 .epoch = batch.epoch,
@@ -147,6 +148,8 @@ pub fn AppendType(comptime Store: type) type {
             if (store.streams.find(topic_id, partition)) |id| {
                 // The rules may be those of a replica that a full disk kept from being deleted.
                 if (store.unowned.revoke(id)) store.usage_scan.invalidate(id, .all);
+                // The caller had no partition for an earlier event.
+                if (!is_intact(store, id)) Store.Audit.request_repair(store, id);
                 describe(store, id, false, out);
                 return .ok;
             }
@@ -172,9 +175,13 @@ pub fn AppendType(comptime Store: type) type {
             return .ok;
         }
 
+        fn is_intact(store: *const Store, id: u32) bool {
+            const stream = &store.streams.streams[id];
+            return !stream.flag().corrupt and store.corruption.covers(id, stream.log_start) == null;
+        }
+
         pub fn describe(store: *Store, id: u32, created: bool, out: *abi.StreamEntry) void {
             const stream = &store.streams.streams[id];
-            const is_intact = !stream.flag().corrupt and store.corruption.covers(id, stream.log_start) == null;
             out.* = .{
                 .stream = id,
                 .epoch = stream.epoch,
@@ -184,7 +191,7 @@ pub fn AppendType(comptime Store: type) type {
                 .bytes = @floatFromInt(stream.bytes),
                 .max_timestamp = @floatFromInt(stream.max_timestamp),
                 .fence = stream.fence,
-                .verified_to = @floatFromInt(if (is_intact) stream.verified_to else 0),
+                .verified_to = @floatFromInt(if (is_intact(store, id)) stream.verified_to else 0),
                 .verified_hash = stream.verified_hash,
                 .flags = @as(u32, @intFromBool(created)) |
                     @as(u32, @intFromBool(stream.flag().corrupt)) << 1,

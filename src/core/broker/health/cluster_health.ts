@@ -69,6 +69,8 @@ class Tally {
 class Census {
   readonly leaderless = new Tally();
   readonly underReplicated = new Tally();
+  /** The nodes that have a gap in one of those partitions. */
+  readonly nodesWithGaps = new Set<NodeId>();
   readonly underMinIsr = new Tally();
   /** By the node that has the conflicting replica. */
   readonly conflicts = new Map<NodeId, Tally>();
@@ -120,7 +122,10 @@ class Census {
       this.leaderCount += 1;
       this.isServingWithPeers ||= problem === null && image.placementOf(slot).writeQuorum > 1;
     }
-    if (status.isUnderReplicated) this.underReplicated.add(image, slot);
+    if (status.isUnderReplicated) {
+      this.underReplicated.add(image, slot);
+      for (const { node } of image.gaps.of(slot)) this.nodesWithGaps.add(node);
+    }
     if (status.isUnderMinIsr) {
       this.underMinIsr.add(image, slot);
       const isTooHigh = statuses.replicas.isMinIsrTooHigh(slot);
@@ -351,12 +356,14 @@ export class ClusterHealth {
         message: `${partitions(outOfSync)} ${outOfSync.count === 1 ? "has" : "have"} fewer in-sync replicas than a write quorum`,
         remedy: "start any offline nodes and wait for them to catch up; do not stop another node",
       };
+    const behind = [...this.census().nodesWithGaps].sort((a, b) => a - b);
+    const where = behind.length === 0 ? "" : `, with data missing on node ${behind.join(" and ")}`;
     if (counts.underReplicated > 0)
       yield {
         code: "under-replicated",
         severity: "degraded",
         node: none,
-        message: `${partitions(underReplicated)} ${are(counts.underReplicated)} under-replicated`,
+        message: `${partitions(underReplicated)} ${are(counts.underReplicated)} under-replicated${where}`,
         remedy: "start any offline nodes and wait for them to catch up",
       };
     if (pending[0] !== undefined)

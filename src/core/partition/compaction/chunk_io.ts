@@ -21,7 +21,7 @@ export type ChunkRead = Pick<MessageOf<"chunk-response">, "status" | "bytes">;
 
 export const failedRead: ChunkRead = { status: "failed", bytes: noBytes };
 
-/** Called before a local read. The result is called if the read finds the file corrupt or absent. */
+/** Called before a local read. The result is called if the read finds the file corrupt, unreadable or absent. */
 type LossReporter = (slot: Slot, chunk: ChunkId) => (because: string) => void;
 
 export class ChunkIo {
@@ -77,7 +77,7 @@ export class ChunkIo {
     const reportLoss = this.#lossReporter(slot, id);
     const result = yield* this.run({ kind: "read", chunk, query });
     if (result.kind !== "error") return { status: "ok", bytes: result.bytes };
-    if (result.status !== "failed") reportLoss(result.message);
+    if (result.status !== "failed" || result.isUnreadable) reportLoss(result.message);
     else logPartition(this.#env, slot, "warn", "chunk-read-failed", { because: result.message });
     return { status: result.status, bytes: noBytes };
   }

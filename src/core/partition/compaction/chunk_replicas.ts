@@ -44,6 +44,8 @@ interface ChunkFile {
   generation: number;
   /** A deletion has been rejected and logged because the file is lost. */
   isLossLogged?: boolean;
+  /** It was stored, and a read has failed. The error may pass. */
+  hasFailedRead?: boolean;
 }
 
 /**
@@ -399,6 +401,12 @@ export class ChunkReplicas implements PartitionFeature {
       if (status === "ok") return "stored";
       isAbsent &&= status === "absent";
     }
+    if (this.#find(slot, name)?.hasFailedRead === true) {
+      const own = yield* this.io.run({ kind: "verify", chunk: name });
+      if (own.kind !== "error") return "stored";
+      // Giving up on it would let a reassignment delete the only copy.
+      isAbsent &&= own.status !== "failed" || this.#env.image.reassignmentOf(slot) === null;
+    }
     // The sources may have newer metadata, in which the chunk is garbage or stored elsewhere.
     if (!isAbsent || !(yield* this.#lease.confirm())) return "missing";
     const chunk = this.#assigned(slot).find((each) => compareIds(each, name) === 0);
@@ -465,6 +473,10 @@ export class ChunkReplicas implements PartitionFeature {
       if (slot === undefined) orphans.push(name);
       else this.adopt(slot, name, true);
     }
+    for (const name of result.corrupt ?? []) {
+      const slot = image.topicById(name.topic)?.slotOf(name.partition);
+      if (slot !== undefined) this.#lossReporter(slot, name)("it failed a read before the restart");
+    }
     this.#isListed = true;
     for (const name of orphans) yield* this.#deleteFile(name);
   }
@@ -512,6 +524,7 @@ export class ChunkReplicas implements PartitionFeature {
       logPartition(this.#env, slot, "warn", "chunk-unreadable", { chunk: keyOf(id), because });
       // A corrupt file stays until a pull replaces it, because parts of it may be readable.
       this.adopt(slot, file.name, false);
+      file.hasFailedRead = true;
     };
   }
 

@@ -613,3 +613,16 @@ test("chunk workers: the batches of a task are freed when it ends", async () => 
     workers.close();
   }
 });
+
+test("chunks: a failed read is remembered across a restart, until the file is read in full", () => {
+  clean([]);
+  const files = new ChunkDirectory(directory);
+  files.read = () => {
+    throw Object.assign(new Error("i/o error"), { code: "EIO" });
+  };
+  const result = new ChunkTasks(files).run({ kind: "read", chunk, query: { kind: "producers" } });
+  expect(result).toMatchObject({ status: "failed", isUnreadable: true });
+  expect(run({ kind: "list" })).toEqual({ kind: "list", chunks: [chunk], corrupt: [chunk] });
+  run({ kind: "verify", chunk });
+  expect(readdirSync(directory)).toEqual([chunkFileName(chunk)]);
+});

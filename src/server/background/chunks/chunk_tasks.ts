@@ -21,6 +21,8 @@ import {
 import { RecordFilter, releaseFilterBuffers } from "./record_filter.ts";
 
 const temporarySuffix = ".tmp";
+/** An empty file beside a chunk that has failed a read. 0.5.0 ignores it. */
+const markerSuffix = ".corrupt";
 
 interface Pass {
   readonly records: RecordFilter;
@@ -56,11 +58,29 @@ export class ChunkTasks {
     try {
       return yield* this.#execute(task);
     } catch (error) {
-      if (error instanceof ChunkFailure)
+      const isRead = task.kind === "read" || task.kind === "verify";
+      if (error instanceof ChunkFailure) {
+        if (isRead && error.status === "corrupt") this.#markCorrupt(task.chunk);
         return { kind: "error", status: error.status, message: error.message };
+      }
       if (!(error instanceof Error && "code" in error)) throw error;
-      const isAbsent = error.code === "ENOENT" && (task.kind === "read" || task.kind === "verify");
-      return { kind: "error", status: isAbsent ? "absent" : "failed", message: error.message };
+      const { code, message } = error;
+      if (isRead && code === "EIO") {
+        this.#markCorrupt(task.chunk);
+        return { kind: "error", status: "failed", message, isUnreadable: true };
+      }
+      return { kind: "error", status: isRead && code === "ENOENT" ? "absent" : "failed", message };
+    }
+  }
+
+  #markCorrupt(chunk: ChunkName): void {
+    const marker = chunkFileName(chunk) + markerSuffix;
+    try {
+      this.#files.write(marker + temporarySuffix, 0, noBytes);
+      this.#files.commit(marker + temporarySuffix, marker);
+    } catch (error) {
+      // The read's own error is reported. After a restart, only the scrubber would find it again.
+      if (!(error instanceof Error && "code" in error)) throw error;
     }
   }
 
@@ -68,11 +88,12 @@ export class ChunkTasks {
     const files = this.#files;
     switch (task.kind) {
       case "list":
-        return { kind: "list", chunks: this.#list() };
+        return this.#list();
       case "read":
         return { kind: "read", bytes: this.#read(task.chunk, task.query) };
       case "verify":
         this.#scan(task.chunk, (reader) => reader.verify());
+        files.remove(chunkFileName(task.chunk) + markerSuffix);
         break;
       case "import":
         this.#import(task);
@@ -80,6 +101,7 @@ export class ChunkTasks {
       case "delete":
         files.remove(chunkFileName(task.chunk));
         files.remove(chunkFileName(task.chunk) + temporarySuffix);
+        files.remove(chunkFileName(task.chunk) + markerSuffix);
         break;
       case "check-space":
         files.checkSpace(task.bytes);
@@ -125,10 +147,14 @@ export class ChunkTasks {
     }
   }
 
-  #list(): ChunkName[] {
+  #list(): ChunkResult {
     const names = this.#files.list().toSorted();
     for (const name of names) if (name.endsWith(temporarySuffix)) this.#files.remove(name);
-    return names.flatMap((name) => parseChunkFileName(name) ?? []);
+    const chunks = names.flatMap((name) => parseChunkFileName(name) ?? []);
+    const markers = new Set(names.filter((name) => name.endsWith(markerSuffix)));
+    const corrupt = chunks.filter((chunk) => markers.delete(chunkFileName(chunk) + markerSuffix));
+    for (const orphan of markers) this.#files.remove(orphan);
+    return { kind: "list", chunks, ...(corrupt.length > 0 && { corrupt }) };
   }
 
   #read(chunk: ChunkName, query: ChunkQuery): Uint8Array {
@@ -168,6 +194,7 @@ export class ChunkTasks {
       if (!isLast) return;
       this.#scan(chunk, (reader) => reader.verify(), temporary);
       this.#files.commit(temporary, chunkFileName(chunk));
+      this.#files.remove(chunkFileName(chunk) + markerSuffix);
     } catch (error) {
       // After a failed sync the page cache may differ from the disk, so the copy must start over.
       this.#files.remove(temporary);

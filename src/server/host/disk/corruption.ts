@@ -28,3 +28,29 @@ export function corruptionFields(store: "log" | "meta", at: Completion): Corrupt
     nextOffset: at.nextOffset,
   };
 }
+
+const rememberedLocationsMax = 4096;
+const linesPerFileMax = 20;
+const windowMs = 60_000;
+
+/** Logs a location once, and only some per file and minute, because one extent can have thousands. */
+export class CorruptionLogFilter {
+  readonly #logged = new Set<string>();
+  readonly #linesByFile = new Map<number, number>();
+  #windowEnd = 0;
+
+  /** `now` is in monotonic ms. A rejected location is admitted if it is reported again later. */
+  admit(at: Pick<Completion, "stream" | "segment" | "file" | "position">, now: number): boolean {
+    if (now >= this.#windowEnd) {
+      this.#windowEnd = now + windowMs;
+      this.#linesByFile.clear();
+    }
+    const location = `${at.stream} ${at.file} ${at.position}`;
+    const lines = this.#linesByFile.get(at.segment) ?? 0;
+    if (lines === linesPerFileMax || this.#logged.has(location)) return false;
+    if (this.#logged.size === rememberedLocationsMax) this.#logged.clear();
+    this.#logged.add(location);
+    this.#linesByFile.set(at.segment, lines + 1);
+    return true;
+  }
+}

@@ -36,6 +36,7 @@ import {
   Status,
   type Store,
 } from "../../../storage/storage.ts";
+import { CorruptionLogFilter } from "./corruption.ts";
 import { HeldRecords, type Retained } from "./held_records.ts";
 import { ReplicaStore } from "./replica_store.ts";
 import type { LookupTask } from "../../validation/batch_tasks.ts";
@@ -120,12 +121,9 @@ export interface DiskSink {
   onProgress(): void;
   /** A write or sync failed with this errno. The process must not acknowledge anything more. */
   onFailure(errno: number): void;
-  /** Called once per corrupt location. `slot` is null if the partition is not open. */
+  /** Called for each corrupt location to log. `slot` is null if the partition is not open. */
   onCorruption(completion: Completion, slot: Slot | null): void;
 }
-
-/** Corrupt locations that are reported, and remembered so that each is reported once. */
-const reportedLocationsMax = 4096;
 
 /** Each running producer state load may hold a page beyond their common bound. */
 const headerPageBytes = 64 * 1024;
@@ -138,7 +136,7 @@ export class Disk {
   readonly replicas: ReplicaStore;
   readonly #pending = new Map<number, PendingRequest>();
   readonly #queuedReads: RequestQueue = new FairQueue();
-  readonly #reportedLocations = new Set<string>();
+  readonly #corruptionLog = new CorruptionLogFilter();
   /** Lookups have their own queue, because those that wait for their limit must not delay reads. */
   readonly #queuedLookups: RequestQueue = new FairQueue();
   /** Which of the two queues, or that of the replicas, gets the next free reader slot. */
@@ -528,7 +526,15 @@ export class Disk {
   #complete(completion: Completion, sink: DiskSink): void {
     switch (completion.kind) {
       case CompletionKind.corruption:
-        return this.#reportCorruption(completion, sink);
+        if (this.#corruptionLog.admit(completion, performance.now()))
+          sink.onCorruption(completion, this.#streams.slotOf(completion.stream));
+        return;
+      case CompletionKind.repair_needed: {
+        // The store repeats this event when the partition opens.
+        const slot = this.#streams.slotOf(completion.stream);
+        if (slot !== null) sink.input({ kind: "corrupt", slot });
+        return;
+      }
       case CompletionKind.read:
       case CompletionKind.lookup:
       case CompletionKind.headers:
@@ -541,18 +547,6 @@ export class Disk {
       default:
         return;
     }
-  }
-
-  #reportCorruption(completion: Completion, sink: DiskSink): void {
-    const { stream, segment, file, fileOffset } = completion;
-    const location = `${stream} ${segment} ${file} ${fileOffset}`;
-    if (
-      this.#reportedLocations.has(location) ||
-      this.#reportedLocations.size >= reportedLocationsMax
-    )
-      return;
-    this.#reportedLocations.add(location);
-    sink.onCorruption(completion, this.#streams.slotOf(completion.stream));
   }
 
   #completeRequest(completion: Completion): void {

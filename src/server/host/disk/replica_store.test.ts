@@ -81,6 +81,7 @@ function start(): void {
         digest: [...(digest ?? [])],
         isConclusive,
         isFailed: digest === null,
+        ...(input.outcome.hasReadError && { hasReadError: true }),
       });
       onProgress();
     },
@@ -324,7 +325,7 @@ test("replica store: a digest that spans several pages is complete", async () =>
   for (let at = 0; at <= count; at += 1) if (digest[at * 3] !== at) throw new Error(`${at}`);
 }, 60_000);
 
-test("replica store: a digest fails instead of omitting the batches of an unreadable segment", async () => {
+test("replica store: a digest reports that it omits the batches of an unreadable segment", async () => {
   const bases = [0, 1, 2, 3, 4, 5, 6, 7];
   for (const base of bases) {
     const batch = batchOf("x".repeat(200_000), 1);
@@ -340,12 +341,18 @@ test("replica store: a digest fails instead of omitting the batches of an unread
   const log = join(folder, `${testCount}`, "log");
   const [oldest = ""] = [...new Bun.Glob("*.seg").scanSync(log)].sort();
   renameSync(join(log, oldest), join(folder, oldest));
-  expect(await digestOf(e1)).toMatchObject({ isFailed: true });
-  // Ranges need only the index.
+  // Ranges need only the index, until a read has failed.
   expect(await digestOf(e1, 0, 8, 2)).toMatchObject({
     digest: [0, 4, 0, 4, 4, 0],
     isConclusive: true,
   });
+  isCorruptionExpected = true;
+  for (const shift of [0, 2]) {
+    expect(await digestOf(e1, 0, 8, shift)).toMatchObject({
+      isConclusive: false,
+      hasReadError: true,
+    });
+  }
   renameSync(join(folder, oldest), join(log, oldest));
   expect(await basesOf(e1)).toEqual(bases);
 });

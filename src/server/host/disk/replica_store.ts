@@ -32,6 +32,8 @@ import type { Streams } from "./streams.ts";
 export type Durability = "fsync" | "os";
 
 const noLimit = offset(Number.MAX_SAFE_INTEGER);
+/** `Verdict` in zig/store/read/digest.zig. */
+const Verdict = { conclusive: 1, readError: 2 } as const;
 const noDigest = new Float64Array(0);
 
 interface DigestQuery {
@@ -45,6 +47,7 @@ interface DigestQuery {
   readonly shift: number;
   from: Offset;
   isConclusive: boolean;
+  hasReadError?: true;
   readonly pages: Float64Array[];
 }
 
@@ -265,14 +268,19 @@ export class ReplicaStore {
   #addDigestPage(query: DigestQuery, page: Uint8Array | null, completion: Completion): void {
     if (page === null) return this.#fail(query);
     const numbers = new Float64Array(page.buffer, page.byteOffset, page.byteLength / 8);
-    if (numbers[0] !== 1) query.isConclusive = false;
+    if (numbers[0] !== Verdict.conclusive) query.isConclusive = false;
+    if (numbers[0] === Verdict.readError) query.hasReadError = true;
     if (numbers.length > 1) query.pages.push(numbers.subarray(1));
     query.from = offset(completion.nextOffset);
     if (query.from < query.to) return this.#enqueue(query);
     this.#input({
       kind: "digest-read",
       request: query.request,
-      outcome: { digest: concatenate(query.pages), isConclusive: query.isConclusive },
+      outcome: {
+        digest: concatenate(query.pages),
+        isConclusive: query.isConclusive,
+        ...(query.hasReadError && { hasReadError: true }),
+      },
     });
   }
 
