@@ -95,13 +95,12 @@ pub fn RecycleType(comptime Store: type) type {
             defer Store.FdCache.release(store, entry);
 
             var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
-            var entries = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
             while (try iterator.next()) |header| {
                 const deducted_to = store.trim_scan.accounts[header.stream].deducted_to;
                 if (header.end <= deducted_to) continue;
                 var bytes: u64 = 0;
                 for (0..header.entry_count) |nth| {
-                    const found = try entries.entry(&header, @intCast(nth));
+                    const found = try iterator.entry(&header, @intCast(nth));
                     const end = header.first + found.base_delta + found.extent;
                     if (end > deducted_to) bytes += found.length;
                 }

@@ -148,15 +148,13 @@ pub fn TrimScanType(comptime Store: type) type {
             defer Store.FdCache.release(store, entry);
 
             var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
-            // A second iterator for the entries keeps the header block cached in the first.
-            var entries = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
             while (try iterator.next()) |header| {
                 store.lock.lock();
                 const needs_entries = visit_header(store, &header);
                 store.lock.unlock();
                 if (!needs_entries) continue;
                 for (0..header.entry_count) |nth| {
-                    const found = try entries.entry(&header, @intCast(nth));
+                    const found = try iterator.entry(&header, @intCast(nth));
                     const base = header.first + found.base_delta;
                     store.lock.lock();
                     defer store.lock.unlock();

@@ -77,10 +77,36 @@ pub const Header = extern struct {
     entry_count: u32,
     /// 1 if runs overlap, in which case their end offsets are not sorted.
     overlaps: u32,
+
+    fn is_before(header: *const Header, stream: u32, epoch: u64) bool {
+        return header.stream < stream or (header.stream == stream and header.epoch < epoch);
+    }
 };
 
 /// What all the headers of one stream and epoch span. `max_timestamp` is at least -1.
-pub const Bounds = struct { stream: u32, epoch: u32, first: i64, end: i64, max_timestamp: i64 };
+pub const Bounds = struct {
+    stream: u32,
+    epoch: u32,
+    first: i64,
+    end: i64,
+    max_timestamp: i64,
+
+    fn of(header: Header) Bounds {
+        return .{
+            .stream = header.stream,
+            .epoch = header.epoch,
+            .first = header.first,
+            .end = header.end,
+            .max_timestamp = @max(header.max_timestamp, -1),
+        };
+    }
+
+    fn add(bounds: *Bounds, header: Header) void {
+        bounds.first = @min(bounds.first, header.first);
+        bounds.end = @max(bounds.end, header.end);
+        bounds.max_timestamp = @max(bounds.max_timestamp, header.max_timestamp);
+    }
+};
 
 pub const Entry = extern struct {
     /// Relative to the header's `first`.
@@ -331,34 +357,23 @@ pub fn SealedIndexType(comptime Store: type) type {
             const entry = try Store.FdCache.acquire(store, .index, file_id, generation);
             defer Store.FdCache.release(store, entry);
 
-            var reader = reader_of(store, entry.file.?, generation);
-            const file = try file_header(&reader, store, file_id);
-            var nth = try first_header(&reader, &file, query.stream);
+            var iterator = try HeaderIterator.init(store, file_id, generation, entry.file.?);
+            try iterator.seek(query.stream);
             var result: Result = .{};
-            while (nth < file.headers_count) : (nth += 1) {
-                const header = (try reader.record(
-                    Header,
-                    Section.headers,
-                    file.headers_block(),
-                    nth,
-                )).*;
-                if (header.stream != query.stream) break;
+            // Truncated runs keep offsets from ascending with the epoch, and timestamps need not either.
+            while (try iterator.next_block()) |headers| for (headers) |*header| {
+                if (header.stream != query.stream) return result;
                 result.has_stream = true;
                 if (header.end <= query.offset) continue;
                 result.has_later_offsets = true;
                 if (@max(header.max_timestamp, -1) < query.minimum_timestamp) continue;
                 if (query.epoch != 0 and header.epoch != query.epoch) continue;
-                // A read searches once per header, so reading the runs of each would be quadratic.
                 if (result.found) |best| if (header.first > best.key) continue;
-                const found = try find_entry(store, &reader, &file, &header, query) orelse
+                const found = try find_entry(store, &iterator.entries, &iterator.file, header, query) orelse
                     continue;
-                const best = result.found orelse {
-                    result.found = found;
-                    continue;
-                };
                 // If two runs contain the offset, the newer epoch wins.
-                if (found.key <= best.key) result.found = found;
-            }
+                if (result.found == null or found.key <= result.found.?.key) result.found = found;
+            };
             return result;
         }
 
@@ -368,17 +383,19 @@ pub fn SealedIndexType(comptime Store: type) type {
             defer Store.FdCache.release(store, cached);
 
             var iterator = try HeaderIterator.init(store, chunk.file_id, chunk.generation, cached.file.?);
-            try iterator.seek(stream);
-            const header = while (try iterator.next()) |header| {
+            try iterator.seek_epoch(stream, chunk.epoch);
+            while (try iterator.next()) |header| {
                 if (header.stream != stream) return;
-                if (header.epoch == chunk.epoch and header.end > chunk.end) break header;
-            } else return;
-            if (header.overlaps != 0) return;
-            var nth = try first_entry_after(&iterator.reader, &iterator.file, &header, chunk.end);
-            while (nth < header.entry_count) : (nth += 1) {
-                const run = try iterator.entry(&header, nth);
-                const base = header.first + run.base_delta;
-                if (!lookahead.add(base, .{ .offset = run.position, .length = run.length, .end = base + run.extent })) return;
+                if (header.end <= lookahead.end) continue;
+                if (header.overlaps != 0) return;
+                const is_started = header.first < lookahead.end;
+                var nth = if (is_started) try first_entry_after(&iterator.entries, &iterator.file, &header, lookahead.end) else 0;
+                while (nth < header.entry_count) : (nth += 1) {
+                    const run = try iterator.entry(&header, nth);
+                    const base = header.first + run.base_delta;
+                    const end = base + run.extent;
+                    if (!lookahead.add(base, .{ .offset = run.position, .length = run.length, .end = end, .epoch = header.epoch })) return;
+                }
             }
         }
 
@@ -388,18 +405,18 @@ pub fn SealedIndexType(comptime Store: type) type {
             defer Store.FdCache.release(store, cached);
 
             var headers = try HeaderIterator.init(store, segment.file_id, segment.generation, cached.file.?);
-            try headers.seek(query.stream);
+            try headers.seek_epoch(query.stream, @as(u64, query.epoch_max) + 1);
             var last: ?Bounds = null;
-            while (try headers.next_bounds()) |bounds| {
-                if (bounds.stream != query.stream or bounds.epoch > query.epoch_max) break;
-                last = bounds;
+            while (try headers.previous()) |header| {
+                if (header.stream != query.stream) break;
+                if (last == null) last = .of(header) else if (last.?.epoch == header.epoch) last.?.add(header) else break;
             }
             return last;
         }
 
-        /// Returns the number of the first header whose stream id is at least `stream`. The first two
+        /// Returns the number of the first header at or after that of the stream and epoch. The first two
         /// reads assume that the ids are consecutive, and the others bisect.
-        fn first_header(reader: *Reader, file: *const FileHeader, stream: u32) Reader.Error!u32 {
+        fn first_header(reader: *Reader, file: *const FileHeader, stream: u32, epoch: u64) Reader.Error!u32 {
             const per_block = blocks.per_block(Header);
             var low: u32 = 0;
             var high = file.headers_count;
@@ -411,7 +428,7 @@ pub fn SealedIndexType(comptime Store: type) type {
                 guess = (middle + stream) -| found.stream;
                 const headers = reader.block.records(Header);
                 var below: u32 = 0;
-                while (below < headers.len and headers[below].stream < stream) below += 1;
+                while (below < headers.len and headers[below].is_before(stream, epoch)) below += 1;
                 const boundary = middle - middle % per_block + below;
                 if (below > 0) low = boundary;
                 if (below < headers.len) high = boundary;
@@ -528,18 +545,39 @@ pub fn SealedIndexType(comptime Store: type) type {
         /// Iterates over the stream headers of an index file.
         pub const HeaderIterator = struct {
             reader: Reader,
+            /// Has its own block, so that reading runs does not evict the headers.
+            entries: Reader,
             file: FileHeader,
             nth: u32 = 0,
 
             pub fn init(store: *Store, file_id: u32, generation: u32, handle: io_layer.File) Reader.Error!HeaderIterator {
                 var reader = reader_of(store, handle, generation);
                 const file = try file_header(&reader, store, file_id);
-                return .{ .reader = reader, .file = file };
+                return .{ .reader = reader, .entries = reader_of(store, handle, generation), .file = file };
             }
 
             /// Continues at the first header whose stream id is at least `stream`.
             pub fn seek(iterator: *HeaderIterator, stream: u32) Reader.Error!void {
-                iterator.nth = try first_header(&iterator.reader, &iterator.file, stream);
+                return iterator.seek_epoch(stream, 0);
+            }
+
+            fn seek_epoch(iterator: *HeaderIterator, stream: u32, epoch: u64) Reader.Error!void {
+                iterator.nth = try first_header(&iterator.reader, &iterator.file, stream, epoch);
+            }
+
+            /// Consumes the remaining headers of one block. They are valid until the next header is read.
+            fn next_block(iterator: *HeaderIterator) Reader.Error!?[]const Header {
+                const first = iterator.nth;
+                _ = try iterator.next() orelse return null;
+                const headers = iterator.reader.block.records(Header)[first % blocks.per_block(Header) ..];
+                iterator.nth = @min(first + headers.len, iterator.file.headers_count);
+                return headers[0 .. iterator.nth - first];
+            }
+
+            fn previous(iterator: *HeaderIterator) Reader.Error!?Header {
+                if (iterator.nth == 0) return null;
+                iterator.nth -= 1;
+                return (try iterator.reader.record(Header, Section.headers, iterator.file.headers_block(), iterator.nth)).*;
             }
 
             pub fn next(iterator: *HeaderIterator) Reader.Error!?Header {
@@ -557,20 +595,13 @@ pub fn SealedIndexType(comptime Store: type) type {
             /// Consumes all the headers of the next stream and epoch.
             pub fn next_bounds(iterator: *HeaderIterator) Reader.Error!?Bounds {
                 const first = try iterator.next() orelse return null;
-                var bounds: Bounds = .{
-                    .stream = first.stream,
-                    .epoch = first.epoch,
-                    .first = first.first,
-                    .end = first.end,
-                    .max_timestamp = @max(first.max_timestamp, -1),
-                };
+                var bounds: Bounds = .of(first);
                 while (try iterator.next()) |header| {
                     if (header.stream != first.stream or header.epoch != first.epoch) {
                         iterator.nth -= 1;
                         break;
                     }
-                    bounds.end = @max(bounds.end, header.end);
-                    bounds.max_timestamp = @max(bounds.max_timestamp, header.max_timestamp);
+                    bounds.add(header);
                 }
                 return bounds;
             }
@@ -589,7 +620,7 @@ pub fn SealedIndexType(comptime Store: type) type {
             }
 
             pub fn entry(iterator: *HeaderIterator, header: *const Header, nth: u32) Reader.Error!Entry {
-                return (try entry_at(&iterator.reader, &iterator.file, header, nth)).*;
+                return (try entry_at(&iterator.entries, &iterator.file, header, nth)).*;
             }
         };
     };

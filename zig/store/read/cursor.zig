@@ -335,6 +335,7 @@ pub fn CursorType(comptime Store: type) type {
             };
             chunk.offset = run.offset;
             chunk.length = run.length;
+            chunk.epoch = run.epoch;
             chunk.base = chunk.end;
             chunk.end = run.end;
             chunk.visible_end = run.end;

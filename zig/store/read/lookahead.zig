@@ -25,8 +25,8 @@ pub fn cached_read_ns_max(bytes: u64) u64 {
     return 50_000 + bytes;
 }
 
-/// File offset, size in bytes, and the record offset after the run.
-pub const Run = struct { offset: u32, length: u32, end: i64 };
+/// File offset, size in bytes, the record offset after the run, and its epoch.
+pub const Run = struct { offset: u32, length: u32, end: i64, epoch: u32 };
 
 pub const Lookahead = struct {
     runs: [runs_max]Run = undefined,
@@ -38,6 +38,8 @@ pub const Lookahead = struct {
     end: i64 = 0,
     limit: i64 = 0,
     bytes_left: u32 = 0,
+    /// 0 accepts any epoch.
+    epoch: u32 = 0,
 
     pub fn clear(lookahead: *Lookahead) void {
         lookahead.count = 0;
@@ -49,6 +51,7 @@ pub const Lookahead = struct {
     pub fn add(lookahead: *Lookahead, base: i64, run: Run) bool {
         if (lookahead.count == runs_max or run.length > lookahead.bytes_left) return false;
         if (base != lookahead.end or run.end > lookahead.limit) return false;
+        if (lookahead.epoch != 0 and run.epoch != lookahead.epoch) return false;
         lookahead.runs[lookahead.count] = run;
         lookahead.count += 1;
         lookahead.end = run.end;
@@ -98,13 +101,14 @@ pub const Lookahead = struct {
         }
     }
 
-    /// Lists the runs that continue the cursor's pinned chunk. It stops at a gap, another epoch or
-    /// a truncation, and needs an index file for an unordered stream. The search handles the rest.
+    /// Lists the runs that continue the cursor's pinned chunk. It stops at a gap or a truncation,
+    /// and needs an index file for an unordered stream. The search handles the rest.
     pub fn fill(lookahead: *Lookahead, comptime Store: type, cursor: *const Store.Reader.Cursor) void {
         const store = cursor.store;
         const chunk = &cursor.chunk.?;
         lookahead.clear();
         lookahead.end = chunk.end;
+        lookahead.epoch = cursor.query.epoch;
         lookahead.bytes_left = cursor.query.bytes_max;
         {
             store.lock.lock();
@@ -120,9 +124,9 @@ pub const Lookahead = struct {
                 const written = store.written.load(.acquire);
                 while (at) |ref| : (at = store.active_index.next(ref)) {
                     const run = ref.run;
-                    if (ref.table.file_id != chunk.file_id or run.epoch != chunk.epoch) break;
+                    if (ref.table.file_id != chunk.file_id) break;
                     if (chunk.first_position + run.position + run.length > written) break;
-                    if (!lookahead.add(run.base, .{ .offset = run.position, .length = run.length, .end = run.end() })) break;
+                    if (!lookahead.add(run.base, .{ .offset = run.position, .length = run.length, .end = run.end(), .epoch = run.epoch })) break;
                 }
                 return;
             }
@@ -143,7 +147,7 @@ test "lookahead: prefetches no read that would exceed the limit in bytes" {
     } = .{};
     const length = prefetch_bytes_max / 2 - 8;
     var lookahead: Lookahead = .{ .limit = 3, .bytes_left = 3 * length };
-    for ([_]u32{ 0, 1, 2 }) |nth| _ = lookahead.add(nth, .{ .offset = nth * length, .length = length, .end = nth + 1 });
+    for ([_]u32{ 0, 1, 2 }) |nth| _ = lookahead.add(nth, .{ .offset = nth * length, .length = length, .end = nth + 1, .epoch = 1 });
     lookahead.prefetch(&io, undefined);
     try std.testing.expectEqual(2 * length, io.bytes);
 }

@@ -2,7 +2,6 @@
 
 const std = @import("std");
 const testing = std.testing;
-const abi = @import("../../abi/abi_types.zig");
 const batches = @import("../../testing/batches.zig");
 const Kind = @import("../read/reader.zig").Kind;
 const limits = @import("../limits.zig");
@@ -180,27 +179,27 @@ test "read cost: the steps of a usage pass skip the tasks that visit every segme
     try testing.expect(!first.index_corrupt);
 }
 
-test "read cost: a search reads no runs of the epochs after its match" {
-    const node = try Node.start(.{});
+test "read cost: the epochs of a segment share searches and reads" {
+    const node = try Node.start(.{ .log_segment_bytes = 1 << 20, .read_slot_bytes = 256 << 10 });
     defer node.destroy();
 
     const id = try node.open_stream(0);
-    const epochs = 200;
-    var buffer: [128]u8 = undefined;
-    var appended: abi.AppendResult = undefined;
-    for (0..epochs) |nth| try testing.expectEqual(.ok, Store.Append.append(node.log(), .{
-        .stream = id,
-        .epoch = @intCast(nth + 1),
-        .needs_sync = true,
-        .count = 1,
-        .base = @intCast(nth),
-        .high_watermark = 0,
-        .bytes = batches.batch(&buffer, .{}),
-    }, &appended));
+    const epochs = 1200;
+    for (0..epochs) |nth| try node.put(id, .{ .epoch = @intCast(nth + 1), .base = @intCast(nth), .timestamp = @intCast(nth) });
     node.next[id] = epochs;
-    try node.append_all(try node.open_stream(1), 100, 1500, 1);
+    try node.append_all(try node.open_stream(1), 250, 15_000, 1);
     try node.restart();
-    try testing.expect(try node.replay(id) < 30 * epochs);
+    node.settle();
+    try testing.expect(try node.replay(id) < epochs / 10);
+    for ([_]Kind{ .replica_read, .digest, .lookup }) |kind| {
+        var calls: u32 = 0;
+        try node.submit(kind, id, epochs, .timestamp, if (kind == .lookup) epochs - 1 else 0);
+        node.count_io(&calls);
+        defer node.disk.before_io = null;
+
+        try testing.expectEqual(epochs, (try node.serve()).next_offset);
+        try testing.expect(calls < @as(u32, if (kind == .lookup) 40 else epochs / 10));
+    }
 }
 
 /// Appends `count` batches, each followed by `filler_count` of another stream, and then one below
@@ -236,8 +235,8 @@ test "read cost: a request ends after a limited number of index searches (batche
 
     const count = limits.request_searches_max + 500;
     const id = try node.open_stream(0);
-    // Each epoch takes a search.
-    for (0..count) |nth| try node.put(id, .{ .epoch = @intCast(nth + 1), .base = @intCast(nth) });
+    // The lookahead follows only ascending epochs, so each batch takes a search.
+    for (0..count) |nth| try node.put(id, .{ .epoch = @intCast(count - nth), .base = @intCast(nth) });
     try node.append_all(try node.open_stream(1), 20, 15_000, 1);
     try node.restart();
     for ([_]Kind{ .read, .headers, .digest }) |kind| {

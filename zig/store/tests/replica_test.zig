@@ -2,6 +2,9 @@
 
 const std = @import("std");
 const testing = std.testing;
+const abi = @import("../../abi/abi_types.zig");
+const Node = @import("node.zig").Node;
+const Store = @import("node.zig").Store;
 const faulty = @import("../../testing/io.zig");
 const ReplicaWorkload = @import("../../testing/replica_workload.zig").ReplicaWorkload;
 const model_zig = @import("../../testing/model.zig");
@@ -102,4 +105,29 @@ test "replica: a corrupt batch is never reported absent and can be repaired (see
     var sum: ReplicaWorkload = .{};
     for (range[0]..range[1]) |seed| try corrupt_and_repair(seed, &sum);
     if (range[1] - range[0] == 60) try testing.expect(sum.repaired > 10 and sum.inconclusive > 10);
+}
+
+test "replica: a digest of any epoch spans epochs and omits truncated batches (active and sealed indexes)" {
+    const node = try Node.start(.{});
+    defer node.destroy();
+
+    const id = try node.open_stream(0);
+    for (0..6) |base| try node.put(id, .{ .epoch = if (base < 2) 1 else 2, .base = @intCast(base) });
+    var appended: abi.AppendResult = undefined;
+    try testing.expectEqual(.ok, Store.Append.truncate(node.log(), id, 2, 4, &appended));
+    // Epoch 3 starts at offset 4, and this replica misses its first two batches.
+    for (6..9) |base| try node.put(id, .{ .epoch = @intCast(base - 3), .base = @intCast(base) });
+    const filler = try node.open_stream(1);
+    for (0..2) |_| {
+        node.run_background();
+        try node.submit(.digest, id, 9, .timestamp, 0);
+        while (Store.Reader.step(node.log(), 0)) {}
+        var done: [1]abi.Completion = undefined;
+        _ = try node.poll(&done);
+        var page: [7]f64 = @splat(-1);
+        try testing.expectEqual(.ok, Store.Reader.take_slot(node.log(), done[0].slot, std.mem.asBytes(&page)));
+        try testing.expectEqualSlices(f64, &.{ 1, 0, 4, 0, 6, 3, 0 }, &page);
+        try node.append_all(filler, 20, 15_000, 1);
+        try node.restart();
+    }
 }
