@@ -7,6 +7,7 @@ import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import type { ApiName, apis } from "../../src/wire/apis.ts";
+import { featureLevelMax } from "../../src/core/metadata/metadata.ts";
 import { combineHealth } from "../../src/admin/health.ts";
 import { combineStorage } from "../../src/admin/storage.ts";
 import { batchOf, produceRequest } from "../broker/data_requests.ts";
@@ -24,8 +25,9 @@ const indexes = [0, 1, 2, 3, 4];
 const reportMsMax = 7000;
 
 class ObservedCluster extends SteadyCluster {
-  constructor(nodeCount: number, settings: Partial<Settings> = {}) {
+  constructor(nodeCount: number, settings: Partial<Settings> = {}, level = featureLevelMax) {
     super(nodeCount, settings);
+    for (const node of this.nodes) node.featureLevelMax = level;
     this.start().createTopic("t", indexes.length);
     this.runFor(100);
     expect(this.write()).toEqual(indexes);
@@ -323,25 +325,28 @@ test.each<[Channel[]]>([[["control", "data"]], [["control"]]])(
   },
 );
 
-test("availability: a partition with a write quorum keeps serving without a controller", () => {
-  const cluster = new ObservedCluster(5);
-  const [index = 0] = indexes;
-  const { topics } = cluster.request(cluster.node(1), "Metadata", 12, { topics: null });
-  const survivors = topics[0]?.partitions[index]?.replicaNodes.slice(0, 2) ?? [];
-  for (const node of cluster.nodes) if (!survivors.includes(node.id)) node.cutPower(1);
-  // Longer than a leader waits for a stalled member before it closes a gap.
-  for (let i = 0; i < 14; i += 1) expect(cluster.write(), "writes stopped").toContain(index);
-  const leader = cluster.node(survivors[0] ?? 0);
-  for (const node of cluster.running)
-    expect(cluster.metadata(node).leaders[index], "hidden although it serves").toBe(leader.id);
-  // The simulated node fails the test if it closes a connection.
-  let responses = 0;
-  const client = cluster.connect(leader);
-  for (let i = 0; i < 10; i += 1)
-    client.send("Metadata", 12, { topics: null }, () => (responses += 1));
-  cluster.runFor(100);
-  expect(responses).toBe(10);
-});
+test.each([5, 6])(
+  "availability: a write quorum keeps serving without a controller (level %d)",
+  (level) => {
+    const cluster = new ObservedCluster(5, {}, level);
+    const [index = 0] = indexes;
+    const { topics } = cluster.request(cluster.node(1), "Metadata", 12, { topics: null });
+    const survivors = topics[0]?.partitions[index]?.replicaNodes.slice(0, 2) ?? [];
+    for (const node of cluster.nodes) if (!survivors.includes(node.id)) node.cutPower(1);
+    // Longer than a leader waits for a stalled member before it closes a gap.
+    for (let i = 0; i < 14; i += 1) expect(cluster.write(), "writes stopped").toContain(index);
+    const leader = cluster.node(survivors[0] ?? 0);
+    for (const node of cluster.running)
+      expect(cluster.metadata(node).leaders[index], "hidden although it serves").toBe(leader.id);
+    // The simulated node fails the test if it closes a connection.
+    let responses = 0;
+    const client = cluster.connect(leader);
+    for (let i = 0; i < 10; i += 1)
+      client.send("Metadata", 12, { topics: null }, () => (responses += 1));
+    cluster.runFor(100);
+    expect(responses).toBe(10);
+  },
+);
 
 test.each<[string, number, number, (node: SimNode, cluster: ObservedCluster) => void]>([
   [

@@ -185,6 +185,7 @@ test("repair: an epoch that is reassigned before it was compared is compared wit
     reassignment,
   });
   node.apply(epochsOf({ ends: [1], placement }));
+  expect(node.pendingCount).toBe(1);
   node.tick();
   node.finishDigest(digestOf());
   expect(node.takeSent()).toMatchObject([{ node: 3, kind: "digest-request" }, { node: 4 }]);
@@ -232,7 +233,11 @@ test("repair: after corruption, a striped replica waits for its whole copyset an
   node.register(2, 1, "fenced");
   node.tick();
   node.finishDigest(digestOf(), false);
-  node.receive(1, digestResponse(2, digestOf(1)));
+  for (const peer of [1, 3]) node.receive(peer, digestResponse(2, digestOf(1)));
+  expect(node.pendingCount).toBe(1);
+  node.register(2, 1);
+  node.tick();
+  node.finishDigest(digestOf(), false);
   node.receive(2, digestResponse(2, digestOf(0, 1)));
   expect(node.takeSent("batch-request")).toMatchObject([{ node: 2, base: 0, end: 1 }]);
 });

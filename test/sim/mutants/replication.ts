@@ -823,6 +823,6 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
     description: "a node that is reassigned twice treats unchecked epochs as complete",
     edits: [["src/core/replication/repair_task.ts", "|| this.moving.isPending(from, to)", ""]],
     test: ["src/core/replication/repair.test.ts", "reassigned before it was compared"],
-    violation: /\+ +"node": 1/,
+    violation: /error: expect\(received\)/,
   },
 ];
