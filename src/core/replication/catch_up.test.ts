@@ -47,6 +47,16 @@ test("catch-up: a seal below the target ends the repair there", () => {
   expect([node.pendingCount, node.verified.offset]).toEqual([0, 2]);
 });
 
+test("catch-up: a window below such a seal does not defer the offsets above it", () => {
+  const node = withGap({ repairOffsetsMax: 2 });
+  node.receive(1, response(9));
+  node.tick();
+  node.finishDigest(digestOf());
+  node.apply(epochsOf({ ends: [4] }));
+  node.tick(1000);
+  expect(node.replicator.repair.backlog().offsets).toBe(4);
+});
+
 test("catch-up: in the open epoch, the verified offset moves only to the end of a target", () => {
   const node = withGap({ repairOffsetsMax: 1 });
   node.receive(1, response(2));

@@ -158,7 +158,8 @@ export class CatchUp {
     }
     replica.raiseHighWatermark(target);
     replica.unprovenEpoch = 0;
-    if (target > 0) return this.repair.plan(task, () => task.planTo(target));
+    task.planTo(target);
+    if (target > 0) return this.repair.schedule(task, false);
     replica.confirmedVersion = version;
     this.rounds.delete(slot);
   }

@@ -498,3 +498,23 @@ test("repair: a blocked window holds back the verified offset, but not the later
   expect([node.appended, node.pendingCount, node.verified.offset]).toEqual([[1], 1, 0]);
   expect(node.gaps).toMatchObject([{ node: 0, from: 0 }]);
 });
+
+test("repair: a gap passes endless moves, also after a timeout", () => {
+  const node = new Fixture(null, { repairOffsetsMax: 1 });
+  const moving = {
+    ...epochsOf({ ends: [1e9], placement: placementOf([[1, 2, 3]]) }),
+    placement: placementOf([[0, 1, 2]]),
+    reassignment: { since: 1, caughtUp: [] },
+  };
+  for (let index = 1; index <= 20; index += 1) node.apply(moving, slotOf(index));
+  for (let tick = 0; tick < 100; tick += 1) {
+    if (tick === 20) node.apply(epochsOf({ ends: [1] }));
+    node.tick();
+    // The moves have passed offset 0 by the time of the gap, and find all their batches stored.
+    for (const { from } of [...node.reads])
+      node.finishDigest(tick >= 20 && from === 0 ? digestOf() : digestOf(from));
+    for (const { kind } of node.takeSent().filter((each) => each.slot === slot && tick > 60))
+      node.receive(1, kind === "batch-request" ? batchResponse(0) : digestResponse(1, digestOf(0)));
+  }
+  expect(node.appended).toEqual([0]);
+});

@@ -53,11 +53,14 @@ export class Repair {
   private readonly peers = new Map<NodeId, number>();
   /** The tasks that are not idle. */
   private readonly unfinished = new Set<RepairTask>();
-  /** Queued tasks that have yet to get a turn, and those that have used one up or have failed. */
+  /** Queued tasks that have yet to get a turn. */
   private readonly fresh = new Set<RepairTask>();
-  private readonly slow = new Set<RepairTask>();
+  /** Those that have used one up or have failed, by the backlog that they would run. */
+  private readonly slow = { own: new Set<RepairTask>(), moving: new Set<RepairTask>() };
   /** With the start of their turns, oldest first. */
   private readonly running = new Map<RepairTask, number>();
+  /** Running tasks whose local read has yet to start, oldest window first. */
+  private readonly unread = new Set<RepairTask>();
   /** By request id, which is negative to distinguish it from those of the member. */
   private readonly localReads = new Map<number, { slot: Slot; window: RepairWindow }>();
   private now = 0;
@@ -114,7 +117,12 @@ export class Repair {
     this.verified.remove(slot);
     this.tasks.delete(slot);
     if (task === undefined) return;
-    for (const each of [this.unfinished, this.fresh, this.slow, this.running]) each.delete(task);
+    for (const each of [this.unfinished, this.running, this.unread, ...this.queues])
+      each.delete(task);
+  }
+
+  private get queues(): readonly Set<RepairTask>[] {
+    return [this.fresh, this.slow.own, this.slow.moving];
   }
 
   applyEpochs(slot: Slot, epochs: PartitionEpochs): void {
@@ -122,33 +130,27 @@ export class Repair {
       this.tasks.get(slot) ??
       new RepairTask(this.node, slot, epochs, this.verified.takeRestored(slot, epochs));
     this.tasks.set(slot, task);
-    this.plan(task, () => task.applyEpochs(epochs));
+    task.applyEpochs(epochs);
+    this.verified.markChanged(slot);
+    this.schedule(task, false);
   }
 
-  /** Runs a change of the task's backlogs. A new gap does not wait for the turn of a long move. */
-  plan(task: RepairTask, change: () => void): void {
-    const couldRun = task.own.next(this.now) !== undefined;
-    change();
-    this.verified.markChanged(task.slot);
-    if (!couldRun && task.own.next(this.now) !== undefined && this.slow.delete(task))
-      this.fresh.add(task);
-    this.schedule(task, this.fresh);
-  }
-
-  /** Derives the state of a task that is not running from its backlogs. */
-  private schedule(task: RepairTask, queue = task.failures > 0 ? this.slow : this.fresh): void {
+  /** Derives the state of a task that is not running from its backlogs. Call after they change. */
+  schedule(task: RepairTask, isSlow: boolean): void {
     const backlogs = [task.own, task.moving];
     for (const each of backlogs) if (each.unsyncedTo <= this.durable) each.unsyncedTo = 0;
     if (!task.own.isPending()) task.reportAt = Infinity;
     if (this.running.has(task)) return;
     assert(task.window === null, "only a running task has a window");
-    if (task.canRun(this.now)) {
-      if (!this.fresh.has(task) && !this.slow.has(task)) queue.add(task);
+    const next = task.nextBacklog(this.now);
+    if (next !== null) {
+      if (next === "own") this.slow.moving.delete(task);
+      if (!this.queues.some((queue) => queue.has(task)))
+        (isSlow ? this.slow[next] : this.fresh).add(task);
       this.unfinished.add(task);
       return task.enter("queued");
     }
-    this.fresh.delete(task);
-    this.slow.delete(task);
+    for (const queue of this.queues) queue.delete(task);
     if (backlogs.some(({ start, unsyncedTo }) => start < Infinity || unsyncedTo > 0))
       return task.enter("waiting");
     this.unfinished.delete(task);
@@ -175,7 +177,7 @@ export class Repair {
     const { now, node } = this;
     this.sweptAt = now;
     for (const task of this.unfinished) {
-      if (task.state !== "queued" || task.own.unsyncedTo > 0) this.schedule(task);
+      if (!this.fresh.has(task)) this.schedule(task, task.failures > 0);
       if (now < task.reportAt || task.own.start === Infinity) continue;
       task.reportAt = now + this.limits.laggingMs;
       if (!effects.isGapRecorded(task.slot, node))
@@ -184,41 +186,51 @@ export class Repair {
   }
 
   /**
-   * Slow tasks get only half of the places, and keep them until they finish. So a small gap passes a
-   * rebuild, whose partitions still become complete one after another instead of all at its end.
+   * Slow tasks of each backlog get half of the places, and the oldest keep theirs until they finish. So a
+   * gap passes a rebuild, whose partitions still finish one after another instead of all at its end.
    */
   private advanceAll(effects: ReplicationEffects): void {
-    const { running, limits } = this;
+    const { running } = this;
     for (const task of running.keys()) this.advance(task, effects);
-    for (const queue of [this.fresh, this.slow])
+    for (const backlog of [null, "own", "moving"] as const) {
+      const queue = backlog === null ? this.fresh : this.slow[backlog];
       for (const task of queue) {
-        if (running.size >= limits.repairTasksMax / (queue === this.slow ? 2 : 1)) break;
+        if (running.size >= this.limits.repairTasksMax || (backlog && this.hasHalf(backlog))) break;
         queue.delete(task);
         running.set(task, this.now);
         this.advance(task, effects);
       }
+    }
+    for (const task of this.unread) this.readLocal(task, effects);
+  }
+
+  private hasHalf(backlog: "own" | "moving"): boolean {
+    const tasks = [...this.running.keys()].filter((task) => task.nextBacklog(this.now) === backlog);
+    return tasks.length >= this.limits.repairTasksMax / 2;
   }
 
   private isTurnOver(task: RepairTask): boolean {
     const { repairTurnMs, repairTasksMax } = this.limits;
     const startedAt = this.running.get(task);
     assert(startedAt !== undefined, "only a running task has a turn");
-    if (this.fresh.size === 0 || this.now - startedAt < repairTurnMs) return false;
+    const isContended = this.fresh.size > 0 || (this.slow.own.size > 0 && !this.hasHalf("own"));
+    if (!isContended || this.now - startedAt < repairTurnMs) return false;
     return task.failures > 0 || [...this.running.keys()].indexOf(task) >= repairTasksMax / 2;
   }
 
   /** Takes a running task as far as it can go without a response. */
   private advance(task: RepairTask, effects: ReplicationEffects): void {
     if (task.window === null) {
-      if (!task.canRun(this.now) || this.isTurnOver(task)) {
+      this.unread.delete(task);
+      if (task.nextBacklog(this.now) === null || this.isTurnOver(task)) {
         this.running.delete(task);
-        return this.schedule(task, this.slow);
+        return this.schedule(task, true);
       }
       task.openWindow(this.now, this.limits.repairOffsetsMax, effects.repairsByOffsets);
+      this.unread.add(task);
     }
     const { window } = task;
     assert(window !== null, "a running task has a window");
-    if (task.state === "reading") this.readLocal(task, window, effects);
     if (task.state !== "pulling") return;
     if (window.missing.length > 0) return this.pull(task, window, effects);
     if (window.outcome === null) task.failures = Math.max(0, task.failures - 1);
@@ -226,14 +238,16 @@ export class Repair {
     this.advance(task, effects);
   }
 
-  private readLocal({ slot }: RepairTask, window: RepairWindow, effects: ReplicationEffects): void {
-    if (window.sentAt > -Infinity || this.localReads.size >= readsInFlightMax) return;
+  private readLocal(task: RepairTask, effects: ReplicationEffects): void {
+    const { slot, window } = task;
+    assert(window !== null && task.state === "reading", "a window is read once");
+    if (this.localReads.size >= readsInFlightMax) return;
     const { from, to, firstEpoch, epoch, shift } = window;
     // The digest would omit these batches, and they would be pulled again.
     if (this.member.isStoring(slot, from, to)) return;
     const request = Math.min(0, ...this.localReads.keys()) - 1;
     this.localReads.set(request, { slot, window });
-    window.sentAt = this.now;
+    this.unread.delete(task);
     const only = firstEpoch === epoch ? epoch : anyEpoch;
     effects.readDigest(request, slot, only, offset(from), offset(to), shift);
   }
@@ -458,6 +472,7 @@ export class Repair {
     const { from, missing, outcome, digests } = window;
     // If no peer has responded, the following windows would fare no better.
     const end = outcome?.kind === "blocked" && digests.size === 1 ? window.limit : window.end;
+    assert(end <= task.plannedTo, "a window has only committed offsets");
     const start = Math.max(from, task.epochs.logStart);
     task.backlogOf(window).set(start, missing[0]?.base ?? end, outcome);
     if (outcome === null && missing.length === 0) this.countProgress(task, window);

@@ -152,11 +152,17 @@ export class RepairTask {
   }
 
   /** Whether the metadata that the window was opened under still holds. */
-  private isCurrent({ cursor, to, epoch, range, target }: RepairWindow): boolean {
+  private isCurrent({ cursor, to, limit, epoch, range, target }: RepairWindow): boolean {
     if (cursor < this.epochs.logStart || epochContaining(this.epochs, to - 1)?.epoch !== epoch)
       return false;
     const latest = this.rangeAt(to - 1);
-    if (latest.start > cursor || !isSameRange(range, latest)) return false;
+    if (
+      latest.start > cursor ||
+      endOf(latest) < limit ||
+      this.plannedTo < limit ||
+      !isSameRange(range, latest)
+    )
+      return false;
     return target === null || isSameTarget(target, targetOf(this.epochs, latest));
   }
 
@@ -166,13 +172,15 @@ export class RepairTask {
     return range;
   }
 
-  canRun(now: number): boolean {
-    return (this.own.next(now) ?? this.moving.next(now)) !== undefined;
+  /** Null if no interval can run. */
+  nextBacklog(now: number): "own" | "moving" | null {
+    if (this.own.next(now) !== undefined) return "own";
+    return this.moving.next(now) === undefined ? null : "moving";
   }
 
-  /** Requires `canRun`. A peer of release 0.5.0 serves no window that `spansEpochs`. */
+  /** Requires a `nextBacklog`. A peer of release 0.5.0 serves no window that `spansEpochs`. */
   openWindow(now: number, offsetsMax: number, spansEpochs: boolean): void {
-    const backlog = this.own.next(now) === undefined ? this.moving : this.own;
+    const backlog = this[this.nextBacklog(now) ?? "own"];
     const interval = backlog.next(now);
     assert(interval !== undefined && interval.to <= this.plannedTo, "committed offsets can run");
     const { from } = interval;

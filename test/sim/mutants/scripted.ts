@@ -346,8 +346,8 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "window.sentAt > -Infinity",
-        "this.now < window.sentAt + 100",
+        "{ slot, window }); this.unread.delete(task);",
+        "{ slot, window });",
       ],
     ],
     test: ["src/core/replication/repair_peers.test.ts", "is not read again"],

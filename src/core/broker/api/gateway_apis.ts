@@ -172,7 +172,8 @@ const handlers: {
     const mayLack = (node: NodeId): boolean => {
       const gap = broker.image.gaps.find(slot, node);
       if (gap !== undefined && (chunk !== undefined || gap.from <= offset)) return true;
-      return broker.image.nodeOf(node)?.isLimbo === true;
+      const { isLimbo = false, isUnproven = false } = broker.image.nodeOf(node) ?? {};
+      return isLimbo || (isUnproven && copyset.length > 1);
     };
     const recovering = copyset.filter((node) => !offline.includes(node) && mayLack(node));
     broker.reply(call, { ...epoch, placementOffset, offline, recovering });

@@ -18,6 +18,7 @@ import {
   type LocalFaults,
   metadataWeightMaxOf,
   totalMetadataWeightOf,
+  catchUpLevel,
 } from "../../metadata/metadata.ts";
 import { type Availability, sampleMs, stallSamples } from "./availability.ts";
 import type { OversizedBatches } from "../oversized_batches.ts";
@@ -111,11 +112,13 @@ export class NodeHealth {
     return this.#host.image.nodeOf(this.#host.settings.nodeId)?.isUnproven === true;
   }
 
-  /** Below feature level 6, the metadata does not show that a restarted node is still comparing. */
   get #isCatchingUp(): boolean {
     const { isr, replication } = this.#host.partitions;
     if (this.#isLimbo || this.#isUnproven || isr.outOfSync.size > 0) return true;
-    return (replication?.repair.backlog().ownPartitions ?? 0) > 0;
+    if (this.#hasCaughtUp || this.#host.image.featureLevel >= catchUpLevel) return false;
+    if (replication === null || replication.catchUp.unproven.size === 0) return false;
+    // Below that level, the node can only give the leaders time for their bumps, and compare what follows.
+    return this.#repair.samples === 0 || replication.repair.backlog().ownPartitions > 0;
   }
 
   repairProgress() {

@@ -52,7 +52,8 @@ export function previewUncleanElection(
     .filter((node) => replicas.isOnline(node) && !conflicting.includes(node))
     .sort((a, b) => a - b)
     .map((node) => {
-      const from = image.nodeOf(node)?.isLimbo === true ? 0 : image.gaps.find(slot, node)?.from;
+      const { isLimbo = false, isUnproven = false } = image.nodeOf(node) ?? {};
+      const from = isLimbo || isUnproven ? 0 : image.gaps.find(slot, node)?.from;
       return {
         node,
         missingFrom:

@@ -134,8 +134,8 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   /** Whether this node has every chunk of the partition that it should store and can still get. */
-  isComplete(slot: Slot): boolean {
-    return this.#assigned(slot).every((chunk) => {
+  isComplete(slot: Slot, chunks = this.#assigned(slot)): boolean {
+    return chunks.every((chunk) => {
       const state = this.#find(slot, chunk)?.state;
       return state === "stored" || state === "lost";
     });
@@ -186,10 +186,13 @@ export class ChunkReplicas implements PartitionFeature {
     const isLimbo = image.nodeOf(settings.nodeId)?.isLimbo === true;
     const isRecorded = (slot: Slot): boolean => {
       const gap = image.gaps.find(slot, settings.nodeId);
-      if (isLimbo) return (gap?.limboEpoch ?? 0) > 0;
-      return gap !== undefined || image.reassignmentOf(slot) !== null;
+      return isLimbo ? (gap?.limboEpoch ?? 0) > 0 : gap !== undefined;
     };
-    return this.#unsettled.values().every((slot) => isRecorded(slot) || this.isComplete(slot));
+    const ownChunksOf = (slot: Slot) =>
+      this.#assigned(slot).filter((chunk) => this.#isOwn(slot, chunk));
+    return this.#unsettled
+      .values()
+      .every((slot) => isRecorded(slot) || this.isComplete(slot, ownChunksOf(slot)));
   }
 
   /** The nodes to read a committed chunk from: this one, its rack, and impaired or offline ones last. */
@@ -330,7 +333,7 @@ export class ChunkReplicas implements PartitionFeature {
       const chunk = assigned.get(file);
       if (chunk === undefined ? this.#canBeCommitted(slot, name) : state === "stored") continue;
       isSettled = false;
-      if (chunk !== undefined && state === "missing") this.#leaveIsr(slot);
+      if (chunk !== undefined && state === "missing") this.#leaveIsr(slot, chunk);
       if (state === "busy" || this.#env.now < retryAt) continue;
       const newer = lost.find((each) => compareIds(each, name) > 0);
       if (chunk === undefined && this.#keepFor(slot, newer)) continue;
@@ -342,11 +345,17 @@ export class ChunkReplicas implements PartitionFeature {
     return isSettled;
   }
 
-  /** The target of a reassignment is not in the ISR yet. */
-  #leaveIsr(slot: Slot): void {
+  /** False for a chunk that only a reassignment in progress gives to this node. The ISR ignores those. */
+  #isOwn(slot: Slot, chunk: Chunk): boolean {
+    const { image, settings } = this.#env;
+    const epochs = { ...image.epochsOf(slot), reassignment: null };
+    return replicasOf(epochs, chunk).includes(settings.nodeId);
+  }
+
+  #leaveIsr(slot: Slot, chunk: Chunk): void {
     const { image, settings } = this.#env;
     const node = settings.nodeId;
-    if (image.reassignmentOf(slot) === null && image.gaps.find(slot, node) === undefined)
+    if (image.gaps.find(slot, node) === undefined && this.#isOwn(slot, chunk))
       this.#host.isr.report(slot, { node, from: chunksOnly, epoch: 0 });
   }
 
