@@ -165,6 +165,42 @@ describe("producer state after a restart", () => {
   });
 });
 
+describe("batches after a rejected one", () => {
+  const [retry, gap] = [-ErrorCode.NOT_ENOUGH_REPLICAS, -ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER];
+  const produceAll = (node: ScriptedNode, sequences: number[]) =>
+    sequences.map((sequence) => produce(node, batchOf(7, sequence)));
+
+  /** Batch 0 is stored, and the others were rejected before the node loaded its producers. */
+  function withRejected(...sequences: number[]): ScriptedNode {
+    let node = withTopic();
+    produce(node, batchOf(7, 0));
+    node = node.powerCut();
+    for (const sequence of sequences)
+      node.node.broker.partitions.producers.onRejected(slot(0), 7, 0, sequence);
+    return node;
+  }
+
+  test("get a retriable error until it is retried", () => {
+    expect(produceAll(withRejected(1), [2, 3, 1, 2, 3, 5])).toEqual([retry, retry, 1, 2, 3, gap]);
+  });
+
+  test("also wait for a second rejected batch", () => {
+    expect(produceAll(withRejected(1, 2), [1, 3, 2, 3])).toEqual([1, retry, 2, 3]);
+  });
+
+  test("are out of order once the client has given up on it", () => {
+    expect(produceAll(withRejected(1), [2, 2, 2, 2])).toEqual([retry, retry, retry, gap]);
+  });
+
+  test("wait although the node did not know the partition then", () => {
+    const node = withTopic();
+    expect(produce(node, batchOf(7, 0), 1)).toBe(-ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+    const topics = [{ name: "t", count: 2, assignments: null }];
+    node.request("CreatePartitions", 3, { topics, timeoutMs: 1000, validateOnly: false });
+    expect([1, 0, 1].map((each) => produce(node, batchOf(7, each), 1))).toEqual([retry, 0, 1]);
+  });
+});
+
 describe("caches of a node with a small pool", () => {
   test("a batch does not overtake a rejected one that was evicted", () => {
     const node = withTopic({}, 3);
@@ -174,7 +210,7 @@ describe("caches of a node with a small pool", () => {
     expect([...producers.slots()]).toEqual([]);
     node.node.broker.budgets.state.capacity = mebibyte;
     const results = [6, 7, 5, 6, 7].map((sequence) => produce(node, batchOf(7, sequence)));
-    const retry = -ErrorCode.KAFKA_STORAGE_ERROR;
+    const retry = -ErrorCode.NOT_ENOUGH_REPLICAS;
     expect(results).toEqual([retry, retry, 0, 1, 2]);
     expect(produce(node, batchOf(8, 0))).toBe(3);
   });
@@ -292,7 +328,7 @@ describe("batches waiting for producer state", () => {
     node.store.headersStatus = "ok";
     node.tick(producerLoadRetryMs);
     // This batch was in flight when the first was rejected.
-    expect(produce(node, batchOf(9, 2))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(produce(node, batchOf(9, 2))).toBe(-ErrorCode.NOT_ENOUGH_REPLICAS);
     expect([0, 1, 2].map((sequence) => produce(node, batchOf(9, sequence)))).toEqual([4, 5, 6]);
   });
 
@@ -315,7 +351,7 @@ describe("batches waiting for producer state", () => {
     node.store.failsOpens = true;
     expect(produce(node, batchOf(9, 0))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     node.store.failsOpens = false;
-    expect(produce(node, batchOf(9, 1))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(produce(node, batchOf(9, 1))).toBe(-ErrorCode.NOT_ENOUGH_REPLICAS);
     expect([0, 1].map((sequence) => produce(node, batchOf(9, sequence)))).toEqual([0, 1]);
   });
 

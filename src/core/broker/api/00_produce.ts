@@ -8,7 +8,14 @@ import type { ProduceRequest, ProduceResponse } from "../../../../proto/kafka/00
 import { f64At } from "../../../base/arrays.ts";
 import { BatchSummary, summaryStride } from "../../../contracts/log/batch_summary.ts";
 import { diskFullMessage, ErrorCode } from "../../../base/error_code.ts";
-import { none, noTopicId, type Offset, type PartitionIndex, type Slot } from "../../../base/ids.ts";
+import {
+  type None,
+  none,
+  noTopicId,
+  type Offset,
+  type PartitionIndex,
+  type Slot,
+} from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import {
@@ -78,6 +85,7 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
       }
       if (topic === undefined) {
         result.errorCode = byId ? ErrorCode.UNKNOWN_TOPIC_ID : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
+        if (records !== null) reserveSequenceOf(broker, none, call.summaries, summaryAt);
         continue;
       }
       // Kafka rejects this too. Each producer would need a verification of its own.
@@ -132,7 +140,10 @@ function planPartition(
   at: number,
 ): void {
   const slot = topic.slots[result.index] as Slot | undefined; // proof: a slot of the image
-  if (slot === undefined) return reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
+  if (slot === undefined) {
+    if (records !== null) reserveSequenceOf(broker, none, summaries, at);
+    return reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
+  }
   const replicationFactor = broker.image.placementOf(slot).table.width;
   const isValid =
     validateRequest(pending, topic, replicationFactor, result, records, summaries, at) &&
@@ -210,6 +221,7 @@ function planPartition(
 /** An estimate of what a waiting batch keeps of its request after a disconnect. */
 const waitingRequestBytes = 1024;
 
+const deferredMessage = "an earlier batch of this producer must be retried first";
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
 
 const retriableAdmissionErrors: readonly number[] = [
@@ -262,21 +274,23 @@ function appendBatch(
   const count = f64At(summaries, at + BatchSummary.lastOffsetDelta) + 1;
   const isMirrored = isMirroredBatch(summaries, at);
   const producerId = f64At(summaries, at + BatchSummary.producerId);
+  const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
+  const sequence = f64At(summaries, at + BatchSummary.baseSequence);
   const inTransaction = isTransactional(summaries, at);
   const waiter = new PendingBatch(broker, pending, result, summaries, at);
   if (producerId >= 0) {
     const { producers } = broker.partitions;
     const table = producers.tableOf(slot);
-    const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
-    const sequence = f64At(summaries, at + BatchSummary.baseSequence);
     const startsAtZero = inTransaction && pending.version >= addsPartitionSince;
     const outcome = table.validate(producerId, epoch, sequence, count, startsAtZero);
+    const isValid = outcome.kind === "append";
+    const isNew = isValid || outcome.kind === "out-of-order";
+    if (isNew && producers.defer(slot, producerId, epoch, sequence, isValid))
+      return broker.partitions.disk.isWritable
+        ? reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, deferredMessage)
+        : reject(result, ErrorCode.KAFKA_STORAGE_ERROR, diskFullMessage);
     switch (outcome.kind) {
       case "append":
-        if (!producers.admitSequence(slot, producerId, epoch, sequence)) {
-          const message = "an earlier batch of this producer must be retried first";
-          return reject(result, ErrorCode.KAFKA_STORAGE_ERROR, storageMessage(broker, message));
-        }
         if (inTransaction || !table.isInTransaction(producerId)) break;
         return reject(
           result,
@@ -347,12 +361,12 @@ function appendBatch(
   );
   if (producerId >= 0) {
     const table = broker.partitions.producers.tableOf(slot);
-    broker.partitions.producers.onAccepted(slot, producerId);
+    broker.partitions.producers.onAccepted(slot, producerId, epoch, sequence);
     if (inTransaction) table.transactions.recordBatch(producerId, base, broker.wall);
     table.recordBatch(
       producerId,
-      f64At(summaries, at + BatchSummary.producerEpoch),
-      f64At(summaries, at + BatchSummary.baseSequence),
+      epoch,
+      sequence,
       count,
       base,
       timestamp,
@@ -411,7 +425,12 @@ function rejectIfStillLeader(
   });
 }
 
-function reserveSequenceOf(broker: Broker, slot: Slot, summaries: Float64Array, at: number): void {
+function reserveSequenceOf(
+  broker: Broker,
+  slot: Slot | None,
+  summaries: Float64Array,
+  at: number,
+): void {
   const producerId = f64At(summaries, at + BatchSummary.producerId);
   const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
   reserveSequence(

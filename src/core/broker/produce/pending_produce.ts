@@ -315,7 +315,7 @@ export function reject(result: PartitionResult, code: number, message: string | 
  */
 export function reserveSequence(
   broker: Broker,
-  slot: Slot,
+  slot: Slot | None,
   producerId: number,
   epoch: number,
   sequence: number,

@@ -15,6 +15,8 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import {
   keyedProducerIdMin,
   type LeaderEpoch,
+  type None,
+  none,
   type Offset,
   type Slot,
   type TopicId,
@@ -254,26 +256,34 @@ export class ProducerStates implements PartitionFeature {
   }
 
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
-  onRejected(slot: Slot, producerId: number, epoch: number, sequence: number): void {
+  onRejected(slot: Slot | None, producerId: number, epoch: number, sequence: number): void {
     // The partitions of a deleted topic reject their pending batches.
-    if (this.#env.image.slotTopic(slot) === undefined) return;
+    if (slot !== none && this.#env.image.slotTopic(slot) === undefined) return;
     this.#rejected.record(slot, producerId, epoch, sequence, this.#env.wall);
   }
 
   /**
-   * Returns false if a batch with a valid sequence must be rejected, because it may overtake the retry
-   * of an earlier one. Requires `isLoaded`.
+   * Returns true if a batch must get a retriable error, because it may be ahead of the retry of an
+   * earlier one. `isValid` is the table's verdict on its sequence. Requires `isLoaded`.
    */
-  admitSequence(slot: Slot, producerId: number, epoch: number, sequence: number): boolean {
-    if (!this.#rejected.mayOvertake(slot, producerId, epoch, sequence)) return true;
-    if (this.tableOf(slot).hasBatches(producerId)) return true;
+  defer(
+    slot: Slot,
+    producerId: number,
+    epoch: number,
+    sequence: number,
+    isValid: boolean,
+  ): boolean {
+    if (!this.#rejected.mayOvertake(slot, producerId, epoch, sequence)) return false;
+    // An idempotency key has only one batch.
+    if (producerId >= keyedProducerIdMin) return false;
+    if (isValid && this.tableOf(slot).hasBatches(producerId)) return false;
     this.#rejected.recordOvertaking(slot, producerId, epoch, sequence, this.#env.wall);
-    return false;
+    return true;
   }
 
   /** Call after appending a client's idempotent batch. */
-  onAccepted(slot: Slot, producerId: number): void {
-    this.#rejected.delete(slot, producerId);
+  onAccepted(slot: Slot, producerId: number, epoch: number, sequence: number): void {
+    this.#rejected.onAccepted(slot, producerId, epoch, sequence);
   }
 
   /** Call after each append, once the table reflects it. Writes a snapshot when one is due. */
@@ -416,7 +426,6 @@ export class ProducerStates implements PartitionFeature {
     this.#retryAt.delete(slot);
     // The snapshot saves the next load this replay, and reaches replicas that missed the last one.
     this.schedule.onChange(slot, 0, this.#env.now);
-    this.#rejected.deleteIf(slot, (producerId) => table.hasBatches(producerId));
     if (!table.isEmpty) this.#addTable(slot, table);
     this.#isLoaded[slot] = 1;
     this.#release(slot, ErrorCode.NONE, ErrorCode.NONE);

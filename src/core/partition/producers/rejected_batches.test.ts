@@ -19,7 +19,7 @@ describe("partition: rejected batches", () => {
     expect(rejected.mayOvertake(first, 7, 3, 0)).toBe(false);
     expect(rejected.mayOvertake(first, 8, 3, 1)).toBe(false);
     expect(rejected.mayOvertake(second, 7, 3, 1)).toBe(false);
-    rejected.delete(first, 7);
+    rejected.onAccepted(first, 7, 3, 0);
     expect([rejected.size, rejected.mayOvertake(first, 7, 3, 1)]).toEqual([0, false]);
   });
 
@@ -32,7 +32,7 @@ describe("partition: rejected batches", () => {
         const mustWait = rejected.mayOvertake(first, id, 0, 7);
         if (mustWait) rejected.recordOvertaking(first, id, 0, 7, wall);
         expect(rejected.mayOvertake(first, id, 0, 8)).toBe(true);
-        if (!mustWait) rejected.delete(first, id);
+        if (!mustWait) rejected.onAccepted(first, id, 0, 7);
         return mustWait;
       });
     expect(waiting).toEqual([]);
