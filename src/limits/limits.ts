@@ -243,6 +243,8 @@ export const producerSnapshotIntervalBytes = 8 * 1024 * 1024;
 export const producerSnapshotIntervalRatio = 50;
 /** A partition that has grown less gets its snapshot after this time, which bounds a node's replay. */
 export const producerSnapshotDelayMs = 10_000;
+/** DeleteRecords and retention wait this long for a producer snapshot, and then go ahead. */
+export const trimSnapshotWaitMsMax = 3000;
 /**
  * A replica's caches of producer snapshots and batch headers, for `scaleToLimit`. They hold 1,000
  * partitions of 200 producers, and ten seconds of 19,000 batches per second. The disk has the rest.

@@ -408,10 +408,10 @@ export class Store {
   }
 
   /**
-   * Stages producer state as of offset `at`, or drops it if there is no space: the store can take
+   * Stages producer state as of offset `at`, or returns false if there is no space: the store can take
    * credit back, and a leader can load the state from an older snapshot. `poll` reports failures.
    */
-  writeProducerSnapshot(stream: number, at: Offset, state: Uint8Array): void {
+  writeProducerSnapshot(stream: number, at: Offset, state: Uint8Array): boolean {
     const status = this.#library.pyralog_producer_snapshot(
       this.handle,
       u32(stream),
@@ -420,7 +420,7 @@ export class Store {
       state,
       this.#out,
     );
-    this.#assertWriteStatus(status);
+    return this.#stagedPosition(status) !== null;
   }
 
   /** Advances the log start offset. Returns false if there is no space. The caller retries. */

@@ -331,9 +331,9 @@ export interface DiskEffects {
   readonly replicas: ReplicaEffects;
   /**
    * Stages the producer state after all batches below `at`. Uses disk credit but no offset, and
-   * does not trigger a sync.
+   * does not trigger a sync. Returns false if there is no space.
    */
-  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void;
+  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): boolean;
   /** Completed by `producer-snapshot-read`. At most one per partition may be in flight. */
   readProducerSnapshot(slot: Slot): void;
   /**

@@ -83,6 +83,7 @@ export {
   catchUpLevel,
   featureLevelMax,
   featureLevelMin,
+  trimSnapshotLevel,
   featureName,
 } from "./plan/plan_features.ts";
 export {

@@ -59,6 +59,7 @@ import { ProducerStates } from "./producers/producer_state.ts";
 import { ProducerStateSource } from "./producers/producer_state_source.ts";
 import type { RecentHeaders } from "./producers/recent_headers.ts";
 import { SnapshotPulls } from "./producers/snapshot_pulls.ts";
+import { TrimBarrier } from "./producers/trim_barrier.ts";
 import { Reads } from "./reads/reads.ts";
 import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
@@ -114,6 +115,7 @@ export class Partitions {
   readonly streams: StreamStates;
   readonly roles: Roles;
   readonly producers: ProducerStates;
+  readonly trimBarrier: TrimBarrier;
   readonly recentHeaders: RecentHeaders;
   readonly transactions: PartitionTransactions;
   readonly reads: Reads;
@@ -161,7 +163,6 @@ export class Partitions {
     this.unclean = new UncleanElections(env);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
     this.#host = new ReplicationHost(env, peers, this.disk, this.streams, this.isr);
-    this.#trims = new TrimProposals(env);
     this.#backlog = new StoreBacklog(env, this.disk);
 
     const { features } = this;
@@ -186,6 +187,8 @@ export class Partitions {
     this.#loader = features.register(new ProducerLoader(env, peers, prefix));
     this.#pulls = features.register(new SnapshotPulls(env, peers, this.#source));
     this.producers = features.register(new ProducerStates(env, this, this.#loader));
+    this.trimBarrier = features.register(new TrimBarrier(env, this));
+    this.#trims = new TrimProposals(env, this.trimBarrier);
     const uploader = features.register(new Uploader(env, bucket, this));
     this.sizes = features.register(new ReplicaSizes(env, peers, this));
     this.remote = features.register(new RemoteStorage(env, bucket, uploader, this.sizes));
@@ -391,6 +394,7 @@ export class Partitions {
         this.disk.credit = input.credit;
         this.disk.written = input.written;
         this.#progress = input;
+        this.#source.onDiskProgress(input.durable);
         this.roles.replicator?.onDiskProgress(input.written, input.durable, this.#host);
         return this.#backlog.drain(this.#receive);
       case "disk-state":

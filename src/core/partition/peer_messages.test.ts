@@ -169,6 +169,8 @@ const examples: readonly AnyMessage[] = [
   { kind: "lookup-response", slot, request, isConclusive: true, isProven: true, batch: bytes },
   { kind: "catch-up-request", slot, epoch, plannedTo: base, version: 89, incarnation },
   { kind: "catch-up-response", slot, epoch, target: end, version: 89, incarnation },
+  { kind: "snapshot-sync-request", slot, request, epoch, at: base, state: bytes },
+  { kind: "snapshot-sync-response", slot, request, isDurable: true },
 ];
 
 test("peer messages: the bytes are those of the previous release", () => {

@@ -102,6 +102,12 @@ export const messageTables = {
     fields: { request, isConclusive: flag, next: offsetAt(32), headers: payload },
   },
 
+  // trim_barrier.ts
+  /** Like `producer-snapshot`, but the replica responds once it has synced the snapshot. */
+  "snapshot-sync-request": { type: 50, fields: { request, ...snapshot } },
+  /** `isDurable` is false if the disk is full. */
+  "snapshot-sync-response": { type: 51, fields: { request, isDurable: flag } },
+
   // time_lookups.ts
   /** `ownerHash` lets the replica serve clients in round robin. */
   "lookup-request": {

@@ -219,8 +219,9 @@ export class DataThread implements Effects {
     return this.store.fence(...args);
   }
 
-  appendProducerSnapshot(...args: Parameters<LogStore["writeProducerSnapshot"]>): void {
+  appendProducerSnapshot(...args: Parameters<LogStore["writeProducerSnapshot"]>): boolean {
     this.store.writeProducerSnapshot(...args);
+    return true;
   }
 
   truncate(...args: Parameters<LogStore["truncate"]>): void {

@@ -76,7 +76,8 @@ function handle(broker: Broker, call: DeleteCall): void {
     pending += 1;
     broker.partitions.whenOpen(slotOf(job), (code) => {
       job.code = code === ErrorCode.NONE ? validate(broker, job) : code;
-      if (job.code === ErrorCode.NONE) findBatch(broker, call, job, finishOne);
+      if (job.code === ErrorCode.NONE)
+        findBatch(broker, call, job, () => awaitSnapshot(broker, job, finishOne));
       else finishOne();
     });
   }
@@ -108,6 +109,15 @@ function findBatch(broker: Broker, call: DeleteCall, job: Job, done: () => void)
       if (broker.image.slotTopic(slot) !== job.topicMetadata) return finish([]);
       partitions.reads.read([{ slot, offset: job.to, limit, bytesMax: 1 }], 1, finish, call);
     },
+  });
+}
+
+function awaitSnapshot({ image, partitions }: Broker, job: Job, done: () => void): void {
+  const slot = slotOf(job);
+  if (job.code !== ErrorCode.NONE || image.slotTopic(slot) !== job.topicMetadata) return done();
+  partitions.trimBarrier.wait(slot, job.to, (code) => {
+    job.code = code;
+    done();
   });
 }
 

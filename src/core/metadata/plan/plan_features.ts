@@ -22,6 +22,8 @@ export const featureLevelMin = 5;
  * Below this one, a prefix folds no epochs (ADR 43) and a reassignment moves no single ones (ADR 97).
  */
 export const epochRulesLevel = 3;
+/** From this level, a trim waits for a producer snapshot, which can name skipped offsets (ADR 14). */
+export const trimSnapshotLevel = 6;
 
 /** From this level, repair works on offsets, and a restarted node proves its replicas (ADR 40). */
 export const catchUpLevel = 6;

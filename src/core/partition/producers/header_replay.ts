@@ -20,7 +20,7 @@ import {
 } from "../../../wire/batch.ts";
 import { readMarker } from "../../../wire/markers.ts";
 import { isOrphan } from "../coverage.ts";
-import type { ProducerTable } from "./producers.ts";
+import { ProducerTable } from "./producers.ts";
 
 /** The headers that one step applies, for all loads. A page has about half as many. */
 export const headersPerStepMax = 32_768;
@@ -43,6 +43,8 @@ export class HeaderReplay {
   replayedTo: number;
   /** The initial state and the received headers cover every retained offset below this one. */
   contiguousTo: number;
+  /** Batches below this offset were deleted or lost before the replay saw them. 0 if none were. */
+  skippedTo = 0;
   /** The offsets of received headers that `contiguousTo` has not reached. New ranges may overlap. */
   #ranges: { readonly base: number; end: number }[] = [];
   /** Headers with a producer id at or above `replayedTo`, by base offset. */
@@ -79,6 +81,8 @@ export class HeaderReplay {
 
   /** Advances to the first offset in [tailStart, limit) for which no replica has sent a header. */
   advanceToGap(tailStart: number, limit: number): void {
+    if (Math.min(tailStart, limit) > this.contiguousTo)
+      this.skippedTo = Math.max(this.skippedTo, Math.min(tailStart, limit));
     let next = Math.max(this.contiguousTo, tailStart);
     const merged: { base: number; end: number }[] = [];
     for (const { base, end } of this.#ranges.toSorted((a, b) => a.base - b.base)) {
@@ -96,6 +100,7 @@ export class HeaderReplay {
   /** Declares that no further header below `to` is awaited. */
   advanceTo(to: number): void {
     if (to <= this.replayedTo) return;
+    if (to > this.contiguousTo) this.skippedTo = to;
     const ready: [number, DataView][] = [];
     this.#buffered.forEach((header, base) => base < to && ready.push([base, header]));
     for (const [base, header] of ready.sort(([a], [b]) => a - b)) {
@@ -112,6 +117,19 @@ export class HeaderReplay {
   skipTrimmed(tailStart: number): void {
     this.advanceTo(tailStart);
     this.#backlog.push("trimmed");
+  }
+
+  /**
+   * Returns the replay that continues from a chunk's state at `end`, which is null if it is lost. That
+   * state was built from the log, so it may lack the batches below `logStart`.
+   */
+  continueFrom(table: ProducerTable | null, end: number, logStart: number): HeaderReplay {
+    const next = new HeaderReplay(table ?? new ProducerTable(), end);
+    next.table.inheritDeleted(this.table, logStart);
+    const isComplete = this.skippedTo === 0 && this.replayedTo >= logStart && !this.hasBacklog;
+    if (table === null) next.skippedTo = end;
+    else if (!isComplete) next.skippedTo = logStart;
+    return next;
   }
 
   /** Applies the backlog with the work of at most `headersMax` headers, and returns what is left of it. */

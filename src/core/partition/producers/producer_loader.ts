@@ -368,7 +368,7 @@ export class ProducerLoader implements PartitionFeature {
       const because = "the last chunk is corrupt or lost on every replica";
       if (table === null)
         logPartition(this.#env, slot, "error", "producers-incomplete", { because });
-      load.replay = new HeaderReplay(table ?? new ProducerTable(), end);
+      load.replay = load.replay.continueFrom(table, end, this.#env.image.logStartOf(slot));
       this.#backlogged.delete(load);
       for (const node of load.replicas.keys()) endAttempt(load, node);
       load.request.send();
@@ -416,6 +416,7 @@ export class ProducerLoader implements PartitionFeature {
     if (hasMoved(load.epochs, this.#env.image.epochsOf(slot)))
       return this.load(slot, limit, caller);
     this.cancel(slot);
+    load.replay.table.markSkipped(load.replay.skippedTo, this.#env.wall);
     caller.done(isOk ? load.replay.table : null);
   }
 }

@@ -29,11 +29,13 @@ import {
   producerSnapshotIntervalBytes,
   producerSnapshotIntervalRatio,
 } from "../../../limits/limits.ts";
+import { trimSnapshotLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
 import { cellBytes, rowBytes } from "./producer_rows.ts";
+import type { Snapshot } from "./producer_state_source.ts";
 import { ProducerTable } from "./producers.ts";
 import { clientBackoffMsMax, RejectedBatches } from "./rejected_batches.ts";
 import { SnapshotSchedule } from "./snapshot_schedule.ts";
@@ -276,7 +278,7 @@ export class ProducerStates implements PartitionFeature {
     if (!this.#rejected.mayOvertake(slot, producerId, epoch, sequence)) return false;
     // An idempotency key has only one batch.
     if (producerId >= keyedProducerIdMin) return false;
-    if (isValid && this.tableOf(slot).hasBatches(producerId)) return false;
+    if (isValid && this.tableOf(slot).hasLastBatch(producerId)) return false;
     this.#rejected.recordOvertaking(slot, producerId, epoch, sequence, this.#env.wall);
     return true;
   }
@@ -293,34 +295,53 @@ export class ProducerStates implements PartitionFeature {
     table.bytesSinceSnapshot += bytes;
     const { bytes: bytesMin, times } = this.snapshotInterval;
     if (table.bytesSinceSnapshot >= Math.max(bytesMin, times * table.snapshotBytesMax))
-      this.#writeSnapshot(slot, table);
+      this.writeSnapshot(slot);
   }
 
-  /** Sends the state at the log end to the copyset of that offset, once it is committed. Best effort. */
-  #writeSnapshot(slot: Slot, table = this.#tables.get(slot) ?? new ProducerTable()): void {
+  /** Best effort. Requires `isLoaded`. */
+  writeSnapshot(slot: Slot): void {
+    this.takeSnapshot(slot, (snapshot) => this.sendSnapshot(slot, snapshot));
+  }
+
+  /** `then` gets the state at the current log end, if and when that is committed. Requires `isLoaded`. */
+  takeSnapshot(slot: Slot, then: (snapshot: Snapshot) => void): void {
+    const table = this.#tables.get(slot) ?? new ProducerTable();
     table.bytesSinceSnapshot = 0;
-    const [at, state] = [this.#logs.endOf(slot), table.snapshot()];
+    const at = this.#logs.endOf(slot);
+    const state = table.snapshot(this.#env.image.featureLevel >= trimSnapshotLevel);
     this.schedule.onSnapshot(slot, state.byteLength);
-    const committed = (): void => {
-      const epoch = this.#logs.epochOf(slot);
-      for (const to of copysetAt(this.#env.image.placementOf(slot), at))
-        this.#logs.peers.send(to, { kind: "producer-snapshot", slot, epoch, at, state });
-    };
+    const committed = (): void => then({ epoch: this.#logs.epochOf(slot), at, state });
     if (at === this.#logs.highWatermarkOf(slot)) committed();
     else if (this.#logs.isOpen(slot))
       this.#logs.whenCommitted(slot, at, { committed, failed: () => {} });
   }
 
+  sendSnapshot(slot: Slot, snapshot: Snapshot): void {
+    for (const to of copysetAt(this.#env.image.placementOf(slot), snapshot.at))
+      this.#logs.peers.send(to, { kind: "producer-snapshot", slot, ...snapshot });
+  }
+
   readonly #onSnapshotDue = (slot: Slot): void => {
-    if (this.isLoaded(slot)) return this.#writeSnapshot(slot);
+    if (this.isLoaded(slot)) return this.writeSnapshot(slot);
     this.schedule.onSnapshot(slot, 0);
-    if (this.#canPreload) this.#load(slot, false);
+    this.loadIfCheap(slot);
   };
+
+  /** Loads the state, unless that would replay a long log. Returns false while too many loads run. */
+  loadIfCheap(slot: Slot): boolean {
+    if (this.isLoaded(slot)) return true;
+    if (this.#canPreload) this.#load(slot, false);
+    return this.isLoading(slot);
+  }
+
+  isLoading(slot: Slot): boolean {
+    return this.#loads.has(slot);
+  }
 
   /** Call before a clean stop, so that the next load has nothing to replay. */
   writeSnapshots(): void {
     for (const slot of this.schedule.changedAt.keys())
-      if (this.isLoaded(slot)) this.#writeSnapshot(slot);
+      if (this.isLoaded(slot)) this.writeSnapshot(slot);
   }
 
   /** Preloads may wait for offline replicas, so they use at most half of the concurrent loads. */
@@ -338,7 +359,7 @@ export class ProducerStates implements PartitionFeature {
   onLeadershipLost(slot: Slot, code: number): void {
     const hasChanged = this.schedule.changedAt.delete(slot);
     // A replica in conflict is no longer stored, and its state describes another log.
-    if (hasChanged && this.isLoaded(slot) && this.#logs.isStored(slot)) this.#writeSnapshot(slot);
+    if (hasChanged && this.isLoaded(slot) && this.#logs.isStored(slot)) this.writeSnapshot(slot);
     this.#isLoaded[slot] = 0;
     this.#retryAt.delete(slot);
     this.#removeTable(slot);

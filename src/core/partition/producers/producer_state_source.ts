@@ -19,7 +19,7 @@ import type { RecentHeaders } from "./recent_headers.ts";
 import { scaleToLimit } from "../../../limits/memory_plan.ts";
 import { RequestQueue } from "./request_queue.ts";
 
-type Snapshot = Pick<MessageOf<"producer-snapshot">, "epoch" | "at" | "state">;
+export type Snapshot = Pick<MessageOf<"producer-snapshot">, "epoch" | "at" | "state">;
 
 interface LocalReplica {
   readonly disk: DiskCredit;
@@ -41,6 +41,7 @@ export const readFailed = offset(0);
 export class ProducerStateSource implements PartitionFeature {
   readonly messages: MessageHandlers = {
     "producer-snapshot": (_, message) => this.store(message),
+    "snapshot-sync-request": (from, message) => this.#sync(from, message),
     "snapshot-request": (from, message) => {
       const cached = this.#snapshots.get(message.slot);
       if (cached === undefined) this.#snapshotReads.add(from, message);
@@ -74,6 +75,8 @@ export class ProducerStateSource implements PartitionFeature {
   /** The newest snapshots, least recently written first. */
   readonly #snapshots = new Map<Slot, Snapshot>();
   #snapshotBytes = 0;
+  /** The last `snapshot-sync-request` of each partition, until the log is durable up to `position`. */
+  readonly #syncs = new Map<Slot, { from: NodeId; request: number; position: number }>();
 
   constructor(env: Environment, peers: PeerChannel, replica: LocalReplica, prefix: PrefixReads) {
     this.#env = env;
@@ -95,6 +98,7 @@ export class ProducerStateSource implements PartitionFeature {
 
   onRemoved(slot: Slot): void {
     this.#evict(slot);
+    this.#syncs.delete(slot);
     this.#snapshotReads.remove(slot);
     this.#headerReads.remove(slot);
   }
@@ -104,15 +108,48 @@ export class ProducerStateSource implements PartitionFeature {
   }
 
   /** Best effort. A delayed snapshot does not replace a newer one. */
-  store({ slot, epoch, at, state }: Snapshot & { readonly slot: Slot }): void {
+  store(snapshot: Snapshot & { readonly slot: Slot }): void {
+    if (this.#newestOf(snapshot.slot, snapshot) === snapshot) this.#stage(snapshot.slot, snapshot);
+  }
+
+  #newestOf(slot: Slot, snapshot: Snapshot): Snapshot {
+    const { epoch, at } = snapshot;
     const cached = this.#snapshots.get(slot) ?? noSnapshot;
-    if (epoch < cached.epoch || (epoch === cached.epoch && at < cached.at)) return;
+    return epoch < cached.epoch || (epoch === cached.epoch && at < cached.at) ? cached : snapshot;
+  }
+
+  /** Returns false if the store has no room for it now. */
+  #stage(slot: Slot, { epoch, at, state }: Snapshot): boolean {
     this.#cache(slot, { epoch, at, state });
     const bytes = new Uint8Array(epochBytes + state.byteLength);
     viewOf(bytes).setUint32(0, epoch, true);
     bytes.set(state, epochBytes);
-    if (this.#replica.disk.take(bytes.byteLength + producerSnapshotHeaderBytes))
-      this.#env.effects.disk.appendProducerSnapshot(slot, at, bytes);
+    return (
+      this.#replica.disk.take(bytes.byteLength + producerSnapshotHeaderBytes) &&
+      this.#env.effects.disk.appendProducerSnapshot(slot, at, bytes)
+    );
+  }
+
+  /** While the staging ring is full, this leaves it to the leader to resend. */
+  #sync(from: NodeId, message: MessageOf<"snapshot-sync-request">): void {
+    const { slot, request } = message;
+    if (this.#syncs.get(slot)?.request === request) return;
+    const isStaged = this.#stage(slot, this.#newestOf(slot, message));
+    // The lowest fence changes nothing, but the store syncs it with everything before it.
+    const position = isStaged ? this.#env.effects.disk.replicas.fence(slot, leaderEpoch(0)) : null;
+    if (position !== null) this.#syncs.set(slot, { from, request, position });
+    else if (!this.#replica.disk.isWritable)
+      this.#peers.send(from, { kind: "snapshot-sync-response", slot, request, isDurable: false });
+  }
+
+  /** `durable` is a log position. */
+  onDiskProgress(durable: number): void {
+    if (this.#syncs.size === 0) return;
+    for (const [slot, { from, request, position }] of this.#syncs) {
+      if (position > durable) continue;
+      this.#syncs.delete(slot);
+      this.#peers.send(from, { kind: "snapshot-sync-response", slot, request, isDurable: true });
+    }
   }
 
   /** A local partition loads its state only after a restart, when the cache is empty anyway. */

@@ -2,18 +2,20 @@
 // and last five batches, so a retry gets its original offset and a sequence gap is rejected. Each
 // producer has a row (producer_rows.ts) until it expires; only idempotency keys are evicted earlier.
 //
-// An unknown producer may start at any sequence, with the exception in rejected_batches.ts.
+// An unknown producer may start at any sequence, with the exception in rejected_batches.ts. One whose
+// last batches may have been deleted unseen may continue at any later sequence; see `markSkipped`.
 //
 // Snapshot format, little-endian:
 //
 //    0 version uint16 (1)     then per producer, keys last and oldest first:
-//    2 zero uint16             0 producer id float64     20 per batch kept, oldest first:
+//    2 flags uint16            0 producer id float64     20 per batch kept, oldest first:
 //    4 producers uint32        8 last seen float64          0 base offset float64
 //                             16 epoch int16                8 highest timestamp float64
 //                             18 batches kept uint16       16 first sequence int32
 //                                                          20 records uint32
 //
 // In version 2 a producer may have no batches, and the transaction index follows the producers.
+// With flag 1, the snapshot ends with the offset and time of `markSkipped`, as two float64.
 // Any other version or a malformed snapshot is ignored, and state is rebuilt from batch headers.
 
 import { elementAt } from "../../../base/arrays.ts";
@@ -54,6 +56,8 @@ const sequenceModulus = 2147483648;
 
 const SnapshotVersion = { idempotent: 1, transactional: 2 } as const;
 const snapshotHeaderBytes = 8;
+const skippedFlag = 1;
+const skippedBytes = 16;
 const producerBytes = 20;
 const batchBytes = 24;
 /** Decoding this many producers takes a few ms. */
@@ -100,6 +104,7 @@ export class ProducerTable {
   bytesSinceSnapshot = 0;
 
   #transactions: TransactionIndex | null = null;
+  #skipped: { readonly to: number; readonly wall: number } | null = null;
 
   /** Created on first use. */
   get transactions(): TransactionIndex {
@@ -163,10 +168,62 @@ export class ProducerTable {
     return row === noCell ? -1 : this.#rows.narrow(row, Narrow.coordinatorEpoch);
   }
 
-  /** Whether a batch of the producer's current epoch is known. */
-  hasBatches(producerId: number): boolean {
+  /** Whether the last batch of the producer's current epoch is known for certain. */
+  hasLastBatch(producerId: number): boolean {
     const row = this.#rows.find(producerId);
-    return row !== noCell && this.#rows.linkOf(row) !== noCell;
+    const newest = row === noCell ? noCell : this.#rows.linkOf(row);
+    return newest !== noCell && !this.#mayHaveSkippedAfter(newest);
+  }
+
+  /**
+   * Records that the table lacks some batches below offset `to`. Their producers have skipped no
+   * sequence, so a gap proves nothing until a producer has a later batch. The mark expires like a
+   * producer that was last active at `wall`.
+   */
+  markSkipped(to: number, wall: number): void {
+    if (to > (this.#skipped?.to ?? 0)) this.#skipped = { to, wall };
+  }
+
+  #mayHaveSkippedAfter(batch: number): boolean {
+    if (this.#skipped === null) return false;
+    return batch === noCell || this.#rows.wide(batch, Wide.baseOffset) < this.#skipped.to;
+  }
+
+  /** Adds the batches of Kafka producers below `logStart` that only `older` has. */
+  inheritDeleted(older: ProducerTable, logStart: number): void {
+    this.#skipped = older.#skipped;
+    if (logStart === 0) return;
+    for (let position = 0; position < older.count - older.#keyed.size; position += 1) {
+      const from = older.#rows.rowAt(position);
+      const [id, epoch] = [older.#rows.wide(from, Wide.id), older.#rows.narrow(from, Narrow.epoch)];
+      const row = this.#rows.find(id);
+      const own = row === noCell ? [] : this.#batchesOf(row);
+      const deleted = older
+        .#batchesOf(from)
+        .filter(({ base }) => base < logStart && !own.some((each) => each.base === base));
+      if (deleted.length === 0 || epoch < this.epochOf(id)) continue;
+      const batches = epoch === this.epochOf(id) ? [...own, ...deleted] : deleted;
+      const lastSeen = Math.max(
+        older.#rows.wide(from, Wide.lastSeen),
+        row === noCell ? 0 : this.#rows.wide(row, Wide.lastSeen),
+      );
+      if (row !== noCell) this.#dropBatches(row);
+      for (const { sequence, count, base, timestamp } of batches.sort((a, b) => a.base - b.base))
+        this.recordBatch(id, epoch, sequence, count, base, timestamp, lastSeen);
+    }
+  }
+
+  #batchesOf(row: number) {
+    const rows = this.#rows;
+    const batches = [];
+    for (let batch = rows.linkOf(row); batch !== noCell; batch = rows.linkOf(batch))
+      batches.push({
+        sequence: rows.narrow(batch, Narrow.firstSequence),
+        count: this.#recordCount(batch),
+        base: rows.wide(batch, Wide.baseOffset),
+        timestamp: rows.wide(batch, Wide.timestamp),
+      });
+    return batches;
   }
 
   /** The Kafka producers, as in a DescribeProducers response (KIP-664). */
@@ -218,9 +275,9 @@ export class ProducerTable {
     return this.#transactions?.aborted.length ?? 0;
   }
 
-  /** Whether there are no producers or aborted transactions. */
+  /** Whether there are no producers, aborted transactions or skipped offsets. */
   get isEmpty(): boolean {
-    return this.count === 0 && (this.#transactions?.isEmpty ?? true);
+    return this.count === 0 && this.#skipped === null && (this.#transactions?.isEmpty ?? true);
   }
 
   /**
@@ -240,7 +297,7 @@ export class ProducerTable {
     const newest = row === noCell ? noCell : rows.linkOf(row);
     if (epoch < known) return fenced;
     if (epoch > known || (startsAtZero && newest === noCell))
-      return firstSequence === 0 ? append : outOfOrder;
+      return firstSequence === 0 || this.#mayHaveSkippedAfter(newest) ? append : outOfOrder;
     // A producer may be known only from a marker, because retention has removed its batches.
     if (newest === noCell) return append;
     for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) {
@@ -250,7 +307,10 @@ export class ProducerTable {
       const timestamp = rows.wide(batch, Wide.timestamp);
       return { kind: "duplicate", baseOffset, lastOffset: baseOffset + count - 1, timestamp };
     }
-    return isNextSequence(this.#lastSequence(newest), firstSequence) ? append : outOfOrder;
+    const last = this.#lastSequence(newest);
+    if (isNextSequence(last, firstSequence)) return append;
+    const mayJump = producerId < keyedProducerIdMin && this.#mayHaveSkippedAfter(newest);
+    return mayJump && isSequenceAfter(last, firstSequence) ? append : outOfOrder;
   }
 
   /**
@@ -399,6 +459,7 @@ export class ProducerTable {
   expire(wall: number): void {
     const rows = this.#rows;
     const kept: number[] = [];
+    if (this.#skipped !== null && this.#skipped.wall < wall) this.#skipped = null;
     this.#oldest = null;
     for (let position = 0; position < rows.count; position += 1) {
       const row = rows.rowAt(position);
@@ -416,7 +477,20 @@ export class ProducerTable {
     return snapshotHeaderBytes + rowsBytes + (this.#transactions?.encodedBytes(this.count) ?? 0);
   }
 
-  snapshot(): Uint8Array {
+  /** Nodes below `trimSnapshotLevel` cannot read a snapshot that `includesSkipped`. */
+  snapshot(includesSkipped = false): Uint8Array {
+    const state = this.#encode();
+    if (this.#skipped === null || !includesSkipped) return state;
+    const bytes = new Uint8Array(state.byteLength + skippedBytes);
+    const view = new DataView(bytes.buffer);
+    bytes.set(state);
+    view.setUint16(2, skippedFlag, true);
+    view.setFloat64(state.byteLength, this.#skipped.to, true);
+    view.setFloat64(state.byteLength + 8, this.#skipped.wall, true);
+    return bytes;
+  }
+
+  #encode(): Uint8Array {
     const rows = this.#rows;
     const bytes = new Uint8Array(this.snapshotBytesMax);
     const view = new DataView(bytes.buffer);
@@ -483,8 +557,10 @@ export class ProducerTable {
     }
   }
 
-  static *#decode(state: Uint8Array, end: number): Generator<void, ProducerTable | null, void> {
-    const view = new DataView(state.buffer, state.byteOffset, state.byteLength);
+  static *#decode(bytes: Uint8Array, end: number): Generator<void, ProducerTable | null, void> {
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    const hasSkipped = bytes[2] === skippedFlag;
+    const state = hasSkipped ? bytes.subarray(0, -skippedBytes) : bytes;
     if (state.byteLength < snapshotHeaderBytes) return null;
     const version = view.getUint16(0, true);
     const count = view.getUint32(4, true);
@@ -496,6 +572,8 @@ export class ProducerTable {
     }
     if (starts.length < count || at > state.byteLength) return null;
     const table = new ProducerTable();
+    const trailerAt = (position: number) => view.getFloat64(state.byteLength + position, true);
+    if (hasSkipped) table.markSkipped(trailerAt(0), trailerAt(8));
     const idAt = (start: number): number => view.getFloat64(start, true);
     // Keyed producers are stored by age, and inserting them in that order would take quadratic time.
     for (const start of starts.toSorted((a, b) => idAt(a) - idAt(b))) {

@@ -38,14 +38,19 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
   /** Ends the search, or returns the nodes to query. */
   const advance = (): readonly NodeId[] => {
     if (newest > 0 && newest === limit) return end();
-    const epochs = epochsBetween(env.image.epochsOf(slot), newest, limit);
+    const all = env.image.epochsOf(slot);
+    // No header can replace the snapshot that a trim has waited for, so every replica counts.
+    const isBelowStart = newest < Math.min(all.logStart, limit);
+    const epochs = epochsBetween(all, newest, isBelowStart ? Infinity : limit);
     const members = membersOf(epochs);
     const hasEnough =
-      isAbsenceBelieved(
-        evidenceFrom,
-        (counts) => isCovered(epochs, counts),
-        () => members.some(isPending),
-      ) || !members.some(isPending);
+      (!isBelowStart &&
+        isAbsenceBelieved(
+          evidenceFrom,
+          (counts) => isCovered(epochs, counts),
+          () => members.some(isPending),
+        )) ||
+      !members.some(isPending);
     if (hasEnough && responses.has(nodeId)) return end();
     return [...new Set([nodeId, ...members])].filter((node) => evidenceFrom(node) === "none");
   };

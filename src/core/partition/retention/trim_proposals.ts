@@ -3,17 +3,21 @@
 // command is not repeated: the next pass finds the same records.
 
 import type { RetentionLimits, Trim } from "../../../contracts/host/commands.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
 import type { Offset, Slot } from "../../../base/ids.ts";
 import { partitionsPerCommandMax } from "../../../limits/limits.ts";
 import type { Environment } from "../environment.ts";
+import type { TrimBarrier } from "../producers/trim_barrier.ts";
 
 export class TrimProposals {
   readonly #env: Environment;
+  readonly #barrier: TrimBarrier;
   readonly #queued = new Map<Slot, Trim>();
   #isInFlight = false;
 
-  constructor(env: Environment) {
+  constructor(env: Environment, barrier: TrimBarrier) {
     this.#env = env;
+    this.#barrier = barrier;
   }
 
   add(slot: Slot, offset: Offset, { ms, bytes }: RetentionLimits): void {
@@ -21,11 +25,14 @@ export class TrimProposals {
     const topic = image.slotTopic(slot)?.id;
     if (topic === undefined || offset <= image.logStartOf(slot)) return;
     const target = image.targetOf(slot);
-    const queued = this.#queued.get(slot);
-    if (queued?.topic === topic && queued.target === target && queued.offset >= offset) return;
     const partition = image.slotPartition(slot);
     const reasons = { target, retentionMs: ms, retentionBytes: bytes };
-    this.#queued.set(slot, { topic, partition, offset, intoBatch: 0, ...reasons });
+    this.#barrier.wait(slot, offset, (code) => {
+      if (code !== ErrorCode.NONE) return;
+      const queued = this.#queued.get(slot);
+      if (queued?.topic === topic && queued.target === target && queued.offset >= offset) return;
+      this.#queued.set(slot, { topic, partition, offset, intoBatch: 0, ...reasons });
+    });
   }
 
   flush(): void {

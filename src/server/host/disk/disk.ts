@@ -227,8 +227,8 @@ export class Disk {
     });
   }
 
-  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
-    this.#store.writeProducerSnapshot(this.#streams.of(slot), at, state);
+  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): boolean {
+    return this.#store.writeProducerSnapshot(this.#streams.of(slot), at, state);
   }
 
   readProducerSnapshot(slot: Slot): void {
