@@ -136,6 +136,22 @@ export class Client {
       : random.pick(leaders);
   }
 
+  /**
+   * Call before a request. The result says whether the node has led the partition since then. A follower
+   * lags (KIP-392), and a deposed leader serves reads until it learns of its successor.
+   */
+  watchLeader(node: SimNode, topic: string, partition: number): () => boolean {
+    const { cluster } = this.#scenario;
+    const sinceIn = (image: ClusterImage | undefined): number | null => {
+      const slot = image?.topicByName(topic)?.slotOf(partitionIndex(partition));
+      return slot !== undefined && image?.leaderOf(slot) === node.id
+        ? image.leaderSinceOf(slot)
+        : null;
+    };
+    const since = sinceIn(node.process?.data.image);
+    return () => cluster.nodes.length === 1 || (since !== null && since === sinceIn(cluster.image));
+  }
+
   /** Retries FindCoordinator until it succeeds. `keyType` is 0 for a group. */
   *findCoordinator(key: string, keyType = 0): Task<SimNode> {
     for (;;) {

@@ -90,8 +90,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
 ];
 
 function* startWorkloads(scenario: Scenario): Task {
-  yield* createTopic(scenario, scenario.topic);
-  producers(scenario);
+  yield* createTopic(scenario, scenario.topic, {}, () => producers(scenario));
   if (scenario.parameters.strategy !== "per_partition")
     scenario.spawn("disk space", fillDisks(scenario));
   for (const name of scenario.parameters.workloads) workloads[name]?.(scenario);

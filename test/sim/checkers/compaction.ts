@@ -37,8 +37,8 @@ export function verifyScan(partition: PartitionModel, scan: Scan): number {
   for (let offset = start; offset < historyEnd; offset += 1) {
     const value = partition.valueAt(offset);
     if (value === undefined) {
-      // A producer gives up on a batch only if DeleteRecords has removed it.
-      partition.check(offset < partition.requestedLogStart, () => `duplicate at offset ${offset}`);
+      // A producer gives up on a batch only if the leader has forgotten it.
+      partition.check(offset < partition.forgottenTo, () => `duplicate at offset ${offset}`);
       return Infinity;
     }
     const { key, isTombstone } = keyedRecordOf(value);

@@ -4,12 +4,25 @@ import { topicId } from "../../../src/base/ids.ts";
 import { Client } from "../client.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
+import { fail } from "../violation.ts";
 import { earliest, fetch, latest, listOffset } from "../workloads/consumers.ts";
 import { produce } from "../workloads/producers.ts";
 import type { PartitionModel } from "./topic_model.ts";
 
 export function checkLogs(scenario: Scenario): Checker {
   return {
+    onLog(_node, _level, event, fields) {
+      if (event !== "trim-without-snapshot") return;
+      const trim = fields as { topic: string; partition: number; offset: number; because: string };
+      const { faults, outage, upgrade, diskMistakes } = scenario.parameters;
+      if (faults.length + diskMistakes.length + upgrade === 0 && outage === "none")
+        fail(`a healthy cluster trimmed ${trim.topic} without a snapshot: ${trim.because}`);
+      scenario.count("trimsWithoutSnapshot");
+      for (const { name, partitions } of scenario.createdTopics.values()) {
+        const model = name === trim.topic ? partitions[trim.partition] : undefined;
+        if (model !== undefined) model.forgottenTo = Math.max(model.forgottenTo, trim.offset);
+      }
+    },
     verify() {
       for (const { partitions } of scenario.topics)
         for (const partition of partitions)

@@ -17,6 +17,15 @@ export function keyedRecordOf(value: string): { key: string; isTombstone: boolea
   return { key, isTombstone: hash % 3 === 0 };
 }
 
+/** A ListOffsets request by time, which had to consider at least the offsets in [from, to). */
+interface Lookup {
+  readonly query: number | "max";
+  /** Both are -1 if no record matches. */
+  readonly found: { readonly offset: number; readonly timestamp: number };
+  readonly from: number;
+  readonly to: number;
+}
+
 export class TopicModel {
   readonly name: string;
   readonly partitions: readonly PartitionModel[];
@@ -44,8 +53,10 @@ export class PartitionModel {
   readonly topic: TopicModel;
   readonly index: number;
   readonly #scenario: Scenario;
-  /** The producer id (-1 if not idempotent) and sequence number of every value sent. */
-  readonly #sent = new Map<string, { readonly producerId: number; readonly sequence: number }>();
+  /** The producer id (-1 if not idempotent) and timestamp of every value sent. */
+  readonly #sent = new Map<string, { readonly producerId: number; readonly timestamp: number }>();
+  /** They are checked again at the end, when more offsets are known. */
+  readonly #lookups: Lookup[] = [];
   /** The value that was acknowledged or read at each offset. */
   readonly #values = new Map<number, string>();
   /** The highest that any client has seen. */
@@ -54,6 +65,11 @@ export class PartitionModel {
   logStart = 0;
   /** The highest offset sent in a DeleteRecords request. */
   requestedLogStart = 0;
+  /**
+   * The highest trim that could not wait for a producer snapshot. A new leader may not recognize the
+   * retry of a batch below it (docs/reference/known_limits.md).
+   */
+  forgottenTo = 0;
 
   constructor(scenario: Scenario, topic: TopicModel, index: number) {
     this.#scenario = scenario;
@@ -82,9 +98,9 @@ export class PartitionModel {
     return this.#values.get(offset);
   }
 
-  onSend(values: readonly string[], producerId: number, baseSequence: number): void {
-    for (const [i, value] of values.entries())
-      this.#sent.set(value, { producerId, sequence: baseSequence + i });
+  /** Each value starts with a number, which increases in the order of sending. */
+  onSend(values: readonly string[], producerId: number, timestamp: number): void {
+    for (const value of values) this.#sent.set(value, { producerId, timestamp });
   }
 
   onAcknowledge(values: readonly string[], baseOffset: number): void {
@@ -103,10 +119,10 @@ export class PartitionModel {
     this.#values.set(offset, value);
   }
 
-  /** `before` is this model's high watermark when the request was sent. */
+  /** `before` is the lowest high watermark that the node may report. */
   onHighWatermark(highWatermark: number, before: number): void {
     this.check(
-      highWatermark >= before || this.#scenario.allowsStaleReads,
+      highWatermark >= before,
       () => `the high watermark fell from ${before} to ${highWatermark}`,
     );
     this.highWatermark = Math.max(this.highWatermark, highWatermark);
@@ -146,9 +162,38 @@ export class PartitionModel {
     return next;
   }
 
-  /** True if these values could have been stored at or after `from` and deleted since. */
-  mayHaveDeleted(values: readonly string[], from: number): boolean {
-    for (let base = from; base + values.length <= this.requestedLogStart; base += 1)
+  onLookup(lookup: Lookup): void {
+    // A lookup still believes a restored disk that has not caught up.
+    if (this.#scenario.nodeWithWrongDisk !== null) return;
+    this.#scenario.count("lookupsChecked");
+    this.#lookups.push(lookup);
+    // Only the full history shows which records compaction must have kept.
+    if (!this.topic.isCompacted) this.#checkLookup(lookup, () => true);
+  }
+
+  #checkLookup({ query, found, from, to }: Lookup, isKept: (offset: number) => boolean): void {
+    const timestampAt = (offset: number) =>
+      this.#sent.get(this.#values.get(offset) ?? "")?.timestamp;
+    const describe = `ListOffsets for timestamp ${query} returned offset ${found.offset}`;
+    const timestampMin = query === "max" ? found.timestamp : query;
+    const actual = timestampAt(found.offset) ?? found.timestamp;
+    this.check(
+      found.offset < 0 || (actual === found.timestamp && actual >= timestampMin),
+      () => `${describe} with timestamp ${found.timestamp}, and its record has ${actual}`,
+    );
+    for (let offset = from; offset < Math.max(to, found.offset); offset += 1) {
+      const timestamp = timestampAt(offset) ?? -Infinity;
+      const isBetter =
+        found.offset < 0 || offset < found.offset
+          ? timestamp >= timestampMin
+          : query === "max" && timestamp > timestampMin;
+      if (isBetter) this.check(!isKept(offset), () => `${describe} instead of ${offset}`);
+    }
+  }
+
+  /** True if these values could have been stored at or after `from`, and below `forgottenTo`. */
+  mayHaveForgotten(values: readonly string[], from: number): boolean {
+    for (let base = from; base + values.length <= this.forgottenTo; base += 1)
       if (values.every((value, i) => (this.#values.get(base + i) ?? value) === value)) return true;
     return false;
   }
@@ -164,18 +209,24 @@ export class PartitionModel {
       end >= this.highWatermark,
       () => `offsets ${end} to ${this.highWatermark} were lost`,
     );
-    const lastSequences = new Map<number, number>();
-    for (let offset = start; offset < end; offset += 1) {
-      const record = this.#sent.get(this.#values.get(offset) ?? "");
-      if (record === undefined || record.producerId < 0) continue;
-      const { producerId, sequence } = record;
-      const last = lastSequences.get(producerId) ?? -1;
+    const lastNumbers = new Map<number, number>();
+    const latestByKey = new Map<string, number>();
+    for (let offset = 0; offset < end; offset += 1) {
+      const value = this.#values.get(offset) ?? "";
+      const { key, isTombstone } = keyedRecordOf(value);
+      latestByKey.set(key, isTombstone ? -1 : offset);
+      const producerId = this.#sent.get(value)?.producerId ?? -1;
+      if (producerId < 0 || offset < this.forgottenTo) continue;
+      const [number, last] = [Number.parseInt(value, 10), lastNumbers.get(producerId) ?? -1];
       this.check(
-        sequence > last,
+        number > last,
         () =>
-          `duplicate or reordered record at offset ${offset}: producer ${producerId}, sequence ${sequence} after ${last}`,
+          `duplicate or reordered record at offset ${offset}: producer ${producerId}, record ${number} after ${last}`,
       );
-      lastSequences.set(producerId, sequence);
+      lastNumbers.set(producerId, number);
     }
+    const kept = new Set(latestByKey.values());
+    for (const lookup of this.#lookups)
+      this.#checkLookup(lookup, (offset) => !this.topic.isCompacted || kept.has(offset));
   }
 }

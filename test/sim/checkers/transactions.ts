@@ -81,10 +81,9 @@ export class TransactionalLog {
   }
 
   onStored(value: string, offset: number): Write {
-    const { name, requestedLogStart } = this.partition;
+    const { name, forgottenTo } = this.partition;
     const write = this.writes.get(value) ?? fail(`T2: ${name}: "${value}" was never sent`);
-    // A retry may be stored again once its original is deleted.
-    if (write.offset !== offset && Math.min(write.offset, offset) >= requestedLogStart)
+    if (write.offset !== offset && Math.min(write.offset, offset) >= forgottenTo)
       fail(`T2: ${name}: "${value}" is at offsets ${write.offset} and ${offset}`);
     write.offset = Math.max(write.offset, offset);
     this.partition.highWatermark = Math.max(this.partition.highWatermark, offset + 1);

@@ -11,6 +11,7 @@ import { operationsBugs } from "./operations.ts";
 import { outageBugs } from "./outages.ts";
 import type { PlantedBug } from "./plant.ts";
 import { poolBugs } from "./pools.ts";
+import { producerBugs } from "./producers.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
 import { retentionBugs } from "./retention.ts";
@@ -58,6 +59,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, outageBugs),
   ...entries("cluster", 1000, stripingBugs),
   ...entries("cluster", 1000, retentionBugs),
+  ...entries("cluster", 1000, producerBugs),
   ...entries("cluster", 1000, poolBugs),
   ...entries("cluster", 1000, diskMistakeBugs),
   ...entries("raft", 10_000, raftBugs),

@@ -8,6 +8,7 @@ import type { Scenario, Task } from "../scenario.ts";
 
 export const latest = -1;
 export const earliest = -2;
+const maxTimestamp = -3;
 /** No node is in this rack, so followers serve such a client and leaders do not redirect it. */
 export const remoteRack = "remote";
 
@@ -21,9 +22,13 @@ export function* consume(scenario: Scenario, topic: TopicModel): Task {
   while (scenario.isActive && !topic.isDeleted) {
     const partition = random.pick(topic.partitions);
     const { logStart, highWatermark, index } = partition;
-    if (random.chance(200)) {
+    if (random.chance(300)) {
       const timestamp = wallClockStartMs + random.below(cluster.clock.now);
-      yield* listOffset(client, partition, random.pick([latest, earliest, timestamp]));
+      yield* listOffset(
+        client,
+        partition,
+        random.pick([latest, earliest, maxTimestamp, timestamp, timestamp]),
+      );
     } else {
       const offset = highWatermark - random.below(highWatermark - logStart + 1);
       yield* fetch(client, client.guessLeader(topic.name, index), partition, offset, {
@@ -46,6 +51,7 @@ export function* fetch(
   received?: Set<number>,
 ): Task<number | null> {
   const before = partition.highWatermark;
+  const isLeader = client.watchLeader(node, partition.topic.name, partition.index);
   const partitions = [{ partition: partition.index, fetchOffset, partitionMaxBytes: 1 << 20 }];
   const topics = [{ topic: partition.topic.name, partitions }];
   const response = yield* client.request(node, "Fetch", 12, {
@@ -55,39 +61,54 @@ export function* fetch(
   });
   const result = response?.responses[0]?.partitions[0];
   if (result?.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE) {
-    const isOutside =
-      fetchOffset < partition.requestedLogStart || fetchOffset > result.highWatermark;
+    const isOutside = fetchOffset < partition.requestedLogStart || fetchOffset > before;
     partition.check(isOutside, () => `offset ${fetchOffset} was reported as out of range`);
     return null;
   }
   if (!result || !isOk(result)) return null;
-  partition.onHighWatermark(result.highWatermark, before);
+  partition.onHighWatermark(result.highWatermark, isLeader() ? before : 0);
   return partition.onFetch(fetchOffset, result, received);
 }
 
-/** Returns the offset for a timestamp, or null after an error. */
+/** Looks up a timestamp and checks the response. Returns the offset, or null after an error. */
 export function* listOffset(
   client: Client,
   partition: PartitionModel,
   timestamp: number,
 ): Task<number | null> {
-  const { topic, index, highWatermark: before } = partition;
+  const { topic, index, highWatermark, logStart } = partition;
+  const node = client.guessLeader(topic.name, index);
+  const isLeader = client.watchLeader(node, topic.name, index);
   const topics = [{ name: topic.name, partitions: [{ partitionIndex: index, timestamp }] }];
-  const response = yield* client.request(client.guessLeader(topic.name, index), "ListOffsets", 7, {
+  const response = yield* client.request(node, "ListOffsets", 7, {
     replicaId: -1,
     topics,
   });
   const result = response?.topics[0]?.partitions[0];
   if (!result || !isOk(result)) return null;
-  if (timestamp === latest) partition.onHighWatermark(result.offset, before);
+  const [from, to] = [partition.requestedLogStart, isLeader() ? highWatermark : 0];
+  if (timestamp === latest) partition.onHighWatermark(result.offset, to);
+  else if (timestamp === earliest)
+    partition.check(result.offset <= from, () => `offsets below ${result.offset} were lost`);
+  else
+    partition.onLookup({
+      query: timestamp === maxTimestamp ? "max" : timestamp,
+      found: result,
+      from,
+      to,
+    });
+  partition.check(
+    result.offset < 0 || result.offset >= logStart || !isLeader(),
+    () => `ListOffsets returned offset ${result.offset}, which was deleted`,
+  );
   return result.offset;
 }
 
-/** Each request deletes up to `fractionMax` of the retained log. */
+/** Each request deletes up to `fractionMax` of the retained log. With 1, half of them delete all of it. */
 export function deleteRecords(
   scenario: Scenario,
   topic = scenario.topic,
-  fractionMax = 0.25,
+  fractionMax = scenario.random.pick([0.25, 0.25, 1]),
 ): void {
   const { random } = scenario;
   const client = new Client(scenario);
@@ -95,21 +116,18 @@ export function deleteRecords(
     while (scenario.isActive) {
       const partition = random.pick(topic.partitions);
       const { logStart, highWatermark, index } = partition;
-      const offset = logStart + random.below((highWatermark - logStart) * fractionMax + 1);
+      const offset =
+        fractionMax === 1 && random.chance(500)
+          ? highWatermark
+          : logStart + random.below((highWatermark - logStart) * fractionMax + 1);
       partition.requestedLogStart = Math.max(partition.requestedLogStart, offset);
       const topics = [{ name: topic.name, partitions: [{ partitionIndex: index, offset }] }];
-      const response = yield* client.request(
-        client.guessLeader(topic.name, index),
-        "DeleteRecords",
-        1,
-        { topics, timeoutMs: 1000 },
-      );
+      const node = client.guessLeader(topic.name, index);
+      const isLeader = client.watchLeader(node, topic.name, index);
+      const response = yield* client.request(node, "DeleteRecords", 1, { topics, timeoutMs: 1000 });
       const result = response?.topics[0]?.partitions[0];
       if (result?.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE)
-        partition.check(
-          scenario.allowsStaleReads,
-          () => `offset ${offset} was reported as out of range`,
-        );
+        partition.check(!isLeader(), () => `offset ${offset} was reported as out of range`);
       else if (result && isOk(result)) partition.logStart = Math.max(offset, result.lowWatermark);
       yield* scenario.think(8);
     }

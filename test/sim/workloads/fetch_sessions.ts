@@ -95,7 +95,10 @@ function* follow(scenario: Scenario, first: SimNode, tracksEpochs: boolean): Tas
         [cursor.epoch, cursor.sessionOffset] = [leaderEpoch, -1];
       } else if (isOk(result, ErrorCode.UNKNOWN_LEADER_EPOCH)) {
         if (tracksEpochs && result.records !== null) checkEpochs(result.records, cursor.epoch);
-        partition.onHighWatermark(result.highWatermark, cursor.before);
+        partition.onHighWatermark(
+          result.highWatermark,
+          scenario.allowsStaleReads ? 0 : cursor.before,
+        );
         cursor.offset = partition.onFetch(offset, result);
       }
     }

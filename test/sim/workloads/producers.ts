@@ -1,4 +1,11 @@
-// Producers that pipeline batches and retry them in order until each is acknowledged.
+// Producers that pipeline batches and retry them in order until each is acknowledged. They skip no
+// sequence, and react to OUT_OF_ORDER_SEQUENCE_NUMBER as real clients do:
+//
+//                 the oldest unacknowledged batch    a later batch
+//   librdkafka    fatal error                        new epoch
+//   Java          new epoch                          retry
+//
+// A new epoch renumbers the unacknowledged batches, so the leader stores some of them again.
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
@@ -13,7 +20,9 @@ const inFlightMax = 5;
 
 interface Batch {
   readonly values: readonly string[];
-  readonly records: Uint8Array;
+  readonly timestamp: number;
+  sequence: number;
+  isAcknowledged: boolean;
   /** The batch cannot have been stored below this offset. */
   readonly offsetMin: number;
 }
@@ -48,13 +57,16 @@ class Producer {
   readonly #client: Client;
   readonly #partition: PartitionModel;
   readonly #producerId: number;
+  readonly #kind: "librdkafka" | "Java";
   /** In sequence order. */
   #unacknowledged: Batch[] = [];
   readonly #inFlight = new Set<Batch>();
   /** After an error, in-flight requests drain before retries start from the oldest batch. */
   #isDraining = false;
-  /** A response was lost. The retry waits until the batch may have been compacted or offloaded. */
+  /** A response was lost. The retry waits until the batch may be deleted, compacted or offloaded. */
   #hasTimedOut = false;
+  #needsEpoch = false;
+  #epoch = 0;
   #nextSequence = 0;
   #batchesLeft: number;
 
@@ -63,6 +75,7 @@ class Producer {
     this.#client = client;
     this.#partition = partition;
     this.#producerId = producerId;
+    this.#kind = scenario.random.pick(["librdkafka", "Java"] as const);
     this.#batchesLeft = scenario.random.pick([2, 6, 40]);
   }
 
@@ -80,6 +93,7 @@ class Producer {
         leader = this.#client.guessLeader(topic.name, index);
         process = leader.process;
         this.#isDraining = false;
+        if (this.#needsEpoch) this.#bumpEpoch();
       }
       // A pipeline never spans two connections.
       if (!this.#isDraining && leader.process === process)
@@ -92,63 +106,84 @@ class Producer {
 
   #addBatch(): void {
     const { random, cluster } = this.#scenario;
+    // An error in another partition also starts a new epoch.
+    if (this.#unacknowledged.length === 0 && random.chance(30)) this.#bumpEpoch();
     // Sizes vary so that a batch can fit where its predecessor did not.
     const values = Array.from({ length: 1 + random.below(4) }, () =>
       `${this.#scenario.count("recordsSent")}`.padEnd(random.chance(250) ? 100 : 0, "."),
     );
     const timestamp = wallClockStartMs + Math.floor(cluster.clock.now);
-    const [producerId, baseSequence] = [this.#producerId, this.#nextSequence];
-    const records = buildBatch(
-      values.map((value) => this.#partition.recordOf(value, timestamp)),
-      producerId < 0 ? {} : { producerId, producerEpoch: 0, baseSequence },
-    );
-    this.#partition.onSend(values, producerId, baseSequence);
-    this.#unacknowledged.push({ values, records, offsetMin: this.#partition.highWatermark });
+    const [sequence, offsetMin] = [this.#nextSequence, this.#partition.highWatermark];
+    this.#partition.onSend(values, this.#producerId, timestamp);
+    this.#unacknowledged.push({ values, timestamp, sequence, offsetMin, isAcknowledged: false });
     this.#nextSequence += values.length;
     this.#batchesLeft -= 1;
   }
 
+  #bumpEpoch(): void {
+    this.#needsEpoch = false;
+    this.#epoch += 1;
+    this.#nextSequence = 0;
+    this.#unacknowledged = this.#unacknowledged.filter((batch) => !batch.isAcknowledged);
+    for (const batch of this.#unacknowledged) {
+      batch.sequence = this.#nextSequence;
+      this.#nextSequence += batch.values.length;
+    }
+  }
+
   #send(leader: SimNode, batch: Batch): void {
-    const partition = this.#partition;
-    const isOldest = this.#unacknowledged[0] === batch;
-    const topics = [
-      {
-        name: partition.topic.name,
-        partitions: [{ index: partition.index, records: batch.records }],
-      },
-    ];
+    const [scenario, partition, producerId] = [this.#scenario, this.#partition, this.#producerId];
+    const { topic, index } = partition;
+    const records = buildBatch(
+      batch.values.map((value) => partition.recordOf(value, batch.timestamp)),
+      producerId < 0
+        ? {}
+        : { producerId, producerEpoch: this.#epoch, baseSequence: batch.sequence },
+    );
+    const topics = [{ name: topic.name, partitions: [{ index, records }] }];
     this.#inFlight.add(batch);
-    this.#scenario.trace?.(
-      `producer ${this.#producerId} sends record ${Number.parseInt(batch.values.join(), 10)}`,
+    scenario.trace?.(
+      `producer ${producerId} sends record ${Number.parseInt(batch.values.join(), 10)} as ${this.#epoch}/${batch.sequence}`,
     );
     this.#client.send(leader, "Produce", 9, { acks: -1, timeoutMs: 300, topics }, (response) => {
       this.#inFlight.delete(batch);
-      const isLost =
-        (partition.topic.isCompacted || partition.topic.isTiered) &&
-        this.#scenario.random.chance(30);
-      this.#hasTimedOut ||= isLost;
-      const result = isLost ? undefined : response?.topics[0]?.partitions[0];
-      const expected = [
-        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-        ...fullStateErrorsOf(this.#scenario),
-      ];
-      if (result && isOk(result, ...expected)) {
+      const result = response?.topics[0]?.partitions[0];
+      const outOfOrder = ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER;
+      if (result && isOk(result, outOfOrder, ...fullStateErrorsOf(scenario))) {
         partition.onAcknowledge(batch.values, result.baseOffset);
-        // The window does not slide past an unacknowledged batch, which the leader would forget.
-        if (!this.#isDraining) this.#unacknowledged.shift();
-        return;
+        const isTrimmed = topic.isCompacted || topic.isTiered || partition.requestedLogStart > 0;
+        const isLost = isTrimmed && scenario.random.chance(30);
+        if (!isLost) return this.#onAcknowledged(batch);
+        this.#hasTimedOut = true;
       }
       this.#isDraining = true;
-      this.#scenario.count("produceRetries");
-      if (result?.errorCode !== ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER || !isOldest) return;
-      // This error is fatal. It is legitimate only if DeleteRecords removed the batch (KIP-360).
-      partition.check(
-        partition.mayHaveDeleted(batch.values, batch.offsetMin),
-        () =>
-          `node ${leader.id} rejected the next batch of producer ${this.#producerId} as out of order`,
-      );
-      this.#unacknowledged = [];
-      this.#batchesLeft = 0;
+      scenario.count("produceRetries");
+      if (result?.errorCode === outOfOrder) this.#onOutOfOrder(leader, batch);
     });
+  }
+
+  #onAcknowledged(batch: Batch): void {
+    batch.isAcknowledged = true;
+    // The window does not slide past an unacknowledged batch, which the leader would forget.
+    if (!this.#isDraining) this.#unacknowledged.shift();
+  }
+
+  #onOutOfOrder(leader: SimNode, batch: Batch): void {
+    const partition = this.#partition;
+    const [oldest] = this.#unacknowledged;
+    if (oldest === undefined || (this.#kind === "Java" && batch !== oldest)) return;
+    const isFatal = this.#kind === "librdkafka" && batch === oldest;
+    partition.check(
+      partition.mayHaveForgotten(oldest.values, oldest.offsetMin),
+      () =>
+        `node ${leader.id} rejected a batch of producer ${this.#producerId} as out of order, so ${this.#kind} ${isFatal ? "fails" : "renumbers its batches"}`,
+    );
+    this.#scenario.count("forgottenProducers");
+    for (const { values, timestamp } of this.#unacknowledged)
+      partition.onSend(values, -1, timestamp);
+    this.#needsEpoch = true;
+    if (!isFatal) return;
+    this.#unacknowledged = [];
+    this.#batchesLeft = 0;
   }
 }

@@ -15,6 +15,7 @@ export function* createTopic(
   scenario: Scenario,
   model: TopicModel,
   configs: Readonly<Record<string, string>> = {},
+  onCommitted = (): void => {},
 ): Task {
   const { image } = scenario.cluster;
   const client = new Client(scenario);
@@ -54,8 +55,8 @@ export function* createTopic(
   }
   scenario.count("topicsCreated");
   scenario.createdTopics.set(image.topicByName(name)?.id ?? fail("a topic disappeared"), model);
-  // As in Kafka, a node that learns of a topic between a new producer's first two batches rejects
-  // the first and accepts the second. It could also still serve an older topic of the same name.
+  onCommitted();
+  // Requests that name a topic can reach an older one of that name on a lagging node (KIP-516).
   yield* awaitMetadata(scenario);
 }
 

@@ -183,6 +183,7 @@ export class TransactionalProducer {
     });
     return {
       values,
+      offsetMin: log.partition.highWatermark,
       records: buildBatch(records, {
         ...this.#identity,
         baseSequence,
@@ -208,11 +209,19 @@ export class TransactionalProducer {
         });
       }
     };
-    const result = results.at(results.findIndex((each) => each?.errorCode !== ErrorCode.NONE));
-    // DeleteRecords can make a new leader forget the sequence, and the client then aborts (KIP-360).
-    const isForgotten =
-      result?.errorCode === ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER &&
-      log.partition.requestedLogStart > 0;
+    const first = results.findIndex((each) => each?.errorCode !== ErrorCode.NONE);
+    const result = results.at(first);
+    // librdkafka aborts the transaction if any of its batches is out of order.
+    const isForgotten = results.some(
+      (each) => each?.errorCode === ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    );
+    log.partition.check(
+      !isForgotten ||
+        abortErrors.includes(result?.errorCode ?? 0) ||
+        batches.some(({ values, offsetMin }) => log.partition.mayHaveForgotten(values, offsetMin)),
+      () =>
+        `node ${leader.id} rejected a batch of ${this.#identity.transactionalId} as out of order`,
+    );
     return isForgotten ? { errorCode: ErrorCode.TRANSACTION_ABORTABLE } : result;
   }
 
@@ -259,5 +268,7 @@ export class TransactionalProducer {
 
 interface Batch {
   readonly values: readonly string[];
+  /** The batch cannot have been stored below this offset. */
+  readonly offsetMin: number;
   readonly records: Uint8Array;
 }

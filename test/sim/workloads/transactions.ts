@@ -165,7 +165,11 @@ function* fetch(
     ],
   });
   const result = response?.responses[0]?.partitions[0];
-  if (!result || !isOk(result, ErrorCode.OFFSET_OUT_OF_RANGE)) {
+  const expected =
+    fetchOffset < log.partition.requestedLogStart || scenario.mayHaveLostData
+      ? [ErrorCode.OFFSET_OUT_OF_RANGE]
+      : [];
+  if (!result || !isOk(result, ...expected)) {
     yield* scenario.sleep(5);
     return fetchOffset;
   }

@@ -1,0 +1,64 @@
+// Planted bugs that make an idempotent producer fail or write duplicates (ADR 14), and wrong lookups.
+
+import type { PlantedBug } from "./plant.ts";
+
+const folder = "src/core/partition/producers";
+const busy = {
+  durability: "fsync",
+  durationMs: 4000,
+  faultIntervalMs: 250,
+  thinkMs: 30,
+  partitions: 1,
+};
+const purged = { ...busy, nodes: 1, workloads: "deleteRecords" };
+const violation = /duplicate or reordered|as out of order/;
+
+export const producerBugs: readonly PlantedBug[] = [
+  {
+    name: "gap-after-rejected-batch",
+    description: "the batch after one with a retriable error is out of order",
+    edits: [["src/core/broker/api/00_produce.ts", "if (isNew &&", "if (isValid &&"]],
+    violation: /librdkafka renumbers/,
+    overrides: {
+      ...busy,
+      nodes: 3,
+      replicationFactor: 3,
+      writeQuorum: 3,
+      faults: "crash",
+      workloads: "",
+    },
+  },
+  {
+    name: "trim-before-producer-snapshot",
+    description: "a trim deletes batches that no producer snapshot covers",
+    edits: [[`${folder}/trim_barrier.ts`, "if (to <= coveredTo)", "if (true)"]],
+    violation,
+    overrides: { ...purged, faults: "crash" },
+  },
+  {
+    name: "skipped-batches-leave-gap",
+    description: "a leader enforces a producer snapshot from before the deleted batches",
+    edits: [[`${folder}/producer_loader.ts`, "load.replay.skippedTo,", "0,"]],
+    violation: /as out of order/,
+    overrides: { ...purged, faults: "crash,diskFull" },
+  },
+  {
+    name: "lookup-takes-last-response",
+    description: "ListOffsets returns the match of the replica that responds last",
+    edits: [
+      [
+        "src/core/partition/reads/time_lookups.ts",
+        "hasBatch && isBetter(by, batch, best)",
+        "hasBatch",
+      ],
+    ],
+    violation: /ListOffsets for timestamp/,
+    overrides: {
+      nodes: 5,
+      strategy: "per_record_hybrid",
+      blockShift: 1,
+      faults: "",
+      workloads: "consumers",
+    },
+  },
+];
