@@ -171,6 +171,11 @@ export const presets: Readonly<Record<string, Preset>> = {
     settings: slowTimeouts,
     full: { minutes: 10, faultMs: [0, 8000], calmMs: [4000, 4000] },
   },
+  producers: {
+    description: "idempotent librdkafka and Java producers, on topics that lose their quorum",
+    ...{ workloads: "producers", faults: "kill,stop,pause,network", faultMs: [300, 6000] },
+    full: { minutes: 10 },
+  },
   consumers: {
     description: "librdkafka, Java and franz-go consumers follow moving leaders",
     ...{ workloads: "consumers", faults: "pause,cancel-drain,pause,reassign", machines: 5 },

@@ -15,6 +15,12 @@ import { operations } from "./operations.ts";
 export const faults = {
   kill: (round) => kill(round, round.victim),
 
+  async stop({ victim, hold }) {
+    await victim.server.stop();
+    await hold([victim]);
+    await victim.server.start();
+  },
+
   /** Kills the leader of each of the workloads' partitions in turn. */
   async leader(round) {
     const { access, members, workloads, inTurn } = round;

@@ -38,8 +38,6 @@ const fetchWaitMs = 5;
 const commitEvery = 2;
 const trimEvery = 29;
 
-/** OUT_OF_ORDER_SEQUENCE_NUMBER, also returned for batches that follow one needing a retry. */
-const outOfOrder = 45;
 /** Errors that guarantee the batch was not appended. After any other, the outcome is unknown. */
 const definiteErrors: ReadonlySet<number> = new Set([
   code.corruptMessage,
@@ -49,7 +47,7 @@ const definiteErrors: ReadonlySet<number> = new Set([
   21, // INVALID_REQUIRED_ACKS
   29, // TOPIC_AUTHORIZATION_FAILED
   32, // INVALID_TIMESTAMP
-  outOfOrder,
+  45, // OUT_OF_ORDER_SEQUENCE_NUMBER
   47, // INVALID_PRODUCER_EPOCH
   48, // INVALID_TXN_STATE
   code.invalidRecord,
@@ -242,8 +240,6 @@ export class Load {
         partition.recordAck(batch, response.baseOffset);
         this.ackedBytes += bytes.length;
         this.ackedRecords += batch.count;
-      } else if (response.error === outOfOrder && this.retriableErrors.size > 0) {
-        connection.close();
       } else if (definiteErrors.has(response.error)) {
         partition.recordRejection(batch, `error ${response.error}`);
         connection.close();

@@ -18,6 +18,7 @@ import { startLargeTable } from "./large_table.ts";
 import { startMirror } from "./mirror.ts";
 import { startMoves } from "./moves.ts";
 import { installPostgres } from "./postgres.ts";
+import { installProducers, startProducers } from "./producers.ts";
 import { Queue } from "./queue.ts";
 import { startRecords } from "./records.ts";
 import { startResources } from "./resources.ts";
@@ -59,6 +60,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
     needs: ["plaintext"],
     settings: () => ({ "kafka.offsets_topic_num_partitions": 1 }),
   },
+  producers: { start: startProducers, needs: ["plaintext"], install: installProducers },
   consumers: { start: startConsumers, needs: ["plaintext"], install: installConsumers },
   mirror: { start: startMirror, needs: ["security"], install: () => [kafkaLibs(), needKcat()] },
   billing: { start: Billing.start, needs: ["security", "bucket"], install: billingCommand },
