@@ -1,6 +1,7 @@
 // The reads that retention needs in one partition do not delay the cleaner's other work.
 
 import { expect, spyOn, test } from "bun:test";
+import { batchHeaderBytes } from "../../src/wire/batch.ts";
 import { offset, type Slot } from "../../src/base/ids.ts";
 import type { Steps } from "../../src/base/steps.ts";
 import { failedSpanPage } from "../../src/contracts/log/spans.ts";
@@ -89,5 +90,7 @@ test("compaction: a new leader measures the tail from its indexes, once they are
   expect(table.logStart).toBe(0);
   readSpans.mockRestore();
   table.wait();
-  expect([table.logStart, store.readBytes - readBytes]).toEqual([1, 0]);
+  // The trim loads producer state, which reads batch headers.
+  const headerBytes = store.headersRead.length * batchHeaderBytes;
+  expect([table.logStart, store.readBytes - readBytes]).toEqual([1, headerBytes]);
 });

@@ -238,6 +238,7 @@ describe("producer ids, epochs and deleted records", () => {
     node.cluster.createTopic("u", 1);
     // Producing to every partition would take seconds.
     spyOn(partitions, "whenOpen").mockImplementation((_, done) => done(ErrorCode.NONE));
+    spyOn(partitions.trimBarrier, "wait").mockImplementation((_, __, done) => done(ErrorCode.NONE));
     spyOn(partitions, "highWatermarkOf").mockReturnValue(toOffset(1));
     const counts: number[] = [];
     spyOn(partitions, "logStartOf").mockImplementation((slot) =>

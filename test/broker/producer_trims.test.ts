@@ -1,6 +1,6 @@
 // A new leader knows the producers whose batches were deleted (ADR 14).
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { slot } from "../../src/base/ids.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
@@ -59,10 +59,11 @@ describe.each(Object.entries(trims))("producer state after %s", (_, trim) => {
 
   test("survives a power cut, also if it was not loaded before", () => {
     const node = withOldSnapshot().powerCut();
+    produceBatch(node, batchOf(["plain"]));
     trim(node, 3);
     for (let i = 0; i < 3; i += 1) node.tick(10);
     expect<number>(node.image.logStartOf(slot(0))).toBe(3);
-    expect(produce(node.powerCut(), 2, 4, 3)).toEqual([2, gap, 3]);
+    expect(produce(node.powerCut(), 2, 4, 3)).toEqual([2, gap, 4]);
   });
 
   test("on a full disk allows one gap, also after further snapshots", () => {
@@ -80,7 +81,7 @@ describe.each(Object.entries(trims))("producer state after %s", (_, trim) => {
 
   test("delays the trim for a limited time", () => {
     const node = withOldSnapshot();
-    node.autoSync = false;
+    spyOn(node, "appendProducerSnapshot").mockReturnValue(false);
     trim(node, 3);
     const starts = [trimSnapshotWaitMsMax - 1, 1].map((ms): number => {
       node.tick(ms);

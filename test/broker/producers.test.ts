@@ -419,11 +419,11 @@ describe("batches rejected for lack of space", () => {
     const other = send(node, batchOf(8, 1), {});
     node.runUntilIdle();
     expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
-    expect(responseTo(node, second)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(responseTo(node, second)?.errorCode).toBe(ErrorCode.NOT_ENOUGH_REPLICAS);
     node.autoSync = true;
     node.runUntilIdle();
     expect(responseTo(node, other)?.errorCode).toBe(0);
-    expect(produce(node, batchOf(7, 1))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(produce(node, batchOf(7, 1))).toBe(-ErrorCode.NOT_ENOUGH_REPLICAS);
     const at = Number(responseTo(node, other)?.baseOffset);
     expect(produce(node, batchOf(7, 0, large))).toBe(at + 1);
     expect(produce(node, batchOf(7, 1))).toBe(at + 2);
@@ -448,7 +448,7 @@ describe("batches rejected for lack of space", () => {
     expect(produce(node, batchOf(7, 0))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     node.tick(600_000);
     node.node.step({ kind: "disk-state", isWritable: true }, node);
-    expect(produce(node, batchOf(7, 1))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(produce(node, batchOf(7, 1))).toBe(-ErrorCode.NOT_ENOUGH_REPLICAS);
     expect(produce(node, batchOf(7, 0))).toBe(0);
     expect(produce(node, batchOf(7, 1))).toBe(1);
   });

@@ -252,6 +252,8 @@ test("read_committed: a snapshot does not reopen a transaction whose marker was 
   ended.end("commit");
   produceBatch(cluster.node(1), batchOf(["plain"]));
   open.produce();
+  // Otherwise the trim would write a newer snapshot.
+  cluster.node(1).step({ kind: "disk-state", isWritable: false });
   deleteRecords(cluster, 3);
   expect(listOffset(cluster.node(1))).toBe(3);
   expect(listOffset(cluster.restart(1))).toBe(4);

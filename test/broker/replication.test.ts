@@ -198,7 +198,7 @@ describe("replication", () => {
       partitions: [{ topic, partition: partitionIndex(0), leader: node }],
     });
     cluster.tick(300);
-    expect(produceBatch(second, batch(1, 8))?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(produceBatch(second, batch(1, 8))?.errorCode).toBe(ErrorCode.NOT_ENOUGH_REPLICAS);
     expect(produceBatch(second, batch(0, 8))?.errorCode).toBe(ErrorCode.NONE);
   });
 

@@ -2,6 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { slot as slotOf } from "../../src/base/ids.ts";
+import { trimSnapshotWaitMsMax } from "../../src/limits/limits.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
@@ -114,6 +115,7 @@ test("retention: frees space for an epoch recovery that waits for full disks", (
   produceBatch(log.leader, batchOf(["a"]));
   log.stop(log.leader);
   log.configure("retention.ms", 3_600_000);
+  log.wait(trimSnapshotWaitMsMax);
   expect([log.wait(), log.cluster.image.epochStateOf(slot)]).toEqual([3, "recovering"]);
 });
 

@@ -116,6 +116,7 @@ test("proposals: the trims of a retention pass share one command at a time", () 
     for (const value of "ab") produceBatch(node, batchOf([value]), { index });
   const release = holdProposals(node);
   for (const offset of [2, 1]) for (const slot of slots) expire(node, slot, offset);
+  node.runUntilIdle();
   expect(release()).toEqual(["trim"]);
   expect<number[]>(slots.map((slot) => image.logStartOf(slot))).toEqual(slots.map(() => 2));
 });

@@ -240,6 +240,7 @@ test("slots: a slow DeleteRecords does not report the log start of a deleted top
   const topics = [{ name: "t", partitions: [{ partitionIndex: 0, offset: -1 }] }];
   const call = node.createCall("DeleteRecords", 2, { topics }, 1);
   node.step({ kind: "request", call });
+  node.runUntilIdle();
   recreate(cluster, slotQuarantineMs + 3000);
   broker.begin(node);
   propose.mock.calls[0]?.[2]({ kind: "trim" } as never);

@@ -129,7 +129,7 @@ test("a batch cannot overtake one that was rejected before this node became the 
     produceBatch(next, batchOf(["x"], { ...first, baseSequence }))?.errorCode;
   expect(send(0)).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   fixture.transferLeadership(next);
-  expect(send(1)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+  expect(send(1)).toBe(ErrorCode.NOT_ENOUGH_REPLICAS);
   expect(send(0)).toBe(ErrorCode.NONE);
   expect(send(1)).toBe(ErrorCode.NONE);
 });
