@@ -195,13 +195,8 @@ async function runMode(
       const retries = failed
         .map(({ entry }) => entry)
         .filter((entry) => numberOf(entry) === number);
-      // About half of the runs of 0118 lose a race between its consumers (FINDINGS.md).
-      const attemptsMax = mode === "kip848" && number === "0118" ? 10 : 2;
-      for (let attempts = 2; attempts <= attemptsMax; attempts += 1) {
-        const outcomes = await runRunner(server.address, mode, retries, options.quick, log);
-        for (const outcome of outcomes) second.set(outcome.entry, { ...outcome, attempts });
-        if (outcomes.every(({ state }) => state === "PASSED")) break;
-      }
+      const outcomes = await runRunner(server.address, mode, retries, options.quick, log);
+      for (const outcome of outcomes) second.set(outcome.entry, { ...outcome, attempts: 2 });
     }
     return first.map((outcome) => second.get(outcome.entry) ?? outcome);
   } finally {

@@ -57,7 +57,7 @@ export function confluentPackage(): ConfluentPackage {
 /** Builds librdkafka and its `tests/test-runner`. The first call takes two CPU-minutes. */
 export function librdkafkaTests(): ConfluentPackage {
   needSystemTier("a C compiler");
-  const home = cached(`librdkafka-tests-${librdkafkaVersion}`, (scratch) => {
+  const home = cached(`librdkafka-suite-${librdkafkaVersion}`, (scratch) => {
     console.error(`building the tests of librdkafka ${librdkafkaVersion}: minutes`);
     needCompiler();
     // Without the last two the build succeeds and silently leaves zstd and JSON tests out.
@@ -68,6 +68,7 @@ export function librdkafkaTests(): ConfluentPackage {
     npmInstall(scratch, { "@confluentinc/kafka-javascript": confluentVersion });
     const paths = layout(scratch);
     allowOneBroker(join(paths.librdkafka, "tests"));
+    orderJoins(join(paths.librdkafka, "tests/0118-commit_rebalance.c"));
     // The tests do not need a fast library, and disabling optimization halves the build time.
     const without = ["curl", "gssapi", "optimization", "debug-symbols"].map(
       (name) => `--disable-${name}`,
@@ -127,6 +128,18 @@ function allowOneBroker(tests: string): void {
     remaining.delete(name.slice(0, 4));
   }
   if (remaining.size > 0) throw new Error(`librdkafka has no tests ${[...remaining].join(" ")}`);
+}
+
+/**
+ * 0118 expects its second consumer to lose partitions only when it closes. KIP-848 has no initial
+ * rebalance delay, so that holds only if the first consumer joins first.
+ */
+function orderJoins(path: string): void {
+  const [source, second] = [readFileSync(path, "utf8"), "test_consumer_subscribe(c2, topic);"];
+  if (!source.includes(second)) throw new Error(`cannot patch ${path}: it has no "${second}"`);
+  const wait = `while (!test_consumer_group_protocol_classic() && rebalances == 0)
+    exp_msg_cnt_c1_pre -= test_consumer_poll_once(c1, NULL, 100);`;
+  writeFileSync(path, source.replace(second, `${wait}\n${second}`));
 }
 
 /** Most of the build would go into parsing the same headers for each file, and optimizing LZ4. */
