@@ -4,7 +4,8 @@
 // O2. The batches of a producer without idempotence are stored in the order in which it sent them.
 // O3. No member of a group is expelled while it sends its requests.
 //
-// The controller may still move a leader to balance the cluster. That ends the affected clients.
+// The controller may still move a leader to balance the cluster (auto.leader.rebalance.enable).
+// That ends the affected clients.
 
 import { ErrorCode, errorNameOf } from "../../src/base/error_code.ts";
 import { buildBatch } from "../../src/wire/records.ts";

@@ -110,7 +110,7 @@ function deleteAllTopics(control: ControlThread, done: () => void): void {
   control.propose({ kind: "delete-topics", topics: topics.map(({ id }) => id) }, done);
 }
 
-/** The errors of a Produce request whose producer does not fit in the `state` pool. */
+/** The errors of a Produce request whose producer does not fit in the `state` pool (ADR 78). */
 export function fullStateErrorsOf({ parameters }: Scenario): number[] {
   return parameters.tinyPools === null ? [] : [ErrorCode.POLICY_VIOLATION];
 }

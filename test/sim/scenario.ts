@@ -43,7 +43,7 @@ export class Scenario {
   lossyFaults = 0;
   /** The node whose disk is unmounted or has gone back in time, if any. */
   nodeWithWrongDisk: number | null = null;
-  /** Set when the faults exceed the durability guarantee, so acknowledged data may be gone. */
+  /** Set when the faults exceed the durability guarantee, so data may be gone (docs/concepts/durability.md). */
   mayHaveLostData = false;
   /** When a node's monotonic clock last jumped, in virtual time. */
   monotonicJumpAt = -Infinity;
@@ -70,9 +70,15 @@ export class Scenario {
     this.topics.add(this.topic);
   }
 
-  /** A deposed leader serves reads until it learns of its successor, as in Kafka. */
+  /** A deposed leader or coordinator still serves reads (docs/reference/known_limits.md). */
   get allowsStaleReads(): boolean {
     return this.cluster.nodes.length > 1;
+  }
+
+  get hasFaults(): boolean {
+    const { faults, outage, upgrade, diskMistakes, workloads } = this.parameters;
+    const hasCrashes = upgrade === 1 || workloads.includes("uncleanElections");
+    return faults.length + diskMistakes.length > 0 || outage !== "none" || hasCrashes;
   }
 
   get tasks(): readonly { readonly name: string; readonly status: string }[] {

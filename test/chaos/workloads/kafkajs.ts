@@ -13,7 +13,7 @@ const padding = "x".repeat(200);
 /** Each transaction writes its number to every partition. Every fifth one is aborted. */
 class Load {
   readonly committed: number[] = [];
-  /** The commit failed with an error, so either outcome is allowed. */
+  /** The commit failed with an error, so either outcome is allowed (KIP-98). */
   readonly unknown = new Set<number>();
   readonly #done: Promise<void>;
   #isStopped = false;
@@ -40,7 +40,7 @@ class Load {
         for (; !this.#isStopped; number += 1) {
           const transaction = await producer.transaction();
           // kafkajs retries by broker. After a leader change, a send to several partitions would repeat
-          // acknowledged records under new sequence numbers.
+          // acknowledged records under new sequence numbers (docs/reference/tested_clients.md).
           const message = { key: String(number), value: padding };
           for (let partition = 0; partition < partitions; partition += 1)
             await transaction.send({ topic, messages: [{ ...message, partition }] });

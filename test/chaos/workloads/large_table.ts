@@ -68,7 +68,7 @@ export async function startLargeTable({
   const table = new Table(access.network(), { topic, partitions, keys, valueBytes });
   const cleanOffsets = new Float64Array(partitions);
   await table.load();
-  // With the default ratio of 0.5, the log would grow to twice the table, here as in Kafka.
+  // With the default ratio of 0.5, the log would grow to twice the table.
   await client.admin.configureTopic(topic, { "min.cleanable.dirty.ratio": "0.1" });
   const hasSmallBacklog = (): boolean => {
     const end = table.records / partitions + table.transactions;

@@ -142,7 +142,7 @@ export class Queue implements Workload {
       const lags = await this.#access.admin.groups.lag(group);
       return lags.filter(({ lag }) => lag === 0).length === partitions || lags;
     });
-    // A failover may repeat a dead letter.
+    // A failover may repeat a dead letter (docs/clients/queues.md).
     const dead = new Set<number>();
     await using client = this.#access.client("auditor");
     for await (const { records } of client.consumer([{ topic: deadLetterTopic }], {

@@ -44,7 +44,7 @@ export async function startRecords(fixture: Fixture): Promise<Workload> {
 
 async function startLoad({ access, plan, seed, tasks }: Fixture, topic: string) {
   const { restMs = 300, replicas } = plan.sizes;
-  // Unsynced records may then be lost, so only the order of the others is checked.
+  // Unsynced records may then be lost (docs/concepts/durability.md), so only the order is checked.
   const mayLose =
     plan.settings["replication.durability"] === "os" && plan.faults.includes("blackout");
   const client = new Client({ ...access.optionsOf("load"), connectTimeoutMs: 1000 });

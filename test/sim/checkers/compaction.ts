@@ -100,10 +100,10 @@ export function checkChunks(scenario: Scenario): Checker {
   const { cluster } = scenario;
   let checkedIndex = 0;
   const committed = new Set<string>();
-  /** A replaced disk is excused until its node has reported that it is repaired. */
+  /** A replaced disk is excused until its node has reported that it is repaired (ADR 34). */
   const isTrusted = (id: NodeId): boolean => {
     const node = cluster.image.nodeOf(id);
-    // It lacks chunks that it has reported. `verify` checks that it gets them back.
+    // It lacks chunks that it has reported (ADR 130). `verify` checks that it gets them back.
     if (id === scenario.nodeWithWrongDisk) return false;
     if (!("diskLoss" in scenario.counters)) return true;
     return node?.memberId === cluster.node(id).drive.id && !node.isLimbo;
@@ -113,7 +113,8 @@ export function checkChunks(scenario: Scenario): Checker {
       if (event === "compacted") scenario.count("compactions");
     },
     onTrim({ image, settings: { nodeId } }, trimmed) {
-      // A replica does not wait for a chunk that it cannot store, or that is lost.
+      // A replica does not wait for a chunk that it cannot store, or that is lost
+      // (docs/reference/known_limits.md).
       if ("diskFull" in scenario.counters || "diskLoss" in scenario.counters) return;
       for (const { slot, label, missing } of chunksOf(cluster, image))
         if (slot === trimmed && missing.includes(nodeId))

@@ -9,7 +9,8 @@ const transientErrors = ["snapshot-failed", "remote-storage-failed", "coordinato
 const possibleLossErrors = ["records-may-be-lost", "producers-incomplete"];
 
 export function checkErrorLogs(scenario: Scenario): Checker {
-  // After a boot that never registered, the controller must assume that the power was cut.
+  // After a boot that never registered, the controller must assume that the power was cut
+  // (`possibleLoss` in plan_nodes.ts). Only the log lines are excused, not a loss.
   let isLossSuspected = false;
   return {
     onLog(node, level, event, fields) {
@@ -20,11 +21,13 @@ export function checkErrorLogs(scenario: Scenario): Checker {
         isLossSuspected ||=
           node.drive.bootCount > (scenario.cluster.image.nodeOf(node.id)?.bootCount ?? Infinity);
       if (isLossSuspected && possibleLossErrors.includes(event)) return;
+      // An unclean election gives up records (ADR 63).
       const isUnclean = "topic" in fields && fields.topic === uncleanTopic;
       if (isUnclean && [...possibleLossErrors, "records-lost"].includes(event)) return;
       if (event === "remote-read-failed" && "bucketFaults" in scenario.counters) return;
       if (event === "peer-checksum-mismatch" && "bitFlips" in scenario.counters) return;
-      scenario.checkDurable(level !== "error" || transientErrors.includes(event), describe);
+      if (transientErrors.includes(event) && scenario.hasFaults) return;
+      scenario.checkDurable(level !== "error", describe);
     },
   };
 }

@@ -14,8 +14,7 @@ export function checkLogs(scenario: Scenario): Checker {
     onLog(_node, _level, event, fields) {
       if (event !== "trim-without-snapshot") return;
       const trim = fields as { topic: string; partition: number; offset: number; because: string };
-      const { faults, outage, upgrade, diskMistakes } = scenario.parameters;
-      if (faults.length + diskMistakes.length + upgrade === 0 && outage === "none")
+      if (!scenario.hasFaults)
         fail(`a healthy cluster trimmed ${trim.topic} without a snapshot: ${trim.because}`);
       scenario.count("trimsWithoutSnapshot");
       for (const { name, partitions } of scenario.createdTopics.values()) {

@@ -7,7 +7,6 @@
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { epochContaining } from "../../../src/contracts/log/epochs.ts";
-import type { RemoteChunk } from "../../../src/contracts/log/remote_log.ts";
 import { ConfigResource } from "../../../src/core/metadata/metadata.ts";
 import { batchMaxTimestamp } from "../../../src/wire/batch.ts";
 import type { Observer } from "../cluster.ts";
@@ -24,21 +23,6 @@ interface Batch {
 /** What the correct files say. No wrong one may shorten it. */
 const defaults = { "retention.ms": 7 * 24 * 3_600_000, "retention.bytes": -1 };
 
-/** An object from before feature level 5 counts with its index and footer, whose size is not recorded. */
-function unrecordedOverhead(
-  chunks: readonly RemoteChunk[],
-  log: readonly Batch[],
-  from: number,
-): number {
-  let [sum, start] = [0, 0];
-  for (const { end, bytes, overheadBytes } of chunks) {
-    const batches = log.filter(({ base }) => base >= start && base < end);
-    if (overheadBytes === 0 && start > from) sum += bytes - sizeOf(batches);
-    start = end;
-  }
-  return sum;
-}
-
 const sizeOf = (batches: readonly Batch[]): number =>
   batches.reduce((sum, { bytes }) => sum + bytes, 0);
 
@@ -46,13 +30,11 @@ export class RetentionModel implements Observer {
   readonly #scenario: Scenario;
   readonly #name: string;
   readonly #slot: Slot;
-  /** Clocks that may be ahead without harm: one, from three machines on. */
+  /** Clocks that may be ahead without harm: one, from three machines on (ADR 115). */
   readonly #toleratedClocks: number;
   /** The retained batches by base offset, including those that have left the disks for the bucket. */
   readonly #batches = new Map<number, Batch>();
   #epochs;
-  /** The objects in the bucket before the last commit. */
-  #chunks: readonly RemoteChunk[] = [];
   #checkedIndex = 0;
 
   constructor(scenario: Scenario, name: string, slot: Slot) {
@@ -77,15 +59,13 @@ export class RetentionModel implements Observer {
     const log = this.#readLog();
     this.#epochs = image.epochsOf(this.#slot);
     const [ms, bytes] = [this.#limitOf("retention.ms"), this.#limitOf("retention.bytes")];
-    const chunks = this.#scenario.parameters.upgrade ? this.#chunks : [];
-    this.#chunks = image.remoteLogOf(this.#slot).chunks;
     let laterBytes = sizeOf(log);
     for (const batch of log.filter(({ base }) => base < image.logStartOf(this.#slot))) {
       laterBytes -= batch.bytes;
       const ageMs = this.time + this.#excusedSkewMs() - batch.timestamp;
       this.#scenario.count(ageMs > ms ? "expiredByTime" : "expiredBySize");
       this.#scenario.checkDurable(
-        ageMs > ms || laterBytes + unrecordedOverhead(chunks, log, batch.base) >= bytes,
+        ageMs > ms || laterBytes >= bytes,
         () =>
           `R1: offset ${batch.base} was deleted at ${ageMs} of ${ms} ms, before ${laterBytes} of ${bytes} bytes`,
       );

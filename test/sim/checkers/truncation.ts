@@ -1,5 +1,5 @@
 // Whatever other disks have lost, a replica never truncates a batch that its own disk shows to be
-// committed, unless the loss has been accepted.
+// committed, unless the loss has been accepted: by an unclean election (ADR 63), or durability "os".
 
 import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";

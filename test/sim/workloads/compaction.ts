@@ -126,7 +126,7 @@ function watchOtherPasses(scenario: Scenario, table: Slot): void {
   });
 }
 
-/** A new chunk needs a write quorum of its epoch's copyset, and every target of a reassignment. */
+/** A new chunk needs a write quorum of its epoch's copyset, and every target of a reassignment (ADR 34). */
 function isPausedByOutage({ cluster, faultyNodes }: Scenario, slot: Slot): boolean {
   if (faultyNodes.size === 0) return false;
   const healthy = cluster.nodes.filter((node) => !faultyNodes.has(node)).map(({ id }) => id);

@@ -71,7 +71,7 @@ function* follow(scenario: Scenario, first: SimNode, tracksEpochs: boolean): Tas
       rackId: remoteRack,
     });
     if (response === null) continue;
-    // A session is a cache, which a full pool may evict.
+    // A session is a cache, which a full pool may evict (KIP-227).
     const isEvicted = response.errorCode === ErrorCode.FETCH_SESSION_ID_NOT_FOUND;
     if (isEvicted && scenario.parameters.tinyPools !== null) {
       session = { sessionId: 0, sessionEpoch: 0 };

@@ -28,12 +28,18 @@ interface Batch {
 }
 
 export function producers(scenario: Scenario): void {
-  function* run(isIdempotent: boolean): Task {
+  function* run(isIdempotent: boolean, isSlow = false): Task {
     while (scenario.isActive)
-      yield* produce(scenario, scenario.random.pick(scenario.topic.partitions), isIdempotent);
+      yield* produce(
+        scenario,
+        scenario.random.pick(scenario.topic.partitions),
+        isIdempotent,
+        isSlow,
+      );
   }
   for (const isIdempotent of [true, true, true, false])
     scenario.spawn("producer", run(isIdempotent));
+  for (let i = 0; i < 2; i += 1) scenario.spawn("producer", run(true, true));
 }
 
 /** Runs one producer, with a new producer id, until at least one batch is acknowledged. */
@@ -41,6 +47,7 @@ export function* produce(
   scenario: Scenario,
   partition: PartitionModel,
   isIdempotent: boolean,
+  isSlow = false,
 ): Task {
   const client = new Client(scenario);
   let producerId = -1;
@@ -49,7 +56,7 @@ export function* produce(
     if (response && isOk(response)) producerId = response.producerId;
     else yield* scenario.think();
   }
-  yield* new Producer(scenario, client, partition, producerId).run();
+  yield* new Producer(scenario, client, partition, producerId, isSlow).run();
 }
 
 class Producer {
@@ -58,6 +65,8 @@ class Producer {
   readonly #partition: PartitionModel;
   readonly #producerId: number;
   readonly #kind: "librdkafka" | "Java";
+  /** A slow producer still has new batches late in an outage, and a trim can delete all of its old ones. */
+  readonly #isSlow: boolean;
   /** In sequence order. */
   #unacknowledged: Batch[] = [];
   readonly #inFlight = new Set<Batch>();
@@ -70,13 +79,20 @@ class Producer {
   #nextSequence = 0;
   #batchesLeft: number;
 
-  constructor(scenario: Scenario, client: Client, partition: PartitionModel, producerId: number) {
+  constructor(
+    scenario: Scenario,
+    client: Client,
+    partition: PartitionModel,
+    producerId: number,
+    isSlow: boolean,
+  ) {
+    this.#isSlow = isSlow;
     this.#scenario = scenario;
     this.#client = client;
     this.#partition = partition;
     this.#producerId = producerId;
     this.#kind = scenario.random.pick(["librdkafka", "Java"] as const);
-    this.#batchesLeft = scenario.random.pick([2, 6, 40]);
+    this.#batchesLeft = isSlow ? 40 : scenario.random.pick([2, 6, 40]);
   }
 
   *run(): Task {
@@ -99,7 +115,9 @@ class Producer {
       if (!this.#isDraining && leader.process === process)
         for (const batch of this.#unacknowledged)
           if (!this.#inFlight.has(batch)) this.#send(leader, batch);
-      yield* scenario.think(scenario.random.pick([0.05, 3]));
+      if (this.#isSlow && scenario.isActive)
+        yield* scenario.sleep(scenario.random.pick([1, 300, 900]));
+      else yield* scenario.think(scenario.random.pick([0.05, 3]));
     }
     yield* scenario.waitFor(() => (this.#inFlight.size === 0 ? null : "Produce response"));
   }
@@ -152,7 +170,8 @@ class Producer {
       if (result && isOk(result, outOfOrder, ...fullStateErrorsOf(scenario))) {
         partition.onAcknowledge(batch.values, result.baseOffset);
         const isTrimmed = topic.isCompacted || topic.isTiered || partition.requestedLogStart > 0;
-        const isLost = isTrimmed && scenario.random.chance(30);
+        const isLost =
+          isTrimmed && scenario.random.chance(this.#isSlow && scenario.isActive ? 300 : 30);
         if (!isLost) return this.#onAcknowledged(batch);
         this.#hasTimedOut = true;
       }

@@ -252,7 +252,12 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
       ),
     });
     const outcome = acknowledged?.responses[0]?.partitions[0];
-    const expected = [ErrorCode.INVALID_RECORD_STATE, ErrorCode.UNKNOWN_TOPIC_ID];
+    // Locks expire, and a new leader has delivered nothing yet (KIP-932).
+    const expected = [
+      ErrorCode.INVALID_RECORD_STATE,
+      ErrorCode.INVALID_REQUEST,
+      ErrorCode.UNKNOWN_TOPIC_ID,
+    ];
     if (!isServed(node, acknowledged) || !isOk(outcome, ...expected)) continue;
     for (const { job } of settled.filter(({ type }) => type === accept)) {
       job.confirmedAt = Math.min(job.confirmedAt, cluster.clock.now);
