@@ -163,8 +163,6 @@ export class PartitionModel {
   }
 
   onLookup(lookup: Lookup): void {
-    // A lookup still believes a restored disk that has not caught up.
-    if (this.#scenario.nodeWithWrongDisk !== null) return;
     this.#scenario.count("lookupsChecked");
     this.#lookups.push(lookup);
     // Only the full history shows which records compaction must have kept.
