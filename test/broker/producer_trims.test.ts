@@ -104,3 +104,26 @@ test("producer state: a chunk's state gets the deleted batches from the snapshot
     ["duplicate", "append", "out-of-order"],
   ]);
 });
+
+test("producer state: a marker after skipped offsets makes the next transaction start at 0", () => {
+  const table = new ProducerTable();
+  const marker = { producerId: 7, producerEpoch: 1, coordinatorEpoch: 0, isCommit: true };
+  table.recordMarker(marker, 0, 150, 150);
+  table.markSkipped(5, 100);
+  expect(table.validate(7, 1, 3, 1, true).kind).toBe("append");
+  table.recordMarker({ ...marker, producerEpoch: 2 }, 5, 200, 200);
+  const loaded = ProducerTable.fromSnapshot(table.snapshot(true), 6);
+  expect(loaded?.validate(7, 2, 1, 1, true).kind).toBe("out-of-order");
+});
+
+test("producer state: a snapshot for an older version enforces no sequence from before skipped offsets", () => {
+  const table = new ProducerTable();
+  table.recordBatch(7, 0, 0, 1, 0, 0, 0);
+  table.recordBatch(8, 0, 0, 1, 5, 0, 0);
+  table.markSkipped(5, 0);
+  const loaded = ProducerTable.fromSnapshot(table.snapshot(), 6);
+  expect([7, 8].map((id) => loaded?.validate(id, 0, 3, 1).kind)).toEqual([
+    "append",
+    "out-of-order",
+  ]);
+});

@@ -14,7 +14,7 @@
 //                             18 batches kept uint16       16 first sequence int32
 //                                                          20 records uint32
 //
-// In version 2 a producer may have no batches, and the transaction index follows the producers.
+// A producer may have no batches. In version 2, the transaction index follows the producers.
 // With flag 1, the snapshot ends with the offset and time of `markSkipped`, as two float64.
 // Any other version or a malformed snapshot is ignored, and state is rebuilt from batch headers.
 
@@ -172,7 +172,7 @@ export class ProducerTable {
   hasLastBatch(producerId: number): boolean {
     const row = this.#rows.find(producerId);
     const newest = row === noCell ? noCell : this.#rows.linkOf(row);
-    return newest !== noCell && !this.#mayHaveSkippedAfter(newest);
+    return newest !== noCell && !this.#mayLackBatches(row);
   }
 
   /**
@@ -181,12 +181,22 @@ export class ProducerTable {
    * producer that was last active at `wall`.
    */
   markSkipped(to: number, wall: number): void {
-    if (to > (this.#skipped?.to ?? 0)) this.#skipped = { to, wall };
+    if (to <= (this.#skipped?.to ?? 0)) return;
+    // The previous leader's clock may be ahead.
+    let wallMax = wall;
+    for (let position = 0; position < this.count; position += 1)
+      wallMax = Math.max(wallMax, this.#rows.wide(this.#rows.rowAt(position), Wide.lastSeen));
+    this.#skipped = { to, wall: wallMax };
   }
 
-  #mayHaveSkippedAfter(batch: number): boolean {
-    if (this.#skipped === null) return false;
-    return batch === noCell || this.#rows.wide(batch, Wide.baseOffset) < this.#skipped.to;
+  /** Whether the producer has not been seen since the skipped offsets. A marker leaves only its time. */
+  #mayLackBatches(row: number): boolean {
+    if (this.#skipped === null || row === noCell) return this.#skipped !== null;
+    const [rows, newest] = [this.#rows, this.#rows.linkOf(row)];
+    if (rows.wide(row, Wide.id) >= keyedProducerIdMin) return false;
+    return newest === noCell
+      ? rows.wide(row, Wide.lastSeen) <= this.#skipped.wall
+      : rows.wide(newest, Wide.baseOffset) < this.#skipped.to;
   }
 
   /** Adds the batches of Kafka producers below `logStart` that only `older` has. */
@@ -297,7 +307,7 @@ export class ProducerTable {
     const newest = row === noCell ? noCell : rows.linkOf(row);
     if (epoch < known) return fenced;
     if (epoch > known || (startsAtZero && newest === noCell))
-      return firstSequence === 0 || this.#mayHaveSkippedAfter(newest) ? append : outOfOrder;
+      return firstSequence === 0 || this.#mayLackBatches(row) ? append : outOfOrder;
     // A producer may be known only from a marker, because retention has removed its batches.
     if (newest === noCell) return append;
     for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) {
@@ -309,8 +319,7 @@ export class ProducerTable {
     }
     const last = this.#lastSequence(newest);
     if (isNextSequence(last, firstSequence)) return append;
-    const mayJump = producerId < keyedProducerIdMin && this.#mayHaveSkippedAfter(newest);
-    return mayJump && isSequenceAfter(last, firstSequence) ? append : outOfOrder;
+    return this.#mayLackBatches(row) && isSequenceAfter(last, firstSequence) ? append : outOfOrder;
   }
 
   /**
@@ -477,9 +486,12 @@ export class ProducerTable {
     return snapshotHeaderBytes + rowsBytes + (this.#transactions?.encodedBytes(this.count) ?? 0);
   }
 
-  /** Nodes below `trimSnapshotLevel` cannot read a snapshot that `includesSkipped`. */
+  /**
+   * Nodes below `trimSnapshotLevel` cannot read a snapshot that `includesSkipped`. For them, the affected
+   * producers have no batches instead, which also lets them continue at any sequence.
+   */
   snapshot(includesSkipped = false): Uint8Array {
-    const state = this.#encode();
+    const state = this.#encode(includesSkipped);
     if (this.#skipped === null || !includesSkipped) return state;
     const bytes = new Uint8Array(state.byteLength + skippedBytes);
     const view = new DataView(bytes.buffer);
@@ -490,7 +502,7 @@ export class ProducerTable {
     return bytes;
   }
 
-  #encode(): Uint8Array {
+  #encode(includesSkipped: boolean): Uint8Array {
     const rows = this.#rows;
     const bytes = new Uint8Array(this.snapshotBytesMax);
     const view = new DataView(bytes.buffer);
@@ -504,31 +516,31 @@ export class ProducerTable {
     const markers: number[] = [];
     for (let position = 0; position < rows.count - this.#keyed.size; position += 1) {
       const row = rows.rowAt(position);
-      at = this.#writeProducer(view, at, row);
+      at = this.#writeProducer(view, at, row, includesSkipped || !this.#mayLackBatches(row));
       if ((rows.narrow(row, Narrow.flags) & Flag.hasMarker) === 0) continue;
       const coordinatorEpoch = rows.narrow(row, Narrow.coordinatorEpoch);
       markers.push(rows.wide(row, Wide.id), coordinatorEpoch, this.#markerTimestamp(row));
     }
     for (const id of this.#keyed) at = this.#writeProducer(view, at, rows.find(id));
-    if (this.#transactions === null) return bytes;
+    if (this.#transactions === null) return bytes.subarray(0, at);
     const index = this.#transactions.encode(markers);
     bytes.set(index, at);
     return bytes.subarray(0, at + index.byteLength);
   }
 
   /** Returns the position after the producer. */
-  #writeProducer(view: DataView, start: number, row: number): number {
+  #writeProducer(view: DataView, start: number, row: number, includesBatches = true): number {
     const rows = this.#rows;
+    const newest = includesBatches ? rows.linkOf(row) : noCell;
     let batchCount = 0;
-    for (let batch = rows.linkOf(row); batch !== noCell; batch = rows.linkOf(batch))
-      batchCount += 1;
+    for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) batchCount += 1;
     view.setFloat64(start, rows.wide(row, Wide.id), true);
     view.setFloat64(start + 8, rows.wide(row, Wide.lastSeen), true);
     view.setInt16(start + 16, rows.narrow(row, Narrow.epoch), true);
     view.setUint16(start + 18, batchCount, true);
     const end = start + producerBytes + batchCount * batchBytes;
     let at = end;
-    for (let batch = rows.linkOf(row); batch !== noCell; batch = rows.linkOf(batch)) {
+    for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) {
       at -= batchBytes;
       view.setFloat64(at, rows.wide(batch, Wide.baseOffset), true);
       view.setFloat64(at + 8, rows.wide(batch, Wide.timestamp), true);
@@ -573,7 +585,7 @@ export class ProducerTable {
     if (starts.length < count || at > state.byteLength) return null;
     const table = new ProducerTable();
     const trailerAt = (position: number) => view.getFloat64(state.byteLength + position, true);
-    if (hasSkipped) table.markSkipped(trailerAt(0), trailerAt(8));
+    if (hasSkipped) table.#skipped = { to: trailerAt(0), wall: trailerAt(8) };
     const idAt = (start: number): number => view.getFloat64(start, true);
     // Keyed producers are stored by age, and inserting them in that order would take quadratic time.
     for (const start of starts.toSorted((a, b) => idAt(a) - idAt(b))) {
