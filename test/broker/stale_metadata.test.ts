@@ -151,6 +151,27 @@ test("a deposed leader does not reject the sequence that follows its successor's
   expect(responseOf(old, call)?.[0]).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
 });
 
+test("a deposed leader does not report its successor's offsets as out of range", () => {
+  const fixture = new ThreeNodes();
+  const [two, three] = fixture.others(fixture.cluster.node(1));
+  const [old, next] = two.machine === two.machine.cluster.controller ? [three, two] : [two, three];
+  fixture.transferLeadership(old);
+  old.machine.process?.control.loop.pause();
+  fixture.transferLeadership(next);
+  expect(produceBatch(next, batchOf(["x"]))?.errorCode).toBe(ErrorCode.NONE);
+  const calls = [
+    [old, old.send("Fetch", 12, fetchRequest(1))],
+    [next, next.send("Fetch", 12, fetchRequest(2))],
+  ] as const;
+  fixture.cluster.runUntilIdle();
+  old.machine.process?.control.loop.resume();
+  fixture.cluster.tick(100);
+  const codes = calls.map(
+    ([node, call]) => node.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.errorCode,
+  );
+  expect(codes).toEqual([ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.OFFSET_OUT_OF_RANGE]);
+});
+
 test("a producer snapshot does not include uncommitted batches", () => {
   const fixture = new ThreeNodes();
   const { cluster, leader: old } = fixture;

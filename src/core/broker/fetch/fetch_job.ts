@@ -14,6 +14,8 @@ const newestVersions = { kafkaGo: 10, kafkajs: 11 };
 
 export class FetchJob {
   isDone = false;
+  /** Whether the metadata was current after the request arrived. Null unless that had to be checked. */
+  isMetadataCurrent: boolean | null = null;
   readonly call: FetchCall;
   /** The partitions of the latest evaluation. An incremental fetch takes them from its session. */
   parts: readonly FetchPartition[];

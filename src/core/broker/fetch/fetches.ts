@@ -278,6 +278,20 @@ export class Fetches {
           : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   }
 
+  /** A local partition has no other node that could have taken it over. */
+  #isBeyondEnd({ slot, code, fetchOffset, logStart }: FetchPartition): boolean {
+    if (code !== ErrorCode.OFFSET_OUT_OF_RANGE || fetchOffset < logStart) return false;
+    return !this.#broker.partitions.isLocal(slot as Slot); // proof: a validated partition
+  }
+
+  /** The offset may be one of a successor, and OFFSET_OUT_OF_RANGE would make the consumer reset. */
+  #confirmLeadership(job: FetchJob): void {
+    this.#broker.metadataBarrier.wait((isCurrent) => {
+      job.isMetadataCurrent = isCurrent;
+      this.#read(job);
+    });
+  }
+
   #read(job: FetchJob): void {
     if (job.isDone) return;
     const broker = this.#broker;
@@ -293,6 +307,10 @@ export class Fetches {
     for (const part of job.parts) {
       this.#validatePartition(part, job);
       if (part.slot >= 0 && this.#isRecovering(part.slot as Slot)) continue; // proof: not negative
+      if (this.#isBeyondEnd(part)) {
+        if (job.isMetadataCurrent === null) return this.#confirmLeadership(job);
+        if (!job.isMetadataCurrent) part.code = ErrorCode.NOT_LEADER_OR_FOLLOWER;
+      }
       const isRedirected = job.preferred?.has(part) === true;
       if (part.code !== ErrorCode.NONE || part.divergence !== null || isRedirected) {
         failed = true;
