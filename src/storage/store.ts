@@ -98,6 +98,8 @@ export interface Progress {
 export const readSlotsMax = 64;
 export const readSlotBytes = 1024 * 1024;
 const flagCorrupt = 2;
+/** A read that is not for a client completes with `cold` if it has to yield. */
+const priorityFlags = { client: 0, background: 2, overdue: 4 } as const;
 
 export function u32(value: number): number {
   assert(Number.isInteger(value), "a u32 argument is an integer");
@@ -477,6 +479,7 @@ export class Store {
     limit: Offset,
     bytesMax: number,
     first: boolean,
+    priority: keyof typeof priorityFlags = "client",
   ): number {
     return this.#library.pyralog_read_async(
       this.handle,
@@ -485,7 +488,7 @@ export class Store {
       safeInteger(from),
       safeInteger(limit),
       u32(bytesMax),
-      first ? 1 : 0,
+      (first ? 1 : 0) | priorityFlags[priority],
     );
   }
 

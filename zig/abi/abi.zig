@@ -388,6 +388,7 @@ fn read_request_of(
         .limit = to_unsigned(limit) orelse return null,
         .bytes_max = bytes_max,
         .min_one_batch = flags & 1 != 0,
+        .priority = if (flags & 4 != 0) .overdue else if (flags & 2 != 0) .background else .client,
     };
 }
 
@@ -407,6 +408,8 @@ fn read(
     return Store.Tail.read(target, query, destination[0..destination_length], out);
 }
 
+/// Flag 2 or 4 selects a `Priority` other than `client`. Such a read may complete with `cold`, and
+/// must then be repeated later.
 fn read_async(
     store: u32,
     request: u32,

@@ -99,9 +99,13 @@ pub const merge_pause_ns_max: u64 = 50 * std.time.ns_per_ms;
 pub const urgent_merge_pause_ns_max: u64 = 16 * std.time.ns_per_ms;
 /// Reads of this size use a volume's bandwidth before its IOPS: 3,000 of them are 188 MiB.
 pub const efficient_read_bytes: u32 = 64 << 10;
-/// The tail of the log that is read ahead after an unclean stop. It takes 2 s at 125 MiB/s, and holds
-/// the batches since the last producer snapshots at up to 25 MiB/s of writes.
-pub const readahead_bytes: u32 = 256 << 20;
+/// A sort reorders this much of its input at a time, or this much per stream if that is more.
+pub const sort_window_bytes: u32 = 16 << 20;
+pub const sort_window_stream_bytes: u32 = 1 << 20;
+/// The longest that background reads wait for a segment to be sorted.
+pub const sort_wait_ns: u64 = 30 * std.time.ns_per_s;
+/// After such a wait, all sorts keep its pace for this long, so that they find their input cached.
+pub const sort_demand_ns: u64 = 2 * std.time.ns_per_min;
 /// A segment is sorted if that saves one read for this many bytes copied, and this many in all.
 pub const sort_bytes_per_read: u32 = 512 << 10;
 pub const sort_reads_min: u32 = 16;

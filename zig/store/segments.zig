@@ -141,6 +141,9 @@ pub const Segment = struct {
     clean_through: u64 = 0,
     /// The rules up to this serial number select none of its runs.
     owned_through: u64 = 0,
+    /// Small uncached reads for uploads and compaction, and until when those wait for a sort, or 0.
+    scattered_reads: u32 = 0,
+    sort_by_ns: u64 = 0,
     /// Merges skip the segment until this time.
     merge_retry_ns: u64 = 0,
     /// When its dead batches must be erased, in Unix ms (background/erasure.zig).

@@ -128,7 +128,6 @@ pub fn StoreType(comptime IO: type) type {
         pub const Maintenance = @import("background/maintenance.zig").MaintenanceType(Store);
         pub const Replay = @import("recovery/replay.zig").ReplayType(Store);
         pub const Checkpoint = @import("format/checkpoint.zig").CheckpointType(Store);
-        pub const Readahead = @import("background/readahead.zig").ReadaheadType(Store);
         pub const Recycle = @import("background/recycle.zig").RecycleType(Store);
         pub const TrimScan = @import("background/trim_scan.zig").TrimScanType(Store);
         pub const Merge = @import("background/merge.zig").MergeType(Store);
@@ -187,7 +186,6 @@ pub fn StoreType(comptime IO: type) type {
         reader: Reader,
         maintenance: Maintenance,
         checkpoint: Checkpoint,
-        readahead: Readahead,
         recycle: Recycle,
         trim_scan: TrimScan,
         scrub: Scrub,
@@ -278,7 +276,6 @@ pub fn StoreType(comptime IO: type) type {
             errdefer store.release();
 
             try Recovery.run(store);
-            Readahead.schedule(store);
             store.lock.lock();
             defer store.lock.unlock();
 
@@ -320,7 +317,6 @@ pub fn StoreType(comptime IO: type) type {
             store.fd_cache = .{};
             store.maintenance = .{};
             store.checkpoint = .{};
-            store.readahead = .{};
             store.recycle = .{};
             store.trim_scan = .{};
             store.scrub = .{};

@@ -143,6 +143,8 @@ export interface ReadPart {
   readonly skipsAborted?: boolean;
   /** A slow read from the bucket may return nothing, because the fetch has other partitions. */
   readonly canDefer?: boolean;
+  /** The read yields to clients, and unless it is overdue, to the sort of its segment (ADR 124). */
+  readonly priority?: "background" | "overdue";
 }
 
 export type ReadStatus =
@@ -161,6 +163,8 @@ export interface ReadOutcome {
   readonly records: Uint8Array;
   /** Where the next read starts. Equals the requested offset if `records` is empty. */
   readonly nextOffset: Offset;
+  /** A part with a `priority` has yielded. It is "ok" without records, and must be repeated later. */
+  readonly isDeferred?: boolean;
 }
 
 /** The stored state of a partition when its stream opens. */

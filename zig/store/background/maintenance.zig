@@ -1,5 +1,5 @@
 //! A store's maintenance thread. Each step does one bounded unit of work, in priority order:
-//! metadata snapshots, sealing, preparing the next segment, checkpoints, readahead, recycling,
+//! metadata snapshots, sealing, preparing the next segment, checkpoints, recycling,
 //! trims, summaries, erasure, audits, merging, prezeroing and scrubbing. An error is retried later and does
 //! not fail the store. Recycling takes at most half of the steps while later tasks have work.
 
@@ -29,6 +29,8 @@ pub fn MaintenanceType(comptime Store: type) type {
         spare: active.Table = .{},
         /// Page-aligned, with space for the largest frame plus one block.
         scan_buffer: []align(8) u8 = &.{},
+        /// As last measured. Guarded by the store's lock.
+        is_space_low: bool = false,
         /// After an error, work pauses until this time.
         retry_ns: u64 = 0,
         /// The store's failure was written to the boot record, or that write failed too.
@@ -136,7 +138,6 @@ pub fn MaintenanceType(comptime Store: type) type {
                 try Store.Checkpoint.write(store, store.maintenance.buffer);
                 return true;
             }
-            if (Store.Readahead.step(store)) return true;
             if (is_out_of_space) store.recycle.yield_count = 0;
             if (try Store.Recycle.step(store)) return true;
             if (Store.TrimScan.step(store)) return true;
@@ -388,7 +389,9 @@ pub fn MaintenanceType(comptime Store: type) type {
             defer store.lock.unlock();
 
             store.stats.space_required = @floatFromInt(needed);
-            return .{ .free = space.free, .needed = needed };
+            const result: Space = .{ .free = space.free, .needed = needed };
+            store.maintenance.is_space_low = result.is_low();
+            return result;
         }
     };
 }

@@ -44,6 +44,11 @@ pub fn MergeType(comptime Store: type) type {
         review_ns: u64 = 0,
         /// What the last step wrote.
         step_bytes: u64 = 0,
+        /// When the last step has been over for a quarter of its duration.
+        rested_ns: u64 = 0,
+        /// Until then, sorts must keep ahead of background reads. Readers write these two.
+        demand_until_ns: std.atomic.Value(u64) = .init(0),
+        has_new_demand: std.atomic.Value(bool) = .init(false),
 
         pub fn deinit(merge: *Merge) void {
             if (merge.copy) |*copy| copy.deinit();
@@ -71,8 +76,29 @@ pub fn MergeType(comptime Store: type) type {
 
         fn paced_time(store: *const Store) u64 {
             const merge = &store.merge;
-            const per_mib_ns = merge.pause_ns_max orelse return store.pacer.next_time(.{ .due_ns = merge.next_ns });
-            return store.pacer.next_time(.{ .due_ns = merge.next_ns, .pause_ns_max = per_mib_ns * merge.step_bytes / (1 << 20) });
+            var pause_ns_max = if (merge.pause_ns_max) |per_mib_ns| per_mib_ns * merge.step_bytes / (1 << 20) else limits.background_pause_ns_max;
+            if (merge.next_ns < merge.demand_until_ns.load(.monotonic)) pause_ns_max = @min(pause_ns_max, merge.rested_ns -| merge.next_ns);
+            return store.pacer.next_time(.{ .due_ns = merge.next_ns, .pause_ns_max = pause_ns_max });
+        }
+
+        /// Once background reads have cost a segment about as many operations as its sort would, they wait
+        /// for that sort. The segment must be pinned. Acquires the lock.
+        pub fn count_scattered_read(store: *Store, file_id: u32) void {
+            const now = store.io.now_ns();
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            const segment = &store.segments.segments[file_id];
+            segment.scattered_reads +|= 1;
+            const usage = segment.usage orelse return;
+            if (segment.is_merged() or segment.sort_by_ns != 0) return;
+            // A fragmented segment will be sorted anyway.
+            const bytes_per_read = if (usage.is_fragmented()) limits.sort_bytes_per_read else 2 * limits.efficient_read_bytes;
+            if (segment.scattered_reads < @max(limits.sort_reads_min, usage.live / bytes_per_read)) return;
+            segment.sort_by_ns = now + limits.sort_wait_ns;
+            store.merge.demand_until_ns.store(now + limits.sort_demand_ns, .monotonic);
+            store.merge.has_new_demand.store(true, .monotonic);
+            store.maintenance_wakeup.notify();
         }
 
         pub fn is_input(store: *const Store, segment: *segments.Segment) bool {
@@ -97,6 +123,7 @@ pub fn MergeType(comptime Store: type) type {
             }
             const bytes: u64 = try copy.step();
             merge.step_bytes = bytes;
+            merge.rested_ns = now + 5 * (store.io.now_ns() - now) / 4;
             merge.next_ns = now + bytes * std.time.ns_per_s / rate;
             _ = store.counters.merge_written_bytes.fetchAdd(bytes, .monotonic);
             store.counters.merge_remaining_bytes.store(copy.remaining_bytes, .monotonic);
@@ -105,6 +132,7 @@ pub fn MergeType(comptime Store: type) type {
 
         fn begin(store: *Store) merge_copy.Error!bool {
             const merge = &store.merge;
+            if (merge.has_new_demand.swap(false, .monotonic)) merge.may_have_work = true;
             if (!merge.may_have_work and !store.out_of_space) return false;
             var buffer: [merge_policy.inputs_max]*segments.Segment = undefined;
             const inputs = choose(store, try Store.Maintenance.measure_space(store), &buffer);

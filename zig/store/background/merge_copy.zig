@@ -2,6 +2,9 @@
 //! offset, then each producer snapshot that is still the latest, then padding. The checkpoint that
 //! commits the merge replaces all other state frames. Unowned batches are left out (unowned.zig).
 //!
+//! A scattered input is read into the page cache sequentially. If it has few streams, it is loaded and
+//! ordered one window at a time, so that a small cache is enough.
+//!
 //! Every frame is verified. A live batch that cannot be read fails the merge, because leaving it
 //! out would turn corruption into a gap.
 
@@ -49,6 +52,11 @@ const Run = struct {
         return if (a.epoch != b.epoch) a.epoch < b.epoch else a.base < b.base;
     }
 
+    fn is_in_earlier_window(window_bytes: u32, a: Run, b: Run) bool {
+        if (a.position / window_bytes == b.position / window_bytes) return is_before({}, a, b);
+        return a.position < b.position;
+    }
+
     fn live_bytes(run: *const Run) u32 {
         return if (run.live_start < run.live_end) run.length else 0;
     }
@@ -73,6 +81,8 @@ pub fn CopyType(comptime Store: type) type {
         remaining_bytes: u64 = 0,
         /// The part of the input that is still to be read into the page cache.
         preload: struct { start: u32 = 0, end: u32 = 0 } = .{},
+        /// 0 if the input is not preloaded.
+        window_bytes: u32 = 0,
 
         file: ?io_layer.File = null,
         index: active.Table = .{},
@@ -135,12 +145,37 @@ pub fn CopyType(comptime Store: type) type {
             std.mem.sortUnstable(Run, copy.runs.items, {}, Run.is_before);
             // In partition order, an uncached input would take one read from the disk per run.
             const last = copy.last_input();
-            if (copy.input_count == 1 and last.usage.?.extra_reads > last.used / limits.efficient_read_bytes) {
-                copy.preload.end = last.used;
+            store.lock.lock();
+            const is_scattered = last.sort_by_ns != 0 or last.usage.?.extra_reads > last.used / limits.efficient_read_bytes;
+            store.lock.unlock();
+            if (copy.input_count == 1 and is_scattered) {
+                copy.window_bytes = copy.choose_window();
+                if (copy.window_bytes < last.used) std.mem.sortUnstable(Run, copy.runs.items, copy.window_bytes, Run.is_in_earlier_window);
             }
             var path: Store.PathBuffer = undefined;
             copy.file = try store.io.open(store.path_of(&path, segment_file.merge_output_name, .{}), .create_or_open);
             try store.io.truncate(copy.file.?, 0);
+        }
+
+        /// Windows must keep each stream's order, and could not tell that a batch is stored twice.
+        fn choose_window(copy: *const Copy) u32 {
+            const whole = copy.last_input().used;
+            var streams_count: u64 = 1;
+            for (1..@max(1, copy.runs.items.len)) |nth| {
+                const previous, const run = copy.runs.items[nth - 1 ..][0..2].*;
+                if (run.stream != previous.stream) {
+                    streams_count += 1;
+                } else if (run.position < previous.position or run.base < previous.end) return whole;
+            }
+            return @min(whole, @max(limits.sort_window_bytes, streams_count * limits.sort_window_stream_bytes));
+        }
+
+        /// Schedules the preload of the run's window and returns true, unless that has been done.
+        fn enter_window(copy: *Copy, run: *const Run) bool {
+            if (copy.window_bytes == 0 or run.position < copy.preload.end or run.live_bytes() == 0) return false;
+            const start = run.position - run.position % copy.window_bytes;
+            copy.preload = .{ .start = start, .end = @min(run.input.used, start +| copy.window_bytes) };
+            return true;
         }
 
         fn block(copy: *Copy, input: *Segment) error{Blocked} {
@@ -191,6 +226,7 @@ pub fn CopyType(comptime Store: type) type {
 
         /// Copies the next frames and returns the number of bytes written.
         pub fn step(copy: *Copy) Error!u32 {
+            if (copy.next_run < copy.runs.items.len) _ = copy.enter_window(&copy.runs.items[copy.next_run]);
             if (copy.preload.start < copy.preload.end) {
                 // The copy deals with unreadable runs.
                 copy.preload_next() catch {};
@@ -200,6 +236,7 @@ pub fn CopyType(comptime Store: type) type {
             for (0..step_items_max) |_| {
                 if (copy.buffered >= bytes_max or copy.is_complete()) break;
                 if (copy.next_run < copy.runs.items.len) {
+                    if (copy.enter_window(&copy.runs.items[copy.next_run])) break;
                     try copy.copy_run(&copy.runs.items[copy.next_run]);
                     copy.next_run += 1;
                 } else if (copy.next_stream <= copy.stream_count) {
@@ -223,13 +260,19 @@ pub fn CopyType(comptime Store: type) type {
         }
 
         fn preload_next(copy: *Copy) io_layer.Error!void {
-            errdefer copy.preload = .{};
+            errdefer copy.preload.start = copy.preload.end;
 
             const store = copy.store;
+            const file = try Store.FdCache.acquire(store, .segment, copy.last_input().file_id, copy.last_input().generation);
+            defer Store.FdCache.release(store, file);
+
             const end_ns = store.io.now_ns() + preload_step_ns;
             while (copy.preload.start < copy.preload.end) {
                 const bytes = @min(step_bytes_max, copy.preload.end - copy.preload.start);
-                try Store.Readahead.load(store, copy.last_input(), .{ .offset = copy.preload.start, .bytes = bytes });
+                store.io.prefetch(file.file.?, copy.preload.start, bytes);
+                // Reading the last byte waits for the range without copying it.
+                var last: [1]u8 = undefined;
+                _ = try store.io.pread(file.file.?, &last, copy.preload.start + bytes - 1);
                 copy.preload.start += bytes;
                 if (store.io.now_ns() >= end_ns) return;
             }
@@ -386,12 +429,18 @@ pub fn CopyType(comptime Store: type) type {
             copy.previous = header;
         }
 
+        fn has_lower_stream(_: void, a: active.Run, b: active.Run) bool {
+            return a.stream < b.stream;
+        }
+
         /// A stream's size is the sum of its runs that end after `deducted_to`. Replaces the inputs'
         /// share of that sum with the output's.
         pub fn correct_stream_sizes(copy: *const Copy) void {
             const store = copy.store;
             var old = copy.runs.items;
             var new = copy.index.runs[0..copy.index.count];
+            std.mem.sortUnstable(Run, old, {}, Run.is_before);
+            std.mem.sortUnstable(active.Run, new, {}, has_lower_stream);
             while (old.len > 0) {
                 const id = old[0].stream;
                 const deducted_to = store.trim_scan.accounts[id].deducted_to;

@@ -13,6 +13,7 @@
 //!    its turns, because every erasure deadline can add a segment, and a cold read may search all.
 //! 5. A fragmented segment, which is rewritten once, in partition order, unless space is low. The
 //!    newest goes first, because it is the most likely to be cached and is retained the longest.
+//!    Before it go the segments that background reads wait for, oldest first.
 
 const limits = @import("../limits.zig");
 const segments = @import("../segments.zig");
@@ -199,6 +200,10 @@ pub const Policy = struct {
     }
 
     fn find_fragmented(policy: *const Policy) ?Inputs {
+        for (0..policy.table.live_count) |index| {
+            const single: Inputs = .{ .first = @intCast(index), .end = @intCast(index + 1) };
+            if (policy.at(index).sort_by_ns != 0 and policy.can_merge(single)) return single;
+        }
         var end = policy.table.live_count;
         while (end > 0) : (end -= 1) {
             const single: Inputs = .{ .first = end - 1, .end = end };

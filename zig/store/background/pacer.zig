@@ -1,4 +1,4 @@
-//! The rule by which merges, scrubbing and prezeroing yield to clients (ADR 124).
+//! The rule by which merges, scrubbing, prezeroing and background reads yield to clients (ADR 124).
 //!
 //! A write, sync or read that takes longer than on an idle volume has waited for the volume. Each
 //! such wait pauses background work for three times as long. Background work thus runs at full speed
@@ -16,12 +16,17 @@ const usual_ns_min: u64 = std.time.ns_per_ms;
 /// The fastest sync is that of the last one or two such windows. They outlast most peaks.
 const window_ns: u64 = 10 * std.time.ns_per_min;
 
+/// A deferred read returns only at a tick of the data thread, and may make up for that delay.
+const read_credit_ns: u64 = 40 * std.time.ns_per_ms;
+
 pub const Interval = struct { start_ns: u64, end_ns: u64 };
 
 pub const Pacer = struct {
     paused_until_ns: std.atomic.Value(u64) = .init(0),
     /// I/O that takes no longer than this has not waited.
     usual_ns: std.atomic.Value(u64) = .init(usual_ns_min),
+    /// While clients wait, background reads continue at this time. Guarded by the store's lock.
+    reads_resume_ns: u64 = 0,
     /// Only the writer uses these.
     fastest_sync_ns: [2]u64 = @splat(limits.never_ns),
     window_end_ns: u64 = 0,
@@ -44,6 +49,17 @@ pub const Pacer = struct {
         if (waited_ns == 0) return;
         const until_ns = @max(pacer.paused_until_ns.load(.monotonic), io.end_ns) + pause_factor * waited_ns;
         _ = pacer.paused_until_ns.fetchMax(@min(until_ns, io.end_ns + limits.background_pause_ns_max), .monotonic);
+    }
+
+    /// Records an uncached background read. While clients wait, all of them together get four fifths
+    /// of the time of one reader thread.
+    pub fn record_background(pacer: *Pacer, read: Interval) void {
+        const from_ns = @max(pacer.reads_resume_ns, read.start_ns -| read_credit_ns);
+        pacer.reads_resume_ns = @min(from_ns + 5 * (read.end_ns - read.start_ns) / 4, read.end_ns + limits.background_pause_ns_max);
+    }
+
+    pub fn can_read(pacer: *const Pacer, now_ns: u64) bool {
+        return now_ns >= @min(pacer.reads_resume_ns, pacer.paused_until_ns.load(.monotonic));
     }
 
     /// Returns when a step that is due at `due_ns` may run.

@@ -53,6 +53,8 @@ pub fn CursorType(comptime Store: type) type {
             stale,
             corrupt,
             io_error,
+            /// A background read must yield to clients or to a sort.
+            deferred,
         };
         store: *Store,
         query: tail.ReadRequest,
@@ -76,6 +78,7 @@ pub fn CursorType(comptime Store: type) type {
         retry: ?struct { offset: i64, epoch: u32, before: u64 = std.math.maxInt(u64), version: u64 = 0 } = null,
         /// A read has waited for the disk, so the following ones probably would too.
         is_uncached: bool = false,
+        slow_reads: u32 = 0,
         /// Searches of sealed indexes. Those for the first batch do not count, because the next
         /// request might have to repeat them.
         search_count: u32 = 0,
@@ -316,7 +319,20 @@ pub fn CursorType(comptime Store: type) type {
                 .finished => return,
                 .search => if (!Search.run(cursor)) return,
             }
+            if (cursor.query.priority != .client and cursor.must_yield()) return cursor.finish(.deferred);
             if (!cursor.defers_reads) cursor.read_chunk();
+        }
+
+        /// Uploads and compaction free space, so they do not yield while it is low.
+        fn must_yield(cursor: *const Cursor) bool {
+            const store = cursor.store;
+            const now = store.io.now_ns();
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            if (store.maintenance.is_space_low) return false;
+            if (cursor.next_offset == cursor.query.offset and !store.pacer.can_read(now)) return true;
+            return cursor.query.priority == .background and now < store.segments.segments[cursor.chunk.?.file_id].sort_by_ns;
         }
 
         /// Moves to the next run in the pinned segment without a search, if possible.
@@ -497,7 +513,13 @@ pub fn CursorType(comptime Store: type) type {
             if (cursor.is_uncached) cursor.lookahead.prefetch(store.io, entry.file.?);
             const start_ns = store.io.now_ns();
             const done = try store.io.pread(entry.file.?, target, chunk.offset);
-            if (store.io.now_ns() - start_ns > lookahead.cached_read_ns_max(length)) cursor.is_uncached = true;
+            if (store.io.now_ns() - start_ns > lookahead.cached_read_ns_max(length)) {
+                cursor.is_uncached = true;
+                cursor.slow_reads += 1;
+            }
+            // One slow read may only have lost the CPU, and prefetching makes many of the later ones fast.
+            const is_scattered = cursor.slow_reads > 2 and length < limits.efficient_read_bytes / 2;
+            if (is_scattered and cursor.query.priority != .client) Store.Merge.count_scattered_read(store, chunk.file_id);
             @memset(target[done..], 0);
             if (!in_place) cursor.buffered = .{ .start = chunk.offset, .end = chunk.offset + length };
             cursor.start_chunk(target[0..chunk.length]);

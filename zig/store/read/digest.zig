@@ -107,7 +107,7 @@ pub fn DigestType(comptime Store: type) type {
                         break;
                     },
                     .stale => return .stale,
-                    .running => unreachable,
+                    .running, .deferred => unreachable,
                     .empty, .absent => {
                         const has_more = cursor.next_offset < to and query.limit < std.math.maxInt(i64);
                         if (cursor.outcome == .empty and has_more) {

@@ -220,7 +220,8 @@ pub fn ReaderType(comptime Store: type) type {
             const start_ns = store.io.now_ns();
             result.status = serve(store, request, target, scratch, &result);
             const end_ns = store.io.now_ns();
-            if (result.is_uncached) store.pacer.record(.{ .start_ns = start_ns, .end_ns = end_ns });
+            const is_for_client = request.query.priority == .client;
+            if (result.is_uncached and is_for_client) store.pacer.record(.{ .start_ns = start_ns, .end_ns = end_ns });
 
             const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
             const is_done = !needs_big and result.status != .busy;
@@ -229,6 +230,7 @@ pub fn ReaderType(comptime Store: type) type {
             defer store.lock.unlock();
 
             reader.scan_count -= @intFromBool(request.kind == .headers);
+            if (result.is_uncached and !is_for_client) store.pacer.record_background(.{ .start_ns = start_ns, .end_ns = end_ns });
             if (!is_done) {
                 release_big(store, request);
                 request.needs_big = needs_big;
@@ -241,7 +243,7 @@ pub fn ReaderType(comptime Store: type) type {
             request.start = @as(u32, @intCast(target_offset)) + result.start;
             request.bytes = if (result.status == .ok) result.bytes else 0;
             request.state = .done;
-            if (request.kind == .read) {
+            if (request.kind == .read and is_for_client) {
                 reader.continuations.record(request.query, .{ .next = result.next, .bytes = request.bytes, .spent_ns = end_ns - start_ns });
             }
             store.complete(.{
@@ -337,6 +339,7 @@ pub fn ReaderType(comptime Store: type) type {
                 },
                 .out_of_range => return .out_of_range,
                 .stale => return .stale,
+                .deferred => return .cold,
                 .empty => return .ok,
                 .absent => return .absent,
                 .running => unreachable,

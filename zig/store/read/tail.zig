@@ -22,7 +22,11 @@ pub const ReadRequest = struct {
     epoch: u32 = 0,
     /// For spans and digests: each block of 2^this offsets starts a new entry.
     block_shift: u6 = 63,
+    priority: Priority = .client,
 };
+
+/// A read for an upload or for compaction yields to clients. Unless it is overdue, it also waits for sorts.
+pub const Priority = enum { client, background, overdue };
 
 /// `past_end` means that this replica ends before the offset. Another replica may have it.
 pub const Range = enum { inside, empty, trimmed, past_end };

@@ -115,32 +115,6 @@ test "producer load: superseded snapshots do not keep a segment from being sorte
     try testing.expect(try has_snapshot(node, idle) and try has_snapshot(node, busy));
 }
 
-test "producer load: only an unclean stop reads the tail ahead, after startup and within a bound" {
-    const node = try Node.start(.{});
-    defer node.destroy();
-
-    try node.append_all(try node.open_stream(0), 200, 1500, 1);
-    try testing.expectEqual(.ok, node.dir.close(true));
-    try testing.expectEqual(.ok, node.open());
-    node.settle();
-    try node.restart();
-    try testing.expectEqual(0, node.disk.prefetches.calls);
-
-    // An error skips only its own range.
-    node.disk.schedule_fault(.{ .site = .pread, .fault = .io, .nth = 0 });
-    node.settle();
-    const table = &node.log().segments;
-    var used: u64 = 0;
-    for (table.live[0..table.live_count]) |file_id| used += table.segments[file_id].used;
-    try testing.expectEqual(table.live_count, node.disk.prefetches.calls);
-    try testing.expectEqual(used, node.disk.prefetches.bytes);
-
-    try node.restart();
-    node.log().readahead.remaining_bytes = 100_000;
-    node.settle();
-    try testing.expectEqual(used + 100_000, node.disk.prefetches.bytes);
-}
-
 test "producer load: recovery reads little for each snapshot in a sealed segment, and only after the checkpoint" {
     var read_bytes: [2]u64 = undefined;
     for (&read_bytes, [_]bool{ false, true }) |*bytes, has_snapshots| {

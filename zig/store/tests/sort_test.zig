@@ -2,9 +2,13 @@
 
 const std = @import("std");
 const testing = std.testing;
+const abi = @import("../../abi/abi_types.zig");
+const limits = @import("../limits.zig");
 const lookahead = @import("../read/lookahead.zig");
 const Node = @import("node.zig").Node;
 const Continuations = @import("../read/continuations.zig").Continuations;
+const Priority = @import("../read/tail.zig").Priority;
+const Status = @import("../../abi/status.zig").Status;
 const Store = @import("node.zig").Store;
 
 const ms = std.time.ns_per_ms;
@@ -188,4 +192,67 @@ test "sort: an idle reader continues a slow read once, and stops for a request" 
         try testing.expectEqual(case == .cached, store.pacer.paused_until_ns.load(.monotonic) == 0);
         try testing.expectApproxEqAbs(@as(f64, if (case == .slow) 2 else 1), mebibytes, 0.1);
     }
+}
+
+/// Reads all of stream 1, and returns false if the read is deferred.
+fn read_in_background(node: *Node, priority: Priority) !bool {
+    try testing.expectEqual(.ok, Store.Reader.submit(node.log(), .read, 1, .{
+        .stream = 1,
+        .offset = 0,
+        .limit = node.next[1],
+        .bytes_max = 1 << 20,
+        .min_one_batch = true,
+        .priority = priority,
+    }, .timestamp, 0));
+    while (Store.Reader.step(node.log(), 0)) {}
+    var done: [1]abi.Completion = undefined;
+    try testing.expectEqual(1, (try node.poll(&done)).completions);
+    try testing.expectEqual(.ok, Store.Reader.take_slot(node.log(), done[0].slot, &.{}));
+    if (done[0].batches == 0) try testing.expectEqual(@backingInt(Status.cold), done[0].status);
+    return done[0].batches > 0;
+}
+
+test "sort: background reads yield to clients and wait for a sort, but not forever" {
+    for (std.enums.values(enum { sorted, timed_out, overdue, low_space })) |case| {
+        const node = try Node.start(settings);
+        defer node.destroy();
+
+        try fill(node, small, 2);
+        node.options.merge_bytes_per_s = 1 << 30;
+        try node.restart();
+        const store = node.log();
+        Store.UsageScan.update(store, &store.segments.segments[store.segments.live[0]]);
+        slow_down(node);
+        try testing.expect(try read_in_background(node, .background));
+        node.disk.before_io = null;
+        try testing.expectEqual(0, store.pacer.paused_until_ns.raw);
+
+        store.pacer.paused_until_ns.raw = limits.never_ns;
+        try testing.expect(!try read_in_background(node, .overdue));
+        node.disk.clock_ns += limits.background_pause_ns_max;
+        try testing.expect(!try read_in_background(node, .background));
+        switch (case) {
+            .sorted => run(node, 500),
+            .timed_out => node.disk.clock_ns += limits.sort_wait_ns,
+            .overdue => {},
+            .low_space => store.maintenance.is_space_low = true,
+        }
+        try testing.expect(try read_in_background(node, if (case == .overdue) .overdue else .background));
+    }
+}
+
+test "sort: a large segment with few streams is loaded and sorted in windows" {
+    const node = try Node.start(.{ .log_segment_bytes = limits.sort_window_bytes + (2 << 20), .read_slot_bytes = 1 << 20 });
+    defer node.destroy();
+
+    try fill(node, &@as([4]Piece, @splat(.{ .bytes = 15_000 })), 1);
+    const bytes = (try node.describe(2)).bytes;
+    node.log().options.merge_bytes_per_s = 1 << 30;
+    while ((try node.stats()).merge_written_bytes == 0) run(node, 10);
+    try testing.expectEqual(limits.sort_window_bytes, node.disk.prefetches.bytes);
+    run(node, 1000);
+    try testing.expectEqual(1, (try node.stats()).merges);
+    try testing.expectEqual(bytes, (try node.describe(2)).bytes);
+    try node.restart();
+    for (1..5) |id| try testing.expect(try node.replay(@intCast(id)) < @divFloor(node.next[id], 3));
 }

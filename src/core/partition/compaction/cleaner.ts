@@ -687,6 +687,7 @@ export class Cleaner implements PartitionFeature, PassHost {
       expired,
       aborted,
       erasesFirst,
+      isOverdue,
     };
   }
 

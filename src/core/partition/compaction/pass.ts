@@ -90,6 +90,8 @@ export interface PassPlan {
   readonly aborted: readonly AbortedRange[];
   /** The first chunk has batches below the log start offset, which must leave the disk. */
   readonly erasesFirst: boolean;
+  /** The tail is past max.compaction.lag.ms. */
+  readonly isOverdue?: boolean;
 }
 
 /** Replaces the log below `end`, which is in the bucket, with the producer snapshot at that offset. */
@@ -542,10 +544,14 @@ export class Pass {
       const part = { slot: this.plan.slot, offset: offset(start), limit: offset(limit), bytesMax };
       const read = yield* this.#memory.read(
         "batches",
-        () => reads.readOne(part),
+        () => reads.readOne({ ...part, priority: this.plan.isOverdue ? "overdue" : "background" }),
         ({ records }) => records.byteLength,
         ticked,
       );
+      if (read.isDeferred) {
+        yield* ticked.wait();
+        continue;
+      }
       // Retention has overtaken the read, which may have waited long for memory.
       if (start < this.#logStart) continue;
       if (read.records.byteLength === 0) return `offset ${start} cannot be read (${read.status})`;

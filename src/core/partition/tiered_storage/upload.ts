@@ -241,13 +241,13 @@ export class Upload {
 
   /** Returns at least one batch, valid until the next wait, or an error message. */
   *#read(from: number, limit: number): Steps<Runs | string> {
-    const { env, logs } = this.#host;
+    const { env } = this.#host;
     if (from >= limit) return interrupted;
     const parts = this.#planRead(from, limit);
     const bytesMax = parts.length * elementAt(parts, 0).bytesMax;
     const outcomes = yield* this.memory.read(
       "batches",
-      () => waitFor<readonly ReadOutcome[]>((done) => logs.reads.read(parts, bytesMax, done)),
+      () => this.#readParts(parts, bytesMax),
       // Only the first batch of a part can exceed its limit.
       (all) => Math.max(...all.map(({ records }) => records.byteLength)),
       this.#host.ticked,
@@ -258,6 +258,17 @@ export class Upload {
     this.#stride = Math.ceil(strideRatio * (nextOffset - from));
     const joined = joinParts(outcomes);
     return checkTailRead(env, this.#slot, from, joined.runs, joined.nextOffset) ?? joined;
+  }
+
+  *#readParts(parts: readonly ReadPart[], bytesMax: number): Steps<readonly ReadOutcome[]> {
+    const { logs, ticked } = this.#host;
+    for (let tried = parts; ; tried = parts.slice(0, 1)) {
+      const outcomes = yield* waitFor<readonly ReadOutcome[]>((done) =>
+        logs.reads.read(tried, bytesMax, done),
+      );
+      if (elementAt(outcomes, 0).isDeferred !== true) return outcomes;
+      yield* ticked.wait();
+    }
   }
 
   #planRead(from: number, limit: number): ReadPart[] {
@@ -272,7 +283,13 @@ export class Upload {
     const length = Math.min(parts, Math.ceil((this.#chunkBytes - this.#bytes) / bytesMax));
     return Array.from({ length }, (_, i) => from + i * this.#stride)
       .filter((at) => at < limit)
-      .map((at) => ({ slot, offset: offset(at), limit: offset(limit), bytesMax }));
+      .map((at) => ({
+        slot,
+        offset: offset(at),
+        limit: offset(limit),
+        bytesMax,
+        priority: "background",
+      }));
   }
 
   /** Starts all appends before it waits, while the runs are valid. */

@@ -425,7 +425,7 @@ export class Disk {
     job.pendingParts += 1;
     const stream = this.#streams.of(part.slot);
     this.#submit({ kind: "read", slot: part.slot, job, at, offset: part.offset }, (id) =>
-      this.#store.readAsync(id, stream, part.offset, part.limit, bytesMax, first),
+      this.#store.readAsync(id, stream, part.offset, part.limit, bytesMax, first, part.priority),
     );
   }
 
@@ -611,7 +611,10 @@ export class Disk {
           bytes.byteLength > 0 && completion !== null
             ? offset(completion.nextOffset)
             : pending.offset;
-        pending.job.outcomes[pending.at] = { status, records: bytes, nextOffset: next };
+        pending.job.outcomes[pending.at] =
+          completion?.status === Status.cold
+            ? { status: "ok", records: noBytes, nextOffset: next, isDeferred: true }
+            : { status, records: bytes, nextOffset: next };
         return this.#completePart(pending.job);
       }
       case "lookup": {
