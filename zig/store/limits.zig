@@ -115,6 +115,9 @@ pub const scrub_initial_delay_ns: u64 = 10 * std.time.ns_per_min;
 pub const usage_scan_interval_ns: u64 = std.time.ns_per_s;
 /// Interval between the checks of erasure deadlines.
 pub const erasure_check_ns: u64 = 2 * std.time.ns_per_s;
+/// An index is rebuilt this long after an I/O error. A scan during a short outage would find nothing.
+pub const index_error_wait_ns: u64 = 10 * std.time.ns_per_s;
+
 /// How long merges skip a segment that one of them could not copy.
 pub const merge_blocked_ns: u64 = 5 * std.time.ns_per_min;
 /// Size of the reserve file, which is deleted when the disk is full.

@@ -126,6 +126,10 @@ pub const Segment = struct {
     snapshot_witness: u32 = 0,
     /// The index file is corrupt, unreadable or missing, and must be rebuilt.
     index_corrupt: bool,
+    /// The earliest time for that, or null if the wait after an I/O error has yet to begin.
+    rebuild_ns: ?u64 = 0,
+    /// The index is intact, but the scan that built it had I/O errors.
+    needs_rescan: bool = false,
     health: Health = .intact,
     /// An audit of all its streams has begun since corruption was last found.
     is_audited: bool = false,
@@ -180,6 +184,7 @@ pub const Segment = struct {
     }
 
     pub fn on_index_error(segment: *Segment, failure: anyerror) void {
+        if (failure == error.Io and !segment.index_corrupt) segment.rebuild_ns = null;
         if (is_file_fault(failure)) segment.index_corrupt = true;
     }
 

@@ -61,6 +61,8 @@ pub fn AuditType(comptime Store: type) type {
         rested_ns: u64 = 0,
         pause_ns: u64 = limits.never_ns,
         retried_ns: ?u64 = null,
+        /// When to scan for lost ranges again. This pause doubles too, but repair does not reset it.
+        rescan: struct { at_ns: u64 = 0, pause_ns: u64 = pause_ns_min } = .{},
 
         const Pass = struct {
             /// The lowest generation that the pass has not finished.
@@ -238,7 +240,7 @@ pub fn AuditType(comptime Store: type) type {
         }
 
         /// Returns true after the segment's last run. Only the first visit reads every stream.
-        fn read_runs(store: *Store, segment: *const Segment, visit: *Visit, end_ns: u64) Store.SealedIndex.Reader.Error!bool {
+        fn read_runs(store: *Store, segment: *Segment, visit: *Visit, end_ns: u64) Store.SealedIndex.Reader.Error!bool {
             const cached = try Store.FdCache.acquire(store, .index, segment.file_id, segment.generation);
             defer Store.FdCache.release(store, cached);
 
@@ -260,7 +262,7 @@ pub fn AuditType(comptime Store: type) type {
         }
 
         /// Returns whether the run's live batches are readable. The cursor reports one that is not.
-        fn read_run(store: *Store, segment: *const Segment, header: *const sealed.Header, entry: sealed.Entry) bool {
+        fn read_run(store: *Store, segment: *Segment, header: *const sealed.Header, entry: sealed.Entry) bool {
             const base = header.first + entry.base_delta;
             const end = store.visible_end(header.stream, base + entry.extent, segment.append_position(entry.position));
             const start = @max(base, store.log_start(header.stream));
@@ -281,6 +283,8 @@ pub fn AuditType(comptime Store: type) type {
             store.lock.lock();
             defer store.lock.unlock();
 
+            // The error of an index flags no stream, so the next visit would skip this run.
+            if (!store.streams.streams[header.stream].flag().corrupt) segment.is_audited = false;
             const found = &store.audit.accounts[header.stream].found;
             found.* = @truncate(std.hash.Wyhash.hash(found.*, std.mem.asBytes(&cursor.next_offset)) | 1);
             return false;
@@ -292,6 +296,8 @@ pub fn AuditType(comptime Store: type) type {
             segment.health = .repaired;
             segment.merge_retry_ns = 0;
             store.merge.may_have_work = true;
+            // A merge needs the usage, which an unreadable index has left unknown.
+            store.usage_scan.tail_seen = 0;
         }
 
         fn finish_pass(store: *Store, pass: Pass) void {
@@ -301,8 +307,10 @@ pub fn AuditType(comptime Store: type) type {
             defer store.lock.unlock();
 
             const is_retry_due = now >= if (audit.retried_ns) |last| last + retry_ns else 0;
-            if (is_retry_due) {
-                audit.retried_ns = now;
+            if (is_retry_due) audit.retried_ns = now;
+            if (now >= audit.rescan.at_ns) {
+                audit.rescan.at_ns = now + audit.rescan.pause_ns;
+                audit.rescan.pause_ns = @min(2 * audit.rescan.pause_ns, pause_ns_max);
                 Store.LostRanges.retry(store);
             }
             var has_work = !pass.is_complete or store.corruption.count > 0 or store.segments.count_with(.corrupt) > 0;

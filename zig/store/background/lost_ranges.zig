@@ -8,6 +8,7 @@
 
 const std = @import("std");
 const corruption = @import("../recovery/corruption.zig");
+const Segment = @import("../segments.zig").Segment;
 const Span = @import("../read/spans.zig").Span;
 
 pub fn LostRangesType(comptime Store: type) type {
@@ -30,6 +31,7 @@ pub fn LostRangesType(comptime Store: type) type {
             if (store.corruption.count == 0) return;
             store.lost_ranges = .{};
             store.audit.has_changes = true;
+            store.audit.rescan = .{};
             for (store.corruption.ranges[0..store.corruption.count]) |range| {
                 Store.Audit.mark_segment(store, store.segment_at(range.position) orelse continue);
             }
@@ -43,7 +45,15 @@ pub fn LostRangesType(comptime Store: type) type {
         pub fn retry(store: *Store) void {
             for (store.corruption.ranges[0..store.corruption.count]) |range| {
                 const segment = store.segment_at(range.position) orelse continue;
-                if (range.may_return != 0 and segment.state == .sealed) segment.index_corrupt = true;
+                if (range.may_return != 0 and segment.state == .sealed) segment.needs_rescan = true;
+            }
+        }
+
+        /// A new index may list other batches, so the streams are checked again. Requires the lock.
+        pub fn on_rebuild(store: *Store, segment: *const Segment, is_all_read: bool) void {
+            store.lost_ranges = .{};
+            for (store.corruption.ranges[0..store.corruption.count]) |*range| {
+                if (is_all_read and segment.has_frame_at(range.position)) range.may_return = 0;
             }
         }
 

@@ -205,20 +205,31 @@ pub fn MaintenanceType(comptime Store: type) type {
             store.lock.lock();
             const file_id = for (store.segments.live[0..store.segments.live_count]) |file_id| {
                 const segment = &store.segments.segments[file_id];
-                if (segment.state == .sealed and segment.index_corrupt and !Store.Merge.is_input(store, segment)) break file_id;
+                if (!segment.index_corrupt and !segment.needs_rescan) continue;
+                const now = store.io.now_ns();
+                if (segment.rebuild_ns == null) {
+                    segment.rebuild_ns = now + limits.index_error_wait_ns;
+                    // The mark outlasts a restart during the wait.
+                    Store.Audit.mark_segment(store, segment);
+                }
+                if (segment.state == .sealed and now >= segment.rebuild_ns.? and !Store.Merge.is_input(store, segment)) break file_id;
             } else {
                 store.lock.unlock();
                 return false;
             };
             const segment = &store.segments.segments[file_id];
             segment.pins += 1;
+            const is_rescan = !segment.index_corrupt;
+            segment.needs_rescan = false;
+            if (is_rescan) store.evict_through(segment.generation);
             store.summaries.invalidate(segment.generation);
             store.lock.unlock();
             defer store.unpin(file_id);
             defer maintenance.spare.discard_pages();
 
             // The active index is complete even if the segment is corrupt too.
-            if (segment.is_evicted()) try Store.Replay.fill_table(store, file_id, &maintenance.spare);
+            const is_all_read = segment.is_evicted() and try Store.Replay.fill_table(store, file_id, &maintenance.spare);
+            if (is_rescan and !is_all_read and maintenance.spare.count <= (count_runs(store, segment) catch return true)) return true;
             const table = if (segment.is_evicted()) &maintenance.spare else &store.active_index.tables[segment.table];
             try Store.SealedIndex.write(store, file_id, table, maintenance.order, maintenance.buffer);
             Store.FdCache.expire(store, file_id);
@@ -228,8 +239,18 @@ pub fn MaintenanceType(comptime Store: type) type {
             segment.index_corrupt = false;
             segment.is_usage_stale = true;
             segment.witness = 0;
+            // This index may have kept a merge from finding repaired batches.
+            for (store.segments.live[0..store.segments.live_count]) |other| store.segments.segments[other].merge_retry_ns = 0;
             if (segment.health != .intact) Store.Audit.mark_segment(store, segment);
+            Store.LostRanges.on_rebuild(store, segment, is_all_read);
             return true;
+        }
+
+        fn count_runs(store: *Store, segment: *const segments.Segment) !u32 {
+            const cached = try Store.FdCache.acquire(store, .index, segment.file_id, segment.generation);
+            defer Store.FdCache.release(store, cached);
+
+            return (try Store.SealedIndex.HeaderIterator.init(store, segment.file_id, segment.generation, cached.file.?)).file.entries_count;
         }
 
         fn prepare_next(store: *Store) io_layer.Error!bool {

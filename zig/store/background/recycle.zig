@@ -180,7 +180,7 @@ pub fn RecycleType(comptime Store: type) type {
                     store.lock.lock();
                     defer store.lock.unlock();
 
-                    segment.index_corrupt = true;
+                    segment.on_index_error(failure);
                     return false;
                 },
                 else => |other| return other,

@@ -18,7 +18,6 @@ const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const sealed = @import("../index/sealed.zig");
 const segment_file = @import("../format/segment_file.zig");
-const is_file_fault = @import("../segments.zig").is_file_fault;
 const stdx = @import("../../os/stdx.zig");
 
 /// Retry delay while no corruption can be reported.
@@ -207,7 +206,7 @@ pub fn ScrubType(comptime Store: type) type {
                 .offset = 0,
                 .unreadable = failure != error.NotFound,
             });
-            if (is_index and is_file_fault(failure)) schedule_rebuild(store, target);
+            if (is_index) schedule_rebuild(store, target, failure);
             scrub.part = .index;
             scrub.offset = 0;
             if (is_index) scrub.enter(target.generation + 1);
@@ -359,16 +358,16 @@ pub fn ScrubType(comptime Store: type) type {
         /// Reports a corrupt index and schedules its rebuild.
         fn report_corrupt_index(store: *Store, target: *const Target, offset: u32) u64 {
             report(store, target, .{ .file = .index, .offset = offset });
-            schedule_rebuild(store, target);
+            schedule_rebuild(store, target, error.Corrupt);
             store.scrub.enter(target.generation + 1);
             return blocks.block_bytes;
         }
 
-        fn schedule_rebuild(store: *Store, target: *const Target) void {
+        fn schedule_rebuild(store: *Store, target: *const Target, failure: anyerror) void {
             store.lock.lock();
             defer store.lock.unlock();
 
-            store.segments.segments[target.file_id].index_corrupt = true;
+            store.segments.segments[target.file_id].on_index_error(failure);
         }
 
         fn report(store: *Store, target: *const Target, finding: Finding) void {

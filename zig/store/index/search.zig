@@ -104,6 +104,9 @@ pub fn SearchType(comptime Store: type) type {
             const range = cursor.store.corruption.covers(cursor.query.stream, cursor.next_offset) orelse
                 return false;
             cursor.finish_corrupt(range, @min(next, range.end_offset));
+            // `pyralog recover` takes what it can read now.
+            const may_return = cursor.store.corruption.may_return(cursor.query.stream) and !cursor.store.options.is_overlay;
+            if (may_return and cursor.next_offset < next) cursor.outcome = .io_error;
             return true;
         }
 

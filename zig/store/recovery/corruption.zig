@@ -74,7 +74,16 @@ pub const Table = struct {
     pub fn contains(table: *const Table, range: Range) bool {
         for (table.ranges[0..table.count]) |*existing| {
             if (existing.stream != 0 and existing.stream != range.stream) continue;
+            if (existing.may_return < range.may_return) continue;
             if (existing.position <= range.position and range.end <= existing.end) return true;
+        }
+        return false;
+    }
+
+    /// Whether the stream may have intact batches that an I/O error hides.
+    pub fn may_return(table: *const Table, stream: u32) bool {
+        for (table.ranges[0..table.count]) |*range| {
+            if (range.may_return != 0 and (range.stream == 0 or range.stream == stream)) return true;
         }
         return false;
     }

@@ -383,8 +383,8 @@ pub fn ReplayType(comptime Store: type) type {
             }
         }
 
-        /// Scans a sealed segment into `table` to rebuild its index file.
-        pub fn fill_table(store: *Store, file_id: u32, table: *active.Table) !void {
+        /// Scans a sealed segment into `table` to rebuild its index file. Returns false after an I/O error.
+        pub fn fill_table(store: *Store, file_id: u32, table: *active.Table) !bool {
             const segment = &store.segments.segments[file_id];
 
             table.generation = segment.generation;
@@ -397,14 +397,15 @@ pub fn ReplayType(comptime Store: type) type {
                 store.lock.lock();
                 defer store.lock.unlock();
 
-                return Store.LostRanges.add(store, .{
+                Store.LostRanges.add(store, .{
                     .position = segment.first_position + frame.segment_header_bytes,
                     .end = segment.end_position(),
-                    .may_return = 1,
+                    .may_return = @intFromBool(failure == error.Io),
                     .end_offset = corruption.end_unknown,
                     .stream = 0,
                     .segment = file_id,
-                }) catch error.Io;
+                }) catch return error.Io;
+                return failure != error.Io;
             };
             defer Store.FdCache.release(store, entry);
 
@@ -428,6 +429,7 @@ pub fn ReplayType(comptime Store: type) type {
                 .spare = table,
             };
             replay.run_to_end() catch return error.Io;
+            return replay.scan.unreadable == null;
         }
     };
 }

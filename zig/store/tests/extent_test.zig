@@ -216,7 +216,8 @@ fn destroy_and_repair(replica: *Replica, random: std.Random) !void {
     replica.node.settle();
     _ = try replica.scrub();
     if (random.boolean()) {
-        // The scrubber does not run again, so the store must remember.
+        // The scrubber does not run again, so the store must remember. That takes a checkpoint.
+        replica.node.settle();
         replica.node.disk.clock_ns += std.time.ns_per_s;
         try replica.stop(random.boolean());
         try replica.open();
@@ -266,6 +267,10 @@ test "extents: the only copy of a batch outlasts an I/O error, and other streams
         try replica.open();
         try replica.run(30);
         for (1..streams_count) |partition| try replica.expect_readable(partition);
+        var cursor = replica.cursor_of(0, 0);
+        while (cursor.next()) |_| {}
+        try testing.expectEqual(.io_error, cursor.outcome);
+        cursor.deinit();
         const events_count = replica.events_count;
         try replica.write(30, 5);
         _ = try replica.scrub();
@@ -274,7 +279,31 @@ test "extents: the only copy of a batch outlasts an I/O error, and other streams
         try testing.expectEqual(1, (try replica.node.stats()).segments_corrupt);
 
         try replica.destroy_extent(file_id, "seg", .unreadable, 0, 0);
-        replica.node.disk.clock_ns += std.time.ns_per_hour;
+        replica.node.disk.clock_ns += 3 * std.time.ns_per_min;
+        try replica.run(30);
+        try replica.expect_whole();
+    }
+}
+
+test "extents: batches without another replica are readable soon after an outage of all reads" {
+    for ([_]u32{ 3, 30 }, [_]u32{ 0, 40 }) |outage_s, delay_s| {
+        var replica: Replica = try .start(Node.segment_bytes);
+        defer replica.node.destroy();
+
+        replica.has_peer = @splat(false);
+        try replica.write(300, 5);
+        try replica.run(5);
+        try replica.stop(true);
+        try replica.open();
+        const table = &replica.node.log().segments;
+        for ([_]u64{ 1 << 20, 0 }, [_]u32{ outage_s, delay_s }) |bytes, seconds| {
+            for (table.live[0 .. table.live_count - 1]) |file_id| {
+                for ([_][]const u8{ "seg", "index" }) |suffix| try replica.destroy_extent(file_id, suffix, .unreadable, 0, bytes);
+            }
+            _ = try replica.scrub();
+            try replica.run(seconds);
+        }
+        for (0..streams_count) |partition| try replica.expect_readable(partition);
         try replica.run(30);
         try replica.expect_whole();
     }

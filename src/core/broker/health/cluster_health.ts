@@ -357,7 +357,7 @@ export class ClusterHealth {
         remedy: "start any offline nodes and wait for them to catch up; do not stop another node",
       };
     const behind = [...this.census().nodesWithGaps].sort((a, b) => a - b);
-    const where = behind.length === 0 ? "" : `, with data missing on node ${behind.join(" and ")}`;
+    const where = behind.length === 0 ? "" : `, waiting for node ${behind.join(" and ")}`;
     if (counts.underReplicated > 0)
       yield {
         code: "under-replicated",
