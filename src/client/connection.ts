@@ -43,6 +43,8 @@ export interface ConnectionOptions {
 const requestsInFlightMax = 64;
 /** Interval between timeout checks. */
 const sweepMs = 250;
+/** A response is overdue after this time, in addition to any long-poll wait or throttle. */
+const overdueMs = 1000;
 /** The part of a session's lifetime after which the client authenticates again (KIP-368). */
 const sessionUsedMax = 0.8;
 const softwareName = "pyralog-bun";
@@ -51,6 +53,9 @@ interface PendingRequest {
   readonly api: AnyApi;
   readonly version: number;
   readonly correlationId: number;
+  readonly sentAt: number;
+  /** How long the request allows the broker to wait for records. */
+  readonly waitMs: number;
   readonly deadline: number;
   readonly complete: (bytes: Uint8Array, version: number, bodyStart: number) => void;
   readonly fail: (error: Error) => void;
@@ -62,6 +67,14 @@ export class Connection implements Endpoint {
   readonly address: string;
   /** Called before a request that has timed out fails. */
   onTimeout = (): void => {};
+  /** Called every `sweepMs` while `isOverdue`. */
+  onOverdue = (): void => {};
+  /** When the last bytes arrived. Monotonic ms. */
+  receivedAt = -Infinity;
+  /** When the last request was queued, or else when the connection attempt began. */
+  #sentAt = performance.now();
+  /** Fails the connection attempt. Null unless one is in progress. */
+  #abortConnect: ((error: Error) => void) | null = null;
   readonly #options: ConnectionOptions;
   readonly #input = new FrameDecoder();
   readonly #output: Uint8Array[] = [];
@@ -86,27 +99,38 @@ export class Connection implements Endpoint {
   /** The node has responded to nothing after the login. That is when it applies a user's limits. */
   #isNew = true;
 
-  private constructor(address: string, options: ConnectionOptions) {
+  constructor(address: string, options: ConnectionOptions) {
     this.address = address;
     this.#options = options;
   }
 
-  /** Connects and negotiates API versions. */
-  static async open(
-    address: string,
-    options: ConnectionOptions,
-    versionsTimeoutMs = options.requestTimeoutMs,
-  ): Promise<Connection> {
-    const connection = new Connection(address, options);
+  static open(address: string, options: ConnectionOptions): Promise<Connection> {
+    return new Connection(address, options).open();
+  }
+
+  /** Connects, negotiates API versions and logs in. `close` interrupts it. */
+  async open(versionsTimeoutMs = this.timeoutMs): Promise<Connection> {
+    this.#sweep = setInterval(() => this.#expire(), sweepMs);
     try {
-      await connection.#connect();
-      await connection.#negotiate(versionsTimeoutMs);
-      await connection.#authenticate();
+      await this.#connect();
+      await this.#negotiate(versionsTimeoutMs);
+      await this.#authenticate();
     } catch (error) {
-      connection.close();
+      this.close();
       throw error;
     }
-    return connection;
+    return this;
+  }
+
+  /** When the client began to wait for the node, in monotonic ms. Infinite if it is not waiting. */
+  get waitingSince(): number {
+    const isBlocked = this.#abortConnect !== null || this.#output.length > 0;
+    return this.#pending[0]?.sentAt ?? (isBlocked ? this.#sentAt : Infinity);
+  }
+
+  get isOverdue(): boolean {
+    const since = Math.max(this.waitingSince, this.receivedAt, this.#throttledUntil);
+    return performance.now() - since >= overdueMs + (this.#pending[0]?.waitMs ?? 0);
   }
 
   get isClosed(): boolean {
@@ -118,8 +142,18 @@ export class Connection implements Endpoint {
     return this.#pending.length;
   }
 
-  close(): void {
-    this.#fail(new UnreachableError(this.address, "the client closed the connection"));
+  /** The requests in flight fail with `reason`. */
+  close(reason = new UnreachableError(this.address, "the client closed the connection")): void {
+    this.#abortConnect?.(reason);
+    this.#fail(reason);
+  }
+
+  /** Times the requests in flight out early, because the cluster has replaced the node. */
+  abandon(): void {
+    this.onTimeout();
+    this.close(
+      new UnreachableError(this.address, "stopped responding, and the cluster has failed over"),
+    );
   }
 
   supports(api: AnyApi): boolean {
@@ -253,7 +287,9 @@ export class Connection implements Endpoint {
       api: api as AnyApi, // proof: only the key, name and header are used, and they are not generic
       version,
       correlationId,
-      deadline: performance.now() + timeoutMs,
+      sentAt: this.#sentAt,
+      waitMs: Number(value["maxWaitMs"] ?? 0),
+      deadline: this.#sentAt + timeoutMs,
       complete: (bytes, supported, bodyStart) => {
         const response = decodeResponse(api, supported, bytes, bodyStart, bytes.length);
         if (response instanceof DecodeRejection) {
@@ -281,6 +317,7 @@ export class Connection implements Endpoint {
     const writer = new Writer(256);
     const { clientId } = this.#options;
     encodeRequestFrame(api, version, this.#correlationId, clientId, writer, value);
+    this.#sentAt = performance.now();
     this.#output.push(writer.written());
     this.#flush();
     return this.#correlationId;
@@ -311,6 +348,7 @@ export class Connection implements Endpoint {
     if (parsed === null) throw new UnreachableError(address, "invalid address");
     const { host, port } = parsed;
     const { promise: timeout, reject } = Promise.withResolvers<never>();
+    this.#abortConnect = reject;
     const timer = setTimeout(
       () =>
         reject(new UnreachableError(address, `connection timed out after ${connectTimeoutMs} ms`)),
@@ -349,12 +387,13 @@ export class Connection implements Endpoint {
       if (error instanceof UnreachableError) throw error;
       throw new UnreachableError(address, reasonOf(error));
     } finally {
+      this.#abortConnect = null;
       clearTimeout(timer);
       timeout.catch(() => {});
       secured.catch(() => {});
     }
-    // The node may have closed the connection already, and nothing would stop the timer.
-    if (!this.isClosed) this.#sweep = setInterval(() => this.#expire(), sweepMs);
+    // `close` may have run before the socket was known.
+    if (this.isClosed) this.#socket.terminate();
   }
 
   async #negotiate(timeoutMs: number): Promise<void> {
@@ -381,6 +420,7 @@ export class Connection implements Endpoint {
   }
 
   #receive(chunk: Uint8Array): void {
+    this.receivedAt = performance.now();
     this.#input.push(chunk);
     for (;;) {
       const frame = this.#input.next();
@@ -420,6 +460,7 @@ export class Connection implements Endpoint {
   }
 
   #expire(): void {
+    if (this.isOverdue) this.onOverdue();
     const first = this.#pending[0];
     if (first === undefined || performance.now() < first.deadline) return;
     if (performance.now() < this.#throttledUntil + this.#options.requestTimeoutMs) return;

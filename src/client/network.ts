@@ -8,6 +8,7 @@ import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import { Connection, type ConnectionOptions, parseAddress } from "./connection.ts";
 import { isStale, isTransient, KafkaError, UnreachableError, UsageError } from "./errors.ts";
+import { Failover, type Role } from "./failover.ts";
 
 export interface NetworkOptions extends ConnectionOptions {
   /** Bootstrap servers as `host:port`. */
@@ -71,11 +72,13 @@ export interface ClusterMetadata {
 }
 
 /** A long poll blocks later requests on its connection, so each purpose has its own connection. */
-export type Purpose = "admin" | `produce${string}` | `fetch${string}`;
+export type Purpose = "admin" | "coordinator" | `produce${string}` | `fetch${string}`;
 
 type CoordinatorKind = "group" | "transaction";
 
 const metadataAgeMsMax = 300_000;
+/** Many partitions fail together, and one lookup serves them all. */
+const refreshIntervalMs = 100;
 const backoffMsMin = 25;
 /** Wait for metadata from another node after one reported no controller. */
 const fallbackMetadataMs = 1000;
@@ -91,12 +94,38 @@ interface CachedTopic {
   readonly since: number;
 }
 
+interface Coordinator {
+  readonly kind: CoordinatorKind;
+  readonly id: string;
+  readonly node: number;
+}
+
+interface PooledConnection {
+  readonly connection: Connection;
+  readonly role: Role;
+  readonly opened: Promise<Connection>;
+}
+
 export class Network {
   readonly options: NetworkOptions;
-  readonly #connections = new Map<string, Promise<Connection>>();
+  /** A node has responded to Metadata, so the addresses and the credentials are right. */
+  hasReachedCluster = false;
+  /** By purpose and address. */
+  readonly #connections = new Map<string, PooledConnection>();
+  readonly #failover = new Failover({
+    connections: () => this.#connections.values(),
+    addresses: () =>
+      this.#nodes.size > 0 ? this.nodes.map(({ address }) => address) : this.options.bootstrap,
+    lookUpRoles: (address, suspects) => this.#lookUpRoles(address, suspects),
+  });
   readonly #nodes = new Map<number, NodeAddress>();
   readonly #topics = new Map<string, CachedTopic>();
+  /** The topics that were requested by name. The cache may hold every topic of the cluster. */
+  readonly #usedTopics = new Set<string>();
+  readonly #refreshes = new Map<string, { at: number; lookup: Promise<TopicMetadata> }>();
   readonly #coordinators = new Map<string, number>();
+  /** One element for each request to a coordinator that is in flight. */
+  readonly #awaitedCoordinators = new Set<Coordinator>();
   /** Lookups in flight, so that concurrent callers share one request. */
   readonly #lookups = new Map<string, Promise<TopicMetadata>>();
   #controller = -1;
@@ -106,7 +135,7 @@ export class Network {
   readonly #timedOutAt = new Map<string, number>();
   /** Address of the node that `any` returned last. */
   #preferredAddress: string | null = null;
-  /** Address of the node at which a request timed out last. It may be frozen. */
+  /** Address of the node at which a request timed out or was abandoned last. It may be frozen. */
   #slowAddress: string | null = null;
   /** Index of the node to try first if there is no preferred address. */
   #rotation = 0;
@@ -127,13 +156,39 @@ export class Network {
 
   async close(): Promise<void> {
     this.#closed = true;
-    const open = await Promise.allSettled(this.#connections.values());
+    const all = [...this.#connections.values()];
     this.#connections.clear();
-    for (const each of open) if (each.status === "fulfilled") each.value.close();
+    for (const { connection } of all) connection.close();
+    await Promise.allSettled(all.map(({ opened }) => opened));
+  }
+
+  /** Closes the connections whose purpose is `purpose`, or starts with it and a space. */
+  disconnect(purpose: Purpose): void {
+    for (const [key, { connection }] of this.#connections) {
+      if (!key.startsWith(`${purpose} `)) continue;
+      connection.close();
+      this.#connections.delete(key);
+    }
+  }
+
+  /** The last known metadata of a topic, however old. */
+  cachedTopic(name: string): TopicMetadata | undefined {
+    return this.#topics.get(name)?.topic;
+  }
+
+  /** Looks a topic up again. Calls within `refreshIntervalMs` share one lookup. */
+  refresh(name: string): Promise<TopicMetadata> {
+    const last = this.#refreshes.get(name);
+    if (last !== undefined && performance.now() - last.at < refreshIntervalMs) return last.lookup;
+    this.invalidate(name);
+    const lookup = this.topic(name);
+    this.#refreshes.set(name, { at: performance.now(), lookup });
+    return lookup;
   }
 
   /** Returns a topic's metadata, from the cache if it is fresh. */
   async topic(name: string): Promise<TopicMetadata> {
+    this.#usedTopics.add(name);
     const cached = this.#topics.get(name);
     if (cached !== undefined && performance.now() - cached.since < metadataAgeMsMax) {
       return cached.topic;
@@ -150,6 +205,7 @@ export class Network {
   async cluster(
     names: readonly string[] | null = null,
     timeoutMs?: number,
+    retryMs?: number,
   ): Promise<ClusterMetadata> {
     return this.withRetries(async () => {
       const response = await this.#freshMetadata(names, timeoutMs);
@@ -161,7 +217,7 @@ export class Network {
           .filter(({ errorCode, name }) => errorCode === ErrorCode.NONE && name !== null)
           .map((topic) => topicOf(topic)),
       };
-    });
+    }, retryMs);
   }
 
   /** Marks a topic's cached metadata as stale. */
@@ -267,15 +323,23 @@ export class Network {
     id: string,
     use: (connection: Connection) => Promise<T>,
     kind: CoordinatorKind = "group",
+    retryMs?: number,
   ): Promise<T> {
+    const key = `${kind} ${id}`;
     return this.withRetries(async () => {
+      const node =
+        this.#coordinators.get(key) ?? (await this.#findCoordinator(await this.any(), kind, id));
+      const awaited = { kind, id, node };
+      this.#awaitedCoordinators.add(awaited);
       try {
-        return await use(await this.#coordinator(kind, id));
+        return await use(await this.node(node, "coordinator"));
       } catch (error) {
-        if (invalidatesCache(error)) this.#coordinators.delete(`${kind} ${id}`);
+        if (invalidatesCache(error)) this.#coordinators.delete(key);
         throw error;
+      } finally {
+        this.#awaitedCoordinators.delete(awaited);
       }
-    });
+    }, retryMs);
   }
 
   /** Runs `use` against the controller, and retries if the controller moves. */
@@ -290,11 +354,38 @@ export class Network {
     });
   }
 
-  async #coordinator(kind: CoordinatorKind, id: string): Promise<Connection> {
+  /** See `FailoverHost`. */
+  async #lookUpRoles(address: string, suspects: ReadonlySet<string>): Promise<string[] | null> {
+    const isSuspect = (node: number) => suspects.has(this.#nodes.get(node)?.address ?? "");
+    const connection = await this.#open("admin", address);
+    const names = [...this.#usedTopics].filter((name) =>
+      this.cachedTopic(name)?.partitions.some(({ leader }) => isSuspect(leader)),
+    );
+    const { controllerId, brokers } = await this.#metadataAt(connection, names);
+    if (controllerId < 0) return null;
+    const live = brokers.map(({ host, port }) => formatAddress({ host, port }));
+    // The retries begin with lookups, which must not go to the failed node.
+    if (!live.includes(this.#preferredAddress ?? "")) this.#preferredAddress = address;
+    // A connection responds in order, so only its oldest request can be what blocks it.
+    for (const [node, [oldest]] of Map.groupBy(this.#awaitedCoordinators, (each) => each.node)) {
+      if (oldest === undefined || !isSuspect(node)) continue;
+      const found = this.#findCoordinator(connection, oldest.kind, oldest.id);
+      if ((await found.catch(() => node)) !== node) this.#recordLoss("coordinator", node);
+    }
+    return live;
+  }
+
+  #recordLoss(role: Role, node: number): void {
+    const address = this.#nodes.get(node)?.address;
+    if (address !== undefined) this.#failover.recordLoss(role, address);
+  }
+
+  async #findCoordinator(
+    connection: Connection,
+    kind: CoordinatorKind,
+    id: string,
+  ): Promise<number> {
     const subject = `${kind} ${id}`;
-    const cached = this.#coordinators.get(subject);
-    if (cached !== undefined) return this.node(cached);
-    const connection = await this.any();
     const version = connection.versionOf(apis.FindCoordinator);
     const single = version < 4;
     const response = await connection.request(apis.FindCoordinator, version, {
@@ -307,10 +398,11 @@ export class Network {
       throw new KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, subject);
     }
     if (found.errorCode !== ErrorCode.NONE) {
+      if (isStale(found.errorCode)) this.#rotateNode();
       throw new KafkaError(found.errorCode, subject, found.errorMessage);
     }
     this.#coordinators.set(subject, found.nodeId);
-    return this.node(found.nodeId);
+    return found.nodeId;
   }
 
   async #lookUp(name: string): Promise<TopicMetadata> {
@@ -319,7 +411,9 @@ export class Network {
     const topic = response.topics[0];
     if (topic === undefined) throw new KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, `topic ${name}`);
     if (topic.errorCode !== ErrorCode.NONE) {
-      const retriable = topic.errorCode === ErrorCode.LEADER_NOT_AVAILABLE;
+      // A node without a controller may never have learned of the topic.
+      const mayLag = before !== undefined && response.controllerId < 0 && isStale(topic.errorCode);
+      const retriable = mayLag || topic.errorCode === ErrorCode.LEADER_NOT_AVAILABLE;
       if (retriable) this.#rotateNode();
       throw new KafkaError(topic.errorCode, `topic ${name}`, null, retriable);
     }
@@ -351,14 +445,21 @@ export class Network {
     return response;
   }
 
-  async #metadata(
+  async #metadata(names: readonly string[] | null, timeoutMs?: number): Promise<MetadataResponse> {
+    return this.#metadataAt(await this.any(), names, timeoutMs);
+  }
+
+  async #metadataAt(
+    connection: Connection,
     names: readonly string[] | null,
-    timeoutMs = this.options.requestTimeoutMs,
+    timeoutMs?: number,
   ): Promise<MetadataResponse> {
-    const connection = await this.any();
     const version = connection.versionOf(apis.Metadata, 12);
     const request = metadataRequest(names);
     const response = await connection.request(apis.Metadata, version, request, timeoutMs);
+    this.hasReachedCluster = true;
+    for (const id of this.#nodes.keys())
+      if (!response.brokers.some(({ nodeId }) => nodeId === id)) this.#recordLoss("node", id);
     this.#nodes.clear();
     for (const { nodeId, host, port, rack } of response.brokers) {
       const address = formatAddress({ host, port });
@@ -370,7 +471,12 @@ export class Network {
     const since = performance.now();
     for (const topic of response.topics) {
       if (topic.errorCode !== ErrorCode.NONE || topic.name === null) continue;
-      const found = newest(this.#topics.get(topic.name)?.topic, topicOf(topic));
+      const before = this.cachedTopic(topic.name);
+      const found = newest(before, topicOf(topic));
+      for (const { partition, leader } of found.partitions) {
+        const old = before?.partitions[partition]?.leader ?? leader;
+        if (leader >= 0 && leader !== old) this.#recordLoss("leader", old);
+      }
       this.#topics.set(topic.name, { topic: found, since });
     }
     return response;
@@ -380,44 +486,41 @@ export class Network {
     if (this.#closed) throw new UsageError("the client is closed");
     const key = `${purpose} ${address}`;
     const cached = this.#connections.get(key);
-    if (cached !== undefined) {
-      const connection = await cached;
-      if (!connection.isClosed) return connection;
-      if (this.#connections.get(key) === cached) this.#connections.delete(key);
-      return this.#open(purpose, address);
-    }
-    const opening = this.#connect(address);
-    this.#connections.set(key, opening);
-    try {
-      const connection = await opening;
-      connection.onTimeout = () => (this.#slowAddress = address);
-      return connection;
-    } catch (error) {
-      this.#connections.delete(key);
-      throw error;
-    }
+    if (cached !== undefined && !cached.connection.isClosed) return cached.opened;
+    const timedOutAt = this.#timedOutAt.get(address) ?? -Infinity;
+    if (this.#isInOutage && performance.now() - timedOutAt < unresponsiveMs)
+      throw new UnreachableError(address, "did not respond to the last connection attempt");
+    const connection = new Connection(address, this.options);
+    connection.onTimeout = () => (this.#slowAddress = address);
+    connection.onOverdue = () => this.#failover.check(connection);
+    const opened = this.#connect(connection);
+    this.#connections.set(key, { connection, role: roleOf(purpose), opened });
+    return opened;
   }
 
   /** A frozen node accepts connections, and would hold each request for its whole timeout. */
-  async #connect(address: string): Promise<Connection> {
+  async #connect(connection: Connection): Promise<Connection> {
     const { bootstrap, connectTimeoutMs, requestTimeoutMs } = this.options;
     if (!this.#isInOutage) {
       // Giving up early helps only if there is another node to try.
       const isOnlyNode = bootstrap.length === 1 && this.#nodes.size <= 1;
       const timeoutMs = Math.min(requestTimeoutMs, isOnlyNode ? Infinity : connectTimeoutMs);
-      return Connection.open(address, this.options, timeoutMs);
+      return connection.open(timeoutMs);
     }
     const startedAt = performance.now();
-    if (startedAt - (this.#timedOutAt.get(address) ?? -Infinity) < unresponsiveMs)
-      throw new UnreachableError(address, "did not respond to the last connection attempt");
     try {
-      return await Connection.open(address, this.options, fallbackMetadataMs);
+      return await connection.open(fallbackMetadataMs);
     } catch (error) {
       if (performance.now() - startedAt >= fallbackMetadataMs)
-        this.#timedOutAt.set(address, performance.now());
+        this.#timedOutAt.set(connection.address, performance.now());
       throw error;
     }
   }
+}
+
+function roleOf(purpose: Purpose): Role {
+  if (purpose === "admin") return "node";
+  return purpose === "coordinator" ? purpose : "leader";
 }
 
 /** True if the error invalidates the cached coordinator or controller. */
